@@ -1,4 +1,8 @@
-//! Agent startup and shutdown: wires the components together, recovers, and serves.
+//! Agent startup and shutdown: creates the components, recovers the tasks of the previous agent process, and starts the
+//! servers.
+//!
+//! The *core* is the agent's state machine, and the *driver* is the event loop that runs it. The *link* is the
+//! connection to the master. Each container has a *supervisor* process, which outlives the agent.
 
 use std::collections::HashSet;
 use std::io;
@@ -48,17 +52,17 @@ use crate::storage::disk::Disk;
 use crate::storage::fetcher::Fetcher;
 use crate::storage::file_modes;
 
-/// The capacity of the driver's inbox.
+/// The capacity of the driver's event queue.
 const EVENTS_MAX: usize = 4096;
 /// The directory of containers' network files, in the runtime directory.
 const NETWORKS: &str = "networks";
-/// The time allowed for the last messages to the master.
+/// How long a stopping agent waits for its last messages to reach the master.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stop {
     /// The tasks keep running, and the next agent process recovers them.
-    LeaveTasks,
+    KeepTasks,
     /// The tasks are killed and the agent leaves the cluster.
     KillTasks,
 }
@@ -87,7 +91,7 @@ pub enum Error {
         action: String,
         source: io::Error,
     },
-    /// The configured resources are less than running tasks use.
+    /// The configured resources are less than the running tasks use.
     #[error("the configured resources are insufficient: {0}")]
     Resources(capacity::InsufficientResources),
     /// The journal failed while running.
@@ -95,7 +99,7 @@ pub enum Error {
     Journal(#[from] journal::Error),
 }
 
-/// Sets up logging, the runtime and signal handling, and runs the agent.
+/// The agent's `main` function: sets up logging, the async runtime and signal handling, and runs the agent.
 pub fn main_with(args: Args) -> ExitCode {
     file_modes::set_umask();
     logging::start(&args);
@@ -130,7 +134,7 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
     let layout = Layout::new(&config.work_dir);
     let (commit_sender, commits) = mpsc::unbounded_channel();
     let (checkpoint, saved) = Checkpoint::open(&layout, commit_sender)?;
-    let access_file = layout.access();
+    let access_file = layout.access_policy();
     let access = Access::open(access_file.clone()).map_err(system_error(format!("read {}", access_file.display())))?;
     let identity = Identity::open(layout.certificate(), config.join_token.as_deref(), access.clone())?;
     let (containerizer, notes) = Containerizer::open(containerizer::Config {
@@ -148,7 +152,7 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
             false => tracing::warn!(isolator = note.isolator, text = note.text, "isolation is not enforced"),
         }
     }
-    let disk = Disk::open(&layout.sandboxes(), layout.images(), config.disk);
+    let disk = Disk::open(&layout.sandboxes(), layout.sandbox_images(), config.disk);
     let disk = disk.map_err(system_error(format!(
         "set up --disk-isolation in {}",
         layout.work_dir().display()
@@ -171,7 +175,7 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
         .local_addr()
         .map_err(system_error("read the listening address"))?;
 
-    let layers = layout.layers();
+    let layers = layout.image_store();
     let settings = config.images.settings(&layers, &config.fetch, containerizer.boot_id());
     let images = Images::open(&layers, settings).map_err(system_error(format!("open {}", layers.display())))?;
 
@@ -188,7 +192,7 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
     ));
     let (mut core, mut initial_effects) = recover(&config, address.port(), saved, &containerizer, &networks).await?;
     let images_in_use = images
-        .recover(&core.containers_alive())
+        .recover(&core.live_containers())
         .map_err(system_error("recover the images in use"))?;
     for (container, digest) in images_in_use {
         core.step(
@@ -200,8 +204,8 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
     let cpu_count = std::thread::available_parallelism().map_or(2, usize::from);
     let fetch_cache = layout.fetch_cache();
     let fetcher = Fetcher::open(config.fetch.settings(fetch_cache.clone()));
-    let is_private = config.policy.hidden_sandboxes.is_some();
-    file_modes::correct(&layout, &config.runtime_dir, &core.containers_alive(), is_private);
+    let hide_sandboxes = config.policy.hidden_sandboxes.is_some();
+    file_modes::repair_modes(&layout, &config.runtime_dir, &core.live_containers(), hide_sandboxes);
     warn_of_inaccessible_directories(&layout);
     let socket = executor_socket(&layout);
     let endpoint = Endpoint {
@@ -232,7 +236,7 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
     let driver = Driver::new(core, Arc::clone(&launcher), checkpoint, events.clone(), Clock::start());
 
     let token_file = &launcher.config.token_file;
-    let secret =
+    let agent_token =
         AgentToken::open(token_file).map_err(system_error(format!("use {} as the token", token_file.display())))?;
     let containerizer = launcher.containerizer.clone();
     let executor_api = executor_api::router(events.clone(), containerizer, launcher.networks.clone(), access.clone());
@@ -241,9 +245,9 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
         events: events.clone(),
         sessions: Arc::default(),
         inputs: Arc::default(),
-        started: unix_time::now().as_secs_f64(),
+        start_time: unix_time::now().as_secs_f64(),
         hosts: Hosts::new(launcher.config.allowed_hosts.iter().chain([&launcher.config.hostname])),
-        secret,
+        agent_token,
         access: access.clone(),
         usage_sampler: driver.usage_sampler(),
     };
@@ -267,7 +271,7 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
     let stop_forwarder = tokio::spawn(async move {
         while let Some(stop_mode) = stop.recv().await {
             let event = match stop_mode {
-                Stop::LeaveTasks => Event::Stop,
+                Stop::KeepTasks => Event::Stop,
                 Stop::KillTasks => Event::Input(Input::Leave),
             };
             let _ = events.send(event).await;
@@ -360,7 +364,7 @@ async fn recover(
         core.step(clock.now(), joined, &mut effects);
     }
     for (container, recovered) in found.into_iter().chain(missing) {
-        core.step(clock.now(), Input::Found(container, recovered), &mut effects);
+        core.step(clock.now(), Input::Recovered(container, recovered), &mut effects);
     }
     if config.disk_is_detected {
         capacity::raise_disk(&mut core);
@@ -383,14 +387,14 @@ fn handle_signals(stop_tasks: bool) -> io::Result<mpsc::Receiver<Stop>> {
         let mut is_stopping = false;
         loop {
             let stop_mode = tokio::select! {
-                _ = terminate.recv() => if stop_tasks && !is_stopping { Stop::KillTasks } else { Stop::LeaveTasks },
-                _ = interrupt.recv() => if stop_tasks && !is_stopping { Stop::KillTasks } else { Stop::LeaveTasks },
+                _ = terminate.recv() => if stop_tasks && !is_stopping { Stop::KillTasks } else { Stop::KeepTasks },
+                _ = interrupt.recv() => if stop_tasks && !is_stopping { Stop::KillTasks } else { Stop::KeepTasks },
                 _ = leave.recv() => Stop::KillTasks,
             };
             is_stopping = true;
             let tasks = match stop_mode {
                 Stop::KillTasks => "end",
-                Stop::LeaveTasks => "run on",
+                Stop::KeepTasks => "run on",
             };
             tracing::info!(tasks, "received a stop signal");
             if stop.send(stop_mode).await.is_err() {

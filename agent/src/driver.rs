@@ -85,8 +85,8 @@ impl Driver {
         }
         for (name, executor) in core.executors() {
             if let Ok(path) = layout.sandbox(&name.framework, &name.executor, executor.container.as_str()) {
-                let parts = core.executor_resources(name).map_or_else(Vec::new, |size| size.parts);
-                let resources = parts.iter().flat_map(|part| &part.resources);
+                let shares = core.executor_resources(name).map_or_else(Vec::new, |size| size.shares);
+                let resources = shares.iter().flat_map(|share| &share.resources);
                 sandboxes.insert(executor.container.clone(), Sandbox::new(path, resources));
             }
         }
@@ -134,7 +134,7 @@ impl Driver {
         tokio::spawn(full_disk::watch(work_dir, changes));
         self.dispatch_effects(initial_effects);
         while !self.stopped {
-            let mut wake = self.clock.instant(self.core.wake());
+            let mut wake = self.clock.instant(self.core.next_wakeup());
             if let Some(flush_at) = self.checkpoint.flush_at() {
                 wake = wake.min(flush_at);
             }
@@ -169,7 +169,7 @@ impl Driver {
     fn handle_event(&mut self, event: Event) {
         match event {
             Event::Input(input) => {
-                if let Input::Detached(session) = &input
+                if let Input::Disconnected(session) = &input
                     && self.stream.as_ref().is_some_and(|stream| stream.session == *session)
                 {
                     self.stream = None;
@@ -190,10 +190,10 @@ impl Driver {
                     self.report_disk();
                 }
             }
-            Event::Attached(stream) => {
+            Event::Connected(stream) => {
                 let session = stream.session;
                 self.stream = Some(stream);
-                self.step(Input::Attached(session));
+                self.step(Input::Connected(session));
             }
             Event::Executor {
                 token,
@@ -401,12 +401,12 @@ impl Driver {
         };
         let framework = request.framework.id.as_ref().map_or("", |id| &id.value);
         let layout = &self.launcher.layout;
-        let parts = request.executor.iter().flat_map(|executor| &executor.size.parts);
+        let shares = request.executor.iter().flat_map(|executor| &executor.size.shares);
         let resources = request
             .task
             .resources
             .iter()
-            .chain(parts.flat_map(|part| &part.resources));
+            .chain(shares.flat_map(|share| &share.resources));
         if let Ok(path) = launcher::sandbox_path(layout, framework, &request.task, &request.container) {
             let sandbox = Sandbox::new(path, resources.clone());
             self.sandboxes.insert(request.container.clone(), sandbox);
@@ -463,7 +463,7 @@ impl Driver {
             self.executors.streams.insert(number, events);
             tokio::spawn(async move {
                 watched.closed().await;
-                let _ = inbox.send(Event::Input(Input::ExecutorDetached(number))).await;
+                let _ = inbox.send(Event::Input(Input::ExecutorDisconnected(number))).await;
             });
             number
         });

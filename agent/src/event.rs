@@ -10,7 +10,7 @@ use crate::spec::ContainerId;
 #[allow(clippy::large_enum_variant, reason = "events are moved once, and most are messages")]
 pub(crate) enum Event {
     Input(Input),
-    Attached(Stream),
+    Connected(Stream),
     /// A call from an executor. `events` is the stream of a SUBSCRIBE.
     Executor {
         token: String,

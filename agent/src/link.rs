@@ -121,7 +121,7 @@ async fn attach(
         outbound,
         open,
     };
-    if events.send(Event::Attached(stream)).await.is_err() {
+    if events.send(Event::Connected(stream)).await.is_err() {
         return Disconnect::unreachable("the agent is stopping");
     }
     let mut registered = false;
@@ -129,7 +129,7 @@ async fn attach(
         disconnect = receive(channel, outbound_receiver, (session, identity), cluster, events, &mut registered) => disconnect,
         _ = closed => Disconnect::unreachable("the agent closed the stream"),
     };
-    let _ = events.send(Event::Input(Input::Detached(session))).await;
+    let _ = events.send(Event::Input(Input::Disconnected(session))).await;
     match registered {
         true => Disconnect {
             failure: MasterFailure::SessionLost,
@@ -163,7 +163,9 @@ async fn receive(
         Err(_) => return Disconnect::unreachable("the master did not respond"),
     };
     let master_cluster = response.metadata().get(CLUSTER);
-    let master_cluster = master_cluster.and_then(|master_cluster| master_cluster.to_str().ok()).map(str::to_owned);
+    let master_cluster = master_cluster
+        .and_then(|master_cluster| master_cluster.to_str().ok())
+        .map(str::to_owned);
     let mut messages = response.into_inner();
     loop {
         let message: MasterMessage = match proffer_http::timeout(timeout, messages.message()).await {

@@ -189,7 +189,7 @@ pub struct ImageRoot {
     pub working_directory: PathBuf,
     /// True if the layers are known to contain the working directory and the standard mount points.
     #[serde(default)]
-    pub has_places: bool,
+    pub has_mount_points: bool,
     /// The host's ID range for the image's users; `None` without a user namespace.
     pub ids: Option<IdRange>,
     /// True if the program is process 1 of a pid namespace.
@@ -212,7 +212,7 @@ impl ImageRoot {
     pub(crate) fn create_writable_layer(&self, sandbox: &Path) -> std::io::Result<()> {
         let upper = self.upper(sandbox);
         upper.create()?;
-        match self.has_places {
+        match self.has_mount_points {
             true => Ok(()),
             false => upper.create_mount_points(&self.working_directory),
         }

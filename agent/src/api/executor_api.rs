@@ -1,12 +1,12 @@
 //! The executor API: the gRPC service `Executor` and HTTP at `/api/v1/executor`, on the agent's port and on a Unix
 //! socket.
 //!
-//! An executor sends the token from its environment as `authorization: Bearer`. Executors written for Mesos may send
-//! none; the kernel then reports whether the caller is in the executor's container. If the cluster requires
-//! authentication, a caller with a token must also be in a container, so a leaked token is useless elsewhere.
+//! An executor sends the token from its environment as `authorization: Bearer`. Executors written for Mesos may send no
+//! token. The agent then asks the kernel whether the caller runs in the executor's container. If the cluster requires
+//! authentication, a caller with a token must also run in a container, so a leaked token is useless elsewhere.
 //!
 //! The response to SUBSCRIBE is an event stream, framed as RecordIO over HTTP. Any other call gets its response once
-//! its effects are in the journal.
+//! its effects are in the agent's journal.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -40,10 +40,10 @@ const EVENTS_MAX: usize = 1024;
 /// The heartbeat interval of an idle stream.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The size limit of a call. A resubscribing executor sends all of its tasks.
+/// The size limit of a call. It is large because a resubscribing executor sends all of its tasks.
 const BODY_BYTES_MAX: usize = 16 << 20;
 
-/// Forwards calls to the driver.
+/// The request handler, which forwards calls to the agent's event loop through `inbox`.
 #[derive(Clone)]
 struct Api {
     inbox: mpsc::Sender<event::Event>,
@@ -54,9 +54,10 @@ struct Api {
 
 /// The identity of a caller.
 struct Credentials {
-    /// Empty if the caller sent none.
+    /// The bearer token; empty if the caller sent none.
     token: String,
-    /// The caller's container, if it is needed and known.
+    /// The container in which the caller runs. It is looked up only if the caller sent no token or the cluster requires
+    /// authentication.
     container: Option<ContainerId>,
 }
 

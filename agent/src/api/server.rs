@@ -2,7 +2,7 @@
 //! JSON endpoints.
 //!
 //! Each endpoint also has Mesos-compatible aliases (see `mesos_paths`). Health probes and executor calls skip operator
-//! authorization; for all else see `authorization`. Cross-site requests from browsers are rejected.
+//! authorization; the module `authorization` checks all other requests. Cross-site requests from browsers are rejected.
 
 mod authorization;
 mod calls;
@@ -53,10 +53,10 @@ pub(crate) struct Api {
     pub(crate) sessions: Arc<Sessions>,
     pub(crate) inputs: Arc<TaskInputs>,
     /// The agent's start time, in seconds since the Unix epoch.
-    pub(crate) started: f64,
+    pub(crate) start_time: f64,
     pub(crate) hosts: Hosts,
-    /// The agent's token, which callers without a scoped token need for exec and attach.
-    pub(crate) secret: AgentToken,
+    /// The secret from `--token-file`. Callers without a scoped token from the masters need it for exec and attach.
+    pub(crate) agent_token: AgentToken,
     pub(crate) access: Access,
     pub(crate) usage_sampler: UsageSampler,
 }
@@ -71,12 +71,12 @@ pub(crate) fn router(api: Api, executor_api: axum::Router) -> axum::Router {
         .route("/livez", get(health::live))
         .route("/readyz", get(health::ready))
         .route("/version", get(health::version))
-        .route("/state", get(state::page))
-        .route("/flags", get(state::flags_page))
-        .route("/containers", get(containers::page))
-        .route("/monitor/statistics", get(containers::statistics_page))
-        .route("/monitor/usage", get(usage::page))
-        .route("/metrics", get(prometheus::page))
+        .route("/state", get(state::get_state))
+        .route("/flags", get(state::get_flags))
+        .route("/containers", get(containers::get_containers))
+        .route("/monitor/statistics", get(containers::get_statistics))
+        .route("/monitor/usage", get(usage::get_usage))
+        .route("/metrics", get(prometheus::get_metrics))
         .route("/metrics/snapshot", get(metrics::snapshot))
         .route("/files/browse", get(files::browse))
         .route("/files/read", get(files::read))
@@ -104,7 +104,8 @@ async fn guard(
         return rejection_response(rejection);
     }
     let path = request.uri().path();
-    // Load balancers and systemd have no credential. Containers get only `/health`.
+    // Load balancers and systemd have no credential, so the probes are public. Callers in containers may use only
+    // `/health`.
     let is_public = path == "/health"
         || matches!(path, "/livez" | "/readyz")
             && !caller.may_be_in_container(api.launcher.containerizer.hierarchy(), &api.launcher.networks);

@@ -1,7 +1,9 @@
-//! The cluster's access policy, as last received from the masters.
+//! The cluster's access policy, as last received from the masters: whether callers must authenticate, which tokens may
+//! read metrics, and which principals were revoked.
 //!
 //! The policy is stored on disk, so an agent that starts while no master responds still requires authentication. Scoped
-//! tokens expire by the masters' clock, because this host's may be wrong.
+//! tokens (short-lived tokens that the masters issue for this agent) expire by the masters' clock, because this host's
+//! clock may be wrong.
 
 use std::io;
 use std::path::PathBuf;
@@ -17,7 +19,8 @@ use proffer_units::unix_time;
 use rustls::ServerConfig;
 use tokio::sync::broadcast;
 
-/// The capacity of the revocation channel. A subscriber that lags behind treats its caller as revoked.
+/// The capacity of the channel that broadcasts revoked principals to requests in progress. A request that misses a
+/// broadcast treats its own principal as revoked.
 const REVOCATIONS_MAX: usize = 64;
 
 /// A cheaply cloneable handle to the policy.
@@ -32,7 +35,7 @@ struct Inner {
     removed: broadcast::Sender<Arc<[String]>>,
 }
 
-/// The TLS settings and the token verifier of the agent's certificate.
+/// The TLS server settings and the token verifier, both derived from the agent's certificate.
 #[derive(Debug)]
 struct Certificate {
     settings: Arc<ServerConfig>,
@@ -42,7 +45,7 @@ struct Certificate {
 #[derive(Debug, Default)]
 struct ReceivedPolicy {
     access: link::Access,
-    /// The masters' time, and when it was received.
+    /// The local instant at which a master last sent its time, and that time in milliseconds since the Unix epoch.
     time: Option<(Instant, i64)>,
 }
 

@@ -1,9 +1,9 @@
 //! The origin of a caller: one of the agent's containers, or outside them.
 //!
-//! Most containers share the host network, so an address does not identify them. A local TCP caller is looked up by the
-//! cgroup in which its socket was created, which holds even if the socket was passed on. A container with its own
-//! network is identified by its address, and a caller on the executor socket by its process's cgroup. A caller of
-//! unknown origin is treated as being in a container.
+//! Most containers share the host network, so an IP address does not identify them. For a local TCP caller, the kernel
+//! reports the cgroup in which the socket was created, even if the socket was later passed to another process. A
+//! container with its own network is identified by its IP address. A caller on the executors' Unix socket is identified
+//! by the cgroup of its process. A caller of unknown origin is treated as being in a container.
 
 use std::net::SocketAddr;
 use std::os::fd::AsRawFd;
@@ -21,9 +21,9 @@ use crate::spec::ContainerId;
 /// The peer of a connection.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Caller {
-    /// Its address, and the agent's.
+    /// The peer's address and the agent's local address; `None` on the Unix socket.
     addresses: Option<(SocketAddr, SocketAddr)>,
-    /// Its v2 cgroup, if it calls on the executor socket.
+    /// The cgroup v2 path of the peer's process, if it calls on the Unix socket.
     cgroup: Option<String>,
     is_encrypted: bool,
     origin: Arc<OnceLock<CallerOrigin>>,
@@ -34,7 +34,8 @@ pub(crate) struct Caller {
 enum CallerOrigin {
     /// On another host, or on this one outside all containers.
     Outside,
-    /// In this container. An exec'd program has its own cgroup and so a different ID.
+    /// In the container with this ID. A program that an operator execs in a container has its own cgroup, and so a
+    /// different ID.
     Container(ContainerId),
     Unknown,
 }
@@ -64,7 +65,7 @@ impl Caller {
         }
     }
 
-    /// Returns true if it is, or may be, in one of the agent's containers.
+    /// Returns true unless the caller is known to be outside all of the agent's containers.
     pub(crate) fn may_be_in_container(&self, hierarchy: Option<&Hierarchy>, networks: &Networks) -> bool {
         *self.locate(hierarchy, networks) != CallerOrigin::Outside
     }
@@ -73,7 +74,7 @@ impl Caller {
         self.is_encrypted
     }
 
-    /// Returns true if it is on this machine, in a container or not.
+    /// Returns true if the caller runs on this machine, in a container or not.
     pub(crate) fn is_on_this_host(&self, hierarchy: Option<&Hierarchy>, networks: &Networks) -> bool {
         self.addresses.is_none_or(|(caller, _)| is_local(caller)) || self.may_be_in_container(hierarchy, networks)
     }
@@ -86,11 +87,11 @@ impl Caller {
         }
     }
 
-    /// Queries the kernel once per connection.
+    /// Returns the caller's origin. The kernel is queried once per connection.
     fn locate(&self, hierarchy: Option<&Hierarchy>, networks: &Networks) -> &CallerOrigin {
         self.origin.get_or_init(|| {
             if let (Some(cgroup), Some(hierarchy)) = (&self.cgroup, hierarchy) {
-                return classify_cgroup(&hierarchy.mounted(cgroup), hierarchy.root());
+                return classify_cgroup(&hierarchy.absolute_path(cgroup), hierarchy.root());
             }
             let Some((caller, local)) = self.addresses else {
                 return CallerOrigin::Unknown;

@@ -47,13 +47,14 @@ fn disk_mebibytes(layout: &Layout) -> io::Result<u64> {
     let status = rustix::fs::statvfs(layout.work_dir())?;
     let mebibytes = |blocks: u64| (blocks * status.f_frsize) >> 20;
     let (size, free) = (mebibytes(status.f_blocks), mebibytes(status.f_bavail));
-    let stored = std::fs::read_to_string(layout.disk_of_others());
+    let stored = std::fs::read_to_string(layout.non_agent_disk_usage());
     let used_by_others = match stored.ok().and_then(|text| text.trim().parse().ok()) {
         Some(used_by_others) => used_by_others,
         None => {
             let (work_dir_bytes, is_complete) = du::measure_within(layout.work_dir(), MEASURE_TIMEOUT)?;
             let used_by_others = size.saturating_sub(free).saturating_sub(work_dir_bytes >> 20);
-            if is_complete && let Err(error) = std::fs::write(layout.disk_of_others(), used_by_others.to_string()) {
+            if is_complete && let Err(error) = std::fs::write(layout.non_agent_disk_usage(), used_by_others.to_string())
+            {
                 tracing::warn!(%error, "failed to save how much of the disk other programs use");
             }
             used_by_others
@@ -87,14 +88,14 @@ mod tests {
             (status.f_blocks * status.f_frsize) >> 20
         };
         let first = disk_mebibytes(&layout).unwrap();
-        let used_by_others: u64 = std::fs::read_to_string(layout.disk_of_others())
+        let used_by_others: u64 = std::fs::read_to_string(layout.non_agent_disk_usage())
             .unwrap()
             .parse()
             .unwrap();
         assert_eq!(first, subtract_reserve(size() - used_by_others, 5 * 1024));
         std::fs::write(directory.path().join("sandbox"), vec![1; 8 << 20]).unwrap();
         assert_eq!(disk_mebibytes(&layout).unwrap(), first);
-        std::fs::write(layout.disk_of_others(), (size() - 100).to_string()).unwrap();
+        std::fs::write(layout.non_agent_disk_usage(), (size() - 100).to_string()).unwrap();
         assert_eq!(disk_mebibytes(&layout).unwrap(), 50);
     }
 }

@@ -50,7 +50,7 @@ fn launch_task(
         framework: name.framework.clone(),
         task,
         container: core.ids.container(),
-        at: now.0,
+        accepted_at: now.0,
         ..Launch::default()
     };
     let mut accepted = Task::new(&record);

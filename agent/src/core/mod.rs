@@ -94,9 +94,9 @@ pub trait IdGenerator: Send {
 #[allow(clippy::large_enum_variant, reason = "inputs are moved once, and most are messages")]
 pub enum Input {
     /// A stream to a master was opened.
-    Attached(u64),
+    Connected(u64),
     /// The stream to the master was closed.
-    Detached(u64),
+    Disconnected(u64),
     /// The cluster ID of the master that admits the agent. It precedes that master's message.
     Cluster(String),
     /// A message from the master, on the stream with this number.
@@ -110,7 +110,7 @@ pub enum Input {
     /// All processes of a container have exited.
     Exited(ContainerId, Exit),
     /// The recovered state of a container from the previous agent process.
-    Found(ContainerId, Recovered),
+    Recovered(ContainerId, Recovered),
     /// A container or pod has joined these networks. Arrives before its program starts.
     Joined(ContainerId, Vec<v1::NetworkInfo>),
     Attributes(Vec<v1::Attribute>),
@@ -122,7 +122,7 @@ pub enum Input {
     /// A call from an executor, to be answered by [`Effect::Respond`].
     Executor(ExecutorCall),
     /// An executor's event stream was closed.
-    ExecutorDetached(u64),
+    ExecutorDisconnected(u64),
     /// The time that [`Core::wake`] returned has come.
     Tick,
     /// Kill all tasks and leave the cluster.
@@ -212,7 +212,7 @@ pub struct ResizeRequest {
     pub executor: ExecutorName,
     pub container: ContainerId,
     /// Resources and limits of the executor and of each of its tasks.
-    pub parts: Vec<ResourceShare>,
+    pub shares: Vec<ResourceShare>,
 }
 
 /// The resources of one task, or of an executor without its tasks.
@@ -287,8 +287,8 @@ impl Core {
     /// Applies one input, and appends the resulting effects in execution order.
     pub fn step(&mut self, now: Timestamp, input: Input, effects: &mut Vec<Effect>) {
         match input {
-            Input::Attached(session) => register::attached(self, now, session, effects),
-            Input::Detached(session) => register::detached(self, now, session, effects),
+            Input::Connected(session) => register::connected(self, now, session, effects),
+            Input::Disconnected(session) => register::disconnected(self, now, session, effects),
             Input::Cluster(id) => register::cluster(self, id, effects),
             Input::Message(session, message) => self.message(now, session, message, effects),
             Input::Launched(container, result) => match self.containers.get(&container).cloned() {
@@ -313,9 +313,9 @@ impl Core {
                 Some(Owner::Executor(name)) => executors::exited(self, now, &name, &exit, effects),
                 None => {}
             },
-            Input::Found(container, found) => match self.containers.get(&container).cloned() {
-                Some(Owner::Task(name)) => recover::found(self, now, &name, &container, found, effects),
-                Some(Owner::Executor(name)) => executors::found(self, now, &name, found, effects),
+            Input::Recovered(container, found) => match self.containers.get(&container).cloned() {
+                Some(Owner::Task(name)) => recover::recovered(self, now, &name, &container, found, effects),
+                Some(Owner::Executor(name)) => executors::recovered(self, now, &name, found, effects),
                 None => {}
             },
             Input::Attributes(attributes) => register::attributes(self, attributes, effects),
@@ -332,7 +332,7 @@ impl Core {
             }
             Input::VolumesApplied(applied) => volumes::handle_applied(self, applied, effects),
             Input::Executor(call) => executors::call(self, now, call, effects),
-            Input::ExecutorDetached(stream) => executors::detached(self, now, stream),
+            Input::ExecutorDisconnected(stream) => executors::disconnected(self, now, stream),
             Input::Tick => self.tick(now, effects),
             Input::Leave => terminate::leave(self, now, effects),
         }
@@ -367,9 +367,9 @@ impl Core {
         )
     }
 
-    pub fn wake(&self) -> Option<Timestamp> {
+    pub fn next_wakeup(&self) -> Option<Timestamp> {
         let timer = self.timers.first().map(|(at, _)| *at);
-        timer.into_iter().chain(self.checks.wake()).min()
+        timer.into_iter().chain(self.checks.next_wakeup()).min()
     }
 
     /// Returns the agent ID, once a master has assigned it.
@@ -423,7 +423,7 @@ impl Core {
     }
 
     /// Returns the containers that may be running or starting.
-    pub(crate) fn containers_alive(&self) -> HashSet<ContainerId> {
+    pub(crate) fn live_containers(&self) -> HashSet<ContainerId> {
         let tasks = self.tasks.values().filter(|task| task.is_alive());
         let tasks = tasks.map(|task| task.container.clone());
         let executors = self.executors.values().map(|executor| executor.container.clone());

@@ -23,7 +23,7 @@ use crate::storage::checkpoint::state::{SavedState, SavedTask};
 
 impl Core {
     /// Restores the core from the journal. Also returns the containers for which the driver must send
-    /// [`Input::Found`](super::Input::Found).
+    /// [`Input::Recovered`](super::Input::Recovered).
     pub fn recover(
         settings: Settings,
         ids: Box<dyn IdGenerator>,
@@ -93,7 +93,7 @@ impl Core {
 }
 
 /// Handles the recovered state of a task's container.
-pub(super) fn found(
+pub(super) fn recovered(
     core: &mut Core,
     now: Timestamp,
     name: &TaskName,

@@ -20,7 +20,7 @@ pub(crate) const CAPABILITIES: [capability::Type; 5] = [
 ];
 
 /// Sends `Register` on a new stream.
-pub(super) fn attached(core: &mut Core, now: Timestamp, session: u64, effects: &mut Vec<Effect>) {
+pub(super) fn connected(core: &mut Core, now: Timestamp, session: u64, effects: &mut Vec<Effect>) {
     core.session = Session::None;
     core.unreported.clear();
     status_updates::remove_all_muted(core, now, effects);
@@ -60,7 +60,7 @@ pub(super) fn attached(core: &mut Core, now: Timestamp, session: u64, effects: &
     effects.push(send(session, agent_message::Body::Register(register)));
 }
 
-pub(super) fn detached(core: &mut Core, now: Timestamp, session: u64, effects: &mut Vec<Effect>) {
+pub(super) fn disconnected(core: &mut Core, now: Timestamp, session: u64, effects: &mut Vec<Effect>) {
     match core.session {
         Session::Registering(current) | Session::Registered(current) if current == session => {
             core.session = Session::None;

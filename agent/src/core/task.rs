@@ -111,7 +111,7 @@ impl Task {
             info: launch.task.clone(),
             container: ContainerId(launch.container.clone()),
             phase: Phase::Launching { cancelled: None },
-            launched_at: Timestamp(launch.at),
+            launched_at: Timestamp(launch.accepted_at),
             updates: VecDeque::new(),
             latest: v1::TaskState::TaskStaging,
             image: None,

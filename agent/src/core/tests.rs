@@ -160,8 +160,8 @@ impl World {
             return input;
         }
         let body = match verb {
-            "attach" => return Input::Attached(1),
-            "detach" => return Input::Detached(1),
+            "attach" => return Input::Connected(1),
+            "detach" => return Input::Disconnected(1),
             "tick" => return Input::Tick,
             "leave" => return Input::Leave,
             "started" => return Input::Launched(container(), Ok(arguments[1].parse().unwrap())),
@@ -180,7 +180,7 @@ impl World {
                     "running" => Recovered::Running { pid: 99 },
                     _ => Recovered::Exited(exit(&arguments[1..])),
                 };
-                return Input::Found(container(), found);
+                return Input::Recovered(container(), found);
             }
             "registered" => {
                 let agent_id = v1::AgentId { value: "a1".into() };
@@ -236,7 +236,7 @@ impl World {
             Effect::Destroy(container) => format!("destroy {container}"),
             Effect::Check(order) => format!("check {} {} {}", order.container, kind(order.kind), order.number),
             Effect::Release(container) => format!("release {container}"),
-            Effect::Resize(order) => format!("resize {} to {} parts", order.container, order.parts.len()),
+            Effect::Resize(order) => format!("resize {} to {} parts", order.container, order.shares.len()),
             Effect::ReleasePod(pod) => format!("release pod {pod}"),
             Effect::ApplyVolumes(wanted) => format!("lay out {}", wanted.version),
             Effect::Respond(_, Ok(())) => "answer".into(),

@@ -1,8 +1,14 @@
-//! Persistent volumes: the state that the master requests, and the validation of mounts.
+//! Persistent volumes: reconciles the volumes in the agent's journal with those that the master requests, and validates
+//! the volume mounts of tasks.
 //!
-//! The master sends the full layout, and again at every registration. A listed volume is the existing one unless the
-//! layout also marks that one as destroyed. Unlisted volumes are left alone. Data is thus removed only when the master
-//! explicitly destroys a journaled volume, never because either side lost state.
+//! A *layout* is the master's versioned list of all volumes that should exist on this agent, plus those that it has
+//! destroyed. The master sends the layout after every change and at every registration. Versions are comparable only
+//! within one *admission*, the period since the master last admitted this agent to the cluster. The protocol calls the
+//! admission `lineage`.
+//!
+//! A volume in the layout keeps its existing data, unless the layout also lists an earlier volume of that name as
+//! destroyed; then it is created empty. A volume that the layout does not mention keeps its data too. Data is thus
+//! removed only when the master explicitly destroys a volume, never because the master or the agent lost state.
 
 use proffer_proto::link::{self, LayoutApplied, agent_message};
 use proffer_proto::v1;
@@ -10,12 +16,12 @@ use proffer_proto::v1;
 use super::{Core, Effect, Session, send};
 use crate::storage::checkpoint::record::{RecordBody, Volume, VolumeFailure, Volumes};
 
-/// The number of failures to keep.
+/// The number of recent volume failures that are kept and reported to the master.
 const FAILURES_MAX: usize = 64;
 
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct VolumesApplied {
-    /// The requested layout.
+    /// The volumes that the layout requested.
     pub desired: Volumes,
     pub failures: Vec<VolumeFailure>,
     /// The volumes from `destroyed` whose data was removed.
@@ -31,16 +37,20 @@ pub struct VolumeMount {
 }
 
 pub(super) fn handle_layout(core: &mut Core, layout: link::Layout, effects: &mut Vec<Effect>) {
-    let same_admission = core.volumes.as_ref().filter(|known| known.admission == layout.lineage);
-    if same_admission.is_some_and(|known| known.version > layout.version) {
+    let admission = layout.lineage;
+    let same_admission = core
+        .volumes
+        .as_ref()
+        .filter(|journaled| journaled.admission == admission);
+    if same_admission.is_some_and(|journaled| journaled.version > layout.version) {
         tracing::error!(
             version = layout.version,
             "ignored an outdated volume layout from the master"
         );
         return;
     }
-    let known = same_admission.cloned();
-    if let Some(other) = core.volumes.as_ref().filter(|_| known.is_none()) {
+    let journaled = same_admission.cloned();
+    if let Some(other) = core.volumes.as_ref().filter(|_| journaled.is_none()) {
         for volume in &other.volumes {
             tracing::warn!(
                 role = volume.role,
@@ -49,24 +59,24 @@ pub(super) fn handle_layout(core: &mut Core, layout: link::Layout, effects: &mut
             );
         }
     }
-    let next = merge_layout(known.clone().unwrap_or_default(), &layout);
-    if known.as_ref() != Some(&next) {
+    let next = merge_layout(journaled.clone().unwrap_or_default(), &layout);
+    if journaled.as_ref() != Some(&next) {
         effects.push(Effect::Checkpoint(RecordBody::Volumes(next.clone()).into()));
     }
     core.volumes = Some(next.clone());
     effects.push(Effect::ApplyVolumes(next));
 }
 
-/// Merges a layout into the known volumes.
-fn merge_layout(known: Volumes, layout: &link::Layout) -> Volumes {
+/// Returns the journaled volumes after applying a layout to them.
+fn merge_layout(journaled: Volumes, layout: &link::Layout) -> Volumes {
     let has_name = |volume: &Volume, name: &(String, String)| volume.role == name.0 && volume.id == name.1;
     let mut next = Volumes {
         admission: layout.lineage,
         version: layout.version,
         volumes: Vec::new(),
-        ..known.clone()
+        ..journaled.clone()
     };
-    for volume in &known.volumes {
+    for volume in &journaled.volumes {
         let destroyed = layout.destroyed.iter().filter_map(|destroyed| {
             let (name, _) = parse_volume(&destroyed.volume)?;
             (has_name(volume, &name) && volume.created_version < destroyed.version).then_some(destroyed.version)
@@ -79,7 +89,7 @@ fn merge_layout(known: Volumes, layout: &link::Layout) -> Volumes {
         }
     }
     for (name, bytes) in layout.resources.iter().filter_map(parse_volume) {
-        let existing = known.volumes.iter().find(|volume| has_name(volume, &name));
+        let existing = journaled.volumes.iter().find(|volume| has_name(volume, &name));
         let existing = existing.filter(|existing| {
             !next
                 .destroyed
@@ -129,10 +139,10 @@ pub(super) fn handle_applied(core: &mut Core, result: VolumesApplied, effects: &
         .destroyed
         .retain(|destroyed| !result.removed.contains(destroyed));
     for failure in result.failures {
-        let known = |stored: &VolumeFailure| {
+        let journaled = |stored: &VolumeFailure| {
             (&stored.role, &stored.id, stored.version) == (&failure.role, &failure.id, failure.version)
         };
-        if !volumes.failures.iter().any(known) {
+        if !volumes.failures.iter().any(journaled) {
             volumes.failures.push(failure);
         }
     }

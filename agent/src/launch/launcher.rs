@@ -236,13 +236,17 @@ impl Launcher {
 
     /// Creates the task's pod, or grows it by the task's resources. Does nothing for a task outside a pod.
     fn join_pod(&self, request: &LaunchRequest, spec: &ContainerSpec) -> Result<(), LaunchFailure> {
-        let Some(executor) = request.executor.as_ref().filter(|executor| executor.start == Start::Task) else {
+        let Some(executor) = request
+            .executor
+            .as_ref()
+            .filter(|executor| executor.start == Start::Task)
+        else {
             return Ok(());
         };
         // Devices are assigned to the pod's containers, not to the pod.
         let resources = Resources {
             devices: BTreeMap::new(),
-            ..self.total_resources(&executor.size.parts).map_err(invalid)?
+            ..self.total_resources(&executor.size.shares).map_err(invalid)?
         };
         if let Some(sandbox) = spec.shared.as_deref().and_then(Path::parent) {
             // A container with an image has its sandbox mounted, so the image's user needs no access to the host path.
@@ -292,8 +296,8 @@ impl Launcher {
     }
 
     /// Sums the resources of an executor and its tasks.
-    fn total_resources(&self, parts: &[ResourceShare]) -> Result<Resources, String> {
-        task_spec::sum(parts, self.config.pids_max, &self.config.policy.devices)
+    fn total_resources(&self, shares: &[ResourceShare]) -> Result<Resources, String> {
+        task_spec::sum(shares, self.config.pids_max, &self.config.policy.devices)
     }
 }
 

@@ -36,14 +36,16 @@ pub(crate) struct PersistentVolumes {
 
 impl PersistentVolumes {
     /// Chooses the quota back end, and logs unknown volumes.
-    pub(crate) fn open(layout: &Layout, choice: Choice, known: Option<&Volumes>) -> io::Result<Self> {
+    pub(crate) fn open(layout: &Layout, choice: Choice, journaled: Option<&Volumes>) -> io::Result<Self> {
         let disk = Disk::open_for_volumes(&layout.volumes(), layout.volume_images(), choice)?;
-        let known = known
+        let journaled = journaled
             .iter()
-            .flat_map(|known| known.volumes.iter().chain(&known.destroyed));
-        let known: BTreeSet<PathBuf> = known.filter_map(|volume| volume_path(layout, volume).ok()).collect();
+            .flat_map(|journaled| journaled.volumes.iter().chain(&journaled.destroyed));
+        let journaled: BTreeSet<PathBuf> = journaled
+            .filter_map(|volume| volume_path(layout, volume).ok())
+            .collect();
         for path in list_volumes(&layout.volumes())? {
-            if !known.contains(&path) {
+            if !journaled.contains(&path) {
                 tracing::warn!(
                     path = %path.display(),
                     "found an unknown persistent volume; its data is kept"

@@ -105,10 +105,10 @@ pub(crate) fn role<'a>(resources: &'a [v1::Resource], framework: &'a v1::Framewo
 }
 
 /// Sums the resources of an executor and its tasks. One unlimited share makes the sum unlimited.
-pub(crate) fn sum(parts: &[ResourceShare], pids_max: u64, devices: &[DeviceUnit]) -> Result<Resources, String> {
+pub(crate) fn sum(shares: &[ResourceShare], pids_max: u64, devices: &[DeviceUnit]) -> Result<Resources, String> {
     let mut sum = Resources::default();
     let mut limits = (Some(0), Some(0));
-    for part in parts {
+    for part in shares {
         let share = with_limits(requested(&part.resources, devices)?, &part.limits)?;
         sum.cpus_thousandths += share.cpus_thousandths;
         sum.cpus_revocable_thousandths += share.cpus_revocable_thousandths;
@@ -120,13 +120,13 @@ pub(crate) fn sum(parts: &[ResourceShare], pids_max: u64, devices: &[DeviceUnit]
         limits.0 = add(limits.0, share.cpus_limit, share.cpus_thousandths);
         limits.1 = add(limits.1, share.memory_limit, share.memory_bytes);
     }
-    sum.disk_bytes = executor_disk_bytes(parts)?;
+    sum.disk_bytes = executor_disk_bytes(shares)?;
     sum.memory_bytes = sum.memory_bytes.max(EXECUTOR_MEMORY_BYTES_MIN);
     sum.cpus_thousandths = sum.cpus_thousandths.max(EXECUTOR_CPUS_THOUSANDTHS_MIN);
     let limit = |limit: Option<u64>, minimum| limit.map_or(Limit::Unlimited, |limit| Limit::At(limit.max(minimum)));
     sum.cpus_limit = limit(limits.0, EXECUTOR_CPUS_THOUSANDTHS_MIN);
     sum.memory_limit = limit(limits.1, EXECUTOR_MEMORY_BYTES_MIN);
-    sum.pids_max = Some(pids_max.saturating_mul(parts.len() as u64));
+    sum.pids_max = Some(pids_max.saturating_mul(shares.len() as u64));
     sum.ports.sort_unstable_by_key(|ports| *ports.start());
     Ok(sum)
 }
@@ -199,9 +199,9 @@ pub(crate) fn disk_bytes(resources: &[v1::Resource]) -> Result<Option<u64>, Stri
 }
 
 /// Returns an executor's sandbox limit, if it or one of its tasks requests `disk`.
-pub(crate) fn executor_disk_bytes(parts: &[ResourceShare]) -> Result<Option<u64>, String> {
+pub(crate) fn executor_disk_bytes(shares: &[ResourceShare]) -> Result<Option<u64>, String> {
     let mut total: Option<u64> = None;
-    for part in parts {
+    for part in shares {
         if let Some(bytes) = disk_bytes(&part.resources)? {
             total = Some(total.unwrap_or(0).saturating_add(bytes));
         }
@@ -370,13 +370,13 @@ mod tests {
             limits,
         };
         let limits = BTreeMap::from([("cpus".to_owned(), Scalar { value: 2.0 })]);
-        let parts = [part(0.5, 32.0, BTreeMap::new()), part(1.0, 64.0, limits)];
-        let both = sum(&parts, 100, &[]).unwrap();
+        let shares = [part(0.5, 32.0, BTreeMap::new()), part(1.0, 64.0, limits)];
+        let both = sum(&shares, 100, &[]).unwrap();
         assert_eq!((both.cpus_thousandths, both.cpus_limit), (1500, Limit::At(2500)));
         assert_eq!((both.memory_bytes, both.memory_limit), (96 << 20, Limit::At(96 << 20)));
         assert_eq!(both.pids_max, Some(200));
         let unlimited = BTreeMap::from([("mem".to_owned(), Scalar { value: f64::INFINITY })]);
-        let both = sum(&[parts[0].clone(), part(0.1, 1.0, unlimited)], 1, &[]).unwrap();
+        let both = sum(&[shares[0].clone(), part(0.1, 1.0, unlimited)], 1, &[]).unwrap();
         assert_eq!((both.memory_limit, both.cpus_limit), (Limit::Unlimited, Limit::At(600)));
         let nothing = sum(&[ResourceShare::default()], 1, &[]).unwrap();
         assert_eq!(nothing.memory_limit, Limit::At(EXECUTOR_MEMORY_BYTES_MIN));

@@ -203,7 +203,7 @@ fn limited_directories(core: &Core, layout: &Layout) -> Vec<LimitedDirectory> {
             true => (sandbox.join(SHARED), task_spec::disk_bytes(&executor.info.resources)),
             false => (
                 sandbox,
-                task_spec::executor_disk_bytes(&core.executor_resources(name)?.parts),
+                task_spec::executor_disk_bytes(&core.executor_resources(name)?.shares),
             ),
         };
         Some(LimitedDirectory {

@@ -20,17 +20,17 @@ const DEPTH_MAX: usize = 128;
 
 /// A directory in which to create files safely.
 #[derive(Debug)]
-pub(crate) struct Destination {
+pub(crate) struct ConfinedDirectory {
     root: OwnedFd,
     uid: Uid,
     gid: Gid,
 }
 
-impl Destination {
+impl ConfinedDirectory {
     /// Opens an existing directory, whose own path is trusted.
     pub(crate) fn open(root: &Path, user: &User) -> io::Result<Self> {
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        Ok(Destination {
+        Ok(ConfinedDirectory {
             root: rustix::fs::open(root, flags, Mode::empty())?,
             uid: Uid::from_raw(user.uid),
             gid: Gid::from_raw(user.gid),
@@ -76,7 +76,9 @@ impl Destination {
                 return Err(escape_error(path));
             };
             if depth >= DEPTH_MAX {
-                return Err(io::Error::other(format!("the path is more than {DEPTH_MAX} directories deep")));
+                return Err(io::Error::other(format!(
+                    "the path is more than {DEPTH_MAX} directories deep"
+                )));
             }
             let parent = self.open_directory(&created)?;
             created.push(name);
@@ -215,7 +217,7 @@ mod tests {
 
     use super::*;
 
-    fn destination() -> (tempfile::TempDir, PathBuf, Destination) {
+    fn destination() -> (tempfile::TempDir, PathBuf, ConfinedDirectory) {
         let directory = tempfile::tempdir().unwrap();
         let root = directory.path().join("root");
         std::fs::create_dir(&root).unwrap();
@@ -226,7 +228,7 @@ mod tests {
             gid: own.gid(),
             groups: vec![],
         };
-        let destination = Destination::open(&root, &user).unwrap();
+        let destination = ConfinedDirectory::open(&root, &user).unwrap();
         (directory, root, destination)
     }
 

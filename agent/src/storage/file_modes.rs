@@ -1,4 +1,5 @@
-//! File permissions of the work and runtime directories, and the denial of their contents to tasks.
+//! File permissions of the agent's work directory and runtime directory, and the check that keeps tasks from mounting
+//! or fetching the data of other tasks from these directories.
 
 use std::collections::HashSet;
 use std::io;
@@ -11,10 +12,10 @@ use rustix::fs::Mode;
 use crate::spec::ContainerId;
 use crate::storage::checkpoint::layout::{Layout, TASKS};
 
-/// A directory that others can pass through, but not list.
-pub(crate) const UNLISTED: u32 = 0o711;
-/// Directories of the runtime directory.
-const RUNTIME: [&str; 4] = ["containers", "devices", "networks", "secrets"];
+/// The mode of a directory that other users can pass through, but not list.
+pub(crate) const TRAVERSE_ONLY: u32 = 0o711;
+/// The subdirectories of the runtime directory that only the agent may enter.
+const RUNTIME_SUBDIRS: [&str; 4] = ["containers", "devices", "networks", "secrets"];
 
 /// Replaces the inherited umask, so that each file gets the mode that its creator requests, 0644 or 0755 by default.
 /// This also applies to image files and child processes.
@@ -22,37 +23,48 @@ pub(crate) fn set_umask() {
     rustix::process::umask(Mode::from_raw_mode(0o022));
 }
 
-/// Corrects the modes of existing files at startup. Running containers keep access to their sandbox paths, because an
-/// older agent may have started them without a private view.
-pub(crate) fn correct(layout: &Layout, runtime: &Path, running: &HashSet<ContainerId>, is_private: bool) {
+/// Resets the modes of existing files and directories at startup, because an older agent version may have left them too
+/// permissive.
+///
+/// `hide_sandboxes` is true if each container sees only its own sandbox; the parents of sandboxes are then closed to
+/// other users. The parents of the `running` containers' sandboxes stay traversable: an older agent may have started
+/// these containers without a mount of their sandbox, so they reach it by its host path.
+pub(crate) fn repair_modes(layout: &Layout, runtime: &Path, running: &HashSet<ContainerId>, hide_sandboxes: bool) {
     for directory in [layout.work_dir(), runtime] {
         log_failure(directory, modes::deny_writing(directory));
     }
     let directories = layout.private_directories().into_iter();
-    for directory in directories.chain(RUNTIME.map(|name| runtime.join(name))) {
+    for directory in directories.chain(RUNTIME_SUBDIRS.map(|name| runtime.join(name))) {
         log_failure(&directory, modes::set(&directory, PRIVATE_DIRECTORY));
     }
     // Any process that can open a lock file can take the lock.
-    for file in [layout.lock(), layout.disk_of_others(), runtime.join("lock")] {
+    for file in [layout.lock(), layout.non_agent_disk_usage(), runtime.join("lock")] {
         log_failure(&file, modes::set(&file, PRIVATE_FILE));
     }
     let pods: HashSet<ContainerId> = running.iter().filter_map(ContainerId::pod).collect();
-    let (sandboxes, parent_mode) = (layout.sandboxes(), if is_private { UNLISTED } else { PUBLIC_DIRECTORY });
+    let (sandboxes, parent_mode) = (
+        layout.sandboxes(),
+        if hide_sandboxes {
+            TRAVERSE_ONLY
+        } else {
+            PUBLIC_DIRECTORY
+        },
+    );
     log_failure(&sandboxes, modes::set(&sandboxes, parent_mode));
     for framework in subdirectories(&sandboxes) {
         log_failure(&framework, modes::set(&framework, parent_mode));
         for task in subdirectories(&framework) {
-            log_failure(&task, correct_task(&task, running, &pods, is_private));
+            log_failure(&task, repair_task_directory(&task, running, &pods, hide_sandboxes));
         }
     }
 }
 
-/// Corrects the parent of a task's or a pod's sandboxes.
-fn correct_task(
+/// Resets the mode of `task`, the directory that holds all sandboxes of one task ID or pod executor ID.
+fn repair_task_directory(
     task: &Path,
     running: &HashSet<ContainerId>,
     pods: &HashSet<ContainerId>,
-    is_private: bool,
+    hide_sandboxes: bool,
 ) -> io::Result<()> {
     let mode = task.metadata()?.mode() & 0o777;
     if mode == PRIVATE_DIRECTORY {
@@ -67,9 +79,9 @@ fn correct_task(
         log_failure(&tasks, modes::deny_writing(&tasks));
     }
     let is_in_use = subdirectories(task).any(|sandbox| is_one_of(running, &sandbox) || is_one_of(pods, &sandbox));
-    match (is_private, is_in_use) {
+    match (hide_sandboxes, is_in_use) {
         (true, false) => modes::set(task, PRIVATE_DIRECTORY),
-        (true, true) => modes::set(task, mode & UNLISTED),
+        (true, true) => modes::set(task, mode & TRAVERSE_ONLY),
         (false, _) => modes::deny_writing(task),
     }
 }
@@ -88,8 +100,9 @@ fn log_failure(path: &Path, result: io::Result<()>) {
     }
 }
 
-/// Denies a canonical path within an agent's sandboxes, volumes, images, downloads or secrets. Only directories below
-/// `allowed` are checked. File permissions are not enough, because teams share Unix users.
+/// Fails if a canonical path is within an agent's sandboxes, volumes, images, downloads or secrets. Only the ancestors
+/// of `path` below `allowed` are checked. File permissions alone do not protect this data, because the tasks of
+/// different teams may run as the same Unix user.
 ///
 /// A work directory is recognized by its contents. That covers the other agents of this host, and bind mounts of it.
 ///
@@ -116,7 +129,7 @@ fn is_agent_data(directory: &Path) -> bool {
     if has_known_name && layout.journal().exists() && layout.sandboxes().exists() {
         return true;
     }
-    let has_known_name = RUNTIME.iter().any(|name| directory.ends_with(name));
+    let has_known_name = RUNTIME_SUBDIRS.iter().any(|name| directory.ends_with(name));
     has_known_name
         && ["lock", "containers", "secrets"]
             .iter()
@@ -149,9 +162,9 @@ mod tests {
         }
         let (layout, running) = (Layout::new(path("work")), HashSet::from([ContainerId("c2".into())]));
         let mode = |name| path(name).metadata().unwrap().mode() & 0o777;
-        correct(&layout, &path("run"), &running, false);
+        repair_modes(&layout, &path("run"), &running, false);
         assert_eq!(["work/sandboxes", "work/sandboxes/f/ended"].map(mode), [0o755; 2]);
-        correct(&layout, &path("run"), &running, true);
+        repair_modes(&layout, &path("run"), &running, true);
         assert_eq!(expected.map(|(name, _)| (name, mode(name))), expected);
     }
 

@@ -1,8 +1,11 @@
 //! Authentication and authorization of operator API calls.
 //!
-//! If the cluster allows anonymous access, any caller may read everything, and the agent's token allows exec and
-//! attach. If it requires authentication, a caller needs a scoped token, which grants one permission for one executor,
-//! one framework or the whole agent. The agent's token also works, but only from its machine.
+//! There are two kinds of token. The *agent token* is the secret in the agent's `--token-file`. A *scoped token* is a
+//! short-lived token from the masters, which grants one permission for one executor, one framework or the whole agent.
+//!
+//! If the cluster allows anonymous access, any caller may read everything, and the agent token allows exec and attach.
+//! If the cluster requires authentication, a caller needs a scoped token. The agent token then still works, but only
+//! from the agent's machine.
 
 use std::sync::Arc;
 
@@ -23,7 +26,7 @@ use crate::api::sessions::split_container_id;
 use crate::auth::caller::Caller;
 use crate::storage::sandbox::files::owner_of;
 
-/// The prefix of cluster credentials. The agent's own token lacks it.
+/// The prefix of all credentials that the masters issue. The agent token does not have it.
 const CREDENTIAL_PREFIX: &str = "pfr_";
 const TLS_REQUIRED: &str =
     "this port requires TLS and a scoped token: use the `proffer` command, which gets one from the masters";
@@ -41,10 +44,11 @@ const METRICS_ONLY: &str = "this credential is for `/metrics` only";
 /// The permissions of an authenticated request.
 #[derive(Debug, Clone)]
 pub(super) enum CallerPermissions {
-    /// An anonymous caller, where the cluster allows that, with its `authorization` header.
+    /// A caller without a valid token, in a cluster that allows anonymous access. Holds the request's `authorization`
+    /// header.
     Anonymous(Option<HeaderValue>),
-    /// Everything: the caller has the agent's token.
-    Owner,
+    /// The caller has the agent token and may do everything.
+    Full,
     /// A token that may read only metrics.
     MetricsOnly,
     ScopedToken(Arc<ScopedToken>),
@@ -81,12 +85,12 @@ impl CallerPermissions {
             Some(_) if auth_required => return Err(Status::unauthenticated(MASTER_CREDENTIAL)),
             _ => {}
         }
-        let has_token = api.secret.check(authorization.map(HeaderValue::as_bytes)).is_ok();
+        let has_token = api.agent_token.check(authorization.map(HeaderValue::as_bytes)).is_ok();
         match has_token {
             true if auth_required && !caller.is_on_this_host(cgroups, networks) => {
                 Err(Status::unauthenticated(REMOTE_AGENT_TOKEN))
             }
-            true => Ok(CallerPermissions::Owner),
+            true => Ok(CallerPermissions::Full),
             false if auth_required => Err(Status::unauthenticated(TOKEN_REQUIRED)),
             false if caller.may_be_in_container(cgroups, networks) => Err(Status::unauthenticated(CALLER_IN_CONTAINER)),
             false => Ok(CallerPermissions::Anonymous(authorization.cloned())),
@@ -99,11 +103,11 @@ impl CallerPermissions {
         found.ok_or_else(|| Status::unauthenticated(TOKEN_REQUIRED))
     }
 
-    /// Returns the principal, whose revocation aborts the request.
+    /// Returns the principal of a scoped token. The request is aborted if that principal is revoked.
     pub(super) fn caller(&self) -> Option<&str> {
         match self {
             CallerPermissions::ScopedToken(token) => Some(&token.caller),
-            CallerPermissions::Anonymous(_) | CallerPermissions::Owner | CallerPermissions::MetricsOnly => None,
+            CallerPermissions::Anonymous(_) | CallerPermissions::Full | CallerPermissions::MetricsOnly => None,
         }
     }
 
@@ -128,7 +132,7 @@ impl CallerPermissions {
 
     fn check(&self, right: Option<Right>, target: &CallTarget) -> Result<(), Status> {
         let token = match self {
-            CallerPermissions::Anonymous(_) | CallerPermissions::Owner => return Ok(()),
+            CallerPermissions::Anonymous(_) | CallerPermissions::Full => return Ok(()),
             CallerPermissions::MetricsOnly => return Err(Status::permission_denied(METRICS_ONLY)),
             CallerPermissions::ScopedToken(token) => token,
         };
@@ -186,7 +190,9 @@ impl Api {
             // Without scoped tokens, ATTACH_CONTAINER_OUTPUT needs the agent's token.
             let needs_agent_token = right == Some(Right::Exec) || kind == Type::AttachContainerOutput;
             return match needs_agent_token {
-                true => self.secret.check(authorization.as_ref().map(HeaderValue::as_bytes)),
+                true => self
+                    .agent_token
+                    .check(authorization.as_ref().map(HeaderValue::as_bytes)),
                 false => Ok(()),
             };
         }

@@ -48,7 +48,7 @@ impl AgentOperator for Api {
     ) -> Result<tonic::Response<Response>, Status> {
         let permissions = CallerPermissions::from_extensions(request.extensions())?;
         self.authorize(&permissions, &streams::input_call()).await?;
-        self.open_input(&permissions, request.into_inner()).await?;
+        self.forward_input(&permissions, request.into_inner()).await?;
         Ok(tonic::Response::new(Response::default()))
     }
 }
@@ -84,7 +84,8 @@ pub(super) async fn handle_http(State(api): State<Api>, request: Request) -> Res
     Ok((kind, response_encoding.encode(&response)).into_response())
 }
 
-/// Returns true for a resource provider call, whose type name this agent's enum lacks.
+/// Returns true if a JSON call is one of Mesos' resource provider calls. `Type` has no variants for them, so the raw
+/// JSON is inspected.
 fn is_provider_call(call: &[u8]) -> bool {
     #[derive(serde::Deserialize)]
     struct CallType {
@@ -100,7 +101,7 @@ impl Api {
         let mut reply = Response::default();
         match kind {
             Type::GetHealth => {
-                // Goes through the driver, so that a stuck loop is not healthy.
+                // The query passes through the event loop, so a stuck loop is not reported as healthy.
                 let healthy = self.inspect(|_| true).await?;
                 reply.get_health = Some(response::GetHealth { healthy });
             }

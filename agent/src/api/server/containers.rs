@@ -24,7 +24,7 @@ pub(super) struct QueryParameters {
 }
 
 /// Serves `/containers` in the format of Mesos.
-pub(super) async fn page(State(api): State<Api>, Query(query): Query<QueryParameters>) -> Reply {
+pub(super) async fn get_containers(State(api): State<Api>, Query(query): Query<QueryParameters>) -> Reply {
     let containers = api.containers().await.map_err(error_response)?;
     let mut entries = Vec::new();
     for (summary, statistics) in &containers {
@@ -40,7 +40,7 @@ pub(super) async fn page(State(api): State<Api>, Query(query): Query<QueryParame
 }
 
 /// Serves `/monitor/statistics`, which omits the container status.
-pub(super) async fn statistics_page(State(api): State<Api>) -> Reply {
+pub(super) async fn get_statistics(State(api): State<Api>) -> Reply {
     let containers = api.containers().await.map_err(error_response)?;
     let entries = containers.iter().map(|(summary, statistics)| summary.entry(statistics));
     Ok(Json(entries.collect::<Vec<_>>()).into_response())
@@ -61,7 +61,8 @@ impl Api {
         })
     }
 
-    /// Lists the containers of tasks and executors.
+    /// Lists the running containers of tasks and custom executors. A task that a custom executor runs has no container
+    /// of its own, and a pod is listed as its tasks.
     pub(super) async fn running(&self) -> Result<Vec<ContainerSummary>, Status> {
         let running = self.inspect(|core| {
             let alive = core.tasks().filter(|(_, task)| task.is_alive() && !task.is_delegated());
@@ -92,7 +93,7 @@ pub(super) struct ContainerSummary {
     pub(super) container: ContainerId,
     pub(super) framework: String,
     pub(super) executor: String,
-    /// None for an executor.
+    /// The task ID; `None` for an executor's container.
     pub(super) task: Option<String>,
     name: String,
     /// The deprecated `ExecutorInfo.source`.
@@ -119,10 +120,10 @@ impl ContainerSummary {
         }
     }
 
-    /// The resources include those of its tasks.
+    /// Summarizes a custom executor's container. Its resources include those of the executor's tasks.
     #[allow(deprecated, reason = "tools of Mesos read `source`")]
     fn executor(core: &Core, name: &ExecutorName, executor: &Executor) -> Self {
-        let parts = core.executor_resources(name).map_or_else(Vec::new, |size| size.parts);
+        let shares = core.executor_resources(name).map_or_else(Vec::new, |size| size.shares);
         Self {
             container: executor.container.clone(),
             framework: name.framework.clone(),
@@ -132,7 +133,7 @@ impl ContainerSummary {
             source: executor.info.source().to_owned(),
             pid: executor.pid(),
             networks: core.networks_of(&executor.container),
-            resources: parts.into_iter().flat_map(|part| part.resources).collect(),
+            resources: shares.into_iter().flat_map(|share| share.resources).collect(),
             limits: BTreeMap::new(),
         }
     }

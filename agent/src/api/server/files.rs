@@ -1,5 +1,7 @@
-//! The sandbox file endpoints: `/files/browse`, `/files/read`, `/files/download`, `/files/follow` and
-//! `/files/acknowledge`, each with `path`, and `/files/debug`.
+//! The endpoints that serve files from task sandboxes. `/files/browse`, `/files/read`, `/files/download`,
+//! `/files/follow` and `/files/acknowledge` take a virtual `path` of the form
+//! `/frameworks/<framework>/executors/<executor>/runs/<container>/<file>`. `/files/debug` lists the virtual paths of
+//! all sandboxes.
 //!
 //! All but `/files/follow` and `/files/acknowledge` are as in Mesos. Downloads and followed files are streamed in bounded memory. A stream
 //! has no gaps: if bytes are removed before they are sent, the response is aborted.
@@ -41,8 +43,8 @@ pub(super) struct QueryParameters {
     offset: Option<i64>,
     /// A negative length means no limit.
     length: Option<i64>,
-    /// True if a stream must start exactly at the offset. Otherwise 0 means the oldest retained byte, and the offset
-    /// may be beyond the end.
+    /// True if a download must start exactly at `offset`. If false, offset 0 means the oldest byte that log rotation
+    /// has retained, and the offset may be beyond the end of the file.
     #[serde(default)]
     exact: bool,
 }

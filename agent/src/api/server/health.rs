@@ -11,7 +11,7 @@ use serde_json::json;
 use super::Api;
 use crate::core::Core;
 
-/// How long the driver may take to respond.
+/// How long the agent's event loop may take to respond to a probe.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Reports that the server is up.
@@ -27,7 +27,7 @@ pub(super) async fn live(State(api): State<Api>) -> Response {
     }
 }
 
-/// The readiness probe: succeeds if tasks can be launched here.
+/// The readiness probe: succeeds if the agent is registered with a master, and so can receive tasks.
 pub(super) async fn ready(State(api): State<Api>) -> Response {
     match tokio::time::timeout(RESPONSE_TIMEOUT, api.inspect(Core::is_registered)).await {
         Ok(Ok(true)) => Json(json!({ "ready": true })).into_response(),

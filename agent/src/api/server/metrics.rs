@@ -111,7 +111,7 @@ impl Api {
         );
         let failures = self.launcher.launches.failures();
         metrics.push(metric("slave/container_launch_errors", failures as f64));
-        let started = std::time::Duration::try_from_secs_f64(self.started).unwrap_or_default();
+        let started = std::time::Duration::try_from_secs_f64(self.start_time).unwrap_or_default();
         let now = unix_time::now();
         metrics.push(metric("slave/uptime_secs", now.saturating_sub(started).as_secs_f64()));
         metrics.extend(host_metrics());

@@ -1,4 +1,6 @@
-//! The nested container calls: launch, attach to, wait for, kill and remove exec sessions.
+//! The operator API's "nested container" calls. Mesos uses that name for what this agent calls an *exec session*: an
+//! additional program that an operator runs in a task's container. The calls launch, attach to, wait for, kill and
+//! remove such sessions.
 #![allow(deprecated, reason = "the v1 API has two names for these calls, and both are served")]
 
 use proffer_proto::v1;
@@ -56,14 +58,15 @@ impl Api {
         Ok(sessions::follow(containerizer, target.container, spec.sandbox))
     }
 
-    /// Returns the container ID if it names a task in a pod.
+    /// Returns the agent's ID for the container if `id` names a task in a pod. Such an ID has a parent, like that of an
+    /// exec session.
     pub(super) fn pod_task_container(&self, id: &v1::ContainerId) -> Option<ContainerId> {
         let container = ContainerId(id.to_string());
         let exists = id.parent.is_some() && self.launcher.containerizer.contains(&container);
         exists.then_some(container)
     }
 
-    /// Finds the running task or executor of a container.
+    /// Finds the running task or executor that owns a container. `field` names the request field in error messages.
     async fn target(&self, container: ContainerId, field: &str) -> Result<Target, Status> {
         let id = container.clone();
         let found = self.inspect(move |core| {
@@ -71,14 +74,14 @@ impl Api {
                 let mut frameworks = core.frameworks();
                 frameworks.find(|info| info.id.as_ref().is_some_and(|found| found.value == id))
             };
-            if let Some((name, task_info, parts)) = core.executor_of(&id) {
-                return Some((true, framework(&name.framework)?.clone(), task_info, Some(parts)));
+            if let Some((name, task_info, shares)) = core.executor_of(&id) {
+                return Some((true, framework(&name.framework)?.clone(), task_info, Some(shares)));
             }
             let (name, task) = core.tasks().find(|(_, task)| task.container == id)?;
             let is_running = matches!(task.phase, Phase::Running { .. } | Phase::Terminating(_));
             Some((is_running, framework(&name.framework)?.clone(), task.info.clone(), None))
         });
-        let (is_running, framework, task, parts) = found
+        let (is_running, framework, task, shares) = found
             .await?
             .ok_or_else(|| Status::not_found(format!("{field}: no container is named {container}")))?;
         if !is_running {
@@ -90,7 +93,7 @@ impl Api {
             container,
             framework,
             task,
-            parts,
+            shares,
         })
     }
 

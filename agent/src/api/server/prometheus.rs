@@ -13,7 +13,7 @@ use crate::launch::launcher::LaunchMetrics;
 use crate::storage::fetcher;
 use crate::storage::sandbox::gc::{self, DiskSpace};
 
-pub(super) async fn page(State(api): State<Api>) -> Reply {
+pub(super) async fn get_metrics(State(api): State<Api>) -> Reply {
     let snapshot = api.metrics_snapshot().await.map_err(error_response)?;
     let mut page = Page::default();
     snapshot.write(&mut page, &api.launcher.launches);

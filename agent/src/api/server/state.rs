@@ -21,17 +21,18 @@ use super::{Api, Reply, error_response};
 use crate::core::{CAPABILITIES, Core, Task, TaskName};
 use crate::monitor::usage::allocation_role;
 
-pub(super) async fn page(State(api): State<Api>, Extension(permissions): Extension<CallerPermissions>) -> Reply {
+pub(super) async fn get_state(State(api): State<Api>, Extension(permissions): Extension<CallerPermissions>) -> Reply {
     let snapshot = api.inspect(StateSnapshot::collect).await.map_err(error_response)?;
     let mut value = snapshot.to_json(&api);
-    // This endpoint needs only `list`, but the flags need `operate`.
+    // This endpoint requires only the `list` permission, but the flags require `operate`. A scoped token has just one
+    // permission, so the flags are omitted.
     if matches!(permissions, CallerPermissions::ScopedToken(_)) {
         value["flags"] = json!({});
     }
     Ok(Json(value).into_response())
 }
 
-pub(super) async fn flags_page(State(api): State<Api>) -> Response {
+pub(super) async fn get_flags(State(api): State<Api>) -> Response {
     Json(json!({ "flags": flags(&api) })).into_response()
 }
 
@@ -110,7 +111,7 @@ impl StateSnapshot {
         let reserved_full: BTreeMap<_, _> = reserved.iter().map(|(role, list)| (role, full_json(list))).collect();
         json!({
             "version": numeric_version(),
-            "start_time": api.started,
+            "start_time": api.start_time,
             "id": agent.id.as_ref().map(|id| &id.value),
             "pid": format!("slave(1)@{}", api.launcher.endpoint.address),
             "hostname": agent.hostname,

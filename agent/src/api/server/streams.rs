@@ -27,7 +27,8 @@ pub(super) fn messages(outbound: OutputStream) -> Messages {
     Box::pin(ReceiverStream::new(outbound))
 }
 
-/// Returns a placeholder call, to authorize an input stream before it names its container.
+/// Returns a placeholder ATTACH_CONTAINER_INPUT call. It is used to authorize an input stream before the first message
+/// names the container.
 pub(super) fn input_call() -> Call {
     Call {
         r#type: Some(Type::AttachContainerInput.into()),
@@ -100,7 +101,7 @@ pub(super) async fn handle_http_input(
         let call = encoding.decode::<Call>(record?);
         call.map_err(|rejection| Status::invalid_argument(rejection.text))
     });
-    match api.open_input(permissions, Box::pin(calls)).await {
+    match api.forward_input(permissions, Box::pin(calls)).await {
         Ok(()) => StatusCode::OK.into_response(),
         Err(status) => error_response(status),
     }
@@ -132,7 +133,7 @@ fn records(body: axum::body::BodyDataStream) -> impl Stream<Item = Result<Bytes,
 
 impl Api {
     /// ATTACH_CONTAINER_INPUT: the first call names the container, the others are its input.
-    pub(super) async fn open_input(
+    pub(super) async fn forward_input(
         &self,
         permissions: &CallerPermissions,
         mut calls: impl Stream<Item = Result<Call, Status>> + Send + Unpin,

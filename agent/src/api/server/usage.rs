@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 use super::containers::ContainerSummary;
 use super::{Api, Reply, error_response};
 
-/// Selects the task whose whole history is returned. Otherwise each container has only its latest point.
+/// Selects a task, whose whole history is then returned. Without `task_id`, only the latest point of each container is
+/// returned.
 #[derive(Debug, Default, serde::Deserialize)]
 pub(super) struct QueryParameters {
     framework_id: Option<String>,
@@ -24,15 +25,15 @@ impl QueryParameters {
     }
 }
 
-pub(super) async fn page(State(api): State<Api>, Query(parameters): Query<QueryParameters>) -> Reply {
+pub(super) async fn get_usage(State(api): State<Api>, Query(parameters): Query<QueryParameters>) -> Reply {
     let running = api.running().await.map_err(error_response)?;
     let history = api.usage_sampler.history();
     let selected = running.iter().filter(|summary| parameters.matches(summary));
     let containers = selected.filter_map(|summary| {
-        let actual = history.containers.get(&summary.container)?;
+        let series = history.containers.get(&summary.container)?;
         let points = match parameters.task_id {
-            Some(_) => actual.clone(),
-            None => actual.latest(),
+            Some(_) => series.clone(),
+            None => series.latest(),
         };
         Some(json!({
             "framework_id": summary.framework,

@@ -1,6 +1,7 @@
-//! The agent's token, which authorizes exec, attach, and any call from inside a container.
+//! The agent token: the secret in `--token-file`. It authorizes exec, attach, and any call from inside a container.
 //!
-//! A task can reach the agent's port like any local process, but only root can read the token file.
+//! The token is needed because a task can reach the agent's port like any local process. Only root can read the token
+//! file.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
@@ -13,7 +14,7 @@ use crate::core::executors::constant_time_eq;
 
 /// The length of a generated token.
 const TOKEN_LENGTH: usize = 64;
-/// A shorter token could be guessed.
+/// The minimum length of a token that the operator supplies. A shorter one could be guessed.
 const LENGTH_MIN: usize = 16;
 
 #[derive(Clone)]

@@ -1,5 +1,5 @@
-//! Streaming of a task's new output from its log files. Readers do not slow the task down: a stream that falls behind
-//! the rotation ends with an error.
+//! Streaming of a task's new output from its log files. Readers do not slow the task down: if log rotation removes
+//! output that a reader has not received yet, the stream ends with an error.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

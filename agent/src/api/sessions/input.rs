@@ -1,4 +1,4 @@
-//! The input of an exec session or a task: data, terminal resizes and EOF.
+//! The standard input of an exec session or a task. A client that attaches to it sends data, terminal resizes and EOF.
 
 use std::io;
 use std::sync::Arc;
@@ -34,8 +34,8 @@ pub(super) enum Reader {
 impl Reader {
     fn is_terminal(&self) -> bool {
         match self {
-            Reader::Session(session) => session.terminal,
-            Reader::Task(task) => task.terminal,
+            Reader::Session(session) => session.has_terminal,
+            Reader::Task(task) => task.has_terminal,
         }
     }
 
@@ -78,7 +78,8 @@ impl Input {
         Ok(Input { reader, channel })
     }
 
-    /// Forwards one message. Waits while the program does not read, and succeeds if it has closed its input.
+    /// Forwards one message to the program. Blocks while the program's input pipe is full. Data for a program that has
+    /// closed its input is discarded without an error.
     pub(crate) async fn forward(&mut self, message: ProcessIo) -> Result<(), Status> {
         match message.r#type() {
             process_io::Type::Data => self.data(message.data.unwrap_or_default()).await,

@@ -42,29 +42,30 @@ const EXITED_MAX: usize = 256;
 /// The capacity of an output stream.
 pub(crate) const OUTPUT_QUEUE_MAX: usize = 4;
 
-/// An output stream to a caller. The sender notices when it is dropped. An error ends it.
+/// The stream of a program's output to a client. The sending task detects when the client drops it. An `Err` item ends
+/// the stream.
 pub(crate) type OutputStream = mpsc::Receiver<Result<ProcessIo, Status>>;
 /// The other end of [`OutputStream`].
 type Sender = mpsc::Sender<Result<ProcessIo, Status>>;
 
-/// The container of an exec or attach.
+/// The running container that an exec or attach call refers to.
 pub(crate) struct Target {
     pub(crate) container: ContainerId,
     pub(crate) framework: v1::FrameworkInfo,
-    /// Its task, or the synthetic task of an executor.
+    /// The container's task. For an executor's container, a synthetic task with the executor's command.
     pub(crate) task: v1::TaskInfo,
-    /// The resources of an executor's container.
-    pub(crate) parts: Option<Vec<ResourceShare>>,
+    /// For an executor's container: the resources of the executor and of each of its tasks.
+    pub(crate) shares: Option<Vec<ResourceShare>>,
 }
 
 impl Target {
     /// Rebuilds the container's spec.
     pub(crate) fn container_spec(&self, launcher: &Launcher) -> Result<ContainerSpec, Status> {
-        let spec_result = launcher.container_spec(SpecRequest {
-            executor_resources: self.parts.as_deref(),
+        let spec = launcher.container_spec(SpecRequest {
+            executor_resources: self.shares.as_deref(),
             ..SpecRequest::task(&self.container, &self.framework, &self.task)
         });
-        spec_result.map_err(|failure| Status::failed_precondition(failure.message))
+        spec.map_err(|failure| Status::failed_precondition(failure.message))
     }
 }
 
@@ -87,7 +88,7 @@ impl Default for Sessions {
 #[derive(Debug, Default)]
 struct SessionTable {
     sessions: HashMap<SessionId, Arc<Session>>,
-    /// Oldest first.
+    /// The sessions that have exited, oldest first.
     exited: VecDeque<SessionId>,
 }
 
@@ -95,8 +96,8 @@ struct SessionTable {
 #[derive(Debug)]
 pub(crate) struct Session {
     program: ExecProcess,
-    terminal: bool,
-    /// Locked while a client is attached; `None` once closed.
+    has_terminal: bool,
+    /// The program's standard input. The mutex is held while a client is attached. `None` after the input was closed.
     input: Arc<tokio::sync::Mutex<Option<Channel>>>,
 }
 
@@ -151,7 +152,7 @@ impl Sessions {
         let input = program.input.take().map(Channel::new).transpose().map_err(open_error)?;
         let session = Arc::new(Session {
             program,
-            terminal: matches!(streams, Streams::Terminal(_)),
+            has_terminal: matches!(streams, Streams::Terminal(_)),
             input: Arc::new(tokio::sync::Mutex::new(input)),
         });
         {
@@ -164,7 +165,7 @@ impl Sessions {
         let (outbound, stream) = mpsc::channel(OUTPUT_QUEUE_MAX);
         let sessions = Arc::clone(self);
         tokio::spawn(async move {
-            output::pump(&session, output, errors, outbound.clone()).await;
+            output::forward_output(&session, output, errors, outbound.clone()).await;
             // Record the exit first: a client that sees the stream end may remove the session or start another.
             sessions.record_exit(name);
             drop((permit, outbound));

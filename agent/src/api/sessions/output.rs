@@ -10,11 +10,16 @@ use crate::container::channel::Channel;
 
 /// The size limit of a message.
 const CHUNK_BYTES: usize = 16 << 10;
-/// The heartbeat interval. Heartbeats detect a caller that is gone.
+/// The interval between heartbeat messages, which detect a client that has disconnected.
 pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Forwards output until the session exits. Kills the session if the reader disconnects.
-pub(super) async fn pump(session: &Session, output: Option<Channel>, errors: Option<Channel>, outbound: Sender) {
+pub(super) async fn forward_output(
+    session: &Session,
+    output: Option<Channel>,
+    errors: Option<Channel>,
+    outbound: Sender,
+) {
     let disconnected = async {
         tokio::select! {
             () = outbound.closed() => {}
@@ -49,7 +54,7 @@ async fn forward(channel: Option<Channel>, kind: data::Type, outbound: &Sender) 
     }
 }
 
-/// Sends heartbeats until the reader disconnects. A full stream needs none.
+/// Sends heartbeats until the client disconnects. A heartbeat is skipped if the stream's queue is full.
 pub(super) async fn send_heartbeats(outbound: &Sender) {
     loop {
         tokio::time::sleep(HEARTBEAT_INTERVAL).await;

@@ -1,4 +1,5 @@
-//! The standard input of tasks that were launched with a terminal or with `stdin`.
+//! Attaching to the standard input of tasks that were launched with a terminal or with `stdin`. Only one client may be
+//! attached to a task at a time.
 
 use std::collections::HashMap;
 use std::io;
@@ -12,12 +13,12 @@ use crate::container::channel::Channel;
 use crate::container::containerizer::{Console, Containerizer};
 use crate::spec::{ContainerId, WindowSize};
 
-type Slot = tokio::sync::Mutex<Option<Channel>>;
+type InputSlot = tokio::sync::Mutex<Option<Channel>>;
 
-/// The attached inputs of tasks.
+/// The tasks that have a client attached to their input. An entry expires when the client detaches.
 #[derive(Debug, Default)]
 pub(crate) struct TaskInputs {
-    slots: Mutex<HashMap<ContainerId, Weak<Slot>>>,
+    slots: Mutex<HashMap<ContainerId, Weak<InputSlot>>>,
 }
 
 impl TaskInputs {
@@ -42,12 +43,12 @@ impl TaskInputs {
                     "container_id: another client is attached to the container's input",
                 ));
             }
-            let slot = Arc::new(Slot::new(Some(channel)));
+            let slot = Arc::new(InputSlot::new(Some(channel)));
             slots.insert(container.clone(), Arc::downgrade(&slot));
             slot
         };
         let task = TaskInput {
-            terminal: console.terminal,
+            has_terminal: console.terminal,
             console: Mutex::new(Some(console)),
             containerizer: containerizer.clone(),
             container: container.clone(),
@@ -59,7 +60,7 @@ impl TaskInputs {
 /// The attached input of one task.
 #[derive(Debug)]
 pub(super) struct TaskInput {
-    pub(super) terminal: bool,
+    pub(super) has_terminal: bool,
     console: Mutex<Option<Console>>,
     containerizer: Containerizer,
     container: ContainerId,
@@ -75,7 +76,8 @@ impl TaskInput {
         console.as_ref().map_or(Ok(()), |console| console.resize(size))
     }
 
-    /// Closes the agent's copy of the input, then the supervisor's.
+    /// Closes the agent's descriptor of the input, then that of the container's supervisor process, so that the task
+    /// reads EOF.
     pub(super) fn close(&self) {
         drop(self.console.lock().take());
         if let Err(error) = self.containerizer.close_input(&self.container) {

@@ -24,7 +24,8 @@ impl fmt::Display for SessionId {
     }
 }
 
-/// Splits an ID into the task's container and, if nested, the session.
+/// Splits an API container ID into the task's container and, if the ID has a parent, the ID of an exec session in that
+/// container.
 pub(crate) fn split_container_id(id: &v1::ContainerId) -> Result<(ContainerId, Option<SessionId>), Status> {
     let name = |field: &str, value: &str| {
         let name = ContainerId(value.to_owned());

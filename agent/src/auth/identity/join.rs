@@ -17,13 +17,14 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Debug)]
 pub(crate) enum JoinError {
-    /// The connection failed or timed out.
+    /// The connection failed or timed out, or the certificate was invalid or could not be stored.
     Unreachable(String),
     /// The master rejected the request.
     Status(Status),
 }
 
-/// Generates a key, has the master certify it, and stores both durably.
+/// Generates a key pair, gets a certificate for it from the master, and stores both durably in `file`. The token's
+/// *pin* is the fingerprint of the cluster's key, which authenticates the master.
 pub(super) async fn join(endpoint: &Endpoint, token: &Token, file: PathBuf) -> Result<Credential, JoinError> {
     let channel = tls::connect(endpoint, &client::settings(token.pin, None)).await;
     let channel = channel.map_err(|error| JoinError::Unreachable(error.reason))?;

@@ -1,7 +1,8 @@
 //! The agent's TLS identity: a certificate that it gets for a join token and stores in its work directory.
 //!
 //! An agent with a certificate connects to masters only over TLS, so an attacker cannot downgrade it to plaintext. An
-//! agent with neither certificate nor token uses plaintext, if its cluster allows that.
+//! agent with neither certificate nor token uses plaintext, if its cluster allows that. A *pin* is the fingerprint of
+//! the cluster's key; both join tokens and certificates carry one.
 
 mod join;
 mod renewal;
@@ -26,17 +27,17 @@ pub(crate) struct Identity {
     credentials: Credentials,
     /// A certificate under the cluster's next key, during a key rotation.
     next: Option<Credential>,
-    /// The access policy, which serves TLS with the same certificate.
+    /// The agent's server side, which is given each new certificate so that it can serve TLS.
     access: Access,
 }
 
 #[derive(Debug)]
 enum Credentials {
-    /// It has neither certificate nor token.
-    Unknown,
-    /// It joins as soon as it reaches a master.
+    /// The agent has neither a certificate nor a join token.
+    Anonymous,
+    /// The agent has a join token, and exchanges it for a certificate as soon as it reaches a master.
     Joining(Box<Token>),
-    /// It has a certificate.
+    /// The agent has a certificate under the cluster key with this pin.
     Certified(Pin, Arc<ClientConfig>),
 }
 
@@ -57,8 +58,8 @@ pub enum Error {
 }
 
 impl Identity {
-    /// Loads the certificate. With a certificate, the token is used only if it is for a new cluster key, so it may be
-    /// expired or its file missing.
+    /// Loads the certificate from `file`. If there is one, the join token is used only if it belongs to a new cluster
+    /// key. An expired token or a missing token file is then not an error.
     ///
     /// # Errors
     /// Fails if the certificate is unusable, or if there is no certificate and the token is invalid.
@@ -85,7 +86,7 @@ impl Identity {
                         }
                         Credentials::Joining(Box::new(token))
                     }
-                    None => Credentials::Unknown,
+                    None => Credentials::Anonymous,
                 }
             }
             Err(source) => return Err(Error::Read { path: file, source }),
@@ -122,7 +123,7 @@ impl Identity {
         let (pin, settings) = match &self.credentials {
             Credentials::Certified(pin, settings) if wants_leader => (*pin, client::for_leader(settings)),
             Credentials::Certified(pin, settings) => (*pin, settings.clone()),
-            Credentials::Unknown => return tls::connect_plaintext(endpoint).await,
+            Credentials::Anonymous => return tls::connect_plaintext(endpoint).await,
             Credentials::Joining(_) => {
                 return Err("the agent has not joined the cluster yet, so it has no certificate".to_owned());
             }
@@ -185,7 +186,7 @@ mod tests {
         let file = directory.path().join("certificate");
         let access = || Access::open(directory.path().join("access")).unwrap();
         let open = |token: Option<&str>| Identity::open(file.clone(), token, access());
-        assert!(matches!(open(None).unwrap().credentials, Credentials::Unknown));
+        assert!(matches!(open(None).unwrap().credentials, Credentials::Anonymous));
         let authority = Authority::generate();
         let token = |kind| JoinToken::new(kind, None, None).sign(&authority).to_string();
         let agent = token(Kind::Agent);

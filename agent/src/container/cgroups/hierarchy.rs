@@ -126,7 +126,7 @@ impl Hierarchy {
     }
 
     /// Returns true if the container's cgroup has this file.
-    pub fn has(&self, container: &ContainerId, file: &str) -> bool {
+    pub fn has_file(&self, container: &ContainerId, file: &str) -> bool {
         let name = format!("{}/{file}", container.cgroup());
         rustix::fs::accessat(&self.directory, name, rustix::fs::Access::EXISTS, AtFlags::empty()).is_ok()
     }
@@ -169,7 +169,7 @@ impl Hierarchy {
     }
 
     /// Converts a cgroup path from `/proc` to a path under the mount point.
-    pub fn mounted(&self, path: &str) -> PathBuf {
+    pub fn absolute_path(&self, path: &str) -> PathBuf {
         self.mount.join(path.trim_start_matches('/'))
     }
 

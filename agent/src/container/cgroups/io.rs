@@ -59,7 +59,7 @@ impl Controller for Io {
 
     /// Sets the weight, if the kernel supports one.
     fn apply(&self, container: &ContainerId, resources: &Resources) -> Result<(), Error> {
-        if self.hierarchy.version == Version::V2 && self.hierarchy.has(container, "io.weight") {
+        if self.hierarchy.version == Version::V2 && self.hierarchy.has_file(container, "io.weight") {
             let weight = (resources.weight_thousandths() / 10).clamp(1, 10_000);
             self.hierarchy
                 .write(container, "io.weight", &format!("default {weight}"))?;

@@ -43,7 +43,7 @@ impl Memory {
     /// the container, and v1 rejects it (Documentation/admin-guide/cgroup-v2.rst and cgroup-v1/memory.rst).
     pub fn change(&self, container: &ContainerId, resources: &Resources) -> Result<UpdateOutcome, Error> {
         let (limit, used) = match self.hierarchy.version {
-            Version::V1 if self.hierarchy.has(container, MEMORY_AND_SWAP) => {
+            Version::V1 if self.hierarchy.has_file(container, MEMORY_AND_SWAP) => {
                 ("memory.limit_in_bytes", "memory.memsw.usage_in_bytes")
             }
             Version::V1 => ("memory.limit_in_bytes", "memory.usage_in_bytes"),
@@ -105,7 +105,7 @@ impl Memory {
     fn set_v1(&self, container: &ContainerId, limit: &str) -> Result<(), Error> {
         const MEMORY: &str = "memory.limit_in_bytes";
         let write = |file: &str| self.hierarchy.write(container, file, limit);
-        if !self.hierarchy.has(container, MEMORY_AND_SWAP) {
+        if !self.hierarchy.has_file(container, MEMORY_AND_SWAP) {
             return write(MEMORY);
         }
         // This order lowers the limits; the reverse raises them.
@@ -135,7 +135,7 @@ impl Controller for Memory {
             // A container with a limit gets no swap.
             let swap = limit.map_or("max", |_| "0");
             self.hierarchy.write(container, "memory.oom.group", "1")?;
-            if self.hierarchy.has(container, SWAP) {
+            if self.hierarchy.has_file(container, SWAP) {
                 self.hierarchy.write(container, SWAP, swap)?;
             }
         }

@@ -30,7 +30,7 @@ impl Unified {
 
     /// Kills all processes of the container atomically. Returns false before Linux 5.14, which lacks `cgroup.kill`.
     pub fn kill(&self, container: &ContainerId) -> Result<bool, Error> {
-        if !self.hierarchy.has(container, "cgroup.kill") {
+        if !self.hierarchy.has_file(container, "cgroup.kill") {
             return Ok(false);
         }
         self.hierarchy.write(container, "cgroup.kill", "1").map(|()| true)

@@ -270,7 +270,7 @@ fn encode(
         path.unwrap_or_default()
     };
     let kill = match unified {
-        Some((unified, cgroup)) if unified.hierarchy().has(cgroup, "cgroup.kill") => file("cgroup.kill"),
+        Some((unified, cgroup)) if unified.hierarchy().has_file(cgroup, "cgroup.kill") => file("cgroup.kill"),
         _ => String::new(),
     };
     let directory = file("");

@@ -32,7 +32,7 @@ use proffer_errors::with_causes;
 use proffer_shim::record;
 
 use self::container::Container;
-use self::records::Records;
+use self::records::StateFiles;
 use self::starter::Starter;
 use self::user_namespace::UserNamespaces;
 use crate::container::cgroups::{self, Cgroups, Hierarchy, UpdateOutcome};
@@ -115,7 +115,7 @@ struct Inner {
     starter: Starter,
     users: UserNamespaces,
     boot_id: String,
-    records: Records,
+    records: StateFiles,
     isolators: Vec<Box<dyn Isolator>>,
     cgroups: Arc<Cgroups>,
     containers: Mutex<HashMap<ContainerId, Arc<Container>>>,
@@ -133,7 +133,7 @@ impl Containerizer {
         }
         check_cgroup_root(&config.cgroup_root)?;
         isolators::raise_open_files();
-        let records = Records::open(&config.runtime_dir).map_err(system_error("open the runtime directory"))?;
+        let records = StateFiles::open(&config.runtime_dir).map_err(system_error("open the runtime directory"))?;
         let records = records.ok_or_else(|| Error::Busy(config.runtime_dir.clone()))?;
         let shim =
             shim::install(&config.runtime_dir, &config.fallback_shim_dir).map_err(system_error("unpack the shim"))?;
@@ -435,7 +435,7 @@ impl Inner {
             .cgroups
             .hierarchies()
             .iter()
-            .any(|hierarchy| hierarchy.has(id, "cgroup.procs"));
+            .any(|hierarchy| hierarchy.has_file(id, "cgroup.procs"));
         if exists {
             self.cgroups.kill(id).map_err(cgroup_error)
         } else {

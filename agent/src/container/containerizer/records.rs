@@ -26,13 +26,13 @@ const SPARE_PREFIX: &str = ".spare-";
 const REMOVE_ATTEMPTS_MAX: usize = 8;
 
 #[derive(Debug)]
-pub(super) struct Records {
+pub(super) struct StateFiles {
     containers: PathBuf,
     /// Holds the directory's lock.
     _lock: File,
 }
 
-impl Records {
+impl StateFiles {
     /// Creates and locks the directories. Returns `None` if another process holds the lock.
     pub(super) fn open(runtime_dir: &Path) -> io::Result<Option<Self>> {
         use std::os::unix::fs::DirBuilderExt;
@@ -53,7 +53,7 @@ impl Records {
                 fs::remove_dir_all(entry.path())?;
             }
         }
-        Ok(Some(Records {
+        Ok(Some(StateFiles {
             containers,
             _lock: lock,
         }))
@@ -138,7 +138,7 @@ mod tests {
     #[test]
     fn records_are_created_once_and_removed_idempotently() {
         let directory = tempfile::tempdir().unwrap();
-        let records = Records::open(directory.path()).unwrap().unwrap();
+        let records = StateFiles::open(directory.path()).unwrap().unwrap();
         let id = ContainerId("first".into());
         records.create(&id).unwrap();
         assert_eq!(records.create(&id).unwrap_err().kind(), io::ErrorKind::AlreadyExists);
@@ -158,7 +158,7 @@ mod tests {
         let spare = directory.path().join("containers/.spare-1");
         fs::create_dir_all(&spare).unwrap();
         fs::write(spare.join("exit.tmp"), "").unwrap();
-        let records = Records::open(directory.path()).unwrap().unwrap();
+        let records = StateFiles::open(directory.path()).unwrap().unwrap();
         assert_eq!(fs::read_dir(&records.containers).unwrap().count(), 0);
     }
 

@@ -106,7 +106,7 @@ impl ContainerImage {
             directory,
             layers,
             working_directory: self.settings.config.working_directory(),
-            has_places: self.image.as_ref().is_some_and(|image| image.has_mount_points()),
+            has_mount_points: self.image.as_ref().is_some_and(|image| image.has_mount_points()),
             ids: self.settings.ids,
             is_pid_1: !command::is_shell_line(command),
         }

@@ -17,7 +17,7 @@ use rustix::fs::{Mode, OFlags, ResolveFlags};
 
 use super::{Config, Error, Isolator, LaunchPlan, c_string, system_error};
 use crate::spec::{ContainerId, ContainerSpec, EnforcementNote, User, Volume, VolumeSource};
-use crate::storage::confined_path::{self, Destination};
+use crate::storage::confined_path::{self, ConfinedDirectory};
 use crate::storage::file_modes;
 
 /// Path resolution that stays under its directory and follows no symlinks (openat2(2)).
@@ -47,13 +47,13 @@ impl VolumesIsolator {
                 (allowed, path, CONFINED)
             }
             VolumeSource::Sandbox { path } => {
-                let sandbox = Destination::open(&spec.sandbox, &spec.user)?;
+                let sandbox = ConfinedDirectory::open(&spec.sandbox, &spec.user)?;
                 sandbox.directory(path)?;
                 (spec.sandbox.clone(), path.clone(), CONFINED)
             }
             VolumeSource::Pod { path } => {
                 let shared = spec.shared.as_ref().ok_or(io::ErrorKind::NotFound)?;
-                Destination::open(shared, &spec.user)?.directory(path)?;
+                ConfinedDirectory::open(shared, &spec.user)?.directory(path)?;
                 if spec.image.is_some() {
                     share_in_pod(shared, path)?;
                 }
@@ -153,7 +153,7 @@ fn create_mount_point(spec: &ContainerSpec, volume: &Volume, is_directory: bool)
         rest.file_name().map(|_| (&other.source, rest))
     });
     let create = |root: &Path, user: &User, path: &Path| {
-        let root = Destination::open(root, user)?;
+        let root = ConfinedDirectory::open(root, user)?;
         if is_directory {
             return root.directory(path);
         }

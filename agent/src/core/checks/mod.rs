@@ -128,7 +128,7 @@ struct CheckState {
 }
 
 impl Checks {
-    pub(super) fn wake(&self) -> Option<Timestamp> {
+    pub(super) fn next_wakeup(&self) -> Option<Timestamp> {
         self.timers.first().map(|(at, ..)| *at)
     }
 
@@ -170,7 +170,7 @@ impl Checks {
                 };
                 (checked.started_at, state)
             }
-            None => (launch.at, CheckState::initial(&launch.task)),
+            None => (launch.accepted_at, CheckState::initial(&launch.task)),
         };
         self.add(name, &launch.task, Timestamp(started_at), state);
     }

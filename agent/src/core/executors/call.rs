@@ -465,7 +465,7 @@ fn fill_in_status(
 }
 
 /// Handles a closed event stream. The executor may subscribe again.
-pub(in crate::core) fn detached(core: &mut Core, now: Timestamp, stream: u64) {
+pub(in crate::core) fn disconnected(core: &mut Core, now: Timestamp, stream: u64) {
     let found = core
         .executors
         .iter_mut()

@@ -50,7 +50,7 @@ pub(in crate::core) fn launched(
 }
 
 /// Handles the recovered state of the executor's container.
-pub(in crate::core) fn found(
+pub(in crate::core) fn recovered(
     core: &mut Core,
     now: Timestamp,
     name: &ExecutorName,

@@ -57,7 +57,7 @@ pub(in crate::core) fn launch(
             framework: framework_id.to_owned(),
             task,
             container,
-            at: now.0,
+            accepted_at: now.0,
             executor: Some(name.executor.clone()),
             group: group.clone(),
             ..Launch::default()

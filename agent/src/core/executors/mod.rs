@@ -33,8 +33,8 @@ use crate::storage::checkpoint::state::SavedExecutor;
 pub(crate) use call::constant_time_eq;
 pub use call::{ExecutorCall, Rejection, RejectionKind};
 
-pub(super) use call::{call, detached, message};
-pub(super) use container_events::{exited, found, launched};
+pub(super) use call::{call, disconnected, message};
+pub(super) use container_events::{exited, launched, recovered};
 pub(super) use launch::launch;
 pub(super) use terminate::{
     disk_exceeded, expire, kill_delegated_task, shut_down_all, shutdown, task_terminated, terminate_group,
@@ -230,7 +230,7 @@ impl Core {
         Some((
             name,
             self.synthetic_task(name, executor),
-            self.executor_resources(name)?.parts,
+            self.executor_resources(name)?.shares,
         ))
     }
 
@@ -250,13 +250,13 @@ impl Core {
     /// Returns the resources of an executor's container or pod.
     pub(crate) fn executor_resources(&self, name: &ExecutorName) -> Option<ResizeRequest> {
         let executor = self.executors.get(name)?;
-        let mut parts = vec![ResourceShare {
+        let mut shares = vec![ResourceShare {
             resources: executor.info.resources.clone(),
             ..ResourceShare::default()
         }];
         for task in &executor.tasks {
             if let Some(task) = self.tasks.get(&task_name(name, task)) {
-                parts.push(ResourceShare {
+                shares.push(ResourceShare {
                     resources: task.info.resources.clone(),
                     limits: task.info.limits.clone(),
                 });
@@ -265,7 +265,7 @@ impl Core {
         Some(ResizeRequest {
             executor: name.clone(),
             container: executor.container.clone(),
-            parts,
+            shares,
         })
     }
 }

@@ -103,7 +103,7 @@ pub(super) fn input(verb: &str, arguments: &[&str]) -> Option<Input> {
             executor_call("secret", None, call)
         }
         "beyond" => Input::DiskExceeded(ContainerId(arguments[0].to_owned())),
-        "lost" => Input::ExecutorDetached(arguments[0].parse().unwrap()),
+        "lost" => Input::ExecutorDisconnected(arguments[0].parse().unwrap()),
         "tell" => message(master_message::Body::FrameworkMessage(link::FrameworkMessage {
             framework_id: "f".into(),
             executor_id: arguments[0].into(),
@@ -686,7 +686,11 @@ fn a_journal_of_pods_and_executors_can_be_torn_anywhere() {
         let (mut core, alive) = recover(disk, &mut effects);
         alive_at_most = alive_at_most.max(alive.len());
         for container in alive {
-            core.step(Timestamp(1), Input::Found(container, Recovered::Unknown), &mut effects);
+            core.step(
+                Timestamp(1),
+                Input::Recovered(container, Recovered::Unknown),
+                &mut effects,
+            );
         }
         let left: Vec<_> = core.tasks().filter(|(_, task)| task.is_alive()).collect();
         assert!(left.is_empty(), "cut at {cut}: {left:?}");

@@ -69,7 +69,7 @@ impl<'a> From<&'a LaunchRequest> for SpecRequest<'a> {
         if let Some(executor) = &launch.executor
             && let Start::Executor(token) = &executor.start
         {
-            request.executor_resources = Some(&executor.size.parts);
+            request.executor_resources = Some(&executor.size.shares);
             request.executor_credentials = Some((&executor.info, token));
         }
         request
@@ -87,7 +87,7 @@ impl Launcher {
             executor_credentials,
         } = request;
         let total = executor_resources
-            .map(|parts| self.total_resources(parts))
+            .map(|shares| self.total_resources(shares))
             .transpose()
             .map_err(invalid)?;
         let variables = executor_credentials.map_or_else(Vec::new, |(info, token)| {

@@ -14,7 +14,7 @@ use crate::spec::ContainerId;
 fn requests<'a>(launch: &'a LaunchRequest, images: &Images) -> Result<Vec<(&'a ContainerId, Request)>, LaunchFailure> {
     let mut all_requests = Vec::new();
     if let Some(executor) = &launch.executor {
-        let resources: Vec<_> = executor.size.parts.iter().map(|part| &part.resources[..]).collect();
+        let resources: Vec<_> = executor.size.shares.iter().map(|share| &share.resources[..]).collect();
         let request = networks::group_request(executor.info.container.as_deref(), &resources).map_err(invalid)?;
         all_requests.extend(request.map(|request| (&executor.size.container, request)));
     }

@@ -12,9 +12,9 @@ use crate::spec::Resources;
 impl Launcher {
     /// Applies the new ports, cgroup limits and disk limit. The disk limit is attempted even if the cgroup limits fail.
     fn resize(&self, request: &ResizeRequest) -> Result<UpdateOutcome, String> {
-        let sum = self.total_resources(&request.parts)?;
+        let sum = self.total_resources(&request.shares)?;
         if let Some(network) = self.networks.get(request.container.as_str()) {
-            let resources: Vec<_> = request.parts.iter().map(|part| &part.resources[..]).collect();
+            let resources: Vec<_> = request.shares.iter().map(|share| &share.resources[..]).collect();
             let forwarded = self.networks.forward_ports(
                 request.container.as_str(),
                 &networks::task_port_mappings(&network, &resources),

@@ -81,7 +81,7 @@ impl Layout {
     }
 
     /// The access policy last received from the masters.
-    pub fn access(&self) -> PathBuf {
+    pub fn access_policy(&self) -> PathBuf {
         self.work.join("access")
     }
 
@@ -95,7 +95,7 @@ impl Layout {
     }
 
     /// The disk space that other programs used when the agent first started.
-    pub fn disk_of_others(&self) -> PathBuf {
+    pub fn non_agent_disk_usage(&self) -> PathBuf {
         self.work.join("disk-of-others")
     }
 
@@ -115,12 +115,12 @@ impl Layout {
     }
 
     /// The disk images of sandboxes.
-    pub fn images(&self) -> PathBuf {
+    pub fn sandbox_images(&self) -> PathBuf {
         self.work.join("images")
     }
 
     /// The store of container images.
-    pub fn layers(&self) -> PathBuf {
+    pub fn image_store(&self) -> PathBuf {
         self.work.join("layers")
     }
 
@@ -140,8 +140,8 @@ impl Layout {
             self.shim_dir(),
             self.fetch_cache(),
             self.networks(),
-            self.images(),
-            self.layers(),
+            self.sandbox_images(),
+            self.image_store(),
             self.volumes(),
             self.volume_images(),
         ]

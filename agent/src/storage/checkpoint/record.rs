@@ -149,7 +149,7 @@ pub struct Launch {
     pub container: String,
     /// When the task was accepted, nanoseconds since the Unix epoch.
     #[prost(uint64, required, tag = "4")]
-    pub at: u64,
+    pub accepted_at: u64,
     /// The last acknowledged state, if any. Compaction sets it when it drops acknowledged updates.
     #[prost(enumeration = "v1::TaskState", optional, tag = "5")]
     pub acknowledged: Option<i32>,

@@ -30,7 +30,7 @@ use self::cache::{Cache, Content};
 use self::download::{DownloadRequest, Downloaded, Version};
 use self::unpack::Budget;
 use crate::spec::User;
-use crate::storage::confined_path::Destination;
+use crate::storage::confined_path::ConfinedDirectory;
 
 pub(crate) use self::artifact::Artifact;
 pub(crate) use self::cache::CacheUsage;
@@ -91,7 +91,7 @@ pub(crate) struct FetchRequest<'a> {
 /// # Errors
 /// It exists, or cannot be created.
 pub(crate) fn open_log(sandbox: &Path, user: &User) -> io::Result<File> {
-    let destination = Destination::open(sandbox, user)?;
+    let destination = ConfinedDirectory::open(sandbox, user)?;
     let log = destination.create(Path::new(LOG_FILE))?;
     destination.set_owner_and_mode(&log, 0o640)?;
     Ok(log)
@@ -102,7 +102,7 @@ struct TaskFetch<'a> {
     fetcher: &'a Fetcher,
     runtime: &'a Handle,
     user: &'a User,
-    destination: Destination,
+    destination: ConfinedDirectory,
     cancelled: watch::Receiver<bool>,
     progress: Progress,
 }
@@ -149,7 +149,7 @@ impl Fetcher {
     }
 
     fn fetch_all(&self, task: &FetchRequest<'_>, runtime: &Handle) -> Result<(), String> {
-        let destination = Destination::open(task.sandbox, task.user);
+        let destination = ConfinedDirectory::open(task.sandbox, task.user);
         let destination = destination.map_err(|error| format!("{}: {error}", task.sandbox.display()))?;
         let log = match &task.log {
             Some(log) => log.try_clone(),

@@ -148,7 +148,7 @@ mod tests {
     fn only_old_sandboxes_of_ended_containers_are_removed() {
         let directory = tempfile::tempdir().unwrap();
         let layout = Layout::new(directory.path());
-        let disk = Disk::open(&layout.sandboxes(), layout.images(), Choice::None).unwrap();
+        let disk = Disk::open(&layout.sandboxes(), layout.sandbox_images(), Choice::None).unwrap();
         for (task, run) in [("a", "dead"), ("a", "live"), ("b", "dead-2")] {
             std::fs::create_dir_all(layout.sandbox("f", task, run).unwrap().join("deep/er")).unwrap();
         }
@@ -166,7 +166,7 @@ mod tests {
     fn the_oldest_sandboxes_go_first_and_no_more_than_needed() {
         let directory = tempfile::tempdir().unwrap();
         let layout = Layout::new(directory.path());
-        let disk = Disk::open(&layout.sandboxes(), layout.images(), Choice::None).unwrap();
+        let disk = Disk::open(&layout.sandboxes(), layout.sandbox_images(), Choice::None).unwrap();
         let runs = [("a", 2), ("b", 3), ("c", 1)].map(|(task, hours)| {
             let run = layout.sandbox("f", task, "run").unwrap();
             std::fs::create_dir_all(&run).unwrap();

@@ -16,7 +16,7 @@ use rustix::fs::Mode;
 use crate::spec::{ContainerSpec, User};
 use crate::storage::checkpoint::layout::{SHARED, TASKS};
 use crate::storage::disk::{Disk, Limit};
-use crate::storage::file_modes::UNLISTED;
+use crate::storage::file_modes::TRAVERSE_ONLY;
 
 #[derive(Debug, thiserror::Error)]
 #[error("failed to {action} {}: {source}", path.display())]
@@ -80,7 +80,7 @@ fn set_parent(sandbox: &Path, access: Parent, user: &User) -> io::Result<()> {
     let parent = sandbox.parent().ok_or(io::ErrorKind::NotFound)?;
     if access == Parent::Private {
         modes::set(parent, PRIVATE_DIRECTORY)?;
-        return modes::set(parent.parent().ok_or(io::ErrorKind::NotFound)?, UNLISTED);
+        return modes::set(parent.parent().ok_or(io::ErrorKind::NotFound)?, TRAVERSE_ONLY);
     }
     if std::fs::metadata(parent)?.mode() & 0o001 != 0 || !rustix::process::geteuid().is_root() {
         return Ok(());

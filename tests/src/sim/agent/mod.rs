@@ -217,7 +217,7 @@ impl Agent {
         let mut effects = Vec::new();
         let (mut core, known) = Core::recover(self.settings(), Box::new(ids), self.journal.open(), &mut effects);
         for (container, found) in self.containers.recover(&known) {
-            core.step(clock(now), AgentInput::Found(container, found), &mut effects);
+            core.step(clock(now), AgentInput::Recovered(container, found), &mut effects);
         }
         self.process = Some(Process {
             core,
@@ -434,7 +434,7 @@ impl Agent {
 
     fn set_timer(&mut self, now: u64, actions: &mut Vec<AgentAction>) {
         let Some(process) = &mut self.process else { return };
-        let wake = process.core.wake();
+        let wake = process.core.next_wakeup();
         if let Some(at) = wake.filter(|at| process.wake.is_none_or(|set| *at < set)) {
             process.wake = Some(at);
             let delay = at.0.div_ceil(NANOSECONDS).saturating_sub(now);

@@ -23,7 +23,7 @@ impl World {
         }
         let connection = ConnectionId(self.open_link(LinkEnd::Agent(agent), target));
         self.agents[agent].connection = Some(connection);
-        self.agent_steps(agent, AgentInput::Attached(connection.0))
+        self.agent_steps(agent, AgentInput::Connected(connection.0))
     }
 
     pub(super) fn agent_notices(&mut self, agent: usize, connection: ConnectionId) -> Step {
@@ -34,7 +34,7 @@ impl World {
         self.agents[agent].connection = None;
         let delay = self.rng.range(10, 500);
         self.after(delay, Event::AgentConnect { agent });
-        self.agent_steps(agent, AgentInput::Detached(connection.0))
+        self.agent_steps(agent, AgentInput::Disconnected(connection.0))
     }
 
     fn agent_steps(&mut self, agent: usize, input: AgentInput) -> Step {

@@ -11,7 +11,7 @@ use proffer_shim::plan::{OWN_SLOT, Step};
 use super::TMP_NAME;
 use crate::container::isolators::{Error, LaunchPlan, c_string, system_error};
 use crate::spec::ContainerSpec;
-use crate::storage::confined_path::Destination;
+use crate::storage::confined_path::ConfinedDirectory;
 
 /// Returns the binary's path relative to `/tmp`, if it is there.
 pub(super) fn path_under_tmp() -> Option<PathBuf> {
@@ -49,7 +49,7 @@ pub(super) fn mount_into(program: &Path, container: &ContainerSpec, plan: &mut L
 }
 
 fn create_mount_point(program: &Path, container: &ContainerSpec) -> io::Result<()> {
-    let sandbox = Destination::open(&container.sandbox, &container.user)?;
+    let sandbox = ConfinedDirectory::open(&container.sandbox, &container.user)?;
     match sandbox.create(&Path::new(TMP_NAME).join(program)) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
         _ => Ok(()),

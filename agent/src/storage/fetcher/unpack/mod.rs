@@ -15,7 +15,7 @@ use std::path::{Component, Path, PathBuf};
 use proffer_images::compression::Compression;
 
 use super::artifact::Format;
-use crate::storage::confined_path::Destination;
+use crate::storage::confined_path::ConfinedDirectory;
 
 const ENTRIES_MAX: u64 = 1_000_000;
 
@@ -24,7 +24,7 @@ pub(super) fn unpack(
     file: &mut File,
     format: Format,
     name: &Path,
-    destination: &Destination,
+    destination: &ConfinedDirectory,
     budget: &mut Budget<'_>,
 ) -> io::Result<()> {
     file.rewind()?;

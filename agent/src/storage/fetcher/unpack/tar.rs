@@ -7,16 +7,17 @@ use std::path::Path;
 
 use proffer_images::tar::{Entry, Kind, Reader};
 
-use super::{Budget, with_entry_name, entry_path};
-use crate::storage::confined_path::Destination;
+use super::{Budget, entry_path, with_entry_name};
+use crate::storage::confined_path::ConfinedDirectory;
 
-pub(super) fn unpack(input: impl Read, destination: &Destination, budget: &mut Budget<'_>) -> io::Result<()> {
+pub(super) fn unpack(input: impl Read, destination: &ConfinedDirectory, budget: &mut Budget<'_>) -> io::Result<()> {
     let mut archive = Reader::new(input);
     let mut is_empty = true;
     while let Some(entry) = archive.next_entry()? {
         is_empty = false;
         budget.charge_entry()?;
-        extract_entry(&entry, &mut archive, destination, budget).map_err(|error| with_entry_name(&entry.name, &error))?;
+        extract_entry(&entry, &mut archive, destination, budget)
+            .map_err(|error| with_entry_name(&entry.name, &error))?;
     }
     if is_empty {
         return Err(io::Error::other("the file has no entries: is it a tar archive?"));
@@ -24,7 +25,12 @@ pub(super) fn unpack(input: impl Read, destination: &Destination, budget: &mut B
     archive.finish()
 }
 
-fn extract_entry(entry: &Entry, content: &mut impl Read, destination: &Destination, budget: &mut Budget<'_>) -> io::Result<()> {
+fn extract_entry(
+    entry: &Entry,
+    content: &mut impl Read,
+    destination: &ConfinedDirectory,
+    budget: &mut Budget<'_>,
+) -> io::Result<()> {
     let path = entry_path(&entry.name)?;
     if entry.kind == Kind::Directory {
         return destination.directory(&path);
@@ -36,7 +42,9 @@ fn extract_entry(entry: &Entry, content: &mut impl Read, destination: &Destinati
         return Err(io::Error::other("the entry is a link with an empty target"));
     }
     match entry.kind {
-        Kind::File if entry.sparse.is_some() => Err(io::Error::other("the entry is a sparse file, which is not supported")),
+        Kind::File if entry.sparse.is_some() => {
+            Err(io::Error::other("the entry is a sparse file, which is not supported"))
+        }
         Kind::File => {
             let mut file = destination.replace(&path)?;
             budget.copy(content, &mut file)?;
@@ -44,9 +52,9 @@ fn extract_entry(entry: &Entry, content: &mut impl Read, destination: &Destinati
         }
         Kind::Symlink => destination.symlink(&path, Path::new(OsStr::from_bytes(&entry.link))),
         Kind::HardLink => destination.hard_link(&path, &entry_path(&entry.link)?),
-        Kind::CharacterDevice | Kind::BlockDevice | Kind::Fifo => {
-            Err(io::Error::other("the entry is a device or a pipe, which is not supported"))
-        }
+        Kind::CharacterDevice | Kind::BlockDevice | Kind::Fifo => Err(io::Error::other(
+            "the entry is a device or a pipe, which is not supported",
+        )),
         Kind::Directory | Kind::Other => Err(io::Error::other("the entry has an unknown type")),
     }
 }

@@ -56,7 +56,7 @@ impl Sandbox {
         let mut file = tempfile::tempfile()?;
         file.write_all(archive)?;
         file.seek(SeekFrom::Start(7))?;
-        let destination = Destination::open(&self.root(), &user)?;
+        let destination = ConfinedDirectory::open(&self.root(), &user)?;
         let mut budget = Budget::new(bytes_max, &|| true);
         unpack(&mut file, format, Path::new(name), &destination, &mut budget)
     }

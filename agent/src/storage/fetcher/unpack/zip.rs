@@ -10,8 +10,8 @@ use std::path::Path;
 use flate2::Crc;
 use flate2::read::DeflateDecoder;
 
-use super::{Budget, with_entry_name, entry_path};
-use crate::storage::confined_path::Destination;
+use super::{Budget, entry_path, with_entry_name};
+use crate::storage::confined_path::ConfinedDirectory;
 
 const END: [u8; 4] = *b"PK\x05\x06";
 const END_64: [u8; 4] = *b"PK\x06\x06";
@@ -22,7 +22,7 @@ const LOCAL: [u8; 4] = *b"PK\x03\x04";
 const END_BYTES_MAX: u64 = 22 + 0xffff;
 const LINK_BYTES_MAX: u64 = 4096;
 
-pub(super) fn unpack(file: &File, destination: &Destination, budget: &mut Budget<'_>) -> io::Result<()> {
+pub(super) fn unpack(file: &File, destination: &ConfinedDirectory, budget: &mut Budget<'_>) -> io::Result<()> {
     let length = file.metadata()?.len();
     let Directory { offset, count } = find_directory(file, length)?;
     let mut directory = BufReader::with_capacity(64 << 10, PositionalReader { file, position: offset });
@@ -126,7 +126,7 @@ impl Entry {
         }
     }
 
-    fn unpack(&self, file: &File, destination: &Destination, budget: &mut Budget<'_>) -> io::Result<()> {
+    fn unpack(&self, file: &File, destination: &ConfinedDirectory, budget: &mut Budget<'_>) -> io::Result<()> {
         let path = entry_path(&self.name)?;
         if self.name.ends_with(b"/") {
             return destination.directory(&path);
@@ -164,7 +164,7 @@ impl Entry {
         &self,
         content: impl Read,
         path: &Path,
-        destination: &Destination,
+        destination: &ConfinedDirectory,
         budget: &mut Budget<'_>,
     ) -> io::Result<()> {
         const KIND: u32 = 0o170_000;
@@ -188,13 +188,17 @@ impl Entry {
                 destination.symlink(path, Path::new(std::ffi::OsStr::from_bytes(&target)))
             }
             0o040_000 => destination.directory(path),
-            _ => Err(io::Error::other("the entry is a device or a pipe, which is not supported")),
+            _ => Err(io::Error::other(
+                "the entry is a device or a pipe, which is not supported",
+            )),
         }
     }
 
     fn check(&self, crc: &Crc) -> io::Result<()> {
         let is_intact = crc.sum() == self.crc && u64::from(crc.amount()) == self.bytes & 0xffff_ffff;
-        is_intact.then_some(()).ok_or_else(|| io::Error::other("the entry is damaged: its CRC or size does not match"))
+        is_intact
+            .then_some(())
+            .ok_or_else(|| io::Error::other("the entry is damaged: its CRC or size does not match"))
     }
 }
 
