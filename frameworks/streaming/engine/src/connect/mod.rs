@@ -1,7 +1,7 @@
 //! Connectors: the [`Source`] and [`Sink`] traits, and the built-in implementations.
 //!
-//! `WITH (connector = '...')` selects a connector, which defines all other options. [`Options`] are validated when a
-//! job is planned. Sources and sinks run on the workers.
+//! In SQL, `WITH (connector = '...')` selects a connector, which defines all other options. [`Options`] are validated
+//! when a job is planned. Sources and sinks run on the workers.
 
 mod blackhole;
 mod files;
@@ -47,7 +47,8 @@ pub enum ConnectError {
         /// The cause.
         source: Option<BoxError>,
     },
-    /// An error that needs manual intervention, such as an expired offset, a missing permission or a deleted topic.
+    /// A permanent error, which needs manual intervention: for example an expired offset, a missing permission or a
+    /// deleted topic.
     #[error("{what}")]
     Lost {
         /// The failed operation and its object.

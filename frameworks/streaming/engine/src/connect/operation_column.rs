@@ -1,4 +1,5 @@
-//! The operation column, with which a sink writes a changelog: `insert`, `update_before`, `update_after` or `delete`.
+//! The operation column of a sink. A changelog is a stream of row changes; this column names the change of each row:
+//! `insert`, `update_before`, `update_after` or `delete`.
 
 use std::sync::Arc;
 
@@ -42,7 +43,7 @@ pub(super) struct WithOperation {
 }
 
 impl WithOperation {
-    /// `schema` is that of the inner sink.
+    /// `schema` is the schema of the wrapped sink, which includes the operation column.
     pub(super) fn new(sink: Box<dyn Sink>, schema: SchemaRef) -> WithOperation {
         WithOperation { sink, schema }
     }

@@ -1,7 +1,8 @@
-//! The connector registry: maps the options of a `WITH` clause to a source or sink. They are validated at planning
-//! time, and opened on the workers.
+//! The connector registry: maps the options of a `WITH` clause to a source or sink. Options are validated at planning
+//! time, and connectors are opened on the workers.
 //!
-//! [`Columns`] selects the columns that a source must produce. A plain schema selects all.
+//! The parameter `columns` selects the declared columns that a source must produce. A schema may be passed instead, and
+//! selects all its columns.
 
 use std::collections::BTreeMap;
 

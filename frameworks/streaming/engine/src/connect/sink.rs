@@ -1,4 +1,5 @@
-//! The [`Sink`] trait and its two-phase commit.
+//! The [`Sink`] trait and its two-phase commit. An *epoch* is the interval between two snapshots. An *attempt* is one
+//! run of the job's workers, and each restart begins a new one.
 
 use std::fmt;
 
@@ -8,7 +9,7 @@ use crate::batch::RecordBatch;
 /// The job and worker for which a sink is opened.
 #[derive(Debug, Clone)]
 pub struct SinkContext {
-    /// The public part of the job's [id](crate::job_id).
+    /// The job's [id](crate::job_id) without its secret part, so that it can appear in output.
     pub job: String,
     /// The number of the attempt.
     pub attempt: u64,
@@ -18,15 +19,17 @@ pub struct SinkContext {
     pub index: usize,
     /// The number of workers.
     pub peers: usize,
-    /// The restored epoch, or zero for a new job. Output of later epochs is written again.
+    /// The last epoch of the restored snapshot, or zero for a new job. The output of later epochs is written again.
     pub restored: u64,
 }
 
 /// One worker's instance of a sink.
 ///
-/// An exactly-once sink stages its output, returns a commit *handle* at the end of each epoch, and publishes the output
-/// when the snapshot is committed. A worker of a later attempt may get the handle instead, possibly more than once. Any
-/// other sink is at-least-once: it writes immediately, and repeats some rows after a failure.
+/// An exactly-once sink stages its output, and returns a commit *handle* at the end of each epoch: opaque bytes that
+/// identify the staged output, and are stored in the snapshot. Once the snapshot is committed, the handle is passed to
+/// [`Sink::commit`], which publishes the output. After a restart, a worker of the new attempt gets the handle instead,
+/// possibly more than once. Any other sink is at-least-once: it writes immediately, and repeats some rows after a
+/// failure.
 ///
 /// Methods may block only about as long as disk I/O. A call that fails with [`ConnectError::Again`] or
 /// [`ConnectError::Busy`] is retried, and the worker reads no more input until it succeeds.
@@ -57,8 +60,8 @@ pub trait Sink: fmt::Debug + Send {
         Ok(())
     }
 
-    /// Returns true if staged output blocks others, as an open Kafka transaction does. If the job is cancelled or
-    /// fails, such a sink is opened once more for [`Sink::commit`] and [`Sink::sweep`].
+    /// Returns true if staged output blocks other clients of the external system, as an open Kafka transaction does. If
+    /// the job is cancelled or fails, such a sink is opened once more for [`Sink::commit`] and [`Sink::sweep`].
     fn needs_cleanup(&self) -> bool {
         false
     }

@@ -1,5 +1,6 @@
-//! The [`Source`] and [`Split`] traits. A source consists of splits, such as files or partitions. Each is read by one
-//! worker at a time, and can be resumed at a position.
+//! The [`Source`] and [`Split`] traits. A source consists of *splits*, such as files or Kafka partitions. Each split is
+//! read by one worker at a time. Snapshots store a *position* for each split, from which reading resumes after a
+//! restart.
 
 use std::fmt;
 use std::sync::Arc;
@@ -48,8 +49,8 @@ pub struct SourceContext {
 /// The result of split discovery.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Discovered {
-    /// The names of all splits. Every worker discovers all, and opens those assigned to it. A name must be stable for
-    /// as long as its positions are valid.
+    /// The names of all splits. Every worker discovers all splits, and opens only those that are assigned to it.
+    /// Positions are stored under these names, so a split must keep its name across restarts.
     pub splits: Vec<String>,
     /// True if no further splits will appear.
     pub complete: bool,
@@ -57,14 +58,14 @@ pub struct Discovered {
 
 /// One worker's instance of a source. Methods may block only about as long as disk I/O.
 pub trait Source: fmt::Debug + Send {
-    /// Called first, with this worker's unfinished splits from the restored snapshot. Each is opened once
-    /// [`Source::discover`] returns it.
+    /// Restore hook, called first: passes the splits that this worker had begun but not finished in the restored
+    /// snapshot. The worker opens each of them once [`Source::discover`] returns it.
     fn begun(&mut self, splits: &[&str]) {
         let _ = splits;
     }
 
-    /// Called after [`Source::begun`], with the restored positions of all splits, including finished ones and those of
-    /// other workers.
+    /// Restore hook, called after [`Source::begun`]: passes the stored position of every split that was read before the
+    /// restart, including finished splits and those of other workers.
     fn read_before(&mut self, positions: &[(&str, &[u8])]) {
         let _ = positions;
     }
@@ -72,24 +73,29 @@ pub trait Source: fmt::Debug + Send {
     /// Lists the splits. Called at the start, and then about every 100 ms until the list is complete.
     fn discover(&mut self) -> Result<Discovered, ConnectError>;
 
-    /// Signals a drain: the next [`Source::discover`] is the last, and must return all current splits. Polled about
-    /// every 20 ms until it returns true.
+    /// Prepares the last discovery of a job that is draining (reading its existing input, and then finishing). Returns
+    /// true once the next [`Source::discover`] will return all splits that exist now. Polled about every 20 ms until
+    /// then.
     fn prepare_last_look(&mut self) -> bool {
         true
     }
 
-    /// Describes configured input that does not exist yet. It is reported while the source waits for it.
+    /// A status message if the configured input does not exist yet, such as a path without matching files.
     fn missing(&self) -> Option<String> {
         None
     }
 
-    /// The start time of the listing that [`Source::discover`] last returned, if each worker lists the splits itself. A
-    /// worker follows the event time of others only after it has listed the splits later than they did.
+    /// The time at which the listing that [`Source::discover`] last returned was started, or `None` if all workers see
+    /// the same splits.
+    ///
+    /// A worker without input adopts the watermark of the other workers. It may do so only if its own listing is newer
+    /// than their last discovery. Otherwise it may not have seen one of its own splits yet, whose rows would then be
+    /// late.
     fn listed_at(&self) -> Option<Instant> {
         None
     }
 
-    /// Predicts whether a split will grow after its current end. Called after each [`Source::discover`].
+    /// Predicts whether more data will be appended to a split; see [`Outlook`]. Called after each [`Source::discover`].
     fn outlook(&self, split: &str) -> Outlook {
         let _ = split;
         Outlook::Open
@@ -100,7 +106,7 @@ pub trait Source: fmt::Debug + Send {
         format!("split {split}")
     }
 
-    /// Opens a split at `position` or, for a new split, where the source's options say.
+    /// Opens a split at its stored `position`. A new split has none, and starts where the source's options specify.
     fn open(&mut self, split: &str, position: Option<&[u8]>) -> Result<Box<dyn Split>, ConnectError>;
 }
 
@@ -109,9 +115,10 @@ pub trait Source: fmt::Debug + Send {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Outlook {
-    /// It may grow, so it holds back event time.
+    /// The split may grow, so it holds back the watermark.
     Open,
-    /// It arrived complete. It holds back event time until another split appears whose rows continue it.
+    /// The split arrived complete. It holds back the watermark until another split appears whose event times continue
+    /// its own.
     Landed,
     /// Its writer has moved on to another split. It does not hold back event time.
     Rotated,

@@ -2,7 +2,8 @@
 
 use std::hint::black_box;
 
-/// The mmap threshold that glibc is made to adopt. Twice as much may stay unused at the top of a heap.
+/// The size of the block to free. glibc adopts it as its mmap threshold, and keeps up to twice as much unused at the
+/// top of a heap.
 const BLOCK_BYTES: usize = 8 << 20;
 
 /// Raises glibc's dynamic mmap and trim thresholds.

@@ -1,11 +1,12 @@
-//! Credit-based backpressure between workers. Timely's own queues are unbounded.
+//! Credit-based backpressure between workers. The queues of timely, the dataflow library, are unbounded.
 //!
-//! Bytes sent to another worker are in flight until it acknowledges them. Sources read only while their worker has
-//! credit. This bounds the queues in front of the slowest operator, except for rows that operators multiply.
+//! Bytes sent to another worker are *in flight* until that worker acknowledges them. A worker has *credit* while its
+//! bytes in flight are below a limit, and its sources read only then. This bounds the queues in front of the slowest
+//! operator, except where operators emit more rows than they receive.
 
 use std::cell::Cell;
 
-/// The bytes that one worker has in flight to others.
+/// The bytes that one worker has in flight to the others, and their limit.
 #[derive(Debug)]
 pub(super) struct Credit {
     bytes_max: u64,

@@ -1,4 +1,4 @@
-//! The message type of dataflow edges: one batch and, between workers, its sender.
+//! The message that travels along the edges of the dataflow: one batch and, between workers, the data for backpressure.
 //!
 //! Within a process, a message is passed as it is. Between processes, it is an Arrow IPC message without its schema.
 //! Both sides have the schema from the plan, and look it up by fingerprint.
@@ -46,9 +46,10 @@ fn fingerprint(schema: &SchemaRef) -> u64 {
 #[derive(Debug, Default)]
 pub(super) struct BatchMessage {
     batch: Option<RecordBatch>,
-    /// The sending worker, if the message crosses workers.
+    /// The index of the sending worker, to which the receiver acknowledges `weight`.
     pub(super) origin: u32,
-    /// The bytes of credit that it uses.
+    /// The size of the batch in bytes, which counts against the sender's backpressure credit. Zero if the message uses
+    /// no credit.
     pub(super) weight: u64,
     encoded: OnceCell<Encoded>,
 }

@@ -1,4 +1,5 @@
-//! Translates a job's [`Graph`] into a timely dataflow.
+//! Translates a job's [`Graph`] into a dataflow of the library timely. Two auxiliary dataflows beside it carry
+//! backpressure acknowledgements and the progress of sources.
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::HashSet;
@@ -40,14 +41,15 @@ const BLOCKED_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 type BatchStream<'scope> = Stream<'scope, Time, BatchMessage>;
 
-/// The channel on which receivers return credit to senders.
+/// The channel on which workers acknowledge the bytes that they have received. That returns backpressure credit to the
+/// sender.
 pub(super) struct Acknowledgements {
     pub(super) credit: Rc<Credit>,
-    /// Acknowledges a number of bytes to a worker.
+    /// Called with the index of the sending worker and the number of bytes.
     pub(super) acknowledge: Rc<dyn Fn(u32, u64)>,
 }
 
-/// Builds the side dataflow for acknowledgements. All its messages have the same timestamp.
+/// Builds the auxiliary dataflow for acknowledgements. All its messages have the same timestamp.
 pub(super) fn acknowledgements(worker: &mut Worker, credit_bytes: u64) -> Acknowledgements {
     let credit = Rc::new(Credit::new(credit_bytes));
     let peers = worker.peers();
@@ -62,7 +64,7 @@ pub(super) fn acknowledgements(worker: &mut Worker, credit_bytes: u64) -> Acknow
         });
         input
     });
-    // Batch acknowledgements, but never withhold so much credit that a sender blocks forever.
+    // Send acknowledgements in batches, but never withhold so much credit that a sender blocks forever.
     let min_batch_bytes = credit_bytes / (4 * peers as u64);
     let unacknowledged = RefCell::new(vec![0; peers]);
     let handle = RefCell::new(handle);
@@ -84,7 +86,7 @@ pub(super) fn acknowledgements(worker: &mut Worker, credit_bytes: u64) -> Acknow
     }
 }
 
-/// Builds the side dataflow on which workers exchange source progress.
+/// Builds the auxiliary dataflow on which workers exchange the progress of their sources.
 pub(super) fn source_progress(worker: &mut Worker, dependencies: Vec<SourceDependencies>) -> Rc<ProgressBoard> {
     let (index, peers) = (worker.index(), worker.peers());
     let board_cell: Rc<OnceCell<Rc<ProgressBoard>>> = Rc::default();

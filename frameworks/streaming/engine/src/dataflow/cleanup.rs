@@ -1,4 +1,5 @@
-//! Cleanup after a cancelled or failed job: the sink recovery that a next attempt would run before reading.
+//! Cleanup of sinks after a job was cancelled or has failed. It performs the recovery that a restart would: it commits
+//! the output that the last snapshot covers, and aborts the rest.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,11 +16,13 @@ use crate::state::store::Store;
 use crate::{job_id, key};
 
 /// Commits the pending transactions of the job's newest committed snapshot and aborts all others, in each sink that
-/// [needs it](crate::connect::Sink::needs_cleanup). `attempt` must be greater than that of the job's last workers,
-/// which must be unable to commit another snapshot. The job can resume from the snapshot afterwards.
+/// [needs cleanup](crate::connect::Sink::needs_cleanup). The job can resume from the snapshot afterwards.
+///
+/// `attempt` numbers the runs of a job's workers. It must be greater than the number of the last run, and the workers
+/// of that run must be unable to commit another snapshot.
 ///
 /// # Errors
-/// The first error, after all sinks were tried. [`ConnectError::Again`] if a retry may get further.
+/// The first error, after all sinks were tried. It is [`ConnectError::Again`] if a retry may succeed.
 pub fn clean_up(
     graph: Graph,
     job: &str,
@@ -64,7 +67,7 @@ fn clean_up_sink(
     let mut committed = Ok(());
     for handle in restored_handles(&context.sink, &restore).map_err(ConnectError::permanent_msg)? {
         match sink.commit(&handle) {
-            // The sweep would abort it.
+            // Stop here, or `sweep` would abort the transaction that a retry could still commit.
             Err(error) if is_retriable(&error) => return Err(error),
             result => committed = committed.and(result),
         }
@@ -76,12 +79,12 @@ fn is_retriable(error: &ConnectError) -> bool {
     matches!(error, ConnectError::Again { .. } | ConnectError::Busy)
 }
 
-/// Records which sinks of an in-process run need cleanup, so that no other sink is opened for it.
+/// The names of the sinks of an in-process run that need cleanup. Only these sinks are reopened afterwards.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct OpenedSinks(Arc<Mutex<BTreeSet<String>>>);
 
 impl OpenedSinks {
-    /// Returns the graph with sinks that register here when they are opened.
+    /// Wraps the sinks of a graph, so that each one that needs cleanup adds its name when it is opened.
     pub(crate) fn watch(&self, mut graph: Graph) -> Graph {
         for vertex in &mut graph.vertices {
             let Body::Sink { open } = &mut vertex.body else {

@@ -1,4 +1,4 @@
-//! The context that all vertices of a worker share.
+//! The context that all vertices (sources, operators and sinks) of one worker share.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashSet;
@@ -22,14 +22,14 @@ pub(super) struct WorkerContext {
     pub(super) peers: usize,
     pub(super) credit: Rc<Credit>,
     pub(super) tracker: Rc<RefCell<SnapshotTracker>>,
-    /// The number of operators that are blocked on external I/O. While there is one, all others pause too, or their
+    /// The number of operators that are blocked on external I/O. While any is blocked, all others pause too, or their
     /// output would pile up.
     pub(super) blocked: Rc<Cell<usize>>,
-    /// The epoch with which sources stamp new rows.
+    /// The current epoch: the number of the interval between two snapshots. Sources stamp new rows with it.
     pub(super) epoch: Rc<Cell<u64>>,
     pub(super) read_limit: Rc<Cell<ReadLimit>>,
     pub(super) restore: Rc<Restore>,
-    /// The sources that never hold back the watermark.
+    /// The names of the sources that never hold back the watermark, such as lookup tables.
     pub(super) timeless: Rc<HashSet<String>>,
     pub(super) source_progress: Rc<ProgressBoard>,
     /// Set by a source that waits for the end of the current epoch.
@@ -56,10 +56,10 @@ impl WorkerContext {
         self.credit.is_available() && self.blocked.get() == 0
     }
 
-    pub(super) fn fail(&self, name: &str, fault: impl std::fmt::Display) {
+    pub(super) fn fail(&self, name: &str, error: impl std::fmt::Display) {
         self.fatal_error
             .borrow_mut()
-            .get_or_insert_with(|| format!("{name}: {fault}"));
+            .get_or_insert_with(|| format!("{name}: {error}"));
     }
 
     /// Reports a transient problem, or with `None` its recovery.
@@ -81,14 +81,13 @@ impl WorkerContext {
     }
 }
 
-/// How far sources read.
+/// The limit up to which sources read their input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ReadLimit {
-    /// Without limit.
     Unlimited,
-    /// Up to the current end of the input (drain).
+    /// Sources read up to the current end of their input, and then finish.
     Drain,
-    /// Nothing more (stop).
+    /// Sources read nothing more.
     Stop,
 }
 
@@ -97,7 +96,7 @@ pub(super) enum ReadLimit {
 pub(super) struct PendingCommits {
     pub(super) name: String,
     pub(super) sink: Box<dyn Sink>,
-    /// The commit handles, in epoch order.
+    /// The commit handles of the staged output, each with its epoch, in epoch order.
     pub(super) handles: Vec<(u64, Vec<u8>)>,
     /// True if a commit failure has been reported.
     pub(super) is_failing: bool,

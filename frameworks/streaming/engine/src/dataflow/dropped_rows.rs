@@ -1,4 +1,5 @@
-//! Counters of dropped rows, by vertex and reason, each with a first example.
+//! Counters of the rows that a job dropped or altered. Each counter, a [`Loss`], is for one vertex (source or operator)
+//! and one reason, and keeps the first row as an example.
 
 /// The maximum number of distinct reasons on one worker. Further ones are counted together.
 const REASONS_MAX: usize = 64;
@@ -7,13 +8,13 @@ const OTHER_REASONS: &str = "other reasons";
 /// The rows that a vertex dropped or altered for one reason.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Loss {
-    /// The vertex.
+    /// The name of the vertex.
     pub vertex: String,
     /// The reason. All errors of one kind have the same text.
     pub reason: String,
     /// The number of rows or records.
     pub rows: u64,
-    /// The position or content of the first one.
+    /// The position or content of the first affected row.
     pub first: String,
 }
 

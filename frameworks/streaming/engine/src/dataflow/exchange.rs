@@ -1,4 +1,5 @@
-//! The hash exchange: partitions batches among workers by key group.
+//! The hash exchange, which partitions batches among workers. Each key hashes to one of a fixed number of *key groups*,
+//! and each worker owns a range of those.
 
 use std::rc::Rc;
 

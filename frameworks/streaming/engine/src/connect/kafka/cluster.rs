@@ -105,7 +105,8 @@ impl Cluster {
             Err(error) => error,
         };
         match &self.tls {
-            // The library accepts fewer certificates than other Kafka clients do.
+            // The client library rejects some certificates that other Kafka clients accept, so retry through a tunnel
+            // with our own verifier.
             Some(tls @ Tls { ca: Some(_), .. }) if certificate_rejection(&error).is_some() => {
                 self.connect_through_tunnel(builder(None)?, tls).await
             }

@@ -1,4 +1,5 @@
-//! Metadata columns of a Kafka source: topic, partition, offset, timestamp, key and headers.
+//! Metadata columns of a Kafka source: topic, partition, offset, timestamp, key and headers. The engine's internal
+//! column [`DELETES`] is one too: it is true for a tombstone.
 
 use std::sync::Arc;
 
@@ -87,11 +88,11 @@ fn headers(record: &ConsumerRecord) -> String {
     serde_json::Value::Object(record.headers.iter().map(header).collect()).to_string()
 }
 
-/// Maps each column to the record's value or to its metadata.
+/// Maps each column of the source either to the decoded record value or to the record's metadata.
 #[derive(Debug, Clone)]
 pub(super) struct ColumnLayout {
     schema: SchemaRef,
-    /// `None` for the columns that come from the value, in order.
+    /// One entry for each column of `schema`. It is `None` for a column that is decoded from the record value.
     metadata_columns: Vec<Option<MetadataColumn>>,
 }
 

@@ -1,4 +1,5 @@
-//! The Kafka sink. With exactly-once delivery, each epoch is one transaction.
+//! The Kafka sink. With exactly-once delivery, the rows of each epoch (the interval between two snapshots) form one
+//! transaction, which is committed after the snapshot.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

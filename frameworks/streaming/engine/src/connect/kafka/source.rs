@@ -1,4 +1,4 @@
-//! The Kafka source. Each partition is a split, and each record a row.
+//! The Kafka source. Each partition is a split (a unit of input that one worker reads), and each record becomes a row.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use regex::Regex;
 use super::cluster::{Cluster, duration};
 use super::metadata_columns::ColumnLayout;
 use super::position::Position;
-use super::reader::{Next, QueueHandle, ReaderHandle, Settings, Start, Topics, parse_split};
+use super::reader::{QueueHandle, QueuePoll, ReaderHandle, Settings, Start, Topics, parse_split};
 use crate::connect::{
     ConnectError, Discovered, OptionError, Options, Progress, ReadResult, Rejected, Source, SourceContext, Split,
 };
@@ -300,12 +300,12 @@ impl KafkaSplit {
 
     fn refill(&mut self) -> Result<Progress, ConnectError> {
         match self.queue.next()? {
-            Next::Records(chunk) => {
+            QueuePoll::Records(chunk) => {
                 self.records = chunk.records.into_iter();
                 self.position = Some(chunk.position);
                 Ok(Progress::More)
             }
-            Next::Empty(position) => {
+            QueuePoll::Empty(position) => {
                 self.position = position.or(self.position);
                 Ok(match position.is_some_and(|position| position.is_at_end()) {
                     true => Progress::End,

@@ -1,8 +1,8 @@
 //! A TLS tunnel for brokers whose certificates the client library rejects although `tls.ca` covers them.
 //!
-//! The library accepts no custom verifier, but supports SOCKS5 proxies (RFC 1928). So it speaks plaintext to an
-//! in-process proxy on loopback, which opens the TLS connection. A random password (RFC 1929) keeps other processes
-//! from using the job's client certificate.
+//! The library accepts no custom certificate verifier, but supports SOCKS5 proxies (RFC 1928). So it connects in
+//! plaintext to an in-process proxy on loopback, and the proxy opens the TLS connection to the broker. A random
+//! password (RFC 1929) keeps other processes from using the job's client certificate.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr};

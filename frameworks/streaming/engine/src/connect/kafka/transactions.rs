@@ -1,10 +1,10 @@
-//! Naming, committing and aborting Kafka transactions that another producer started, possibly in an earlier attempt on
-//! another machine.
+//! Naming, committing and aborting Kafka transactions that another producer started, possibly before the job was
+//! restarted on another machine. Each run of the job's workers is an *attempt*.
 //!
-//! Once all records are acknowledged, they are durable but invisible until `EndTxn`. That request identifies the
-//! transaction by producer id and epoch, regardless of its sender, and is idempotent. So a snapshot stores both, and
-//! any worker can commit. `InitProducerId` aborts the open transaction of its transactional id, so it is never sent for
-//! an id that a snapshot may contain.
+//! Acknowledged records are durable, but invisible until an `EndTxn` request commits them. That request identifies the
+//! transaction by producer id and producer epoch, regardless of its sender, and is idempotent. So a snapshot stores
+//! both numbers, and any worker can commit. `InitProducerId` aborts the open transaction of its transactional id, so it
+//! is never sent for an id that a snapshot may contain.
 //!
 //! The client library has no API for this, so raw requests are sent over its authenticated connections.
 
@@ -49,8 +49,8 @@ const END_TXN: ApiVersions = ApiVersions {
     oldest: 0,
     newest: 4,
 };
-/// From this version on, each transaction has its own epoch (KIP-890). A transaction must be ended with the protocol
-/// that started it.
+/// From `EndTxn` version 5 on, each transaction has its own producer epoch (KIP-890). A transaction must be ended with
+/// the protocol that started it.
 const END_TXN_WITH_EPOCH: ApiVersions = ApiVersions {
     api: ApiKey::EndTxn,
     oldest: 5,
@@ -65,9 +65,9 @@ pub(super) struct Transactions {
     pub(super) worker: usize,
     pub(super) workers: usize,
     pub(super) timeout: Duration,
-    /// If true, continues when Kafka has aborted a transaction of the snapshot.
+    /// The option `lost = 'skip'`: the job continues if Kafka has aborted a transaction that a snapshot lists.
     pub(super) skip_lost: bool,
-    /// True if the job starts without state, and an earlier run may have had the same id.
+    /// True if the job starts without state, and an earlier submission may have had the same job id.
     pub(super) reuses_id: bool,
 }
 
@@ -78,7 +78,8 @@ pub(super) struct TransactionalId {
     pub(super) prefix: String,
     pub(super) attempt: u64,
     pub(super) worker: usize,
-    /// A worker rotates through several producers: one is written while others wait for their snapshots.
+    /// The index of the producer on its worker. A worker has several: it writes with one, while the transactions of the
+    /// others wait for their snapshots.
     pub(super) slot: usize,
 }
 
@@ -111,7 +112,8 @@ pub(super) struct PreparedTransaction {
     pub(super) workers: usize,
     pub(super) producer: i64,
     pub(super) epoch: i16,
-    /// True if each transaction has its own epoch (KIP-890).
+    /// True if the transaction was started with the protocol of KIP-890, in which each transaction has its own producer
+    /// epoch.
     pub(super) own_epoch: bool,
 }
 

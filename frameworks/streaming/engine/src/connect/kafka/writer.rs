@@ -1,5 +1,5 @@
-//! The Kafka producer thread. It writes each epoch in one transaction, or without transactions for at-least-once
-//! delivery.
+//! The Kafka producer thread. It writes each epoch (the interval between two snapshots) in one transaction, or without
+//! transactions for at-least-once delivery.
 //!
 //! A worker has several producers, each with a transactional id and one transaction at a time:
 //!
@@ -7,13 +7,14 @@
 //! Free ──write──▶ Open ──prepare──▶ Prepared ──commit──▶ Committed ──a later transaction is committed──▶ Free
 //! ```
 //!
-//! A producer is not reused directly after its commit. The committed snapshot still lists the transaction, and a
-//! restore would commit it again, which would commit whatever the producer had started since. It becomes free once a
-//! transaction commits that was prepared after the worker learned of the first commit, because that snapshot no longer
-//! lists it.
+//! A producer must not be reused directly after it has committed a transaction T. The newest snapshot still lists T, so
+//! a restart would commit T again, and thereby commit any transaction that the producer had started since. The producer
+//! becomes free once a snapshot without T is committed: the snapshot of a transaction that was prepared after the
+//! worker learned of T's commit.
 //!
-//! The library's producer is notified of the commit only then, too. After a lost response it bumps its epoch at once,
-//! and brokers before Kafka 4 then reject a repeated commit of the old transaction.
+//! The client library's producer object is told of T's commit only at that point, too. If it committed T itself and the
+//! response was lost, it would bump its producer epoch at once, and brokers before Kafka 4 would then reject the
+//! repeated commit of T.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -40,8 +41,8 @@ use crate::connect::ConnectError;
 
 /// The capacity of the command queue.
 const BATCHES_MAX: usize = 16;
-/// How long a record is retried before the attempt fails. Commits wait behind writes, so this must stay far below the transaction
-/// timeout: the next attempt commits first.
+/// How long a record is retried before the worker fails. Commits wait behind writes, so this must stay far below the
+/// transaction timeout. The restarted worker then still has time to commit the prepared transactions.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(60);
 const START_TIMEOUT: Duration = Duration::from_secs(90);
 /// How long the worker blocks for a response before it does other work.
@@ -77,7 +78,8 @@ type Reply<T> = mpsc::Sender<Result<T, ConnectError>>;
 #[derive(Debug)]
 enum Command {
     Write(Vec<KeyValue>),
-    /// Carries the transactions that the worker knows to be committed, which its next snapshot omits.
+    /// Flushes the open transaction. Carries the transactions that the worker knows to be committed, which its next
+    /// snapshot omits.
     Prepare(Vec<TransactionalId>, Reply<Option<PreparedTransaction>>),
     Commit(PreparedTransaction, Reply<()>),
     Sweep(Vec<PreparedTransaction>, Reply<()>),
@@ -96,7 +98,7 @@ pub(super) struct WriterHandle {
     committing: Option<(PreparedTransaction, Response<()>)>,
     /// The transactions committed since the last prepare.
     committed: Vec<TransactionalId>,
-    /// Since when the writer has been busy at every call.
+    /// The time since which every call has found the producer thread busy.
     busy_since: Option<Instant>,
     /// The prefix of error messages.
     error_prefix: String,

@@ -1,4 +1,5 @@
-//! The `socket` connector: lines over TCP and Unix sockets. It has no replay and no staging.
+//! The `socket` connector: lines over TCP and Unix sockets. The source cannot replay lines after a restart, and the
+//! sink has no two-phase commit.
 
 mod sink;
 mod source;

@@ -32,7 +32,7 @@ const SPLIT: &str = "socket";
 pub(in crate::connect) struct SourceConfig {
     address: Address,
     listen: bool,
-    /// True if the source ends with its first connection.
+    /// True if the source ends when its first connection closes.
     bounded: bool,
     decoding: Decoding,
 }
@@ -56,7 +56,7 @@ impl SourceConfig {
     }
 }
 
-/// The socket source. It has a single split, so only one worker listens or connects.
+/// The socket source. It has a single split (unit of input), so only one worker listens or connects.
 #[derive(Debug)]
 pub(in crate::connect) struct SocketSource {
     config: SourceConfig,

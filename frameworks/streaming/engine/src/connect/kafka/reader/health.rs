@@ -1,8 +1,8 @@
-//! Detection of silent partitions and slow links.
+//! Health checks of the Kafka consumer: detection of partitions that do not respond, and of slow links.
 //!
 //! The client library only logs a failed fetch, and keeps using a dead leader until its metadata expires. Brokers omit
-//! partitions without new records from their responses. So an idle partition looks like an unreachable one until it is
-//! probed.
+//! partitions without new records from their responses. So an idle partition and an unreachable one are both *silent*.
+//! A probe, which requests the partition's end offset, distinguishes them.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -69,8 +69,8 @@ impl Reader {
 
     /// Doubles the request timeout after a fetch timed out, if the brokers are reachable.
     ///
-    /// The library has a total timeout, not an idle timeout. Without this, a large response could never pass a slow
-    /// link.
+    /// The client library limits the total duration of a request, not its idle time. With a fixed timeout, a large
+    /// response could never pass a slow link.
     pub(super) async fn adapt_timeout(&mut self, fetch_time: Duration) {
         let current = self.connection.request_timeout;
         if fetch_time >= REQUEST_TIMEOUT / 2 {

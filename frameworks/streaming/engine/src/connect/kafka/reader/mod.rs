@@ -1,7 +1,8 @@
-//! The Kafka consumer thread: prefetches records for a worker's splits into bounded queues.
+//! The Kafka consumer thread. It prefetches the records of a worker's partitions into bounded queues.
 //!
-//! A split is a partition, named `topic/number`. A partition is paused while its queue is full, after an error, and at
-//! its end. Memory is bounded by the capacity of all queues plus one fetch response.
+//! Each partition is a *split* of the source, named `topic/number`. Fetching is paused for a partition while its queue
+//! is full, after an error, and at its end offset. Memory is bounded by the capacity of all queues plus one fetch
+//! response.
 
 mod health;
 mod queues;
@@ -25,14 +26,15 @@ use tokio::time::Instant;
 
 use self::health::PROBE_INTERVAL;
 use self::queues::{Chunk, FetchError, FinalDiscovery, OpenRequest, Queue, Shared, bytes};
-pub(super) use self::queues::{Next, QueueHandle};
+pub(super) use self::queues::{QueueHandle, QueuePoll};
 use super::append_times::{LastAppendTime, lookup_append_times};
 use super::client_thread;
 use super::cluster::{Client, Cluster, REQUEST_TIMEOUT, classify_error, is_unknown_topic};
 use super::position::{Position, TopicId};
 use crate::connect::{ConnectError, Waker};
 
-/// The brokers' fetch wait time. It also bounds the delay of requests from the worker.
+/// How long a broker may wait for records before it answers a fetch. The worker's requests to this thread are handled
+/// between fetches, so they wait at most as long.
 const FETCH_WAIT: Duration = Duration::from_millis(50);
 /// The fetch wait time while a queue is full, and may soon have space.
 const FETCH_WAIT_WHEN_FULL: Duration = Duration::from_millis(5);
@@ -75,7 +77,7 @@ pub(super) struct Settings {
     pub(super) cluster: Cluster,
     pub(super) topics: Topics,
     pub(super) start: Start,
-    /// True for a bounded source: each partition ends at its end offset from when it was opened.
+    /// True for a bounded source: each partition is read up to the end offset that it had when it was opened.
     pub(super) bounded: bool,
     pub(super) committed_only: bool,
     pub(super) discovery_interval: Duration,
@@ -84,7 +86,7 @@ pub(super) struct Settings {
     pub(super) skip_lost: bool,
     /// The consumer group to which offsets are committed.
     pub(super) group: Option<String>,
-    /// True if record timestamps are used.
+    /// True if the job uses the column `kafka_timestamp`.
     pub(super) uses_timestamps: bool,
 }
 

@@ -1,4 +1,5 @@
-//! The state that the consumer thread shares with its worker: a queue of fetched records for each partition.
+//! The state that the Kafka consumer thread shares with its worker: a queue of fetched records for each partition.
+//! Partitions are keyed by their split name, `topic/number`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -15,7 +16,8 @@ use crate::connect::{ConnectError, Waker};
 
 /// How long a broker's report that a partition has no more records stays valid.
 const END_VALID_FOR: Duration = Duration::from_secs(3);
-/// How long a partition may be silent before that is reported: after an error, and without one.
+/// How long a partition may go without a response before an error is reported: the first limit applies after a failed
+/// probe, and the second otherwise.
 const SILENCE_AFTER_ERROR_MAX: Duration = Duration::from_secs(3);
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// The approximate overhead of a record, excluding its key and value.
@@ -55,24 +57,25 @@ pub(super) struct Queue {
     pub(super) bytes: usize,
     /// The position after the last fetched record.
     pub(super) position: Option<Position>,
-    /// The first end offset that the brokers reported.
+    /// The partition's end offset when the brokers first reported one. The reader has caught up once it reaches this
+    /// offset.
     pub(super) first_end: Option<i64>,
-    /// When the brokers last reported no more records.
-    pub(super) at_end: Option<Instant>,
+    /// The time of the brokers' last report, if it showed that the partition has no more records.
+    pub(super) end_reported_at: Option<Instant>,
     /// Set if the partition was deleted or recreated.
     pub(super) topic_error: Option<FetchError>,
     pub(super) fetch_error: Option<FetchError>,
     pub(super) paused: bool,
-    /// When a fetch or a probe last succeeded, or fetching began.
+    /// The time of the last successful fetch or probe, or the time when fetching began.
     pub(super) responded_at: Option<Instant>,
     pub(super) error: Option<String>,
 }
 
 impl Queue {
-    /// Records that the partition has `lag` offsets after `next`.
+    /// Records the brokers' report that the partition ends `lag` offsets after the offset `next`.
     pub(super) fn record_end(&mut self, next: i64, lag: u64) {
         self.first_end.get_or_insert(next.saturating_add_unsigned(lag));
-        self.at_end = (lag == 0).then(Instant::now);
+        self.end_reported_at = (lag == 0).then(Instant::now);
         (self.responded_at, self.error) = (Some(Instant::now()), None);
     }
 
@@ -97,7 +100,7 @@ impl Queue {
 
 /// The result of polling a partition's queue.
 #[derive(Debug)]
-pub(in crate::connect::kafka) enum Next {
+pub(in crate::connect::kafka) enum QueuePoll {
     Records(Chunk),
     /// The queue is empty. Carries the current position, once it is known.
     Empty(Option<Position>),
@@ -108,7 +111,7 @@ pub(in crate::connect::kafka) enum Next {
 pub(super) struct OpenRequest {
     pub(super) split: String,
     pub(super) position: Option<Position>,
-    /// The start offset, used without a position.
+    /// Where to start if `position` is `None`.
     pub(super) start: Start,
     pub(super) end: Option<i64>,
 }
@@ -161,14 +164,14 @@ pub(in crate::connect::kafka) struct QueueHandle {
 
 impl QueueHandle {
     /// Takes the next fetched chunk.
-    pub(in crate::connect::kafka) fn next(&self) -> Result<Next, ConnectError> {
+    pub(in crate::connect::kafka) fn next(&self) -> Result<QueuePoll, ConnectError> {
         let state = &mut *self.shared.state();
         let Some(queue) = state.queues.get_mut(&self.split) else {
-            return Ok(Next::Empty(None));
+            return Ok(QueuePoll::Empty(None));
         };
         if let Some(chunk) = queue.chunks.pop_front() {
             queue.bytes -= bytes(&chunk.records);
-            return Ok(Next::Records(chunk));
+            return Ok(QueuePoll::Records(chunk));
         }
         let silence_error = queue.silence_error(&self.split, &self.shared.brokers);
         let fetch_error = queue
@@ -181,7 +184,7 @@ impl QueueHandle {
             Some(fetch_error) if !queue.position.is_some_and(|position| position.is_at_end()) => {
                 Err(fetch_error.error())
             }
-            _ => Ok(Next::Empty(queue.position)),
+            _ => Ok(QueuePoll::Empty(queue.position)),
         }
     }
 
@@ -194,8 +197,9 @@ impl QueueHandle {
     pub(in crate::connect::kafka) fn is_at_end(&self) -> bool {
         let state = self.shared.state();
         let queue = state.queues.get(&self.split);
-        queue
-            .is_some_and(|queue| queue.chunks.is_empty() && queue.at_end.is_some_and(|at| at.elapsed() < END_VALID_FOR))
+        queue.is_some_and(|queue| {
+            queue.chunks.is_empty() && queue.end_reported_at.is_some_and(|at| at.elapsed() < END_VALID_FOR)
+        })
     }
 
     /// Makes the partition end at its current end offset.
