@@ -1,4 +1,5 @@
-//! The service catalogue: the status of every service and instance, as the HTTP API returns it.
+//! The service catalogue: the status of every service and instance, as the HTTP API returns it. An instance is one
+//! replica of a service, identified by its index.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -22,7 +23,7 @@ pub struct Catalogue {
     pub framework_id: Option<String>,
     /// True while the scheduler is subscribed to a master.
     pub connected: bool,
-    /// The number of instances from a previous scheduler that have not been reconciled yet.
+    /// The number of instances that a previous scheduler launched, and whose state the master has not confirmed yet.
     #[serde(rename = "unheard")]
     pub unreconciled: u32,
     /// Set while most agents with instances are unresponsive. Their endpoints are then kept, and replacements are
@@ -50,15 +51,18 @@ pub struct ServiceStatus {
     pub spec: ServiceSpec,
     /// The effective role.
     pub role: String,
-    /// Why no instance can start, if the scheduler's credential lacks the role.
+    /// The reason why no instance can start. Set if the scheduler's credential has no permission for the service's
+    /// role.
     #[serde(skip_serializing_if = "Option::is_none", rename = "blocked")]
     pub blocked_reason: Option<String>,
     pub version: u64,
-    /// The version that instances should run.
+    /// The version that instances should run: the last version that changed the instances themselves, and not only
+    /// their number.
     pub instance_version: u64,
     /// The creation sequence number. Newer services have higher numbers.
     pub created: u64,
-    /// The order of proxy host names and listeners that were claimed after creation. The earlier claim wins at a proxy.
+    /// The sequence numbers of the proxy host names and listeners that the service's labels claimed after its creation.
+    /// If two services claim the same one, the lower number wins.
     #[serde(skip_serializing_if = "Claimed::is_empty")]
     pub claimed: ClaimSequences,
     /// The progress of the rolling update.
@@ -76,7 +80,7 @@ pub struct ServiceStatus {
     /// The current outage, if it affects instances of this service.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub outage: Option<Outage>,
-    /// The persistent volumes of indices that have no instance now.
+    /// The persistent volumes that are kept for instances that a scale-down has removed.
     #[serde(skip_serializing_if = "Vec::is_empty", rename = "kept_volumes")]
     pub retained_volumes: Vec<VolumeLocation>,
 }
@@ -97,7 +101,8 @@ pub struct Update {
     pub state: UpdateState,
     /// The number of instances with an older version.
     pub outdated: u32,
-    /// The time for which the version must stay ready. Set until it has passed this observation period.
+    /// The observation period: the time for which an instance of the new version must stay ready before the update
+    /// continues. Set until the version has passed it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub min_ready_ms: Option<Millis>,
     /// The Unix time in milliseconds at which the observation ends, if an instance stays ready.

@@ -55,10 +55,10 @@ const BODY_BYTES_MAX: usize = 1024 * 1024;
 /// Longer author names are truncated.
 const AUTHOR_LENGTH_MAX: usize = 200;
 
-/// Bodies up to this size are read, so that the error can state their size.
+/// Oversized bodies are still read up to this size, so that the rejection can state their size.
 const READ_BYTES_MAX: usize = 16 * BODY_BYTES_MAX;
 
-/// The size limit of a body with a single number.
+/// The size limit of a body such as `{"instances": 3}`.
 const NUMBER_BYTES_MAX: usize = 4096;
 
 /// A scheduler handle limited to the caller's permissions. Handlers have no other access to the scheduler.

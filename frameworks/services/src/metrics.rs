@@ -87,7 +87,7 @@ pub(crate) fn page(catalogue: &Catalogue) -> Page {
     page
 }
 
-/// The value for each service, by id.
+/// Returns the value for each service id. Services beyond [`SERVICES_MAX`] are summed under [`OVERFLOW_LABEL`].
 fn values(catalogue: &Catalogue, value: fn(&ServiceStatus) -> u64) -> impl Iterator<Item = (&str, u64)> {
     let labelled = catalogue.services.iter().take(SERVICES_MAX);
     let labelled = labelled.map(move |(id, service)| (id.as_str(), value(service)));

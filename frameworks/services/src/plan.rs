@@ -12,8 +12,9 @@
 //!     +----------------------------------- unreachable <-> running
 //! ```
 //!
-//! [`agent_outage`] handles unresponsive agents. An abandoned task that returns is killed, unless its slot is still empty:
-//! then it is adopted, with its last check results. [`rollout`] handles rolling updates, and [`restart_backoff`] the restart
+//! A task is *abandoned* when the scheduler stops waiting for its unreachable agent and replaces it. If an abandoned
+//! task returns, it is killed, unless its slot is still empty: then it is adopted, with its last check results.
+//! [`agent_outage`] handles unresponsive agents, [`rollout`] rolling updates, and [`restart_backoff`] the restart
 //! backoff.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -70,7 +71,7 @@ pub enum Input {
     /// A blue-green switch was stored.
     Switched {
         service: String,
-        /// The first index of the side that now serves.
+        /// The first instance index of the blue-green side that now gets traffic.
         base: u32,
     },
     /// Missing instances are being launched.
@@ -91,13 +92,14 @@ pub struct DesiredService {
     pub spec: ServiceSpec,
     /// Its version, which grows with every change.
     pub version: u64,
-    /// The last version that changed the instances themselves.
+    /// The last version that changed the instances themselves, and not only their number.
     pub instance_version: u64,
     /// The reason for an automatic rollback.
     pub rollback_reason: Option<String>,
-    /// The first index of the serving side.
+    /// The first instance index of the blue-green side that gets traffic.
     pub base: u32,
-    /// True if the instances equal those of the last stable version, and so need no observation period.
+    /// True if the instances are defined as in the last version that became fully ready. They then need not stay ready
+    /// for `min_ready_seconds` again.
     pub is_stable: bool,
 }
 

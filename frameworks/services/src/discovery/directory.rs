@@ -1,4 +1,7 @@
-//! The discovery directory: services and their instance addresses, with an index that grows at each change. No I/O.
+//! The discovery directory: all services and the addresses of their instances. No I/O.
+//!
+//! Each change gets an increasing *change index*, so that a client can wait for changes after the last one that it has
+//! seen.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -16,16 +19,16 @@ pub struct Directory {
     pub ready: View,
     /// All instances that have a task.
     pub all: View,
-    /// The index of the latest change to either view.
+    /// The change index of the latest change to either view.
     index: u64,
 }
 
 /// The services with a subset of their instances.
 #[derive(Clone, Debug, Default)]
 pub struct View {
-    /// The index of the latest change.
+    /// The change index of the latest change.
     pub index: u64,
-    /// By id.
+    /// The entries by service id.
     pub services: BTreeMap<String, Arc<Entry>>,
     /// The roles of the services.
     pub(crate) roles: BTreeSet<String>,
@@ -36,12 +39,13 @@ pub struct View {
 /// The directory entry of one service.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Entry {
-    /// The index of its latest change.
+    /// The change index of the latest change to this service.
     pub index: u64,
     /// The creation sequence number. Newer services have higher numbers.
     #[serde(default)]
     pub created: u64,
-    /// The order of proxy host names and listeners that were claimed after creation.
+    /// The sequence numbers of the proxy host names and listeners that the service's labels claimed after its creation.
+    /// If two services claim the same one, the lower number wins.
     #[serde(default, skip_serializing_if = "Claimed::is_empty")]
     pub claimed: ClaimSequences,
     /// Its role. Empty if it comes from an older scheduler, whose services all have the scheduler's role.

@@ -1,4 +1,5 @@
-//! `GET /v1/discovery`: the directory as a snapshot, a long poll or a stream of server-sent events.
+//! `GET /v1/discovery`: the discovery directory (services and their instance addresses) as a snapshot, a long poll or a
+//! stream of server-sent events.
 //!
 //! A watcher gets the latest state, not every change. So a slow reader costs the memory of one response, and is
 //! disconnected after it reads nothing for [`WRITE_TIMEOUT`].
@@ -43,7 +44,8 @@ pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 struct HandlerState {
     latest: watch::Receiver<LatestDirectory>,
     watchers: Arc<Semaphore>,
-    /// For callers who may list only some roles, so that they cannot lock proxies out.
+    /// A separate pool of permits for callers who may list only some roles, so that they cannot use up the permits that
+    /// proxies need.
     restricted_watchers: Arc<Semaphore>,
 }
 
@@ -65,7 +67,7 @@ struct DiscoveryRequest {
     services: Option<Vec<String>>,
     /// Include instances that are not ready.
     all: bool,
-    /// The index that the client has already seen.
+    /// The change index of the last response that the client has seen.
     index: Option<u64>,
     /// The long-poll timeout.
     wait: Duration,
@@ -115,8 +117,8 @@ impl DiscoveryRequest {
         }
     }
 
-    /// Returns true if the client has not seen the current index. Tests for inequality, because a clock that is set
-    /// back lowers the index.
+    /// Returns true if the client has not seen the current change index. The test is for inequality: indices start at
+    /// the Unix time, so a restart after the clock was set back lowers them.
     fn has_changed(&self, latest: &LatestDirectory) -> bool {
         let services = self.services.as_deref();
         let index = latest.as_ref().map(|latest| self.view(latest).index_of(services));

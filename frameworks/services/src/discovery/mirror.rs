@@ -1,4 +1,5 @@
-//! Directory mirroring: a standby scheduler long-polls the active one, so that its DNS server can answer too.
+//! Mirroring of the discovery directory (services and their instance addresses). A standby scheduler long-polls the
+//! active scheduler, so that the standby's DNS server can answer too.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,8 +28,7 @@ const RESPONSE_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// The delay after a failed request.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// The time for which the last response stays valid after the first failed request. The long poll before that does not
-/// count.
+/// The time for which the last response stays valid, counted from the first failed request.
 const STALE_AFTER: Duration = Duration::from_secs(60);
 
 /// The response to `GET /v1/discovery`.
@@ -97,7 +97,8 @@ async fn fetch(
     }
 }
 
-/// The framework is found by its stored id: any team can give a framework the same name.
+/// Sends the request through the masters, which forward it to the active scheduler. The framework is addressed by its
+/// stored id, because any team can give a framework the same name.
 async fn fetch_via_masters(
     operator: &mut OperatorClient,
     state: &State,

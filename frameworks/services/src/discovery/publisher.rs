@@ -1,4 +1,5 @@
-//! Publishes the directory at each catalogue change, and resolves the host names of instances.
+//! Builds and publishes the discovery directory (services and their instance addresses) at each change of the catalogue
+//! (the status of all services). Also resolves the host names of instances.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -28,14 +29,15 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 /// The interval between lookups of a host name without an address.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The time to wait, after connecting to a master, for the instances from a previous scheduler.
+/// The time to wait, after connecting to a master, for the master to confirm the instances that a previous scheduler
+/// launched.
 const RECONCILE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Publishes the directory until the catalogue's sender is dropped.
 pub(crate) async fn follow(mut catalogue: watch::Receiver<Catalogue>, latest: watch::Sender<LatestDirectory>) {
     let mut directory = Directory::new(first_index());
     let mut hosts = HostCache::default();
-    // Any value in the channel so far was mirrored from another scheduler.
+    // False at first even if the channel has a value, because such a value was mirrored from another scheduler.
     let mut is_published = false;
     let mut connected_at = None;
     loop {
@@ -66,7 +68,8 @@ pub(crate) async fn follow(mut catalogue: watch::Receiver<Catalogue>, latest: wa
     }
 }
 
-/// Starts at the Unix time, so that indices keep growing across restarts: there is less than one change a millisecond.
+/// The first change index is the Unix time in milliseconds. There is less than one change a millisecond, so indices
+/// keep growing across restarts.
 fn first_index() -> u64 {
     let now = unix_time::now();
     u64::try_from(now.as_millis()).unwrap_or_default()

@@ -43,8 +43,8 @@ struct Edns {
     datagram_bytes: u16,
 }
 
-/// Encodes the response to a query, or returns `None` if none is due. `view` is `None` until the directory is
-/// published. `random` shuffles the records.
+/// Encodes the response to a query, or returns `None` if the query gets no response. `view` has the ready instances of
+/// all services, and is `None` until they are known. `random` supplies the numbers for shuffling the records.
 pub fn respond(
     query: &[u8],
     transport: Transport,

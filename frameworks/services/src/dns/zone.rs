@@ -27,7 +27,7 @@ const TTL_MAX: u32 = i32::MAX as u32;
 #[derive(Clone, Debug)]
 pub struct Zone {
     domain: String,
-    /// The scheduler's role, and its group.
+    /// The scheduler's default role, and the `GROUP` part of the names for that role.
     role: String,
     group: String,
     ttl_seconds: u32,

@@ -38,12 +38,14 @@ type ClassRank = (u32, i64, AgentRank);
 /// Chooses agents for the instances of one service.
 #[derive(Debug)]
 pub struct AgentSelector {
-    /// False for agents that violate a static constraint or have no capacity.
+    /// For each agent, false if it violates a constraint on its attributes or has no capacity.
     eligible: Vec<bool>,
-    /// Once one of these rules excludes an agent, it does so permanently.
+    /// The constraints that depend on other instances. Instances are only added, so an agent that a rule excludes stays
+    /// excluded.
     rules: Vec<Rule>,
     group_by: Vec<GroupBy>,
-    /// The cost of each instance that has the same attribute value.
+    /// For each spread preference: the instance counts by attribute value, and the cost of each instance that already
+    /// has the same value.
     spread: Vec<(AttributeCounts, i64)>,
     /// The affinity score of each agent.
     affinity: Vec<i64>,

@@ -1,4 +1,5 @@
-//! Instance counts for each value of one agent attribute.
+//! Instance counts for each value of one agent attribute, such as the number of a service's instances in each rack.
+//! Agents are identified by their position in the list that the constructor gets.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -54,7 +55,7 @@ impl AttributeCounts {
         self.histogram.is_empty()
     }
 
-    /// The lowest instance count of a used value, or 0 if fewer than `values` values are in use.
+    /// The lowest instance count among the values that have instances, or 0 if fewer than `values` values have any.
     pub(super) fn min_count(&self, values: usize) -> u32 {
         let fewest = self.histogram.keys().next().copied().unwrap_or(0);
         // Stop as soon as enough values are found.

@@ -5,7 +5,8 @@ use proffer_proto::v1::Attribute;
 
 use crate::spec::{ServiceSpec, network};
 
-/// Returns the service's network if the agent lacks it. An agent that lists no networks may have any.
+/// Returns the name of the service's network if the agent's attributes show that it lacks that network. An agent that
+/// lists no networks is assumed to have all.
 pub(crate) fn missing_network<'a>(spec: &'a ServiceSpec, attributes: &[Attribute]) -> Option<&'a str> {
     let wanted = network::name(spec.network.as_deref(), &spec.port_mappings)?;
     (!has_network(attributes, wanted)?).then_some(wanted)

@@ -1,4 +1,7 @@
 //! Offer constraints and resource demand, which let the master offer only usable agents.
+//!
+//! Demand tells the master how many tasks of each *shape* the scheduler wants to launch. A shape is the resources of
+//! one task. A *missing* instance is one that has no task.
 
 use proffer_proto::Rejection;
 use proffer_proto::v1::Request;
@@ -7,14 +10,14 @@ use proffer_sdk::offer_constraints::{self, Attribute};
 
 use crate::spec::{Constraint, Operator, ServiceSpec};
 
-/// The master's limit on demand shapes.
+/// The master's limit on the number of shapes in a demand.
 const SHAPES_MAX: usize = 64;
 
 /// With more services than this, no constraints are sent and the master offers all agents.
 const GROUPS_MAX: usize = 64;
 
-/// Offer constraints that match every agent whose attributes suit at least one service. Returns `None` if any agent
-/// may.
+/// Builds offer constraints that match every agent whose attributes suit at least one of the `missing` services.
+/// Returns `None` if any agent could be suitable.
 pub fn constraints<'a>(role: &str, missing: impl IntoIterator<Item = &'a ServiceSpec>) -> Option<OfferConstraints> {
     let groups: Vec<Vec<_>> = missing.into_iter().map(service_constraints).collect();
     let is_unconstrained = groups.is_empty() || groups.len() > GROUPS_MAX || groups.iter().any(Vec::is_empty);
@@ -43,8 +46,8 @@ fn to_attribute_constraint(constraint: &Constraint) -> Option<AttributeConstrain
 
 /// The missing instances as resource shapes with counts; empty if there are too many shapes.
 ///
-/// A launched task satisfies the first shape that fits into it. Larger shapes come first, so that each task satisfies
-/// its own.
+/// The master counts a launched task against the first shape that fits into the task. Larger shapes are listed first,
+/// so that each task is counted against its own shape.
 pub fn demand<'a>(missing: impl IntoIterator<Item = (&'a ServiceSpec, u32)>) -> Vec<Request> {
     let mut shapes: Vec<(Shape, u32)> = Vec::new();
     for (spec, count) in missing {

@@ -1,4 +1,4 @@
-//! A placement round: matches missing instances against one set of offers.
+//! A placement round: matches the instances that have no task against one set of offers.
 
 use std::collections::HashMap;
 

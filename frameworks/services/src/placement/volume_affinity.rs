@@ -1,8 +1,8 @@
 //! Volume affinity: places an instance on the agent that has its persistent volumes, or on one with enough disk to
 //! create them.
 //!
-//! Each round places at most one such instance on an agent. It accepts all offers of that agent, and the remainder is
-//! offered again at once.
+//! Each placement round puts at most one such instance on an agent. The launch accepts all offers of that agent, and
+//! the master offers the unused resources again at once.
 
 use proffer_proto::v1::offer::Operation;
 use proffer_proto::v1::{Offer, OfferId, Resource};
@@ -15,7 +15,7 @@ use crate::spec::{Mode, ServiceSpec, VolumeSpec};
 
 use super::AgentMetadata;
 
-/// The masters' precision. A smaller difference counts as zero.
+/// The precision of the masters' resource amounts. A volume does not grow by less.
 const GROWTH_MIB_MIN: f64 = 0.001;
 
 /// The placement of an instance with persistent volumes.
@@ -29,7 +29,7 @@ pub struct VolumePlacement {
     pub placement: Placement,
 }
 
-/// Adds the disk for new volumes to an instance's shape.
+/// Adds the disk for new volumes to the resources that an instance needs.
 pub fn shape_with(shape: &TaskShape, volumes_mib: f64) -> TaskShape {
     let disk = shape.scalars.get("disk").copied().unwrap_or_default() + volumes_mib;
     match disk > 0.0 {

@@ -27,7 +27,8 @@ pub const REPLACEMENT_HOLD: Millis = 30_000;
 /// The time to wait for the remaining agents after most have returned.
 pub const SETTLE_DURATION: Millis = 10_000;
 
-/// The time for which an unreachable agent counts towards an outage after its instances were abandoned.
+/// The time for which an unreachable agent still counts towards an outage after the scheduler has given up its
+/// instances.
 const OUTAGE_WINDOW: Millis = 30_000;
 
 /// The time after its return for which an agent is used only as a last resort.
@@ -38,9 +39,9 @@ const SUSPECT_DURATION: Millis = 30_000;
 pub struct AgentLiveness {
     /// Agents that have lost contact with the masters.
     pub disconnected: BTreeSet<String>,
-    /// Those of `disconnected` whose instances do not answer probes.
+    /// The `disconnected` agents whose instances do not answer TCP probes.
     pub silent: BTreeSet<String>,
-    /// Those of `disconnected` whose instances answer probes.
+    /// The `disconnected` agents whose instances answer TCP probes.
     pub answering: BTreeSet<String>,
     /// True if the masters have contact with any agent.
     pub has_connected_agent: bool,
@@ -64,14 +65,16 @@ pub(super) struct UnresponsiveAgents {
     pub(super) silent: BTreeMap<String, Millis>,
     /// Unreachable agents that answer probes.
     pub(super) answering: BTreeSet<String>,
-    /// No instance on an unresponsive agent is abandoned before this time.
+    /// No instance on an unresponsive agent is replaced before this time. `Millis::MAX` means that no agent could take
+    /// replacements.
     pub(super) hold_until: Option<Millis>,
     /// True during an outage.
     pub(super) outage: bool,
 }
 
 impl UnresponsiveAgents {
-    /// The earliest time from `time` on at which an instance may be abandoned; `None` while no agent could replace it.
+    /// The earliest time, from `time` on, at which an instance may be replaced; `None` while no agent could take the
+    /// replacement.
     pub(super) fn not_before(&self, time: Millis) -> Option<Millis> {
         let time = time.max(self.hold_until.unwrap_or_default());
         (time != Millis::MAX).then_some(time)

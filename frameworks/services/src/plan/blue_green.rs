@@ -1,8 +1,9 @@
 //! Instance index ranges for blue-green deployments.
 //!
-//! Indices normally start at 0. In a blue-green update the serving version uses one side and the next version the
-//! other, and they swap at the switch. The sides start at 0 and at [`SECOND_SIDE_START`]. The serving side is stored with the
-//! service's versions before any task is killed, so that a restarted scheduler does not treat the new side as surplus.
+//! Instance indices normally start at 0. A blue-green update uses two ranges of indices, called *sides*: one starts at
+//! 0, and the other at [`SECOND_SIDE_START`]. The version that gets traffic runs on the serving side, and the next
+//! version on the standby side. At the *switch* they swap. The serving side is stored with the service's versions
+//! before any task is killed, so that a restarted scheduler does not treat the new instances as surplus.
 
 use std::ops::Range;
 
@@ -10,7 +11,8 @@ use crate::spec::INSTANCES_MAX;
 
 use super::Millis;
 
-/// The first index of the second side. It is above every index of the first, including the extra ones of an update.
+/// The first index of the second side. It is above every index of the first side, including those of the surge
+/// instances of a rolling update.
 pub const SECOND_SIDE_START: u32 = 2 * INSTANCES_MAX + 1;
 
 /// The blue-green state of a service.
@@ -22,7 +24,7 @@ pub(super) struct BlueGreen {
     awaiting: bool,
     /// True once the switch was requested.
     switching: bool,
-    /// The old version keeps running on the other side until then.
+    /// After a switch, the old version keeps running on the standby side until this time.
     retire_at: Option<Millis>,
 }
 
@@ -67,7 +69,7 @@ impl BlueGreen {
         if self.base == 0 { SECOND_SIDE_START } else { 0 }
     }
 
-    /// The index ranges for `wanted` instances, plus `extra` on the serving side.
+    /// The index ranges for `wanted` instances, plus `extra` surge instances on the serving side.
     pub(super) fn ranges(&self, wanted: u32, extra: u32) -> IndexRanges {
         let standby = if self.awaiting { wanted } else { 0 };
         IndexRanges {
@@ -85,10 +87,10 @@ impl BlueGreen {
         self.awaiting
     }
 
-    /// Returns true if the value changed.
+    /// Sets whether the standby side has a next version that waits for the switch. Returns true if the value changed.
     pub(super) fn set_awaiting(&mut self, awaiting: bool) -> bool {
         if awaiting {
-            // The version from before the last update must free that side.
+            // A version that is still retiring from the previous switch must free the standby side now.
             self.retire_at = None;
         }
         std::mem::replace(&mut self.awaiting, awaiting) != awaiting

@@ -1,4 +1,5 @@
-//! Incremental counters and indexes over the slots of a service.
+//! Incremental counters and indexes over the slots of a service. A slot is the state of one instance index, with or
+//! without a task.
 //!
 //! They are updated slot by slot, so that the cost of a step does not depend on the number of instances.
 
@@ -9,11 +10,12 @@ use super::Millis;
 #[derive(Clone, Debug, Default)]
 pub(super) struct SlotCounters {
     pub(super) summaries: BTreeMap<u32, SlotSummary>,
-    /// Missing instances, by due time.
+    /// The instances without a task, as (end of the restart backoff, instance index).
     pub(super) missing: BTreeSet<(Millis, u32)>,
     /// The subset of `missing` for which offers have not been requested.
     pub(super) unrequested: BTreeSet<(Millis, u32)>,
-    /// The next timer of each slot: abandonment on an unresponsive agent, or expiry of failures.
+    /// The next timer of each slot, as (time, instance index): the replacement of a task on an unresponsive agent, or
+    /// the expiry of its failure count.
     pub(super) timers: BTreeSet<(Millis, u32)>,
     pub(super) alive: u32,
     pub(super) ready: u32,
@@ -23,9 +25,10 @@ pub(super) struct SlotCounters {
     pub(super) current: u32,
     /// The `current` instances, by the time at which they became ready.
     pub(super) ready_since: BTreeSet<(Millis, u32)>,
-    /// The `current` instances that have a desired index.
+    /// The number of `current` instances that are not surge instances.
     pub(super) updated: u32,
-    /// Outdated instances that are not reconciled yet.
+    /// The number of outdated instances that a previous scheduler launched, and whose state the master has not
+    /// confirmed yet.
     pub(super) outdated_unreconciled: u32,
     pub(super) outdated_ready: BTreeSet<u32>,
     pub(super) outdated_unready: BTreeSet<u32>,

@@ -424,7 +424,7 @@ mod tests {
             let agents: Vec<String> = preview(fields).starts.into_iter().map(|start| start.agent_id).collect();
             assert_eq!(agents, expected, "{fields}");
         }
-        let obstacles = preview("network: lab").obstacles;
+        let obstacles = preview("network: lab").unplaceable_reason;
         assert_eq!(obstacles.as_deref(), Some("3 agents: 3 have no network `lab`"));
     }
 

@@ -33,7 +33,7 @@ impl Services {
                         tracing::warn!(
                             home = id,
                             error = &error as &dyn std::error::Error,
-                            "failed to store the destruction of volumes"
+                            "failed to delete the stored record of persistent volumes that were destroyed"
                         );
                     }
                 }
@@ -67,7 +67,7 @@ impl Services {
             tracing::warn!(
                 home = volume_set.id,
                 error = &error as &dyn std::error::Error,
-                "failed to store the location of volumes"
+                "failed to store which agent has the persistent volumes of an instance"
             );
         }
     }

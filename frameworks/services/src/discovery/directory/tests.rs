@@ -40,7 +40,7 @@ pub(crate) fn web(ready: &[bool]) -> Catalogue {
     let status = ServiceStatus {
         spec,
         role: "*".to_owned(),
-        blocked: None,
+        blocked_reason: None,
         version: 1,
         instance_version: 1,
         created: 1,
