@@ -1,10 +1,11 @@
 //! Job ids: `NAME.UID`, or only a name.
 //!
-//! A name is unique only within one scheduler, and only until the job is removed. The random uid makes an id unique wherever jobs
-//! meet: in a snapshot store, in Kafka's transactional ids and in the directory of a sink. Local runs, and jobs that were created
-//! by a scheduler without uids, use their name as their id.
+//! A name is unique only within one scheduler, and only until the job is removed. The random uid makes an id unique in
+//! resources that jobs share: a snapshot store, Kafka's transactional ids and the directory of a sink. Local runs, and
+//! jobs that were created by a scheduler without uids, use their name as their id.
 //!
-//! The whole id names the job's snapshot directory, which others must not guess. So sinks get only its [`public`] part.
+//! The whole id names the job's snapshot directory, which other users must not be able to guess. So sinks get only the
+//! [`public`] part of the id, which omits the second half of the uid.
 
 /// The number of hexadecimal digits in each half of a uid.
 const HALF_DIGITS: usize = 16;
@@ -14,7 +15,7 @@ pub fn new(name: &str, [public, private]: [u64; 2]) -> String {
     format!("{name}.{public:0HALF_DIGITS$x}{private:0HALF_DIGITS$x}")
 }
 
-/// Returns the id without the second half of its uid. That is an id, too.
+/// Returns the id without the second half of its uid. The result is also a valid id.
 pub fn public(id: &str) -> &str {
     let private = split(id).1.map_or(0, |uid| uid.len() - HALF_DIGITS);
     &id[..id.len() - private]

@@ -27,12 +27,12 @@ pub fn group(hash: u64) -> KeyGroup {
     (hash >> 52) as KeyGroup
 }
 
-/// The worker that owns a key group.
+/// Returns the index of the worker that owns a key group, among `peers` workers.
 pub fn owner(group: KeyGroup, peers: usize) -> usize {
     usize::from(group) * peers / KEY_GROUPS
 }
 
-/// The key groups that a worker owns.
+/// Returns the key groups that worker `index` of `peers` workers owns.
 pub fn owned(index: usize, peers: usize) -> Range<usize> {
     let first = |index: usize| (index * KEY_GROUPS).div_ceil(peers);
     first(index)..first(index + 1)

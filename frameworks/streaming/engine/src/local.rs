@@ -1,5 +1,7 @@
 //! Local execution of a job in this process, for tests, benchmarks and jobs without a cluster. Workers are threads, and
-//! a file beside the snapshots names the latest committed one.
+//! a marker file beside the snapshots names the latest committed snapshot.
+//!
+//! An epoch is the interval between two snapshots, and an attempt is one run of the job.
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -104,7 +106,8 @@ impl Handle {
     /// Takes a savepoint of everything read so far, and stops the job.
     pub fn stop_with_savepoint(&self) {
         let status = self.lock();
-        // No worker is past this epoch, and none learns of a later commit before it gets this command.
+        // No worker can have passed the epoch `last`: a worker runs only a limited number of epochs ahead of the latest
+        // commit, and it receives this command before any later commit.
         let last = status.committed.saturating_add(status.epochs_in_flight_max + 1);
         status.broadcast(Order::StopBehind(last));
     }

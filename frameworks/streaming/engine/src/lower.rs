@@ -1,5 +1,5 @@
-//! Lowering: translates a plan to a dataflow graph. Stateless nodes are chained into the vertex that feeds them, so
-//! batches pass through them without a channel.
+//! Lowering: translates the nodes of a logical plan to the vertices of a dataflow graph, which hold the operators.
+//! Stateless nodes are chained into the vertex that feeds them, so batches pass through them without a channel.
 
 mod changing;
 mod deletions;

@@ -10,9 +10,9 @@ use proffer_files::modes;
 /// The mode of a file or directory that is created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Mode {
-    /// These bits, regardless of the umask.
+    /// Exactly these permission bits, regardless of the umask.
     Exact(u32),
-    /// These bits, masked by the umask.
+    /// These permission bits, masked by the umask.
     AtMost(u32),
 }
 
@@ -20,7 +20,7 @@ pub(crate) enum Mode {
 pub(crate) const PRIVATE: Mode = Mode::Exact(modes::PRIVATE_FILE);
 
 impl Mode {
-    /// The mode for the directories of such files: read permission also grants search permission.
+    /// Derives the mode for directories from this file mode: read permission also grants search permission.
     pub(crate) fn for_directories(self) -> Mode {
         let searchable = |bits: u32| bits | ((bits & 0o444) >> 2);
         match self {

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use crate::batch::{ROW_TEXT_BYTES_MAX, RecordBatch};
 
-/// The result of one read from a split.
+/// The result of one read from a split, which is a part of a source such as a file or a Kafka partition.
 #[derive(Debug, Default)]
 pub struct ReadResult {
     /// The decoded rows, in order.
@@ -77,7 +77,8 @@ pub(crate) enum RejectionKind<'a> {
 }
 
 impl RejectionKind<'_> {
-    /// Recovers the kind from [`Rejected::reason`]. That struct is public and exhaustive, so it cannot carry the kind.
+    /// Recovers the kind from the text of [`Rejected::reason`]. `Rejected` is a public struct, so a field for the kind
+    /// cannot be added to it.
     pub(crate) fn of(reason: &str) -> Option<RejectionKind<'_>> {
         match reason.rsplit_once(MISTYPED) {
             Some((column, _)) => Some(RejectionKind::Mistyped { column }),

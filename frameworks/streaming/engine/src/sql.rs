@@ -24,8 +24,9 @@ pub fn plan_printed(script: &str) -> Result<Plan, SqlError> {
     planner::plan(script, Mode::Printed, &BuiltinConnectors)
 }
 
-/// Like [`plan`], for the script of a stored job. The job must be able to restart, so limits that were added later do
-/// not apply. It gets [`PlannerVersion::V1`] unless the script sets a version: see [`pin_version`].
+/// Like [`plan`], for the script of a job that a scheduler accepted earlier. The job must be able to restart, so limits
+/// that later releases added do not apply. The script is planned with [`PlannerVersion::V1`] unless it sets a version:
+/// see [`pin_version`].
 ///
 /// # Errors
 /// See [`plan`].

@@ -63,7 +63,7 @@ impl Zone {
     }
 }
 
-/// `+02:00`, `-0330` or `UTC+2`
+/// Parses a fixed UTC offset such as `+02:00`, `-0330` or `UTC+2`.
 fn offset(name: &str) -> Option<TimeZone> {
     let text = name.trim();
     let text = text

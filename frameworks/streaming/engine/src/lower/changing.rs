@@ -85,7 +85,7 @@ impl Lowering<'_> {
                     *outer,
                     condition.as_ref(),
                 );
-                // Rows of a changelog input do not expire here: the upstream node retracts them.
+                // The state TTL does not apply to a changelog input, because the upstream node retracts expired rows.
                 let ttl_ms = [0, 1].map(|side| ttl_ms.filter(|_| !changes::are_in(&input[side])));
                 let join = Box::new(UpdatingJoin::new(&shape, ttl_ms));
                 return self.vertex(index, node, shape.keys.map(Route::ByKey).into(), join, &[]);

@@ -13,8 +13,9 @@ use crate::operators::stateless::{Deletions, Filter, Project};
 use crate::operators::upsert::KeyChanges;
 use crate::plan::{DEBEZIUM, Kind, Node, SourceSpec, Step};
 
-/// Returns the columns to read from such a source, the schema of its rows, and the operators between the two. The rows
-/// have [`DELETES`] after the record's columns.
+/// Prepares reading from a source that can delete rows. Returns the columns to decode, the schema of the source's
+/// output, and the operators that convert the former to the latter. The output has the column [`DELETES`] after the
+/// record's columns.
 pub(super) fn records(spec: &SourceSpec, schema: &SchemaRef) -> (Columns, SchemaRef, Vec<Box<dyn Operator>>) {
     let deletes = Arc::new(Field::new(DELETES, DataType::Boolean, false));
     let mut declared = spec.schema.fields().to_vec();

@@ -1,4 +1,5 @@
-//! Watermark triggers: which advances of each source's watermark make an operator emit results.
+//! Watermark triggers. A trigger describes which advances of a source's watermark make a downstream operator emit
+//! results, such as crossing a window boundary.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -9,7 +10,7 @@ impl Plan {
     /// Returns, for each source, the triggers of the first downstream nodes that wait for its watermark.
     pub(crate) fn triggers(&self) -> HashMap<String, Vec<Trigger>> {
         let mut triggers = vec![Vec::new(); self.nodes.len()];
-        // For each node, the sources whose rows reach it without passing a node that waits.
+        // For each node, the sources whose rows reach it without passing through a node that waits for the watermark.
         let mut direct: Vec<BTreeSet<usize>> = Vec::with_capacity(self.nodes.len());
         for (index, node) in self.nodes.iter().enumerate() {
             let inputs = node.inputs.iter().filter_map(|input| direct.get(*input));

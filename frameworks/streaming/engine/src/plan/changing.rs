@@ -17,7 +17,7 @@ pub struct Changing {
     pub ttl_ms: Option<i64>,
 }
 
-/// The operation of a changelog node. Changes are emitted at the end of each epoch.
+/// The operation of a changelog node. Changes are emitted at the end of each epoch, the interval between two snapshots.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Step {
     /// Groups rows by keys. Output: the keys, then the aggregates. Without aggregates, this is DISTINCT.
@@ -69,15 +69,16 @@ pub enum Step {
     Deliver {
         /// The unique key, or `None` if rows may repeat.
         keys: Option<Vec<usize>>,
-        /// True if the changes of one key are adjacent.
+        /// True if the retraction and the new row of each key arrive next to each other.
         in_order: bool,
     },
     /// Reduces a changelog to its final rows, which are emitted at the end of the input.
     Settle,
     /// Turns the deletes of a table source into changelog rows.
     Deletions,
-    /// Like [`Step::Join`], for inputs without retractions of which at least one is bounded. The rows of the other input are kept only
-    /// until a bounded one has ended, and keep their event time. The input opposite an outer side is bounded, so nothing is retracted.
+    /// Like [`Step::Join`], for two append-only inputs of which at least one is bounded. The rows of one input are
+    /// stored only until the other, bounded input has ended, and they keep their event time. Unmatched rows are emitted
+    /// only if the opposite input is bounded, so nothing is retracted.
     BoundedJoin {
         /// The columns of the left and of the right key.
         keys: [Vec<usize>; 2],

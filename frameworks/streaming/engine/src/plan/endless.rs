@@ -12,7 +12,7 @@ pub struct Endless {
     pub step: String,
     /// The name of the unbounded source.
     pub source: String,
-    /// A hint how to get continuous results.
+    /// A hint on how to rewrite the query for continuous results.
     remedy: &'static str,
 }
 

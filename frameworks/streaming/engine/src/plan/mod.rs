@@ -95,7 +95,7 @@ pub enum Kind {
         /// True if rows beyond the lateness go to a side output, which a [`Kind::Late`] reads.
         late: bool,
     },
-    /// The late rows of its input, an Aggregate, with the schema of that node's input.
+    /// The late rows of an Aggregate, which is this node's input. They have the schema of the Aggregate's input.
     Late,
     /// The records that its input, a Source, could not decode: see [`crate::dataflow::rejected_schema`].
     Rejected,

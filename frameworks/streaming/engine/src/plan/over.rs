@@ -3,7 +3,7 @@
 use super::Function;
 use crate::batch::DataType;
 
-/// When the rows of a partition are sorted and emitted.
+/// The emission time of an OVER node: the point at which the rows of a partition are sorted and emitted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Due {
     /// When the watermark has passed the event time in this column.
@@ -21,7 +21,7 @@ pub enum Due {
 pub enum Frame {
     /// From the start of the partition to the current row.
     Before {
-        /// True if the frame includes the current row's peers.
+        /// True if the frame includes the current row's peers, the rows with equal sort keys.
         peers: bool,
     },
     /// This many preceding rows, and the current row.
@@ -41,7 +41,8 @@ pub enum Frame {
         start: Bound,
         /// Its last row.
         end: Bound,
-        /// The index of the sort key that [`Bound::Range`] measures. Only a key for the NULL ordering can precede it.
+        /// The index of the sort key to which the distance of a [`Bound::Range`] applies. The only key that can precede
+        /// it is the one that implements NULLS FIRST or NULLS LAST.
         key: usize,
     },
 }
@@ -57,7 +58,7 @@ pub enum Bound {
     Groups(i64),
     /// In the smallest units of the key: milliseconds, days, or the last digit of a number.
     Range(i64),
-    /// The same for a DOUBLE, as its bits.
+    /// Like [`Bound::Range`], for a DOUBLE key. Holds the bits of the distance.
     RangeOfDouble(u64),
 }
 

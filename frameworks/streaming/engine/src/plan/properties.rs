@@ -1,6 +1,7 @@
 //! The update mode and the keys of every plan node, derived from those of its inputs.
 //!
-//! The matches here are exhaustive, so a new kind of node must state how it treats upserts and which keys it has.
+//! An upsert is a row that replaces an earlier row with the same key, without a retraction. The matches in this file
+//! are exhaustive, so a new kind of node must state how it treats upserts and which unique keys it has.
 
 use super::{JoinKind, Kind, Node, Step, Window, any_join};
 use crate::capabilities;
@@ -13,12 +14,14 @@ const KEYS_MAX: usize = 8;
 /// The columns of a unique key.
 pub(crate) type Key = Vec<usize>;
 
-/// How the rows of a node form its result. Of several inputs, the greatest mode wins.
+/// The way in which the emitted rows of a node make up its result. A node with several inputs inherits the greatest of
+/// their modes, in the order of the variants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum UpdateMode {
     /// Rows are never changed.
     Append,
-    /// A row replaces an earlier one, which is not retracted: the records of a TABLE, and the rows of a window with lateness.
+    /// A row replaces an earlier one, which is not retracted. The records of a TABLE and the rows of a window with
+    /// allowed lateness are upserts.
     Upsert {
         /// True if a row can also disappear without a successor, through a delete or a filter.
         deletes: bool,
@@ -29,16 +32,16 @@ pub(crate) enum UpdateMode {
     Retract,
 }
 
-/// How a node handles upserts at one of its inputs.
+/// The effect of upserts at one input of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum UpsertHandling {
-    /// It maps rows one by one, so its own rows are upserts too.
+    /// The node maps rows one by one, so its output rows are upserts too.
     Forwards,
-    /// It keeps the last row of each key itself.
+    /// The node keeps the last row of each key itself.
     Applies,
-    /// It would count replaced rows, so it needs the current rows instead.
+    /// The node would also count rows that were replaced, so its input must first be reduced to the current rows.
     Miscounts,
-    /// It is a sink, whose options decide.
+    /// The node is a sink, whose options decide how upserts are written.
     Writes,
     /// It reads a side output.
     Ignores,
@@ -48,11 +51,11 @@ pub(crate) enum UpsertHandling {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Properties {
     pub(crate) mode: UpdateMode,
-    /// Each key is unique in the result. For upserts, that is after replaced rows are removed.
+    /// The unique keys of the result. For upserts, they are unique once the replaced rows are removed.
     pub(crate) keys: Vec<Key>,
-    /// A key whose retraction and new row are adjacent in one batch.
+    /// A key for which each retraction is directly followed by the new row, in the same batch.
     pub(crate) adjacent_key: Option<Key>,
-    /// An unbounded source upstream of the node.
+    /// The index of an unbounded source upstream of the node, if there is one.
     pub(crate) unbounded: Option<usize>,
 }
 

@@ -1,5 +1,8 @@
-//! Binds aggregate calls, and rewrites them to expressions over the aggregates that operators implement. Used by GROUP
-//! BY and OVER.
+//! Binding of aggregate calls, for GROUP BY and OVER. A call such as `MAX_BY` is rewritten to an expression over the
+//! basic aggregates that operators implement.
+//!
+//! The result of an aggregate is represented by a placeholder column, numbered from `FIRST_AGGREGATE_COLUMN`, until the
+//! aggregate node exists.
 
 use sqlparser::ast::{
     DuplicateTreatment, Function as Call, FunctionArg, FunctionArgExpr, FunctionArgumentClause, FunctionArguments,

@@ -1,4 +1,7 @@
 //! Builds the aggregate nodes for GROUP BY and DISTINCT.
+//!
+//! A `Relation` is a plan node with named column expressions over its output. `scope` is the prefix of the names of the
+//! plan nodes that a method adds.
 
 use std::sync::Arc;
 
@@ -23,7 +26,8 @@ use crate::plan::{Aggregate, Kind, Window};
 pub(super) struct Grouped {
     pub(super) node: usize,
     pub(super) windows: Windows,
-    /// Each grouping key, as an expression over the input and over the output.
+    /// Each grouping key as a pair: the expression over the node's input, and the equivalent expression over its
+    /// output.
     keys: Vec<(Expr, Expr)>,
     pub(super) aggregates: Vec<Expr>,
 }
@@ -51,7 +55,7 @@ impl Grouped {
                 return Some(key.clone());
             }
             let column = subexpr.as_column()?;
-            // OVER results and subqueries are resolved later.
+            // Keep the placeholder columns of ROW_NUMBER, OVER calls and subqueries, which are resolved after grouping.
             if column == ROW_NUMBER_COLUMN || column >= FIRST_OVER_COLUMN {
                 return Some(subexpr.clone());
             }
@@ -120,7 +124,8 @@ impl Planner {
         let mut node = relation.node;
         let windowed = self.extract_window(relation, &mut keys, &mut node, scope)?;
         if keys.is_empty() && calls.is_empty() && windowed.is_none() {
-            // A snapshot cannot hold a group without any column, which would be emitted again after a restart.
+            // Add a constant key. A snapshot cannot store a group that has no columns, so that group would be emitted
+            // again after a restart.
             keys.push(Expr::literal(Value::Boolean(true)));
         }
         if keys.iter().any(|key| uses(key, |column| column >= WINDOW_START)) {

@@ -22,7 +22,8 @@ impl Planner {
                 DataType::Decimal128(..)
             )
         );
-        // In Flink, AVG of an integer column has the column's type.
+        // In Flink, the AVG of integers is an integer. For compatibility, such an average may be inserted into an
+        // integer column.
         let average_input_type = || self.integer_average_type(node, column.expr.as_column()?);
         let widens_from = |from: &DataType| common_type(from, to).as_ref() == Some(to);
         if widens_from(from) || is_to_decimal || average_input_type().as_ref().is_some_and(widens_from) {
@@ -35,12 +36,12 @@ impl Planner {
         ))
     }
 
-    /// If the column is the AVG of integers, returns their type.
+    /// If a column of a node is the AVG of an integer column, returns the type of that integer column.
     fn integer_average_type(&self, node: usize, column: usize) -> Option<DataType> {
         let node = &self.nodes[node];
         let input = *node.inputs.first()?;
         let width = self.nodes[input].schema.fields().len();
-        // A node's computed columns come last.
+        // The results of aggregates and OVER calls are the last columns of a node.
         let computed_index = |count: usize| (column + count).checked_sub(node.schema.fields().len());
         let (function, argument) = match &node.kind {
             Kind::Project(exprs) => return self.integer_average_type(input, exprs[column].as_column()?),

@@ -24,7 +24,7 @@ pub(super) struct Binder<'a> {
     pub(super) columns: &'a [Column],
     /// Collects aggregate calls. `None` where they are not allowed.
     pub(super) aggregates: Option<&'a mut Vec<AggregateCall>>,
-    /// Collects the ROW_NUMBER ranking. `None` where it is not allowed.
+    /// Collects the first ROW_NUMBER call, which may become a top-N node. `None` where ROW_NUMBER is not allowed.
     pub(super) ranking: Option<&'a mut Option<Ranking>>,
     /// Collects OVER calls. `None` where they are not allowed.
     pub(super) overs: Option<&'a mut OverCalls>,
@@ -67,7 +67,8 @@ impl<'a> Binder<'a> {
             Ast::TypedString(text) => {
                 let value = literal(&text.value.value, text.value.span)?;
                 let data_type = match text.data_type {
-                    // Stored state may hold it as a TIMESTAMP. Next to a DATE it acts as a DATE: see [`Expr::midnight_to_date`].
+                    // Planner version 1 typed DATE literals as TIMESTAMP, and existing state depends on that. Next to a
+                    // DATE, such a literal is converted back: see [`Expr::midnight_to_date`].
                     SqlType::Date if compat::is_version_1() => EVENT_TIME,
                     ref other => self::data_type(other).at(text.value.span)?,
                 };

@@ -35,7 +35,8 @@ pub(super) const STATE_TTL: &str = "state_ttl";
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum SinklessQuery {
     Rejected,
-    /// Its node is returned as a root of the plan.
+    /// The query is planned, and its node is returned as a root: a node whose output is needed although no sink reads
+    /// it.
     Explained,
     Printed,
 }
@@ -62,7 +63,7 @@ pub(super) struct Planner {
 #[derive(Debug)]
 pub(super) struct Sink {
     pub(super) spec: SinkSpec,
-    /// True until a sink that was declared without columns takes those of its first query.
+    /// True if the sink was declared without columns, and has not yet taken the columns of its first query.
     pub(super) infers_columns: bool,
     pub(super) inputs: Vec<usize>,
     /// The position in the script of each input, for errors.

@@ -1,4 +1,7 @@
 //! Variable-length windows: CUMULATE, and calendar windows in a time zone.
+//!
+//! A `Relation` is a plan node with named column expressions over its output. `scope` is the prefix of the names of the
+//! plan nodes that a method adds.
 
 use sqlparser::ast::{Expr as Ast, FunctionArg, Spanned, Value as SqlValue};
 use sqlparser::tokenizer::Span;
@@ -18,8 +21,8 @@ const CALENDAR_USAGE: &str = "a calendar window must be one HOUR, DAY, WEEK, MON
  '1' DAY, zone => 'Europe/Vienna')";
 
 impl Planner {
-    /// Assigns variable-length windows. Returns false if the call asks for another kind. `arguments` follow the table
-    /// argument.
+    /// Adds the nodes that assign rows to variable-length windows. Returns false if the window function `name` has
+    /// fixed-length or session windows. `arguments` are those after the table argument.
     pub(super) fn variable_length_windows(
         &mut self,
         name: &str,
@@ -97,14 +100,16 @@ impl Planner {
         };
         let time = Expr::column(&node.schema, column);
         Ok(match is_window_end {
-            // The result of a window belongs to its last millisecond, because the window's end lies in the next window.
+            // The input rows are results of an earlier window. Use that window's last millisecond, because its end lies
+            // in the next window.
             true => super::relation::last_millisecond(time),
             false => time,
         })
     }
 }
 
-/// Describes windows whose bounds are in columns, and whose ends are not aligned.
+/// Describes window bounds that are in the columns `start` and `end`. The shape `Session` stands for any windows whose
+/// ends are not evenly spaced.
 fn bounds(start: usize, end: usize) -> Windows {
     Windows::Columns(Bounds {
         start: Some(start),

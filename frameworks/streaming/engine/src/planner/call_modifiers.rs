@@ -11,7 +11,7 @@ use crate::expr::compat;
 
 /// Rejects a modifier that the function `name` would ignore.
 pub(super) fn check(name: &str, call: &Call) -> Result<(), PlanError> {
-    // No `..`, so that a new field in the parser's AST fails to compile here.
+    // The pattern lists every field, so that a new field in the parser's AST causes a compile error.
     let Call {
         name: _,
         uses_odbc_syntax: _,
@@ -38,7 +38,8 @@ pub(super) fn check(name: &str, call: &Call) -> Result<(), PlanError> {
     };
     let (accepts_order, is_aggregate_call, nulls) = (is_ordered(name), is_aggregate(name), null_treatment(call));
     let is_positional = ["FIRST_VALUE", "LAST_VALUE", "NTH_VALUE"].contains(&name);
-    // The state of planner version 1 supports neither DISTINCT with OVER nor the other NULL treatment.
+    // Planner version 1, which jobs with older state keep, supports only the default NULL treatment of each function,
+    // and no DISTINCT with OVER.
     let is_version_1 = compat::is_version_1();
     let can_skip_nulls =
         is_positional || name == "ANY_VALUE" || ["LAG", "LEAD", "ARRAY_AGG"].contains(&name) && !is_version_1;

@@ -1,5 +1,5 @@
-//! Column pruning, after merging duplicate nodes and predicate pushdown: sources read, and joins store, only the
-//! columns that are used.
+//! Column pruning: sources read, and joins store, only the columns that are used. It runs after duplicate nodes are
+//! merged and predicates are pushed down.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

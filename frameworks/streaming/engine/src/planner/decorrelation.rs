@@ -1,8 +1,9 @@
 //! Decorrelation, after Neumann and Kemper, "Unnesting Arbitrary Queries" (BTW 2015).
 //!
-//! A correlated subquery is planned once for all outer rows. It gets key columns that hold the outer values of each of
-//! its rows, and its GROUP BY, DISTINCT, OVER and LIMIT are evaluated per key. There are two sources of keys:
-//! - If the only outer references are in equalities `inner = outer` of its WHERE, the inner sides are the keys.
+//! A correlated subquery uses values of the enclosing query's row, called outer values. It is planned once for all
+//! outer rows: each of its rows gets key columns with the outer values to which the row belongs. Its GROUP BY,
+//! DISTINCT, OVER and LIMIT are then evaluated per key. The keys are found in one of two ways:
+//! - If outer values appear only in equalities `inner = outer` of the subquery's WHERE, the inner sides are the keys.
 //! - Otherwise the subquery is joined with its domain, the distinct outer values, which become the keys: see `subquery_domain`.
 
 use sqlparser::ast::{
@@ -23,10 +24,11 @@ use crate::batch::DataType;
 use crate::expr::{Comparison, Expr, Value, compat};
 use crate::plan::{Function, Kind};
 
-/// The name of a window whose partition is added to every OVER of its SELECT.
+/// The name of an internal named window that partitions by the subquery's keys. Every OVER call in the subquery
+/// inherits this partitioning.
 pub(super) const KEY_WINDOW: &str = "subquery keys";
 
-/// How the rows of a subquery are used.
+/// The role of a subquery in the enclosing query.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum SubqueryUsage {
     Scalar,
@@ -35,20 +37,20 @@ pub(super) enum SubqueryUsage {
     Lateral,
 }
 
-/// A subquery without outer references.
+/// A subquery that was rewritten so that it can be joined with the enclosing query.
 #[derive(Debug)]
 pub(super) struct Decorrelated {
     pub(super) rows: Rows,
-    /// The outer values in its join condition.
+    /// The expressions of the enclosing query that the join compares with the subquery's keys.
     pub(super) outer: Vec<Expr>,
-    /// The types of its own columns.
+    /// The types of the columns that the subquery selects.
     pub(super) types: Vec<DataType>,
 }
 
 #[derive(Debug)]
 pub(super) enum Rows {
     Keyed(Box<KeyedRows>),
-    /// Planned when the outer rows are known.
+    /// The subquery needs a domain, so it is planned once the rows of the enclosing query are known.
     Dependent(Box<DependentSubquery>),
     Lookup(Box<Lookup>),
 }
@@ -56,15 +58,15 @@ pub(super) enum Rows {
 /// The rows of a subquery for all outer rows.
 #[derive(Debug, Clone)]
 pub(super) struct KeyedRows {
-    /// Its own columns, then the keys.
+    /// The selected columns, followed by the key columns.
     pub(super) relation: Relation,
     /// The number of keys: one for each outer value.
     pub(super) keys: usize,
-    /// Whether a NULL key matches a NULL outer value.
+    /// True if a NULL key matches a NULL outer value.
     pub(super) is_null_safe: bool,
     /// True if each key has at most one row.
     pub(super) is_unique: bool,
-    /// The value of a scalar subquery for keys without a row, if that is not NULL.
+    /// The value of a scalar subquery for a key without rows, such as 0 for COUNT. `None` means NULL.
     pub(super) empty: Option<Expr>,
 }
 
@@ -86,7 +88,7 @@ impl Decorrelated {
 }
 
 impl KeyedRows {
-    /// Rows whose last columns are values of a domain.
+    /// Wraps a relation whose last `keys` columns are values of the subquery's domain.
     pub(super) fn by_domain(relation: Relation, keys: usize) -> KeyedRows {
         KeyedRows {
             relation,

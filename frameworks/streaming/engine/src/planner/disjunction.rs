@@ -40,7 +40,8 @@ pub(super) fn factored(conditions: Vec<Expr>) -> Vec<Expr> {
     result
 }
 
-/// Returns the weaker condition that keeps only the `keep` conjuncts of each branch, or `None` if a branch has none.
+/// Returns a weaker condition that has only those conjuncts of each branch that `keep` accepts. Returns `None` if no
+/// conjunct of some branch is accepted.
 pub(super) fn implied(branches: &[Vec<Expr>], keep: impl Fn(&Expr) -> bool) -> Option<Expr> {
     let kept = |branch: &Vec<Expr>| branch.iter().filter(|part| keep(part)).cloned().collect();
     any(branches.iter().map(kept).collect())

@@ -46,7 +46,8 @@ impl fmt::Display for SqlError {
 pub(super) struct PlanError {
     pub(super) message: String,
     pub(super) at: Location,
-    /// The unresolved column name, if that is the cause. It may belong to an outer query.
+    /// The column name that could not be resolved, if that caused the error. In a subquery, the name may belong to the
+    /// enclosing query.
     pub(super) unresolved: Option<Vec<Ident>>,
 }
 

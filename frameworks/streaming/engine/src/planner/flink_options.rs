@@ -1,7 +1,7 @@
 //! Translates the connector options of Flink, and of engines that follow its syntax, to native options.
 //!
-//! Options without an effect here are dropped: a job always restarts from its snapshots, and never fails because of a
-//! bad record. Options that would behave differently are rejected with a hint.
+//! Options that are unnecessary in this engine are dropped: a job always restarts from its snapshots, and never fails
+//! because of a bad record. Options that would behave differently are rejected with a hint.
 
 use sqlparser::ast::{DataType, TimezoneInfo};
 

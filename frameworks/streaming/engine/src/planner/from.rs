@@ -1,4 +1,7 @@
 //! Planning of FROM and WHERE: tables, window functions, subqueries and their joins.
+//!
+//! A `Relation` is a plan node with named column expressions over its output. `scope` is the prefix of the names of the
+//! plan nodes that a method adds.
 
 use sqlparser::ast::{Expr as Ast, FunctionArg, FunctionArgExpr, Join, Query, Select, Spanned, TableWithJoins};
 use sqlparser::tokenizer::Span;
@@ -26,7 +29,8 @@ use crate::plan::{Descending, JoinKind, Kind};
 #[derive(Default)]
 struct FromList<'a> {
     items: Vec<FromItem<'a>>,
-    /// The part of WHERE that may be applied as soon as its columns are available.
+    /// The WHERE condition, if its conjuncts may be applied before all tables are joined. `None` if a RIGHT or FULL
+    /// JOIN forbids that.
     early_filter: Option<&'a Ast>,
 }
 

@@ -23,7 +23,7 @@ const SETS_MAX: usize = 64;
 /// One grouping set of a SELECT.
 pub(super) struct GroupingSet {
     keys: Vec<Ast>,
-    /// The keys of all sets. Those that this one leaves out are NULL.
+    /// The keys of all grouping sets of the SELECT. A key that this set omits is NULL in its rows.
     all: Vec<Ast>,
     /// True if it comes from GROUPING SETS, ROLLUP or CUBE.
     pub(super) is_explicit: bool,
@@ -31,7 +31,7 @@ pub(super) struct GroupingSet {
 
 /// The bound keys of a grouping set.
 pub(super) struct Keys {
-    /// `None` if all rows form one group, which exists even for empty input.
+    /// The keys of this set. `None` if all rows form one group, which exists even for empty input.
     pub(super) by: Option<Vec<Expr>>,
     all: Vec<Expr>,
     /// True if rows are grouped even without an aggregate.
@@ -100,7 +100,8 @@ pub(super) fn grouping_sets(select: &Select) -> Result<Vec<GroupingSet>, PlanErr
 }
 
 impl Planner {
-    /// Binds the keys of a grouping set. Afterwards the relation's windows are those that the set asks for.
+    /// Binds the keys of a grouping set. If a key is a window function such as TUMBLE, that window is attached to
+    /// `relation`.
     pub(super) fn group_by(
         &mut self,
         select: &Select,

@@ -1,5 +1,9 @@
 //! Join planning: chooses a window, interval, lookup or regular join from the keys, windows and time bounds in the
 //! condition.
+//!
+//! A join condition refers to logical columns: the SQL-visible columns of the left side, numbered from 0, followed by
+//! those of the right side. Each logical column is an expression over the physical output columns of its side's plan
+//! node. `scope` is the prefix of the names of the plan nodes that a method adds.
 
 use std::sync::Arc;
 
@@ -13,14 +17,14 @@ use crate::batch::{EVENT_TIME, Field, Schema};
 use crate::expr::{Comparison, Expr, Function, Value, compat};
 use crate::plan::{JoinKind, Kind};
 
-/// An OR with more branches is not split into one join per branch, because each join stores both sides.
+/// Limit on the branches of an OR that is split into one join per branch. Each of those joins stores both sides.
 const KEYED_BRANCHES_MAX: usize = 8;
 
-/// The result of joining some tables, whose columns are numbered consecutively.
+/// One side of a join: a single table, or the result of earlier joins.
 #[derive(Debug)]
 pub(super) struct JoinSide {
     pub(super) node: usize,
-    /// Each numbered column, as an expression over the node.
+    /// For each logical column, the expression that computes it from the output of `node`.
     pub(super) exprs: Vec<Expr>,
     pub(super) windows: Windows,
     primary_key: Vec<usize>,
@@ -36,7 +40,7 @@ impl JoinSide {
         }
     }
 
-    /// Rewrites an expression over the numbered columns to one over the node's columns.
+    /// Rewrites an expression over this side's logical columns to one over the output of its node.
     pub(super) fn resolve(&self, expr: &Expr) -> Expr {
         inlined(expr, &self.exprs)
     }
@@ -54,13 +58,13 @@ impl JoinSide {
 struct JoinCondition {
     /// The equi-join keys, as pairs of a left and a right expression.
     keys: Vec<(Expr, Expr)>,
-    /// The residual conditions, over the columns of both sides.
+    /// The remaining conditions, which are evaluated for each pair of rows with equal keys.
     residual: Vec<Expr>,
     /// True if no pair can match.
     is_always_false: bool,
 }
 
-/// The bounds on the right event time minus the left one.
+/// The minimum and maximum of the right row's event time minus the left row's.
 #[derive(Debug, Clone, Copy, Default)]
 struct TimeBounds {
     lower_ms: Option<i64>,
@@ -68,7 +72,8 @@ struct TimeBounds {
 }
 
 impl Planner {
-    /// Joins a table to the preceding ones. `on` uses the numbered columns, of which the right side's come last.
+    /// Joins `right` to the tables in `left`. `on` holds the conjuncts of the join condition, over the logical columns
+    /// of both sides.
     pub(super) fn join(
         &mut self,
         mut left: JoinSide,
@@ -87,8 +92,8 @@ impl Planner {
         if !left.primary_key.is_empty() {
             return self.join_swapped(left, right, on, span, scope);
         }
-        // Materialize the padded side first. Evaluated after the join, its expressions would see NULLs instead of being
-        // NULL.
+        // An outer join fills one side of an unmatched row with NULLs. Compute the expressions of that side before the
+        // join: computed afterwards, `COALESCE(x, 0)` would yield 0 for an unmatched row instead of NULL.
         if matches!(join_type, JoinKind::Left | JoinKind::Full) {
             self.materialize_side(&mut right, scope)?;
         }

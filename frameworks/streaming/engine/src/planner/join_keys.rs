@@ -6,7 +6,7 @@ use crate::capabilities;
 use crate::expr::{Comparison, Expr, Function, Value};
 use crate::plan::{Kind, SourceSpec, Window};
 
-/// The two sides of `=` or IS NOT DISTINCT FROM.
+/// Returns the two operands if the condition is `=` or IS NOT DISTINCT FROM.
 pub(super) fn equality_operands(condition: &Expr) -> Option<(&Expr, &Expr)> {
     match condition.as_call()? {
         (Function::Compare(Comparison::Equal) | Function::Distinct { not: true }, [left, right]) => Some((left, right)),
@@ -14,8 +14,8 @@ pub(super) fn equality_operands(condition: &Expr) -> Option<(&Expr, &Expr)> {
     }
 }
 
-/// Returns key pairs that are all equal exactly if `left IS NOT DISTINCT FROM right`, or `None` if the type has no
-/// value to replace NULL with.
+/// Rewrites `left IS NOT DISTINCT FROM right` to pairs of equi-join keys: the values with NULL replaced by a
+/// placeholder, and their IS NULL flags. Returns `None` if the type has no placeholder value.
 pub(super) fn null_safe(left: Expr, right: Expr) -> Option<Vec<(Expr, Expr)>> {
     let placeholder = placeholder(left.data_type())?;
     if !left.nullable() || !right.nullable() {
@@ -55,8 +55,8 @@ impl Planner {
         self.find_source(node, |_| true, is_unbounded).is_none()
     }
 
-    /// Returns an unbounded source that makes the node's output grow. Tables, and aggregates and top-N without windows,
-    /// count as small.
+    /// Returns the name of an unbounded source that makes the node's output grow without limit. The outputs of tables,
+    /// and of aggregates and top-N nodes without windows, are assumed to stay small.
     pub(super) fn growing_source(&self, node: usize) -> Option<&str> {
         let grows = |kind: &Kind| {
             !matches!(

@@ -1,8 +1,8 @@
 //! Join ordering: the order in which the tables of FROM are joined, and the join at which each condition is applied.
 //!
-//! Tables are joined in the written order, except that a table is deferred while another is better connected to those
-//! joined so far. The order depends only on the script, so a restarted job finds its state. No table moves across a
-//! RIGHT or FULL JOIN.
+//! Tables are joined in the written order, except that a table is deferred while another one has a more selective kind
+//! of condition, such as an equality, with the tables joined so far. The order depends only on the script, so a
+//! restarted job finds its state. No table moves across a RIGHT or FULL JOIN.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -28,11 +28,12 @@ pub(super) struct FromItem<'a> {
     pub(super) relation: Relation,
     pub(super) join_type: JoinKind,
     pub(super) constraint: Constraint<'a>,
-    /// True if it follows FROM or a comma, and not JOIN.
+    /// True if the table directly follows FROM or a comma, and false if it follows JOIN.
     pub(super) follows_comma: bool,
-    /// The event time of a temporal join, over the preceding columns.
+    /// The expression of FOR SYSTEM_TIME AS OF in a temporal join, over the columns of the preceding tables.
     pub(super) as_of_time: Option<Expr>,
-    /// The join conditions of a correlated LATERAL subquery, over the numbered columns.
+    /// The conditions that join a correlated LATERAL subquery to the preceding tables. Columns are numbered as in
+    /// [`Numbering`].
     pub(super) lateral: Vec<Expr>,
     pub(super) span: Span,
 }
@@ -59,7 +60,7 @@ impl FromItem<'_> {
         }
     }
 
-    /// Returns true if its unmatched rows pad the preceding tables with NULLs.
+    /// Returns true for a RIGHT or FULL JOIN, whose unmatched rows have NULL in all columns of the preceding tables.
     fn pads_left(&self) -> bool {
         matches!(self.join_type, JoinKind::Right | JoinKind::Full)
     }
@@ -121,8 +122,8 @@ impl Numbering {
         common.map(|column| Ident::with_span(span, &column.name)).collect()
     }
 
-    /// Returns the equalities of `USING (names)`. Afterwards each unqualified name refers to the side that is never
-    /// padded.
+    /// Returns the equalities of `USING (names)`. Also hides duplicate columns, so that an unqualified name refers to
+    /// the side that an outer join preserves.
     fn using(&mut self, names: &[Ident], item: &FromItem<'_>) -> Result<Vec<Expr>, PlanError> {
         let mut on = Vec::with_capacity(names.len());
         for name in names {

@@ -51,9 +51,9 @@ fn constructor(parser: &mut Parser<'_>, dialect: &dyn Dialect) -> Result<Ast, Pa
     Ok(call(name, arguments, on_null))
 }
 
-/// `[KEY] key VALUE`, `key:` or `key,`
+/// Parses the key of an object member, in one of the forms `[KEY] key VALUE`, `key:` or `key,`.
 fn key(parser: &mut Parser<'_>, dialect: &dyn Dialect) -> Result<Ast, ParserError> {
-    // A column may be called `key`.
+    // The word `key` may also be a column name, so it is a keyword only if a key expression follows.
     let starts_key = match &parser.peek_nth_token_ref(1).token {
         Token::Word(word) => word.keyword != Keyword::VALUE,
         other => matches!(other, Token::SingleQuotedString(_) | Token::LParen),

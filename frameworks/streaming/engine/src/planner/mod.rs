@@ -73,7 +73,7 @@ use crate::plan::Plan;
 /// Planning is recursive, with large frames in a debug build, so it runs on its own stack instead of the caller's.
 const STACK_BYTES: usize = 64 << 20;
 
-/// The entry point of [`crate::sql`] that plans a script.
+/// Identifies the function of [`crate::sql`] that was called: `plan`, `plan_printed`, `plan_accepted` or `plan_at_end`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(crate) enum Mode {
     New,
@@ -85,7 +85,7 @@ pub(crate) enum Mode {
 pub(crate) fn plan(script: &str, mode: Mode, connectors: &'static dyn Connectors) -> Result<Plan, SqlError> {
     let planned = on_large_stack(|| {
         if matches!(mode, Mode::Accepted | Mode::AtEnd) {
-            // A stored job must be able to restart, so the budget does not apply.
+            // A job that was accepted earlier must be able to restart, so the memory budget of planning does not apply.
             compat::mark_stored_job();
             budget::disable();
         }

@@ -1,4 +1,7 @@
 //! Window functions (OVER): binding of the calls, and the nodes that compute them.
+//!
+//! The first ROW_NUMBER of a SELECT is deferred as a `Ranking`, because a later filter on it turns it into a cheaper
+//! top-N node.
 
 mod frame;
 
@@ -34,7 +37,7 @@ const NAMES: [&str; 9] = [
 /// The OVER calls of a SELECT.
 #[derive(Debug)]
 pub(super) struct OverCalls {
-    /// The definitions of its WINDOW clause.
+    /// The named windows of the SELECT's WINDOW clause.
     pub(super) named: Vec<NamedWindowDefinition>,
     pub(super) calls: Vec<BoundOver>,
 }
@@ -52,7 +55,7 @@ pub(super) struct BoundOver {
 }
 
 impl BoundOver {
-    /// The call of ROW_NUMBER for a deferred ranking.
+    /// Converts a deferred ROW_NUMBER to an ordinary OVER call.
     pub(super) fn number(ranking: Ranking) -> BoundOver {
         BoundOver {
             partition: ranking.partition,
@@ -97,7 +100,8 @@ impl Binder<'_> {
         result
     }
 
-    /// `first` is the deferred ROW_NUMBER of the SELECT, if there is one.
+    /// Binds a call whose window is already resolved to `spec`. `first` is the deferred ROW_NUMBER of the SELECT, if
+    /// there is one.
     fn bind_over_call(
         &mut self,
         name: &str,

@@ -108,7 +108,8 @@ impl Pushdown {
         let node = &self.nodes[index];
         let uses_only = |columns: &dyn Fn(usize) -> bool| !uses(condition, |column| !columns(column));
         let width = |port: usize| self.nodes[node.inputs[port]].schema.fields().len();
-        // A random condition stays with the rows that it samples, and a volatile column is computed once.
+        // Do not push down a condition that calls RAND() or UUID(), because it would sample different rows. Do not
+        // inline a volatile column either, because it must be computed only once.
         let is_volatile = |column: usize| matches!(&node.kind, Kind::Project(exprs) if is_volatile(&exprs[column]));
         if (is_random(condition) || uses(condition, is_volatile)) && !compat::is_version_1() {
             return Vec::new();

@@ -1,5 +1,9 @@
-//! Relations: the planner's view of a query, source or view, as a node and column expressions over its output.
-//! Expressions are only materialized when needed, so a subquery by itself adds no nodes.
+//! Relations: the planner's representation of a query, source or view. A relation is a plan node and named column
+//! expressions over its output. The expressions become a projection only when that is needed, so a subquery by itself
+//! adds no nodes.
+//!
+//! Values that no node computes yet are referenced as placeholder columns, whose indexes lie far above those of real
+//! columns.
 
 use sqlparser::ast::Ident;
 use sqlparser::tokenizer::Span;
@@ -100,7 +104,7 @@ impl Bounds {
 /// The size and alignment of assigned windows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Shape {
-    /// Windows end `end_ms` after multiples of `slide_ms`.
+    /// Windows of a fixed size. Their ends are `end_ms` plus multiples of `slide_ms`.
     Fixed { size_ms: i64, slide_ms: i64, end_ms: i64 },
     /// The ends are not aligned.
     Session,

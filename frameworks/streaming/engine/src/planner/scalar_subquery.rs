@@ -1,8 +1,9 @@
 //! Subqueries in expressions: scalar subqueries, and placeholders for EXISTS and IN.
 //!
-//! A subquery is planned before the enclosing expression is bound, and is represented there by a placeholder. The
-//! placeholder carries the outer values that the subquery needs, so grouping and windows rewrite them like any other
-//! argument. A left join then replaces it with its value.
+//! A subquery is planned before the enclosing expression is bound, and is represented in that expression by a
+//! placeholder. The placeholder's arguments are the values of the enclosing query that the subquery uses, so grouping
+//! and windows rewrite them like any other argument. Finally the subquery is left-joined, and its result replaces the
+//! placeholder.
 
 use sqlparser::ast::{Expr as Ast, Query, Spanned};
 use sqlparser::tokenizer::Span;
@@ -22,7 +23,7 @@ use crate::batch::DataType;
 use crate::expr::{Comparison, Expr, Function, Nested, Value};
 use crate::plan::{JoinKind, Kind, Window};
 
-/// The name prefix of the hidden columns that declare placeholders.
+/// The name prefix of the hidden columns that map the text of a subquery to its placeholder.
 const DECLARATION: &str = "subquery: ";
 
 /// A subquery that the binder found and that is not planned yet.
@@ -48,7 +49,8 @@ fn is_declaration(column: &Column) -> bool {
     column.hidden && column.name.starts_with(DECLARATION)
 }
 
-/// `ROW(subquery, arguments...).subquery`
+/// Builds a placeholder as the expression `ROW(subquery, arguments...).subquery`, which has the subquery's type and
+/// keeps the arguments.
 fn placeholder(subquery: Expr, arguments: impl IntoIterator<Item = Expr>) -> Expr {
     let data_type = subquery.data_type().clone();
     let arguments = arguments.into_iter().map(|argument| (String::new(), argument));

@@ -1,4 +1,6 @@
 //! Planning of queries: WITH, SELECT, ORDER BY and LIMIT.
+//!
+//! A `Relation` is a plan node with named column expressions over its output.
 
 mod items;
 
@@ -29,7 +31,7 @@ pub(super) type Ctes = [(String, Relation)];
 impl Planner {
     /// Plans a query. The names of its nodes start with `scope`.
     pub(super) fn query(&mut self, query: &Query, ctes: &Ctes, scope: &str) -> Result<Relation, PlanError> {
-        // No `..` in this file, so that a new field in the parser's AST must be handled or rejected.
+        // Patterns in this file list every field, so that a new field in the parser's AST must be handled or rejected.
         let Query {
             with,
             body,
@@ -114,7 +116,8 @@ impl Planner {
         Ok(in_scope)
     }
 
-    /// `ORDER BY ... LIMIT n OFFSET m`, for each value of the last `keys` columns.
+    /// Plans `ORDER BY ... LIMIT n OFFSET m`. If `keys` is not zero, the limit applies separately to each value of the
+    /// relation's last `keys` columns, as a correlated subquery requires.
     pub(super) fn apply_limit(
         &mut self,
         relation: Relation,

@@ -1,8 +1,9 @@
-//! The domain of a correlated subquery: the distinct values of the outer columns that it uses.
+//! The domain of a correlated subquery: the distinct values of the outer columns, which are the columns of the
+//! enclosing query that the subquery uses.
 //!
-//! The domain is added to the FROM of the subquery as a table whose hidden columns have the outer names. Outer references then are
-//! ordinary columns, also for the subqueries within it. A name is an outer reference exactly if the subquery cannot resolve it, so the
-//! columns are found by planning it until no name is missing.
+//! The domain is added to the subquery's FROM as a table whose hidden columns have the names of the outer columns.
+//! References to outer columns then resolve like ordinary columns, also in nested subqueries. To find the outer
+//! columns, the subquery is planned repeatedly, and each name that it cannot resolve is added to the domain.
 
 use sqlparser::ast::{
     Expr as Ast, GroupByExpr, Ident, JoinOperator, ObjectName, OrderByExpr, Query, Select, SetExpr, Spanned,
@@ -32,10 +33,10 @@ const DOMAIN: &str = "outer rows";
 pub(super) struct DependentSubquery {
     query: Query,
     ctes: Vec<(String, Relation)>,
-    /// The outer columns that it uses.
+    /// The columns of the enclosing query that the subquery uses.
     columns: Vec<Column>,
-    /// True if it looks up rows of a TABLE. Its domain is then a changelog, which keeps the results current for later
-    /// outer rows.
+    /// True if the subquery looks up rows of a TABLE. The domain is then planned as a changelog, so that later outer
+    /// rows get up-to-date results.
     has_lookup: bool,
 }
 
@@ -56,7 +57,7 @@ pub(super) fn outer_column<'a>(outer: &'a [Column], error: &PlanError) -> Result
     let Some(path) = &error.unresolved else {
         return Err(error.clone());
     };
-    // The rest of a path names fields of a ROW.
+    // Only the first one or two parts of a name identify the column. Further parts name fields of a ROW.
     let mut prefixes = (1..=path.len().min(2)).rev();
     if let Some(column) = prefixes.find_map(|length| relation::column(outer, &path[..length]).ok()) {
         return Ok(column);

@@ -1,5 +1,6 @@
-//! Subqueries that are planned as a direct join, so that outer rows are neither stored forever nor retracted: primary
-//! key lookups in a TABLE, and NOT EXISTS within an event-time interval.
+//! Subqueries that are planned as a direct join, so that the rows of the enclosing (outer) query are neither stored
+//! forever nor retracted. There are two cases: primary key lookups in a TABLE, and NOT EXISTS within an event-time
+//! interval.
 
 use sqlparser::ast::{GroupByExpr, Ident, Query, Select, SelectItem, SetExpr, Spanned};
 
@@ -15,14 +16,15 @@ use super::table_factor::{self, TableRef};
 use crate::expr::{Comparison, Expr, Function, common_type, compat};
 use crate::plan::Kind;
 
-/// A lookup. Its expressions number the outer values first, then the table's columns.
+/// A subquery that filters a single table. In `conditions` and `values`, the first `outer` column indexes refer to
+/// values of the outer query, and the table's columns follow. `values` is the select list.
 #[derive(Debug)]
 pub(super) struct Lookup {
     pub(super) table: Relation,
     outer: usize,
     conditions: Vec<Expr>,
     values: Vec<Expr>,
-    /// A column of the table that is not NULL in a matching row.
+    /// A column of the table that is never NULL in a matching row, so that NULL after a left join means no match.
     key: usize,
     /// True if the left operand of IN supplies a part of the key.
     is_by_operand: bool,
@@ -107,13 +109,14 @@ impl Planner {
         (!lookup.is_by_operand || !self.is_batch(lookup, outer)).then_some(plan)
     }
 
-    /// A lookup cannot tell whether the subquery is empty, in which case `NULL IN` is FALSE. The general plan can, and costs nothing
-    /// more if both sides are bounded and no event time must be kept.
+    /// Returns true if both sides are bounded and the outer rows have no event time. General decorrelation then costs
+    /// no more than a lookup, and is more exact: `NULL IN (subquery)` is FALSE for an empty subquery, which a lookup
+    /// cannot detect.
     fn is_batch(&self, lookup: &Lookup, outer: &Relation) -> bool {
         self.is_bounded(outer.node) && self.is_bounded(lookup.table.node) && self.nodes[outer.node].event_time.is_none()
     }
 
-    /// Matches a subquery that fixes the whole primary key of a TABLE.
+    /// Returns a lookup if the subquery's conditions determine the whole primary key of a TABLE.
     fn lookup(&self, query: &Query, usage: SubqueryUsage, outer: &Relation, ctes: &Ctes) -> Option<Decorrelated> {
         let (mut lookup, outer) = self.bind_lookup(query, usage, outer, ctes)?;
         let keys = lookup.table.primary_key.iter().map(|key| lookup.index_of(*key));

@@ -1,8 +1,8 @@
 //! EXISTS, and IN, ANY and ALL with a subquery.
 //!
-//! All reduce to `EXISTS` or `x op ANY`, possibly negated. As top-level conjuncts of WHERE they become semi joins and
-//! anti joins. Elsewhere they become mark joins, which add their truth value to each row. `x op ANY` is TRUE if a row
-//! matches, else NULL if a comparison is NULL, else FALSE.
+//! Each of these predicates reduces to `EXISTS` or `x op ANY`, possibly negated. As top-level conjuncts of WHERE they
+//! become semi joins and anti joins. Elsewhere they become mark joins, which add their truth value to each row. `x op
+//! ANY` is TRUE if a row matches, else NULL if a comparison is NULL, else FALSE.
 
 use sqlparser::ast::{BinaryOperator, Expr as Ast, InTarget, Query, Spanned, UnaryOperator};
 use sqlparser::tokenizer::Span;

@@ -54,7 +54,8 @@ pub(super) struct Alias<'a> {
     pub(super) columns: Vec<Ident>,
 }
 
-/// Rejects the first clause that is present. Stored jobs are exempt, because earlier releases ignored these clauses.
+/// Rejects the first clause whose flag is true. Stored jobs of planner version 1 are exempt: earlier releases ignored
+/// these clauses, and such jobs must be able to restart.
 fn unsupported(span: Span, clauses: &[(bool, &str)]) -> Result<(), PlanError> {
     match clauses.iter().find(|(is_present, _)| *is_present) {
         Some((_, clause)) if !compat::is_stored_v1_job() => {

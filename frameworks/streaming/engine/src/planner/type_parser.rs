@@ -30,7 +30,7 @@ pub(super) fn skip(parser: &mut Parser<'_>, words: &[&str]) -> bool {
     is_next
 }
 
-/// Parses a type. Also returns true if a `>>` after it has closed the enclosing type too.
+/// Parses a type. The returned flag is true if the type ended with `>>`, which also closes the enclosing type.
 fn parse_nested(parser: &mut Parser<'_>) -> Result<(DataType, bool), ParserError> {
     let has_parameters = matches!(parser.peek_nth_token_ref(1).token, Token::Lt | Token::LParen);
     let (mut data_type, mut closes_outer) = match word(parser, 0).as_str() {

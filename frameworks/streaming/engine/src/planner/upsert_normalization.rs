@@ -1,8 +1,10 @@
-//! Upsert normalization. The records of a TABLE and the rows of a window with lateness replace earlier rows. A node
-//! that would count replaced rows gets a copy of its input that reads a [`Kind::Latest`] instead.
+//! Upsert normalization. An upsert is a row that replaces an earlier row with the same key; TABLEs and windows with
+//! allowed lateness produce upserts. A node such as an aggregate would count the replaced rows too. So the nodes
+//! between it and the upsert source are copied, and the copies read from a [`Kind::Latest`], which keeps only the
+//! current row of each key.
 //!
-//! The copy starts directly after the table or window, because a later projection may drop the key, and a filter that a
-//! newer row fails must still remove the older one.
+//! The `Latest` node directly follows the table or window. A later projection may drop the key, and a new row that a
+//! later filter drops must still remove the row that it replaces.
 
 mod view;
 
@@ -14,19 +16,19 @@ use crate::capabilities::{self, Accepts};
 use crate::expr::compat;
 use crate::plan::{DEBEZIUM, JoinKind, Kind, Node, Properties, SinkSpec, UpdateMode, UpsertHandling, Window};
 
-/// The producers of upserts whose current rows a node needs.
+/// Selects the upsert sources that are normalized for one input of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum UpsertSources {
     /// Tables and windows with lateness.
     All,
     Tables,
     BoundedTables,
-    /// Debezium records describe changes, and are never result rows themselves.
+    /// Only Debezium tables, whose records describe changes and are never result rows themselves.
     Debezium,
 }
 
 impl UpsertSources {
-    /// Returns the upsert key of a node, if the node is one of these origins.
+    /// Returns the key by which a node's rows replace each other, if the node is one of the selected sources.
     fn upsert_key(self, node: &Node) -> Option<Vec<usize>> {
         match &node.kind {
             Kind::Source(spec) if !spec.primary_key.is_empty() => {
@@ -44,7 +46,7 @@ impl UpsertSources {
         }
     }
 
-    /// Returns the origins that must be normalized for one input of a node.
+    /// Returns the upsert sources that must be normalized for one input of a node.
     fn required(kind: &Kind, port: usize, input: &Properties) -> Option<UpsertSources> {
         match (kind.upserts(port), kind) {
             (UpsertHandling::Miscounts, _) => Some(UpsertSources::All),
@@ -75,7 +77,8 @@ impl UpsertSources {
         }
     }
 
-    /// Like [`Origins::required`], for planner version 1, whose jobs have no state for further normalization.
+    /// Like [`UpsertSources::required`], for planner version 1. Its jobs normalize fewer inputs, and have no state for
+    /// further nodes.
     fn required_by_version_1(kind: &Kind, port: usize) -> Option<UpsertSources> {
         match kind {
             kind if kind.emits_at_end() => Some(UpsertSources::Tables),
@@ -98,7 +101,7 @@ fn passes_updates(kind: &Kind, port: usize) -> bool {
     }
 }
 
-/// For each node, the node that produces its current rows.
+/// For each selection of sources, maps an original node to the copy that produces its current rows.
 type Copies = BTreeMap<UpsertSources, BTreeMap<usize, usize>>;
 
 impl Planner {

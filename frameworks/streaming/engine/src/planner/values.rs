@@ -1,4 +1,5 @@
-//! VALUES, and the single row of a SELECT without FROM.
+//! VALUES, and the single row of a SELECT without FROM. Both are planned as a generated sequence of row numbers. Each
+//! column of VALUES is a CASE over the row number.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

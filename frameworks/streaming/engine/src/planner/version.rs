@@ -1,7 +1,9 @@
-//! The choice of a planner version: by `SET planner_version`, or by the state that a job continues with.
+//! The choice of a planner version: by `SET planner_version`, or by the state that a job resumes from. Versions produce
+//! different plans, and state only fits the plan that wrote it.
 //!
-//! Programs plan a script before a snapshot is read. So a plan carries its script, and [`for_state`] makes
-//! `Plan::graph` plan it again if the state has another version.
+//! A program plans its script before the job's snapshot is read, so the state's version is not known yet. Therefore a
+//! plan carries its script, and [`for_state`] makes `Plan::graph` plan the script again if the state has another
+//! version.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -15,7 +17,8 @@ use crate::expr::compat::{self, PlannerVersion};
 use crate::plan::{Kind, Plan};
 
 pub(super) const SETTING: &str = "planner_version";
-/// The key of an [`Origin`] in the metadata of a sink's output schema. No rows have that schema, and `Plan` has no private fields.
+/// The metadata key under which an [`Origin`] is stored in the output schema of a sink node. `Plan` is public and
+/// cannot get a new field, and a sink emits no rows that the metadata could affect.
 const ORIGIN: &str = "proffer.origin";
 
 /// A script was planned with a different version than the job's state.
@@ -27,13 +30,14 @@ const ORIGIN: &str = "proffer.origin";
     script = script.number()
 )]
 pub struct VersionMismatch {
-    /// The version of the state. In a job without state, that of its first script.
+    /// The version of the job's state. In a job without state, the version of the first script that it planned.
     pub state: PlannerVersion,
     /// The version of the script.
     pub script: PlannerVersion,
 }
 
-/// The versions within a call of [`for_state`]. Planning threads get a copy, and return it.
+/// The planner version in effect during a call of [`for_state`], and any mismatch found so far. A planning thread gets
+/// a copy, and returns it updated.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Scope {
     version: Option<PlannerVersion>,
@@ -52,7 +56,8 @@ pub(super) struct Origin {
     pub(super) version: u32,
 }
 
-/// Returns a script that every later release plans with this version, unless the script names another one itself.
+/// Appends `SET planner_version` to a script, so that every later release plans it with this version. A version that
+/// the script sets itself takes precedence.
 pub fn pin_version(script: &str, version: PlannerVersion) -> String {
     // Appended, so that errors keep their line and column.
     format!("{script}\n;SET {SETTING} = {};", version.number())

@@ -3,7 +3,8 @@
 //! The planner copies expressions: a column of a view is inlined wherever it is named, and BETWEEN compares its operand twice. To give
 //! each call one value for each row, the call is computed into a column before it is copied. Two forms of a call support this:
 //! - `RAND(n)` and `UUID(n)` carry the call's position in the script, so that only copies of one call are equal.
-//! - `NOW(column)` returns the column. It is still the processing time for windows, OVER and FOR SYSTEM_TIME AS OF.
+//! - `NOW(column)` returns the clock reading that is stored in the column. Windows, OVER and FOR SYSTEM_TIME AS OF
+//!   still recognize it as processing time.
 
 use sqlparser::tokenizer::Span;
 
@@ -64,7 +65,7 @@ pub(super) fn is_volatile(expr: &Expr) -> bool {
     !calls([expr]).is_empty()
 }
 
-/// The calls of RAND() and UUID() that were copied within some expressions.
+/// Returns the calls of RAND() and UUID() that occur more than once in the expressions.
 pub(super) fn duplicated_calls<'a>(exprs: impl IntoIterator<Item = &'a Expr>) -> Vec<Expr> {
     if compat::is_version_1() {
         return Vec::new();

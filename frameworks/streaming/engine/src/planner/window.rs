@@ -14,7 +14,8 @@ use crate::batch::EVENT_TIME;
 use crate::expr::{Expr, Function, compat};
 use crate::plan::{Kind, Node, Window};
 
-/// Limit on the windows that contain one row, and on the slices of one window.
+/// Limit on the number of overlapping windows that contain one row, and on the number of slices into which a HOP window
+/// is divided.
 pub(super) const STEPS_MAX: i64 = 10_000;
 
 pub(super) fn is_window(name: &str) -> bool {

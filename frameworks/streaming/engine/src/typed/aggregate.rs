@@ -8,7 +8,8 @@ use super::record::schema;
 use super::value::{Number, Value};
 use crate::plan::{Aggregate, Function};
 
-/// The builder for aggregates over a stream's records: see [`Windowed::aggregate`](super::Windowed::aggregate).
+/// The builder of aggregates over records of type `T`. The closure of
+/// [`Windowed::aggregate`](super::Windowed::aggregate) receives it, as in `|of| of.max(|bid| bid.price)`.
 pub struct Of<T>(PhantomData<fn() -> T>);
 
 impl<T> fmt::Debug for Of<T> {

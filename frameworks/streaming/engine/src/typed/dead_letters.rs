@@ -12,7 +12,7 @@ pub struct DeadLetter {
     pub source: String,
     /// The reason. It is the same text for all errors of one kind.
     pub reason: String,
-    /// The split and the position in it. Empty for rows that a step rejected.
+    /// The file or partition, and the position in it. Empty for rows that a step rejected.
     pub place: String,
     /// The record, truncated if it is long, or the columns of a row as JSON.
     pub record: String,

@@ -74,8 +74,8 @@ impl<T: Record> Destination<T> {
     /// failure it may be called again with the same id and records, so deduplicating by id gives *exactly once*. An
     /// error is retried later.
     ///
-    /// Until then the records are stored in the job's snapshots, so this suits small results whose type does not
-    /// change.
+    /// Until the commit, the records are stored in the job's snapshots. So this sink suits small results whose record
+    /// type does not change.
     pub fn committed(write: impl FnMut(&str, Vec<T>) -> WriteResult + Send + 'static) -> Destination<T> {
         Destination::custom(move |context| {
             Ok(Box::new(CommittedSink {

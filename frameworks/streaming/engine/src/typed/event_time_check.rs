@@ -1,7 +1,7 @@
 //! Validation that every step that needs event time gets it.
 //!
-//! A source without event time has no watermark, so a step that waits for one would wait until the end of the input.
-//! The table of a lookup join is exempt: it does not hold back the watermark.
+//! A source without event time has no watermark, so a step that waits for the watermark would wait until the end of the
+//! input. The table of a lookup join is exempt: it does not hold back the watermark.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -11,15 +11,16 @@ use crate::dataflow::{Body, Vertex};
 /// The event time requirement of a stateful step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum TimeRequirement {
-    /// None. Without event time, its timers fire at the end of the input.
+    /// The step works without event time. Its event-time timers then fire at the end of the input.
     Nothing,
     /// All inputs need a watermark.
     Time,
-    /// None. Its second input is a table.
+    /// The step is a lookup join. It needs no event time, and its second input is the table.
     Table,
 }
 
-/// Checks the event time requirements, and returns the sources that do not hold back the watermark.
+/// Checks the event time requirements of all steps. Returns the sources without event time that only feed lookup
+/// tables, and so must not hold back the watermark.
 pub(super) fn check_event_times(
     vertices: &[(Vertex, bool)],
     time_requirement: &[(usize, TimeRequirement)],

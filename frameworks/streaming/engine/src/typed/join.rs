@@ -72,7 +72,8 @@ impl<K: Key, T: Timed, F: FnMut(&T) -> K + 'static> Keyed<K, T, F> {
             lower_ms: -millis(before),
             upper_ms: millis(after),
         };
-        // A pair may be this much older than the record that triggered it, whichever of its two times is used.
+        // A joined pair can be older than the record that completed it by up to this delay, so the output watermark
+        // lags by as much.
         let delay_ms = bounds.upper_ms.max(-bounds.lower_ms);
         let shape = Shape {
             inputs: [schema::<KeyedAndTimed<K, T>>(), schema::<KeyedAndTimed<K, R>>()],

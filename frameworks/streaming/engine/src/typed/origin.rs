@@ -15,8 +15,8 @@ use crate::dataflow::OpenSource;
 
 /// A source of records, with its bound on out-of-orderness.
 ///
-/// The event time is that of the first record type with a `#[record(event_time)]` field: the source's own, or one that
-/// stateless steps derive from it.
+/// Watermarks use the first `#[record(event_time)]` field on the way downstream: that of the source's record type, or
+/// else that of a record type to which stateless steps convert it.
 pub struct Origin<T> {
     from: SourceKind,
     disorder: Duration,
@@ -101,8 +101,8 @@ impl<T: Record> Origin<T> {
     /// iterator over a split's records, each with the position after it, and resumes after the given position. This
     /// makes the source exactly-once.
     ///
-    /// A drained job stops reading. The iterator must not block: to wait for data, implement [`Source`] and use
-    /// [`Origin::custom`].
+    /// The source stops reading when the job is drained. The iterator must not block: to wait for data, implement
+    /// [`Source`] and use [`Origin::custom`].
     ///
     /// ```
     /// # use proffer_stream_engine::typed::{Origin, Record};

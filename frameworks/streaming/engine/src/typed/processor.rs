@@ -40,7 +40,7 @@ struct Entry<K, S> {
     changed: bool,
 }
 
-/// The state and timers of all keys.
+/// The state and timers of all keys. A slot is an index into `entries`, and `table` finds the slot of a key.
 struct Entries<K, S> {
     table: HashTable<u32>,
     entries: Vec<Option<Entry<K, S>>>,

@@ -18,7 +18,7 @@ use crate::sql;
 pub(super) struct PlannedQuery {
     pub(super) vertices: Vec<Vertex>,
     pub(super) rows: Edge,
-    /// The sources that do not hold back the watermark.
+    /// The names of the query's sources that do not hold back the watermark, such as lookup tables.
     pub(super) timeless: Vec<String>,
     /// The lookup joins.
     pub(super) look_ups: Vec<String>,

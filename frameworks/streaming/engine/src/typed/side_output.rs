@@ -82,9 +82,10 @@ pub(super) struct Named {
 pub(super) enum Sides {
     /// None.
     Nothing,
-    /// Those of a [`Context`](super::Context): the dead letters, then each side output that has a reader.
+    /// The outputs of a process function: first the dead letters, then each side output that has a reader.
     Named(RefCell<Vec<Named>>),
-    /// The late rows of a window: the window's own input columns, followed by the record's if they are read.
+    /// The late rows of a window. They have the window's key, time and argument columns, followed by the original
+    /// record's columns if the side output has a reader.
     Late {
         schema: SchemaRef,
         side: Option<(&'static str, TypeId)>,
@@ -96,7 +97,7 @@ pub(super) enum Sides {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct SidePort {
     pub(super) port: usize,
-    /// The number of columns before the record's.
+    /// The number of leading columns to skip to reach the record's columns.
     pub(super) skip: usize,
 }
 

@@ -13,7 +13,8 @@ use super::{Record, Timestamp};
 use crate::batch::{DataType, EVENT_TIME, Field};
 use crate::state::codec::{Reader as Bytes, put_bytes};
 
-/// A record of one column, or an `Option` of one, which can be compared.
+/// A record with a single column, or an `Option` of such a record. Its values can be compared, as `min` and `max`
+/// require.
 pub trait Value: Record {}
 
 /// A number, or an `Option` of one, which can be summed.

@@ -80,7 +80,8 @@ pub struct InWindow<K, V> {
     pub value: V,
 }
 
-/// Its event time is the last millisecond of its window, so that it falls into the same larger windows as its records.
+/// The event time of a result is the last millisecond of its window, so that the result falls into the same larger
+/// windows as its input records.
 impl<K: Record, V: Record> Timed for InWindow<K, V> {
     fn time(&self) -> Timestamp {
         Timestamp::from_millis(self.end.millis() - 1)

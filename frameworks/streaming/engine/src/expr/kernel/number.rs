@@ -1,5 +1,5 @@
-//! Arithmetic kernels. Integer arithmetic first checks if any row overflows, which is rare, and only then finds out
-//! which.
+//! Arithmetic kernels. Integer arithmetic first computes all rows and notes if any of them overflowed. Only in that
+//! rare case does a second pass find the rows, which become NULL.
 
 use std::sync::Arc;
 

@@ -31,7 +31,8 @@ pub(super) fn or(left: &BooleanArray, right: &BooleanArray) -> BooleanArray {
     BooleanArray::new(left.values() | right.values(), result_nulls(left, right, true))
 }
 
-/// A result is known if both sides are, or if one has the deciding value.
+/// Returns the null mask of AND or OR. A result is not NULL if neither side is NULL, or if one side has the `absorbing`
+/// value: FALSE for AND, TRUE for OR.
 fn result_nulls(left: &BooleanArray, right: &BooleanArray, absorbing: bool) -> Option<NullBuffer> {
     let both = NullBuffer::union(left.nulls(), right.nulls())?;
     Some(NullBuffer::new(

@@ -61,7 +61,7 @@ fn truncate(unit: Unit, timestamp: i64) -> Option<i64> {
 fn add_months(timestamp: i64, months: i64) -> Option<i64> {
     let date = Date::from_days(timestamp.div_euclid(DAY));
     let months = month_number(date).checked_add(months)?;
-    // Beyond this, the timestamp would overflow.
+    // With more months than this, the timestamp would overflow.
     let in_range = months.unsigned_abs() < 1 << 40;
     let day = in_range.then(|| clamped_date(months, date.day))?.to_days();
     day.checked_mul(DAY)?.checked_add(timestamp.rem_euclid(DAY))
@@ -74,7 +74,7 @@ fn units_between(unit: Unit, from: i64, to: i64) -> Option<i64> {
     };
     let date = |timestamp: i64| Date::from_days(timestamp.div_euclid(DAY));
     let count = month_number(date(to)) - month_number(date(from));
-    // The last month may be incomplete.
+    // Count only complete months: drop the last one if adding it would pass `to`.
     let reached = add_months(from, count)?;
     let count = match count {
         1.. if reached > to => count - 1,

@@ -58,7 +58,7 @@ pub(super) fn of_timestamps(array: &ArrayRef) -> ArrayRef {
     Arc::new(timestamps.unary::<_, Time64MicrosecondType>(|ms| ms.rem_euclid(DAY) * 1_000))
 }
 
-/// The times as timestamps on 1970-01-01.
+/// Converts each TIME to the timestamp of that time on 1970-01-01.
 pub(super) fn as_timestamps(array: &ArrayRef) -> ArrayRef {
     let times = array.as_primitive::<Time64MicrosecondType>();
     Arc::new(times.unary::<_, TimestampMillisecondType>(|micros| micros / 1_000))

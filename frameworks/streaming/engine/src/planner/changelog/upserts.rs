@@ -1,4 +1,7 @@
-//! Nodes that turn upserts into changelogs: the deletes of a table, and the retractions of a window with lateness.
+//! Nodes that turn upserts into changelogs. An upsert replaces the earlier row of its key without retracting it. Tables
+//! and windows with allowed lateness produce upserts.
+//!
+//! `old` is the index of a node in the plan before changelog planning.
 
 use std::sync::Arc;
 
@@ -56,7 +59,7 @@ impl ChangelogPlanner<'_> {
     pub(super) fn latest(&mut self, node: Node, keys: Vec<usize>, emits_updates: bool) -> usize {
         let input = self.changelog(node.inputs[0]);
         match self.plan.nodes[origin(self.plan, node.inputs[0])].kind {
-            // A window already retracts its old rows, so no second copy is stored.
+            // The input is a window that already retracts its old rows, so the latest rows need not be stored again.
             Kind::Aggregate { .. } => input,
             _ if emits_updates => self.add_changelog_node(&node, vec![input], "", Step::Latest { keys }, None),
             _ => self.add(Node {
@@ -66,7 +69,8 @@ impl ChangelogPlanner<'_> {
         }
     }
 
-    /// Returns a node that also emits the deletes or retractions of its origin, if that has any.
+    /// Returns a variant of node `old` that also emits the deletes or retractions of the table or window upstream.
+    /// Returns the plain node if there are none.
     pub(super) fn changelog(&mut self, old: usize) -> usize {
         if let Some(cached) = self.changelogs.get(&old) {
             return *cached;
@@ -94,8 +98,8 @@ impl ChangelogPlanner<'_> {
         added
     }
 
-    /// Joins a changelog with a table. Both sides are stored, because a retraction must find the match that its row
-    /// had.
+    /// Plans a lookup join whose left input is a changelog. Both sides are stored, because a retraction must be joined
+    /// with the same table row as the original row was.
     pub(super) fn updating_lookup(&mut self, index: usize) -> Result<usize, PlanError> {
         let node = self.plan.nodes[index].clone();
         let Kind::TableJoin {

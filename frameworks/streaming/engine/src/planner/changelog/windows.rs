@@ -1,5 +1,5 @@
-//! Windowed nodes over an unbounded changelog. No watermark closes such a window, so its bounds become ordinary keys of
-//! a node that accepts retractions.
+//! Window operations whose input is an unbounded changelog. Rows of such an input can be retracted at any time, so no
+//! watermark can close a window. The window's start and end become ordinary keys of a node that accepts retractions.
 
 use super::ChangelogPlanner;
 use crate::expr::{Comparison, Expr, Function, Value};
@@ -8,7 +8,8 @@ use crate::planner::builder::all;
 use crate::planner::relation::{append_fields, window_fields};
 
 impl ChangelogPlanner<'_> {
-    /// Returns the equivalent node without a window, and its inputs in the new plan. `None` if there is no such node.
+    /// Returns an equivalent node that has the window bounds as keys, and the indexes of its inputs in the changelog
+    /// plan. Returns `None` if the node has no such equivalent.
     pub(super) fn without_window(&mut self, node: &Node) -> Option<(Node, Vec<usize>)> {
         let width = self.plan.nodes[node.inputs[0]].schema.fields().len();
         let with_bounds = |keys: &[usize], (start, end): (usize, usize)| [keys, &[start, end]].concat();

@@ -14,7 +14,7 @@ use crate::planner::decorrelation::KEY_WINDOW;
 use crate::planner::error::PlanError;
 use crate::planner::literal::{Length, interval_length};
 
-/// The largest distance of ROWS and GROUPS.
+/// Limit on `n` in `n PRECEDING` and `n FOLLOWING` of a ROWS or GROUPS frame.
 const DISTANCE_MAX: i32 = 100_000;
 const DAY_MS: i64 = 86_400_000;
 
@@ -51,14 +51,16 @@ pub(super) fn resolve_window_spec(
             order_by,
             window_frame,
         } = definition(index);
-        // The state of a stored job of version 1 is partitioned without the base of a named window.
+        // Planner version 1 did not follow a reference from one named window to another, and the state of its jobs is
+        // partitioned accordingly.
         spec.window_name = window_name.filter(|_| !compat::is_version_1());
         spec.partition_by.splice(..0, partition_by);
         spec.order_by.splice(..0, order_by);
         spec.window_frame = spec.window_frame.or(window_frame);
         visible = index;
     }
-    // A correlated subquery is computed for each of its keys.
+    // In a correlated subquery, also partition by the subquery's keys, so that the rows for different outer rows stay
+    // apart.
     if let Some(keys) = find(KEY_WINDOW) {
         spec.partition_by.extend(definition(keys).partition_by);
     }
@@ -78,7 +80,8 @@ pub(super) fn is_processing_time(expr: &Expr) -> bool {
     matches!(expr.as_call(), Some((Function::Now, _)))
 }
 
-/// The frame of an aggregate. The key of RANGE in `order` is cast to a type that holds the distances.
+/// Binds the frame of a window aggregate. For RANGE with an offset, the sort key in `order` is cast to a type that can
+/// also hold the offset.
 pub(super) fn frame(spec: &WindowSpec, order: &mut [(Expr, Descending)], span: Span) -> Result<Frame, PlanError> {
     let Some(WindowFrame {
         units,
@@ -114,7 +117,7 @@ pub(super) fn frame(spec: &WindowSpec, order: &mut [(Expr, Descending)], span: S
         && let Some(Value::Interval(ms @ 0..)) = length.as_literal()
         && *time.data_type() == EVENT_TIME
     {
-        // The column is filled in when the node is added.
+        // The index of the time column is not known yet. It is set when the plan node is added.
         return Ok(Frame::Span { ms: *ms, time: 0 });
     }
     let mut key_type = DataType::Null;

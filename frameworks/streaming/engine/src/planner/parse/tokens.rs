@@ -13,7 +13,8 @@ const DEPTH_MAX: usize = 250;
 /// Limit on the list entries at one level of parentheses. The planner compares columns and keys pairwise.
 const ENTRIES_MAX: usize = 5_000;
 
-/// Charges the memory budget for a token: two copies, the surrounding whitespace, and its share of the syntax tree.
+/// Counts a token against the memory budget of planning: two copies of the token, one whitespace token, and an estimate
+/// of its share of the syntax tree.
 pub(super) fn charge_budget(token: TokenWithSpan) -> TokenWithSpan {
     let tree_bytes = match &token.token {
         Token::Whitespace(_) => return token,

@@ -20,7 +20,7 @@ pub(super) struct Item {
     name: String,
     expr: Expr,
     pub(super) span: Span,
-    /// True if it is only needed for ORDER BY, DISTINCT ON or QUALIFY.
+    /// True if the item is not part of the result, and is only needed for ORDER BY, DISTINCT ON or QUALIFY.
     hidden: bool,
 }
 
@@ -51,7 +51,7 @@ pub(super) struct SelectList {
 }
 
 impl SelectList {
-    /// `queries` collects the subqueries that are not planned yet.
+    /// Binds the select list. Subqueries that are not planned yet are added to `queries`.
     pub(super) fn of(
         select: &Select,
         order: &[OrderByExpr],
@@ -115,8 +115,8 @@ impl SelectList {
         })
     }
 
-    /// Splits off the part that needs the rows of all grouping sets. The remaining items are its inputs: the maximal
-    /// subexpressions without OVER.
+    /// Splits the select list for GROUPING SETS. OVER calls need the rows of all sets, so the returned part is computed
+    /// over their union. The items that remain are computed per set: the largest subexpressions without OVER.
     pub(super) fn split_off_outer(&mut self) -> Outer {
         let mut outer = Outer {
             items: std::mem::take(&mut self.items),

@@ -1,7 +1,8 @@
 //! Views of a TABLE: filters and projections over it, which still have one row for each primary key.
 //!
-//! A lookup in such a view reads the table itself. The filters become join conditions, and the projections follow the
-//! join. So they see only the current row, after deletes and unchanged values were applied.
+//! A lookup join with such a view is rewritten to read the table itself. The view's filters become join conditions, and
+//! its projections are computed after the join. Both then see only the current row of each key, with deletes and
+//! partial updates already applied.
 
 use std::sync::Arc;
 
@@ -16,7 +17,7 @@ use crate::planner::volatile::is_random;
 /// Inlining can double an expression at each node. A view with a larger expression is joined like any other query.
 const INLINED_NODES_MAX: usize = 1_000;
 
-/// A node in terms of the columns of its table.
+/// The filters and projections of a view, as expressions over the columns of its table.
 struct View {
     table: usize,
     columns: Vec<Expr>,
