@@ -30,7 +30,7 @@ use crate::plan::{Descending, JoinKind, Kind};
 struct FromList<'a> {
     items: Vec<FromItem<'a>>,
     /// The WHERE condition, if its conjuncts may be applied before all tables are joined. `None` if a RIGHT or FULL
-    /// JOIN forbids that.
+    /// JOIN forbids that, and in planner version 1.
     early_filter: Option<&'a Ast>,
 }
 

@@ -134,7 +134,7 @@ impl<K, O: Record> Context<'_, K, O> {
         self.effects.rows.emit(record, 0, self.output);
     }
 
-    /// Emits a record to a side output, which [`Stream::side_output`](super::Stream::side_output) reads. It is dropped if there is no
+    /// Emits a record to a side output, which [`Stream::side`](super::Stream::side) reads. It is dropped if there is no
     /// reader.
     pub fn emit_to<S: Record>(&mut self, side: Side<S>, record: &S) {
         self.effects.sides.emit(side, record, self.output);

@@ -13,7 +13,7 @@ use crate::operators::Output;
 use crate::operators::aggregate::LATE;
 
 /// A side output of a step. [`Context::emit_to`](super::Context::emit_to) and [`Windowed::late`](super::Windowed::late)
-/// write to it, and [`Stream::side_output`](super::Stream::side_output) reads it.
+/// write to it, and [`Stream::side`](super::Stream::side) reads it.
 ///
 /// ```
 /// use proffer_stream_engine::typed::Side;
