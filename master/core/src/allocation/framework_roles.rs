@@ -14,6 +14,7 @@ use crate::state::framework::FrameworkRole;
 use crate::state::sequence_numbers::OfferNumber;
 use crate::state::slots::{FrameworkRoleSlot, FrameworkSlot};
 
+/// The allocation state of one framework.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct FrameworkAllocation {
     pub(crate) offers: BTreeSet<OfferNumber>,

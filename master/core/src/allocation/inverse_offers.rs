@@ -1,5 +1,5 @@
-//! Inverse offers: requests that a framework release resources on one agent, for maintenance (all of them) or
-//! preemption (revocable ones).
+//! Inverse offers: requests to a framework to release resources on one agent. For maintenance it must release all of
+//! its resources, and for preemption only the revocable ones.
 //!
 //! There is at most one inverse offer per agent, framework and cause. It ends when it is answered. It is rescinded when
 //! the cause disappears or the framework has no tasks left on the agent, and dropped silently when the framework
@@ -34,7 +34,7 @@ pub(crate) enum Cause {
 /// Identifies an inverse offer. Only one exists per key at a time.
 pub(crate) type Key = (AgentSlot, FrameworkSlot, Cause);
 
-/// The sequence number of an inverse offer within one incarnation.
+/// The sequence number of an inverse offer. Numbers restart with each newly elected leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct InverseOfferNumber(u64);
 

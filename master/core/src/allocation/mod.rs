@@ -1,6 +1,7 @@
 //! Resource allocation: offers, resource accounting, quota, gangs, revocable resources and inverse offers.
 //!
-//! The layers above report events, for example with [`deactivate_agent`]. This layer never needs to know their cause.
+//! The `cluster` and `calls` modules report changes to this module, for example with [`deactivate_agent`]. This module
+//! never needs to know why a change happened.
 
 pub(crate) mod agent_usage;
 pub mod allocator;
@@ -58,6 +59,7 @@ pub(crate) struct Allocation {
     pub(crate) framework_allocations: SideTable<FrameworkSlot, FrameworkAllocation>,
     pub(crate) offers: BTreeMap<OfferNumber, Offer>,
     pub(crate) offer_clock: OfferClock,
+    /// Resources that are withheld from offers, for a pending operation or a waiting gang.
     pub(crate) parked: BTreeMap<ParkedNumber, ParkedResources>,
     pub(crate) gangs: Gangs,
     inverse: InverseOffers,
@@ -65,6 +67,7 @@ pub(crate) struct Allocation {
     hoarding: Hoarding,
     revocable: RevocableState,
     optimistic: OptimisticOffers,
+    /// The resources of the agents that have not reregistered since the election.
     recovered_capacity: RecoveredCapacity,
     /// A reused buffer.
     decisions: Vec<Decision>,

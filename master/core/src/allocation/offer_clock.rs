@@ -1,8 +1,9 @@
 //! The clock that ages offers. It excludes the time that offers and responses spend queued in the master.
 //!
-//! The driver sends probes along the path of a scheduler's response: through the transport's runtime and the request
-//! queue. A probe starts one interval after the previous one arrived, and advances this clock by that interval, however
-//! long it took. So the clock follows real time on an idle master, and stops while the master is paused or overloaded.
+//! The *driver*, the I/O loop around this state machine, sends probes along the same path as a scheduler's response:
+//! through the transport's runtime and the request queue. It sends each probe one interval after the previous one
+//! arrived. Each probe advances this clock by that interval, however long the probe took. So the clock follows real
+//! time on an idle master, and stops while the master is paused or overloaded.
 
 use std::time::Duration;
 
@@ -11,14 +12,15 @@ use crate::state::time::Timestamp;
 
 /// The number of probes per [`AGE_MIN`], or per `contended_offer_timeout` if that is shorter.
 const PROBES: u32 = 20;
-/// The clock runs for at least this long after each offer: the age at which a gang may have an offer rescinded.
+/// The minimum age at which an offer may be rescinded for a waiting gang. The clock runs for at least this long after
+/// each offer.
 pub(crate) const AGE_MIN: Duration = Duration::from_secs(1);
 
-/// The time for which the master has kept up with its inputs.
+/// A clock that advances only while the master keeps up with its inputs.
 #[derive(Debug, Default)]
 pub(crate) struct OfferClock {
     reading: Duration,
-    /// No offer's age matters beyond this reading.
+    /// The reading after which all outstanding offers are old enough, so that no more probes are needed.
     needed_until: Duration,
 }
 

@@ -1,10 +1,10 @@
 //! Offer hoarding: rescinds contended offers that are held too long, and penalizes the frameworks that hold them.
 //!
-//! A responsive scheduler answers within milliseconds. After `contended_offer_timeout`, an offer is rescinded as soon
-//! as another framework waits for it. A framework *waits* if it would be granted the offer's resources, is not
-//! penalized, and hoards no offer itself. An uncontended offer lasts until its deadline. Weights, guarantees and shares
-//! do not protect an unanswered offer. Quota that keeps the resources from other frameworks does, because those do not
-//! wait.
+//! A responsive scheduler answers an offer within milliseconds. After `contended_offer_timeout`, an offer is rescinded
+//! as soon as another framework waits for it. A framework *waits* if the allocator would grant it the offer's
+//! resources, it is not penalized, and it hoards no offer itself. An offer for which no framework waits lasts until its
+//! deadline. The holder's weight, guarantee and share do not protect its offer. Quota protects the offer only if it
+//! keeps all other frameworks from getting the resources.
 //!
 //! A framework whose offer is rescinded this way is penalized: it is served last, and gets only what no other framework
 //! wants.
@@ -14,10 +14,11 @@
 //!                                ^------- rescinded, or answered late --+
 //! ```
 //!
-//! On trial, the framework is offered one contended agent at regular priority. Each failed trial doubles the time
-//! allowed for the next, up to 32 times the timeout, and the penalty is 30 times that allowance. So a hoarder costs the
-//! others less than 1/30 of *one agent*, while a slow scheduler still gets offers. Trials are also rate-limited, so
-//! that together they cost less than 1/30 of the cluster.
+//! After the penalty comes a *trial*: the framework is offered one contended agent at regular priority. Each failed
+//! trial doubles the time allowed for the next one, up to 32 times the timeout, and the next penalty is 30 times that
+//! allowance. So a hoarding framework blocks one agent for less than 1/30 of the time, while a scheduler that is merely
+//! slow still gets offers. Trials are also rate-limited, so that all trials together block less than 1/30 of the
+//! cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -36,7 +37,8 @@ use crate::state::timers::Timer;
 
 /// The length of a penalty, as a multiple of the time for which the contended offer was held.
 const PENALTY_FACTOR: u32 = 30;
-/// The cap on strikes, which limits how often a trial's allowance doubles.
+/// The maximum number of *strikes*, which are offers rescinded for hoarding. It limits how often the time allowed in a
+/// trial doubles.
 const STRIKES_MAX: u32 = 6;
 /// A framework's strikes are reset once it has been trusted for this long.
 const STRIKE_RESET_AFTER: Duration = Duration::from_secs(600);
@@ -55,7 +57,6 @@ pub(crate) struct Hoarding {
     next_trial: Timestamp,
 }
 
-/// A framework's hoarding record.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct HoardingRecord {
     level: PenaltyState,
@@ -71,7 +72,7 @@ enum PenaltyState {
     Trusted,
     /// Served last until this time.
     Penalized(Timestamp),
-    /// Offered one agent at regular priority. Holds the offer once it is made.
+    /// The framework gets one offer at regular priority. The value is the number of that offer, once it is made.
     Trial(Option<OfferNumber>),
 }
 
@@ -106,8 +107,8 @@ pub(crate) fn update_priority(allocation: &mut Allocation, slot: FrameworkSlot) 
     }
 }
 
-/// Records a new offer, and returns how long it may be held under contention. `is_trial` is true if the offer used up a
-/// trial.
+/// Records a new offer, and returns how long the framework may hold it under contention. `is_trial` is true if this is
+/// the one offer of the framework's trial.
 pub(crate) fn on_created(
     allocation: &mut Allocation,
     step: &Step<'_>,

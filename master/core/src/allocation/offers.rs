@@ -27,13 +27,13 @@ pub(crate) struct Offer {
     /// The resources, without an allocation role.
     pub(crate) resources: Resources,
     pub(crate) created_at: Timestamp,
-    /// The reading of the offer clock when it was made.
+    /// The reading of the offer clock when the offer was made. That clock excludes delays in the master.
     pub(crate) clock_reading: Duration,
     /// The time at which the offer is rescinded unconditionally.
     pub(crate) deadline: Option<Timestamp>,
     /// After this time, the offer is rescinded as soon as another framework waits for it.
     pub(crate) rescindable_after: Option<Timestamp>,
-    /// Set for a backfill offer.
+    /// Set if the resources belong to a waiting gang, which lends them for short tasks only.
     pub(crate) backfill: Option<BackfillLease>,
 }
 
@@ -48,8 +48,8 @@ pub(crate) enum OfferLookup {
     Unknown,
 }
 
-/// Creates an offer of free resources that are already charged to the framework role. `is_trial` is true if the offer
-/// uses up a hoarding trial.
+/// Creates an offer of free resources that the allocator has already added to the framework role's allocation.
+/// `is_trial` is true if this is the one trial offer of a framework that was penalized for hoarding.
 pub(crate) fn create(
     allocation: &mut Allocation,
     step: &Step<'_>,

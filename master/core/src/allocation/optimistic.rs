@@ -1,11 +1,12 @@
 //! Optimistic offers: frameworks that opt in are offered the same resources, and the first to accept wins.
 //!
-//! The first of these frameworks in policy order *leads*. It gets an ordinary offer, which keeps the resources from
-//! frameworks that did not opt in. Every other eligible framework gets a *copy* of the offer, which holds no resources.
+//! The first of these frameworks in allocation order gets an ordinary offer, which withholds the resources from the
+//! frameworks that did not opt in. Every other eligible framework gets a *copy* of the offer, which withholds no
+//! resources.
 //!
-//! - Accepting a copy redeems it: the lead's offer is rescinded, and the part that the framework may use becomes a real
-//!   offer to it. A later ACCEPT of the offer or of another copy loses, unless a newer offer or copy on the same agent
-//!   still has the requested resources. In that case the newer one is used.
+//! - If a framework accepts a copy, the original offer is rescinded, and the part that the framework may use becomes an
+//!   ordinary offer to it. The original and the other copies are then *lost*. An ACCEPT of a lost offer fails, unless a
+//!   newer offer or copy on the same agent still has the requested resources, in which case the newer one is used.
 //! - When an offer ends, its remainder is allocated in the same step, with new copies. A copy that would be recreated
 //!   unchanged stays valid without an event. The others are rescinded.
 //!
@@ -33,7 +34,7 @@ use crate::state::{scheduler_events, send};
 const LOST_MAX: usize = 10_000;
 /// The maximum number of eligibility checks that run immediately when demand changes.
 const CHECKS_MAX: usize = 2048;
-/// Larger scans run at most once in this interval.
+/// A scan that needs more than `CHECKS_MAX` checks runs at most once in this interval.
 const SCAN_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Default)]

@@ -1,6 +1,8 @@
-//! Parked resources: withheld from allocation until an operation is committed, or until a gang is fully placed.
+//! Parked resources: resources that are withheld from offers until an operation, such as RESERVE, is committed to the
+//! registry, or until all members of a gang are placed.
 //!
-//! A task that waits for such an operation is reported as staging. If it is killed, it is never launched.
+//! A task that follows such an operation in the same ACCEPT waits for the commit, and is reported as staging meanwhile.
+//! If it is killed while it waits, it is never launched.
 
 use std::collections::BTreeSet;
 
@@ -22,6 +24,7 @@ pub(crate) struct ParkedResources {
     pub(crate) owner: Option<(FrameworkSlot, FrameworkRoleSlot)>,
     /// The resources, without an allocation role.
     pub(crate) resources: Resources,
+    /// The ids of the operations that wait for the commit.
     pub(crate) operations: Vec<v1::OperationId>,
     /// The waiting tasks, in groups that are launched atomically.
     pub(crate) waiting: Vec<Vec<v1::TaskId>>,

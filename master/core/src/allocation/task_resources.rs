@@ -1,4 +1,5 @@
-//! Accounting for the resources of tasks, from launch to termination.
+//! Accounting for the resources of tasks, from launch to termination. A running task's resources count twice: as in use
+//! on its agent (`hold`), and towards the allocation of its framework role (`charge`).
 
 use proffer_proto::resources::Resources;
 use proffer_proto::{secrets, v1};
@@ -9,7 +10,8 @@ use crate::state::slots::{AgentSlot, FrameworkRoleSlot, FrameworkSlot, TaskSlot}
 use crate::state::task::{BackfillState, Task};
 use crate::state::task_record::TaskRecord;
 
-/// Records a launched task, and allocates its resources, which have no allocation role here.
+/// Records a launched task, and counts its resources as in use. `message` is the task as the API shows it. `resources`
+/// are its parsed resources, with `allocation_info` removed so that they can be subtracted from the agent's total.
 pub(crate) fn launch(
     allocation: &mut Allocation,
     slot: FrameworkSlot,
@@ -25,7 +27,8 @@ pub(crate) fn launch(
     hold(allocation, agent, &[task]);
 }
 
-/// Adds a task without allocating its resources.
+/// Adds a task to the leader's tables, without counting its resources yet. `reported_by_agent` is true if the master
+/// learned of the task from its agent.
 pub(crate) fn insert(
     allocation: &mut Allocation,
     framework: FrameworkSlot,
@@ -67,7 +70,7 @@ pub(crate) fn insert(
     task
 }
 
-/// Allocates the resources of these tasks, except terminal ones.
+/// Counts the resources of these tasks as in use. Skips terminal tasks.
 pub(crate) fn hold(allocation: &mut Allocation, agent: AgentSlot, tasks: &[TaskSlot]) {
     for slot in tasks {
         let task = &mut allocation.base.tasks[*slot];

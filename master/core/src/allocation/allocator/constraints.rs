@@ -38,6 +38,7 @@ enum Field {
     Attribute(String),
 }
 
+/// A predicate on the selected field. The flag is false for the negated form.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Condition {
     Exists(bool),

@@ -74,9 +74,11 @@ pub(crate) struct Gang {
     pub(crate) framework_role: FrameworkRoleSlot,
     /// Sorted by size, largest first.
     pub(crate) members: Vec<Member>,
+    /// The number of members that must fit for the gang to launch.
     pub(crate) minimum: usize,
     submitted_at: Timestamp,
     pub(crate) deadline: Timestamp,
+    /// If true, a member that terminates before all are running causes the others to be killed.
     together: bool,
     /// The resources held for the gang, by agent.
     parked: BTreeMap<AgentSlot, ParkedNumber>,

@@ -1,4 +1,5 @@
-//! Startup of gangs with `together`: if a member terminates before all are running, the others are killed.
+//! The startup of gangs that have the option `together`: if one member terminates before all members are running, the
+//! other members are killed. A *gang* is a set of tasks that are launched at the same time or not at all.
 
 use std::collections::BTreeSet;
 
@@ -19,6 +20,7 @@ pub(super) struct StartingGang {
     missing: BTreeSet<v1::TaskId>,
 }
 
+/// Starts tracking a gang that was just launched, until all of its members are running.
 pub(super) fn watch(
     allocation: &mut Allocation,
     number: GangNumber,

@@ -19,11 +19,14 @@ pub(crate) struct GangSubmission {
     pub(crate) id: String,
     pub(crate) framework: FrameworkSlot,
     pub(crate) framework_role: FrameworkRoleSlot,
-    /// The offers that are still outstanding. Invalid ones are ignored, because a gang can use any free resources.
+    /// The offers named in the call that are still outstanding. Stale offers are ignored, because a gang can use any
+    /// free resources.
     pub(crate) offers: Vec<OfferNumber>,
     pub(crate) members: Vec<(v1::TaskInfo, MemberShape)>,
+    /// The number of members that must fit for the gang to launch.
     pub(crate) minimum: usize,
     pub(crate) max_wait: Duration,
+    /// If true, a member that terminates before all are running causes the others to be killed.
     pub(crate) together: bool,
     /// The filter duration for the unused part of the offers.
     pub(crate) filter_duration: Duration,
@@ -52,8 +55,8 @@ pub(crate) fn submit(allocation: &mut Allocation, step: &mut Step<'_>, submissio
         has_held: false,
         max_placed: 0,
     });
-    // Try the offered agents first, then all others. As with any ACCEPT, no other framework has priority for these
-    // resources.
+    // Try the agents of the accepted offers first, then all other agents. The gang is placed in this step, so no other
+    // framework can take the offered resources first.
     let mut agents: Vec<AgentSlot> = accepted.iter().map(|offer| offer.agent).collect();
     agents.dedup();
     let mut others = allocation.agents.keys();

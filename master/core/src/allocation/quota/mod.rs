@@ -1,8 +1,9 @@
 //! Applies quotas and weights to the allocator, and enforces limits after a failover.
 //!
-//! A new leader does not know what runs on agents that have not reregistered. Any role could be using all of their
-//! resources, so these are subtracted from every limit, and no limit is exceeded when the agents return. The allocator
-//! is updated only when that amount has fallen by a tenth, which keeps mass reregistration cheap.
+//! A new leader does not know what runs on the agents that have not reregistered yet. Any role could be using all
+//! resources of those agents. So their resources are subtracted from every quota limit, which ensures that no limit is
+//! exceeded when the agents return. The limits in the allocator are raised only when the subtracted amount has fallen
+//! by a tenth, which keeps the reregistration of many agents cheap.
 
 pub(crate) mod usage;
 
@@ -32,7 +33,7 @@ pub(crate) struct RecoveredCapacity {
 }
 
 impl RecoveredCapacity {
-    /// Returns true if the subtracted amounts are over a tenth too large.
+    /// Returns true if the resources of the missing agents have fallen more than a tenth below the subtracted amounts.
     fn is_stale(&self) -> bool {
         let mut amounts = self.subtracted.iter();
         amounts.any(|(name, subtracted)| match self.sum.get(name) {
@@ -65,7 +66,8 @@ pub(crate) fn recover(allocation: &mut Allocation, step: &mut Step<'_>) {
     }
 }
 
-/// Records that an agent has reregistered or is lost.
+/// Stops subtracting an agent's resources from the limits, because the agent has reregistered or is unreachable or
+/// gone.
 pub(crate) fn agent_resolved(allocation: &mut Allocation, slot: AgentSlot) {
     let recovered = &mut allocation.recovered_capacity;
     for (name, amount) in recovered.agents.remove(&slot).into_iter().flatten() {

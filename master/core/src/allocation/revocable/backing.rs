@@ -1,9 +1,9 @@
 //! The real resources that back revocable ones.
 //!
-//! A borrower holds, for example, `cpus{revocable}`, which no agent has. The same amount of the agent's real resources
-//! is set aside as its *backing*, which is neither free nor allocated. The backing is chosen when the resources are
-//! lent. A new leader learns only the revocable amounts from agents, and chooses again: reserved resources first, then
-//! unreserved ones.
+//! A framework that borrows resources holds, for example, `cpus{revocable}`, which is not part of any agent's total.
+//! The same amount of the agent's real resources is set aside as the *backing*, and counts as neither free nor
+//! allocated. The backing is chosen when the resources are lent. A new leader learns only the revocable amounts from
+//! the agents, so it chooses the backing again: reserved resources first, then unreserved ones.
 
 use proffer_proto::resources::{Entry, Resources};
 

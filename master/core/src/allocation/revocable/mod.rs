@@ -1,5 +1,5 @@
-//! Revocable resources: idle reservations and guarantee headroom are lent to other frameworks, and preempted when their
-//! owner wants them.
+//! Revocable resources: idle reservations, and resources that are kept free for quota guarantees, are lent to other
+//! frameworks. They are preempted when their owner wants them.
 //!
 //! Resources are *idle* if they are reserved and no framework of their role wants them, or are kept free for a
 //! guarantee that its role does not use. Frameworks with the REVOCABLE_RESOURCES capability are offered them as
@@ -38,7 +38,7 @@ use crate::state::step::Step;
 use crate::state::time::Timestamp;
 use crate::state::timers::Timer;
 
-/// The interval of full scans. Idleness and disconnection change with time alone.
+/// The interval of full scans. They are periodic because resources can become idle by the passage of time alone.
 const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 const SCAN_INTERVAL_MIN: Duration = Duration::from_millis(250);
 
@@ -79,8 +79,8 @@ pub(crate) fn mark_dirty(allocation: &mut Allocation, agent: AgentSlot) {
     }
 }
 
-/// Updates the agent's preemptible resources in the allocator. Excludes those promised to a preemptor, which is already
-/// charged for them.
+/// Passes the agent's lent resources to the allocator. Excludes the resources that are already being preempted, because
+/// they count towards the allocation of the framework that preempts them.
 pub(crate) fn update_lent(allocation: &mut Allocation, agent: AgentSlot) {
     let mut lent = allocation.agent_usage[agent].backing.clone();
     if let Some(preemption) = allocation.revocable.preemptions.get(&agent) {

@@ -1,4 +1,4 @@
-//! Offers idle resources as revocable.
+//! Revocable offers: offers of idle reservations, and of unused quota guarantees, to frameworks that accept preemption.
 
 use std::ops::Bound;
 
@@ -13,8 +13,8 @@ use crate::state::time::Timestamp;
 /// The number of agents scanned per step, in addition to the dirty ones.
 const AGENTS_PER_SCAN: usize = 1000;
 
-/// Offers the idle resources of the scanned agents and, in a full scan, of the next batch. Returns true if an offer was
-/// made.
+/// Offers the idle resources of the agents in `scan` as revocable. A full scan also covers the next `AGENTS_PER_SCAN`
+/// agents of the cluster. Returns true if an offer was made.
 pub(crate) fn lend(
     allocation: &mut Allocation,
     step: &Step<'_>,
@@ -76,6 +76,8 @@ fn recently_disconnected(allocation: &Allocation, step: &Step<'_>) -> Vec<Framew
     allocation.roles_wanting_offers(disconnected)
 }
 
+/// Makes revocable offers on one agent until no idle resources or no borrowers remain. Resources are not idle if their
+/// owner's offer filter expires before `until`, or if the owner is in `returning`.
 fn lend_on(
     allocation: &mut Allocation,
     step: &Step<'_>,

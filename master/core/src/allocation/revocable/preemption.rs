@@ -1,9 +1,9 @@
 //! Preemption: reclaims revocable resources when the allocator would grant them to their owner.
 //!
 //! Outstanding revocable offers are rescinded first. If that is not enough, the most recently launched tasks are chosen
-//! until they cover the need. Their frameworks get inverse offers, and the tasks are killed after the grace period. The
-//! preemptor is charged for the resources immediately, so that it does not preempt the same amount on another agent
-//! too.
+//! as *victims* until they cover the need. Their frameworks get inverse offers, which ask them to stop the tasks, and
+//! the tasks are killed after the grace period. The resources count towards the allocation of the *preemptor*, the
+//! framework that wants them, immediately, so that it does not also preempt the same amount on another agent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -32,7 +32,7 @@ pub(super) struct Preemption {
     /// The time at which the remaining tasks are killed.
     pub(super) deadline: Timestamp,
     pub(super) killed: bool,
-    /// The preemptors, and the resources that are already charged to them.
+    /// The preemptors, each with the resources that it will get. These already count towards its allocation.
     pub(super) promised: Vec<(FrameworkRoleSlot, Resources)>,
     /// The victims. The ids are kept because a slot may be reused.
     tasks: BTreeMap<TaskSlot, (v1::FrameworkId, v1::TaskId)>,
@@ -76,7 +76,7 @@ pub(crate) fn promised_to(allocation: &Allocation, framework_role: FrameworkRole
         .sum()
 }
 
-/// Drops the promises to a framework role that is about to be removed.
+/// Removes a framework role, which is about to be deleted, from all preemptions that it has started.
 pub(crate) fn forget_framework_role(allocation: &mut Allocation, framework_role: FrameworkRoleSlot) {
     allocation.revocable.rates.remove(&framework_role);
     let preemptions = allocation.revocable.preemptions.iter();

@@ -1,8 +1,9 @@
 //! Rate limiting for preemption.
 //!
-//! A framework that declared its demand may preempt as much as it asked for. Any other might want one CPU or all of
-//! them, so it starts with one agent at a time. That number doubles each time it uses the preempted resources. If it
-//! declines them, it may not preempt for a while, with exponential backoff.
+//! A framework that declared its demand with REQUEST may preempt as much as it requested. For any other framework the
+//! master cannot tell how much it needs, so it may preempt on only one agent at a time at first. That number doubles
+//! each time the framework uses the preempted resources. If the framework declines them, it may not preempt for a
+//! while, with exponential backoff.
 
 use std::collections::BTreeSet;
 

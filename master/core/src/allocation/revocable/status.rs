@@ -1,4 +1,5 @@
-//! GET_LOANS: the status of revocable resources, for operators.
+//! The GET_LOANS call: the status of revocable resources, for operators. In the API, a *loan* is the revocable
+//! resources of one task or offer, and a *recall* is a preemption.
 
 use proffer_proto::resources::Resources;
 use proffer_proto::v1::master::response::{GetLoans, get_loans};
@@ -15,9 +16,9 @@ pub(crate) struct Totals {
     pub(crate) offers: u64,
     /// Tasks chosen for preemption.
     pub(crate) preempted: u64,
-    /// Chosen tasks that terminated within the grace period.
+    /// The preempted tasks that terminated by themselves within the grace period.
     pub(crate) returned: u64,
-    /// Chosen tasks that were killed.
+    /// The preempted tasks that the master killed after the grace period.
     pub(crate) killed: u64,
 }
 

@@ -48,8 +48,9 @@ pub(super) fn check_fits(resources: &Resources, remaining: &Resources) -> Result
     Err(Rejection::new("resources", problem, format!("at most {remaining}")))
 }
 
-/// Returns true if two `ExecutorInfo`s describe the same executor. Schedulers rebuild them for each task from unordered
-/// maps, so order is ignored. So are labels and the grace period, which do not affect how it was started.
+/// Returns true if two `ExecutorInfo`s describe the same executor. Schedulers rebuild the message for each task from
+/// unordered maps, so the order of lists is ignored. Labels and the grace period are ignored too, because they do not
+/// affect how the executor was started.
 pub(super) fn is_same(first: &ExecutorInfo, other: &ExecutorInfo) -> bool {
     first == other || normalized(first) == normalized(other)
 }

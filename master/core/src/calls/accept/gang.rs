@@ -22,7 +22,8 @@ use crate::state::step::Step;
 const MEMBERS_MAX: usize = 10_000;
 const WAITING_MAX: usize = 64;
 
-/// Handles an ACCEPT whose gang has been taken out of `call`. `converted_offers` are the offers created from optimistic copies.
+/// Handles an ACCEPT with a gang. The caller has moved `gang` out of `call`. `converted_offers` are ordinary offers
+/// that the caller created from the framework's copies of optimistic offers; they are released if the call is rejected.
 pub(super) fn accept(
     leader: &mut LeaderState,
     step: &mut Step<'_>,

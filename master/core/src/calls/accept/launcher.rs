@@ -49,9 +49,8 @@ impl Launcher {
                     continue;
                 }
             };
-            let executor_id_of = |executor: &Option<Box<v1::ExecutorInfo>>| {
-                executor.as_ref().map(|requested| requested.executor_id.clone())
-            };
+            let executor_id_of =
+                |executor: &Option<Box<v1::ExecutorInfo>>| executor.as_ref().map(|info| info.executor_id.clone());
             if executor_id_of(&batch.executor) != executor_id_of(&validated.executor) {
                 self.send(leader, step, std::mem::take(&mut batch));
             }
@@ -60,7 +59,7 @@ impl Launcher {
                 self.allocate_executor(leader, info, validated.executor_resources);
             }
             batch.executor = validated.executor;
-            let executor_id = batch.executor.as_ref().map(|requested| requested.executor_id.clone());
+            let executor_id = batch.executor.as_ref().map(|info| info.executor_id.clone());
             batch
                 .tasks
                 .push(self.launch_task(leader, info, validated.resources, executor_id));
@@ -80,7 +79,7 @@ impl Launcher {
         infos.iter_mut().for_each(health_checks::infer_type);
         let mut executor = group.executor;
         let authorized = self.authorize_group(leader, step, &mut executor, &mut infos);
-        let (info, requested, task_resources) =
+        let (info, executor_resources, task_resources) =
             match authorized.and_then(|()| self.check_group(leader, executor, &infos)) {
                 Ok(checked) => checked,
                 Err(rejection) => {
@@ -92,8 +91,8 @@ impl Launcher {
                     return;
                 }
             };
-        let start_executor = Some(requested.is_some());
-        self.allocate_executor(leader, &info, requested);
+        let start_executor = Some(executor_resources.is_some());
+        self.allocate_executor(leader, &info, executor_resources);
         let tasks = infos.into_iter().zip(task_resources);
         let tasks = tasks
             .map(|(task, resources)| self.launch_task(leader, task, resources, Some(info.executor_id.clone())))

@@ -4,8 +4,9 @@
 //! on the resources that the previous one left. Tasks are independent: an invalid one gets TASK_ERROR, and the others
 //! are launched. A task group is launched atomically.
 //!
-//! An operation that converts resources must be committed before the next one runs. Meanwhile the remaining resources
-//! are parked. For an ACCEPT with a gang, see [`crate::allocation::gangs`].
+//! An operation that reserves resources or changes volumes must be committed to the registry before the next operation
+//! runs. Until then, the remaining offered resources are withheld from other offers (*parked*). For an ACCEPT with a
+//! gang, see [`crate::allocation::gangs`].
 
 mod executor;
 mod gang;
@@ -43,7 +44,7 @@ const OPERATIONS: &str = "LAUNCH, LAUNCH_GROUP, RESERVE, UNRESERVE, CREATE, DEST
 struct ValidatedAccept {
     filter_duration: Duration,
     offers: Vec<OfferNumber>,
-    /// Set if an offer is no longer valid, in which case nothing is launched. Holds the message.
+    /// The error message if one of the offers is no longer valid. In that case nothing is launched.
     stale: Option<String>,
 }
 
@@ -57,6 +58,7 @@ pub(crate) fn accept(
     if let Err(rejection) = size_limits::check_accept(leader, step, slot, &mut call) {
         return step.effects.answer(request, Answer::Rejected(rejection));
     }
+    // A framework with optimistic offers may name copies of offers, which must first become ordinary offers.
     let converted_offers = optimistic::convert_copies(leader, step, slot, &mut call);
     if let Some(gang) = call.gang.take() {
         return gang::accept(leader, step, slot, request, &call, &gang, converted_offers);
@@ -87,7 +89,8 @@ pub(crate) fn accept(
             operation_status::report_not_applied(leader, step, slot, None, operation, state, stale.clone());
         }
         let until = step.now.plus(checked.filter_duration);
-        // The loser of a conflict gets no filter, so that it is offered the remainder immediately.
+        // If another framework accepted the same optimistic offer first, add no offer filter, so that this framework is
+        // offered the remaining resources immediately.
         for offer in accepted.into_iter().filter(|_| !conflict) {
             offers::add_filter(leader, (offer.framework_role, offer.agent), offer.resources, until);
         }
@@ -109,7 +112,8 @@ pub(crate) fn accept(
     resume(leader, step, Box::new(pending_accept));
 }
 
-/// Runs the remaining operations of an ACCEPT, whose resources are free, until one has to wait.
+/// Runs the remaining operations of an ACCEPT, until all are done or one must wait for a commit. The caller must have
+/// returned the offered resources to the agent's free resources; each launch then takes its part.
 pub(crate) fn resume(leader: &mut LeaderState, step: &mut Step<'_>, mut pending_accept: Box<PendingAccept>) {
     if leader.agents[pending_accept.launcher.agent].connection().is_none() {
         return pending_accept::abandon(leader, step, &pending_accept, pending_accept::AGENT_DISCONNECTED);
