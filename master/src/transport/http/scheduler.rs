@@ -82,8 +82,8 @@ impl Api {
 
     async fn subscribe(&self, head: &Parts, call: Call) -> Result<Response, Response> {
         if head.headers.contains_key(STREAM_ID) {
-            let stream_id = "SUBSCRIBE opens a new stream and must not have a `Mesos-Stream-Id` header";
-            return Err(refuse(StatusCode::BAD_REQUEST, stream_id));
+            let message = "SUBSCRIBE opens a new stream and must not have a `Mesos-Stream-Id` header";
+            return Err(refuse(StatusCode::BAD_REQUEST, message));
         }
         let encoding = Encoding::from_accept(&head.headers).map_err(refused)?;
         let subscribe =
@@ -91,9 +91,9 @@ impl Api {
         let formats = ResourceFormats::of(&subscribe.framework_info);
         let stream = self.handle.new_stream();
         let stream_id = uuid::Uuid::new_v4().to_string();
-        let (handle, subscriptions, own) = (self.handle.clone(), self.subscriptions.clone(), stream_id.clone());
+        let (handle, subscriptions, closed_id) = (self.handle.clone(), self.subscriptions.clone(), stream_id.clone());
         let (outbox, reader) = outbox(self.limits, move || {
-            subscriptions.remove(&own);
+            subscriptions.remove(&closed_id);
             handle.end(ClosedStream::Scheduler(stream));
         });
         self.subscriptions.put(&stream_id, formats.clone());
