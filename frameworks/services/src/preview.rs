@@ -63,11 +63,12 @@ pub struct Cluster {
     pub agents: Vec<Agent>,
     /// The quotas of roles.
     pub quota: QuotaStatus,
-    /// The revocable resources in use.
+    /// The revocable resources in use on each agent. The masters' API calls them loans.
     pub revocable: Vec<get_loans::Agent>,
 }
 
-/// A service's role, and how many of its ancestor roles the caller may see.
+/// A service's role, and the ancestor roles that the caller may see. A preview omits the quota figures of the other
+/// ancestors.
 #[derive(Clone, Copy, Debug)]
 pub struct Scope<'a> {
     role: &'a str,

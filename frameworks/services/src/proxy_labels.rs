@@ -3,7 +3,7 @@
 //! | label | value |
 //! |---|---|
 //! | `proxy.NAME.listen` | a dedicated listener for the service's port NAME: `PORT` or `ADDRESS:PORT` |
-//! | `proxy.NAME.host` | host names at the shared listener |
+//! | `proxy.NAME.host` | host names that the proxy's shared listener routes to the port |
 //! | `proxy.NAME.mode` | `tcp`, or HTTP |
 //!
 //! The earlier claim wins. The scheduler numbers claims that a service adds after its creation, so that an old service cannot take a
@@ -13,7 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::spec::ServiceSpec;
 
-/// The sequence numbers of a service's later claims, by [`Claim::key`]. They share a counter with the creation of services.
+/// The sequence numbers of the claims that a service added after its creation, by [`Claim::key`]. The same counter
+/// numbers the creation of services.
 pub type ClaimSequences = BTreeMap<String, u64>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,7 +42,7 @@ impl ClaimKind {
 }
 
 impl Claim<'_> {
-    /// Identifies it across versions, also if it moves to another port of the service.
+    /// A key that identifies the claim across versions, even if the claim moves to another port of the service.
     pub(crate) fn key(&self) -> String {
         format!("{} {}", self.kind.name(), self.value.to_ascii_lowercase())
     }

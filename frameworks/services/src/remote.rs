@@ -92,7 +92,8 @@ impl Remote {
         }
     }
 
-    /// Makes requests with the permissions of a caller. Only the subscriptions, such as [`watch`](Self::watch), stay unfiltered.
+    /// Returns a handle that makes requests with the permissions of `caller`. Subscriptions such as
+    /// [`watch`](Self::watch) are not filtered by those permissions.
     pub(crate) fn on_behalf_of(&self, caller: Caller) -> Self {
         Self { caller, ..self.clone() }
     }

@@ -1,4 +1,5 @@
-//! The event loop: feeds cluster events and user requests to the [`Plan`], and carries out its effects.
+//! The event loop: feeds cluster events and user requests to the [`Plan`], and carries out its effects. The plan is the
+//! pure state machine that decides which instances to launch and kill.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::time::Duration;
@@ -68,7 +69,7 @@ pub struct Services {
     failed_ports: FailedPorts,
     /// Tasks that were removed from discovery and will be killed after their drain period.
     draining: HashSet<String>,
-    /// Effects from before the subscription.
+    /// Effects that the plan emitted before the scheduler had subscribed to a master.
     queued_effects: Vec<Effect>,
     /// Effects that need an asynchronous write, and so wait until the current step is complete.
     deferred: VecDeque<Effect>,
@@ -121,7 +122,8 @@ impl Services {
             plan.step(now, Input::VolumeSet(Box::new(volume_set)), &mut queued_effects);
         }
         let mut known_tasks = Vec::new();
-        // If an instance has two tasks, the older one was abandoned, so the newer one gets the slot.
+        // The newest launch comes first. If an instance has two tasks, the older one was given up as unreachable, so
+        // the newer one must become the instance's task.
         for launch in recovered.launches.into_iter().rev() {
             let agent_id = launch.agent_id();
             known_tasks.extend(

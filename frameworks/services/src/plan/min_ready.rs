@@ -1,7 +1,8 @@
 //! The observation period of a new version: `update.min_ready_seconds`.
 //!
-//! A version passes when one of its instances has been ready for that time without a break. Until then its instances do not count as
-//! replacements, and the update is not done. After a crash, every further instance has to pass as well.
+//! A new version *passes* the observation when one of its instances has been ready for that time without a break. Until
+//! then the ready new instances do not allow more old ones to be killed, and the update is not done. Once an instance
+//! of the version has crashed, every ready instance must stay ready for that time.
 
 use crate::spec::ServiceSpec;
 
@@ -12,7 +13,8 @@ use super::{Millis, millis};
 pub struct MinReady {
     /// The time for which an instance has to stay ready.
     pub duration: Millis,
-    /// The end of the scheduler's last outage. Earlier time does not count, since a crash in it may not have been reported yet.
+    /// The time at which the scheduler last resumed after a stall or a disconnection. Earlier time does not count,
+    /// because a crash during the gap may not have been reported yet.
     resumed_at: Millis,
     has_crashed: bool,
     passed: bool,
@@ -42,7 +44,8 @@ impl MinReady {
         self.until.filter(|_| !self.passed)
     }
 
-    /// Re-evaluates it. `ready_since` holds the earliest and the latest time at which one of the ready instances became ready.
+    /// Recomputes whether the version has passed. `ready_since` holds the earliest and the latest time at which one of
+    /// the ready instances became ready.
     pub(super) fn evaluate(&mut self, now: Millis, ready_since: Option<(Millis, Millis)>) {
         if self.passed && !self.has_crashed {
             return;
@@ -57,7 +60,7 @@ impl MinReady {
         self.has_crashed = true;
     }
 
-    /// Restarts a pending observation after an outage of the scheduler.
+    /// Restarts a pending observation after the scheduler was stalled or disconnected.
     pub(super) fn resume(&mut self, now: Millis) {
         self.resumed_at = now;
     }

@@ -9,7 +9,8 @@ use super::Millis;
 /// The number of consecutive failures that counts as a crash loop.
 pub const CRASH_LOOP_FAILURES: u32 = 5;
 
-/// The window in which restarts after a stable run are counted.
+/// The window in which restarts are counted to detect frequent restarts. Only instances that had run for
+/// `reset_after_seconds` count; quicker failures increase the backoff instead.
 pub const RESTART_WINDOW: Millis = 10 * 60_000;
 
 /// The number of restarts of one instance within [`RESTART_WINDOW`] that counts as frequent.

@@ -4,15 +4,16 @@
 //!   a new version                        all instances have it and are ready
 //!  ---------------> rolling (progress) ------------------------------------> done
 //!                      |                                                       ^
-//!                      | no progress for the deadline                          | the same
+//!                      | no progress for the deadline                          | all instances are ready
 //!                      v                                                       |
-//!                    stuck (reason) -------------------------------------------+
+//!                    failed (reason) ------------------------------------------+
 //!                      |
 //!                      v   if the policy says so and an older version was stable
-//!                    a new version, which is the old one: rolling (reverts)
+//!                    a rollback: a new update, to the old specification
 //! ```
 //!
-//! A new version is observed before its instances count: see [`min_ready`](super::min_ready).
+//! An instance of a new version must stay ready for an observation period before the update relies on the version: see
+//! [`min_ready`](super::min_ready).
 //!
 //! With a canary, only a few instances get the new version first. Once ready, they are watched for a period. The update
 //! fails if they exit or lose readiness more often than allowed, and more often than the old version does. Otherwise
@@ -34,9 +35,9 @@ pub struct Rollout {
     pub rollback_reason: Option<String>,
     /// The canary, if the policy has one.
     pub canary: Option<Canary>,
-    /// The observation of the version, unless it is the last one that worked.
+    /// The observation period of the new version; `None` if that version has already been fully ready.
     pub min_ready: Option<MinReady>,
-    /// Why the observation has failed, until [`Rollout::evaluate`] acts on it.
+    /// The reason why the version failed its observation period. [`Rollout::evaluate`] takes it and fails the update.
     failure: Option<String>,
 }
 
@@ -97,7 +98,7 @@ pub enum RolloutState {
     /// Instances are being replaced.
     Rolling {
         /// The highest number of simultaneously ready new instances.
-        best: u32,
+        ready_max: u32,
         /// The deadline for further progress.
         deadline: Millis,
     },
@@ -167,7 +168,7 @@ impl Rollout {
     pub fn begin(now: Millis, progress_timeout: Millis, rollback_reason: Option<String>) -> Self {
         let deadline = now.saturating_add(progress_timeout);
         Self {
-            state: RolloutState::Rolling { best: 0, deadline },
+            state: RolloutState::Rolling { ready_max: 0, deadline },
             rollback_reason,
             canary: None,
             min_ready: None,
@@ -300,11 +301,11 @@ impl Rollout {
             *self = Self::begin(now, progress_timeout, self.rollback_reason.take());
         }
         let observed = self.min_ready.as_ref().and_then(MinReady::until);
-        let RolloutState::Rolling { best, deadline } = &mut self.state else {
+        let RolloutState::Rolling { ready_max, deadline } = &mut self.state else {
             return false;
         };
-        if count.ready > *best {
-            *best = count.ready;
+        if count.ready > *ready_max {
+            *ready_max = count.ready;
             *deadline = observed.unwrap_or(now).saturating_add(progress_timeout).max(*deadline);
         }
         if now < *deadline {

@@ -1,4 +1,8 @@
-//! Reconciliation of one service: its slots, scaling and the replacement of lost instances.
+//! Reconciliation of one service: scaling, and the replacement of lost instances.
+//!
+//! A *slot* is the state of one instance index, with or without a task. *Surge* instances are the additional ones that
+//! run during a rolling update. In a blue-green update the old and the new version use two separate ranges of indices,
+//! called *sides*.
 
 mod rolling_update;
 
@@ -24,7 +28,8 @@ pub struct Service {
     pub spec: ServiceSpec,
     /// The version of the specification; grows with every change.
     pub version: u64,
-    /// The version that instances should run: the last one that changed the instances themselves.
+    /// The version that instances should run: the last version that changed the instances themselves, and not only
+    /// their number.
     pub instance_version: u64,
     /// True if the service is being removed.
     pub removed: bool,
@@ -52,7 +57,7 @@ pub(super) struct UpdateOutcome {
     pub(super) is_running: bool,
     /// The tasks to kill.
     pub(super) tasks_to_kill: Vec<String>,
-    /// It terminated without being killed.
+    /// True if the instance terminated without being killed, and so will be restarted.
     pub(super) is_restart: bool,
 }
 
@@ -89,8 +94,8 @@ impl Service {
         self.blue_green.ranges(self.desired(), surge_now)
     }
 
-    /// The indices that may keep running. Unlike [`Self::indices`], a canary does not limit them: they may be left from
-    /// the previous update.
+    /// The indices that may keep running. Unlike in [`Self::indices`], a canary does not limit the surge, because surge
+    /// instances may be left from the previous update.
     fn allowed_indices(&self) -> IndexRanges {
         self.blue_green.ranges(self.desired(), self.surge())
     }
@@ -100,8 +105,8 @@ impl Service {
         self.blue_green.ranges(self.desired(), 0).contains(index)
     }
 
-    /// Returns true if an instance should get traffic. One on an unresponsive agent does only during an outage, or if
-    /// there is no better one.
+    /// Returns true if an instance should get traffic. An instance on an unresponsive agent gets traffic only if most
+    /// agents are unresponsive, or if no other instance is ready.
     pub fn serves(&self, index: u32, slot: &Slot) -> bool {
         let is_serving = slot.was_ready() && self.blue_green.serves(index);
         is_serving && (!self.is_silent(slot) || self.serves_unresponsive())

@@ -1,4 +1,5 @@
-//! An instance slot: its task and check results, or its restart backoff.
+//! An instance slot: the state of one instance index of a service. It holds the task and its check results, or the
+//! restart backoff while there is no task.
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
@@ -36,12 +37,12 @@ pub enum Phase {
     },
 }
 
-/// A task that is no longer waited for.
+/// A task on an unreachable agent that the scheduler has stopped waiting for, and replaces.
 #[derive(Debug)]
 pub(super) struct AbandonedTask {
     pub(super) launch: Launch,
     pub(super) task_group: TaskGroup,
-    /// Its last check results. They are reported only on change, so they are needed if it returns.
+    /// The last check results. The agent reports results only when they change, so they are needed if the task returns.
     pub(super) checks: CheckResults,
 }
 
@@ -53,7 +54,7 @@ pub struct Slot {
     pub task: Option<Launch>,
     /// True once a kill was requested.
     pub killing: bool,
-    /// False for a task from a previous scheduler until it is reconciled.
+    /// False for a task that a previous scheduler launched, until the master has confirmed its state.
     pub is_reconciled: bool,
     /// The latest check results.
     pub checks: CheckResults,
@@ -61,7 +62,8 @@ pub struct Slot {
     pub task_group: TaskGroup,
     /// Consecutive failures, which determine the backoff.
     pub failures: u32,
-    /// The times of recent exits after a stable run, oldest first. They do not count towards the backoff.
+    /// The times of recent exits after a run of at least `reset_after_seconds`, oldest first. Such exits do not
+    /// increase the backoff.
     pub recent_restarts: VecDeque<Millis>,
     /// Since when its task has been continuously ready.
     pub(super) ready_since: Option<Millis>,

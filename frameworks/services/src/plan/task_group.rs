@@ -1,8 +1,8 @@
 //! The task group of an instance with sidecars: derives the instance's state from the states of its tasks.
 //!
-//! The instance is running when all its required tasks are, and has terminated when all its tasks have. It *breaks*
-//! when the first required task terminates. The others are then killed, and until they are gone the instance keeps its
-//! slot and is not ready.
+//! The instance is running when all its required tasks are running, and has terminated when all its tasks have. The
+//! group is *broken* once the first required task terminates. The other tasks are then killed. Until they are gone, the
+//! instance is not ready and is not replaced.
 
 use std::collections::BTreeMap;
 

@@ -8,7 +8,8 @@
 //!      +------------------------- another agent is taken instead ------------------------+
 //! ```
 //!
-//! The volumes of a set that is only chosen may or may not exist. A running task or an offer shows that they do.
+//! A set is *chosen* when the scheduler has selected an agent and requested the volumes, which may or may not exist
+//! yet. A running task or an offer shows that they exist.
 
 use std::collections::BTreeMap;
 
@@ -19,8 +20,8 @@ use crate::spec::{ScaleDown, ServiceSpec};
 
 use super::{Effect, InstanceId, Millis, Phase, Service, millis};
 
-/// The time for which offers are requested to destroy volumes, after they became obsolete or the scheduler started.
-/// Later, they are destroyed only if they happen to be offered.
+/// The time for which the scheduler requests offers in order to destroy volumes, after they became obsolete or the
+/// scheduler started. After that time, volumes are destroyed only if they happen to be offered.
 const DESTROY_OFFERS_PERIOD: Millis = 60_000;
 
 /// The time for which obsolete volumes stay on record, because their agent may never return.
@@ -33,7 +34,7 @@ pub struct VolumeSet {
     pub id: String,
     /// The owning instance.
     pub instance: InstanceId,
-    /// The role for which the volumes are reserved. Absent in older records: the scheduler's.
+    /// The role for which the volumes are reserved. Older records have none, which means the scheduler's default role.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub role: Option<String>,
     #[serde(rename = "machine")]
@@ -72,7 +73,7 @@ pub struct PersistentVolume {
 pub struct VolumeSets {
     active: BTreeMap<InstanceId, VolumeSet>,
     obsolete: BTreeMap<String, VolumeSet>,
-    /// Offers are requested until then, to destroy obsolete volumes.
+    /// Until this time the scheduler requests offers, in order to destroy obsolete volumes.
     needs_offers_until: Millis,
 }
 

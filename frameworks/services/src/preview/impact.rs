@@ -1,4 +1,7 @@
-//! The impact of a change on others: quota usage and preemption of revocable tasks.
+//! The impact of a service change on other workloads: quota usage, and preemption of revocable tasks.
+//!
+//! A revocable task runs on idle resources of another role. The masters' API calls such an allocation a *loan*, and the
+//! idle resources its *backing*.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -27,7 +30,7 @@ pub struct QuotaUse {
     /// The additional usage of the instances that would start immediately.
     #[serde(rename = "more")]
     pub additional: f64,
-    /// True if that exceeds the limit, so that some instances would not start.
+    /// True if `used` plus `additional` exceeds the limit, so that some instances would not start.
     pub beyond_limit: bool,
 }
 

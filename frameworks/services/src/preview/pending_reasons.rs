@@ -1,4 +1,5 @@
-//! Explanations of why instances are pending or not ready.
+//! Explanations of why instances are pending or not ready. An instance is `Missing` while it has no task, and `silent`
+//! while its agent is unresponsive.
 
 use std::collections::BTreeMap;
 
@@ -89,8 +90,8 @@ fn unresponsive_reason(instance: &Instance) -> String {
 }
 
 fn backoff_reason(instance: &Instance, now: Millis) -> String {
-    let available = instance.due_ms.unwrap_or(now).saturating_sub(now).div_ceil(1_000);
-    format!("it restarts in {available} s{}", failure_suffix(instance))
+    let seconds = instance.due_ms.unwrap_or(now).saturating_sub(now).div_ceil(1_000);
+    format!("it restarts in {seconds} s{}", failure_suffix(instance))
 }
 
 /// Describes its consecutive failures.

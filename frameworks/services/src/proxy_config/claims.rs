@@ -1,7 +1,8 @@
 //! Assignment of host names and listeners to services, from their [labels](crate::proxy_labels).
 //!
-//! The earlier claim wins, so that no service can hijack another's traffic with a label. A claim that cannot be granted
-//! is skipped with a warning, because a proxy rejects an invalid configuration as a whole.
+//! A *claim* is a label that asks for a host name or a listen address at the proxy. The earlier claim wins, so that no
+//! service can hijack another's traffic with a label. A claim that cannot be granted is skipped with a warning, because
+//! a proxy rejects an invalid configuration as a whole.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -17,10 +18,10 @@ const HOSTS_MAX: usize = 1_000;
 
 pub(super) struct ProxyLimits<'a> {
     pub(super) host_bytes_max: usize,
-    /// The addresses of the shared listener.
+    /// The addresses of the shared listener, at which the proxy routes requests to services by host name.
     pub(super) shared: Vec<SocketAddr>,
-    /// True if one service may share the shared listener's exact address. In nginx it then gets only requests for
-    /// unknown hosts.
+    /// True if one service may claim exactly the shared listener's address. In nginx that service then gets only the
+    /// requests for unknown hosts.
     pub(super) has_catch_all: bool,
     /// The ports at which services may listen.
     pub(super) ports: RangeInclusive<u16>,
@@ -100,7 +101,7 @@ struct Granted<'a> {
     rules: ProxyLimits<'a>,
     listeners: Vec<(SocketAddr, String)>,
     hosts: HashMap<String, String>,
-    /// By service.
+    /// The number of granted host names, by service id.
     host_counts: HashMap<String, usize>,
 }
 

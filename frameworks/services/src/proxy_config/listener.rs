@@ -3,7 +3,7 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 
-/// Parses a port, or an IPv4 address or a bracketed IPv6 address with one. `*` and no address are 0.0.0.0.
+/// Parses `PORT`, `IPV4:PORT` or `[IPV6]:PORT`. The address `*`, or none, means 0.0.0.0.
 pub(super) fn parse(text: &str) -> Option<SocketAddr> {
     let (address, port) = text.rsplit_once(':').unwrap_or(("*", text));
     let port = port.parse().ok().filter(|_| !port.starts_with(['0', '+']))?;
@@ -17,9 +17,10 @@ pub(super) fn parse(text: &str) -> Option<SocketAddr> {
     is_unicast.then(|| SocketAddr::new(address, port))
 }
 
-/// The addresses in the operator's value for the shared listener, such as `443 ssl` or `:80,localhost:81`.
+/// Parses the template parameter `http`, such as `443 ssl` or `:80,localhost:81`. It has the addresses of the shared
+/// listener, at which the proxy routes by host name.
 ///
-/// An address that is not a literal counts as every address.
+/// An address that is not an IP literal is treated as a wildcard.
 pub(super) fn shared(value: &str) -> Vec<SocketAddr> {
     let addresses = value.split_whitespace().next().unwrap_or_default().split(',');
     let wildcard_address = |port: &str| {
@@ -28,7 +29,7 @@ pub(super) fn shared(value: &str) -> Vec<SocketAddr> {
             port.parse().ok()?,
         ))
     };
-    // nginx takes an address without a port for its port 80.
+    // nginx listens at port 80 if an address has no port.
     let parse_lenient = |text: &str| {
         parse(text)
             .or_else(|| wildcard_address(text.rsplit(':').next()?))

@@ -1,8 +1,9 @@
 //! The update loop of a proxy's configuration, which quarantines services with bad labels.
 //!
-//! A proxy accepts or rejects a file as a whole. After a rejection, the services at fault are quarantined: they keep
-//! their last accepted labels, and still get their current instances. After a failed check they are found by bisection.
-//! A reload that fails after a successful check is blamed on new listeners, because checks do not bind.
+//! A proxy accepts or rejects a configuration file as a whole, and the labels of services shape that file. After a
+//! rejection, the services at fault are *quarantined*: they keep their last accepted labels, and still get their
+//! current instances. If the check command fails, those services are found by bisection. If the check passes but the
+//! reload fails, the services with new listen addresses are blamed, because the check does not bind addresses.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -20,7 +21,7 @@ const RELOAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// The initial and maximum delay before quarantined labels are retried.
 const BACKOFF: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(600));
 
-/// Keeps one file in sync with the directory.
+/// Keeps one configuration file in sync with the list of services and their instances.
 #[derive(Debug)]
 pub struct Renderer {
     template: Template,
@@ -34,7 +35,7 @@ pub struct Renderer {
     accepted: BTreeMap<String, Labels>,
     quarantined: BTreeMap<String, Quarantine>,
     warnings: Vec<String>,
-    /// True if a skipped listener may become available.
+    /// True if a listen address was skipped because it could not be bound, which may change.
     awaits_listener: bool,
 }
 
@@ -52,7 +53,8 @@ pub enum RenderError {
     NoNewWorkers(PathBuf),
 }
 
-/// The fields `labels` and `claimed` of a service.
+/// The JSON fields `labels` and `claimed` of a service. `claimed` has the order in which its labels claimed host names
+/// and listen addresses.
 #[derive(Clone, Debug, PartialEq)]
 struct Labels(Value, Value);
 
@@ -103,7 +105,7 @@ impl Renderer {
         self.warnings.iter().cloned().chain(quarantined).collect()
     }
 
-    /// Returns true if a retry may succeed with the same directory.
+    /// Returns true if another update may succeed even though no service has changed.
     pub fn wants_retry(&self) -> bool {
         self.awaits_listener || !self.quarantined.is_empty()
     }

@@ -11,8 +11,8 @@
 //! | `TEXT is hostname` | true for exactly one host name |
 //! | `TEXT is address` | true for an IP address. An instance with an unresolved host has the host name there, which the proxy may not resolve either |
 //!
-//! Printing an undefined value is an error. The tests validate labels, so that users who run services cannot inject
-//! lines into a proxy's configuration.
+//! Printing an undefined value is an error. Templates use the Jinja tests `listen`, `hostname` and `address` to
+//! validate labels, so that users who run services cannot inject lines into a proxy's configuration.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};

@@ -1,7 +1,9 @@
-//! Authorization of changes. It runs in the event loop, so a service cannot change between the check and the write.
+//! Authorization of changes to services. It runs in the event loop, so a service cannot change between the check and
+//! the write.
 //!
-//! The masters see only the scheduler's credential, so the scheduler checks the caller's role and Unix user, after it has filled in
-//! the defaults.
+//! The masters see only the scheduler's credential, not the caller's. So the scheduler itself checks that the caller
+//! may use the service's role and Unix user, after it has filled in their defaults. A *team* is a top-level role with
+//! its descendants.
 
 use proffer_proto::Rejection;
 use proffer_proto::access::Right;
@@ -12,7 +14,7 @@ use super::{ChangeError, Message, Services};
 use crate::spec::{AffinityTo, ServiceSpec, marathon};
 use crate::versions::{Change, Versions};
 
-/// The instance limit for each top-level role with its descendants, and in total. Each instance uses memory, even if it
+/// The instance limits for each team and for the whole scheduler. Each instance uses the scheduler's memory, even if it
 /// never starts.
 const INSTANCES_MAX: Limit = Limit {
     per_team: 200_000,
@@ -31,7 +33,7 @@ struct Limit {
 }
 
 impl Limit {
-    /// Checks the sums of amounts by role.
+    /// Sums `amounts`, which are given by role, and checks the sum of the team of `role` and the overall sum.
     fn check<'a>(
         &self,
         field: &str,
@@ -58,7 +60,8 @@ fn top_level(role: &str) -> &str {
 }
 
 impl Services {
-    /// The role that owns a service id: the service's, even during removal, or else that of its remaining volumes.
+    /// The role that owns a service id. That is the role of the service, even while it is being removed, or else the
+    /// role of the persistent volumes that it left behind.
     pub(super) fn owner(&self, id: &str) -> Option<&str> {
         let default = self.roles.own();
         let service = self
@@ -75,7 +78,8 @@ impl Services {
         })
     }
 
-    /// Checks that the caller may change or remove an existing service. One that it may not list is unknown.
+    /// Checks that the caller may change or remove an existing service. A service that the caller may not list is
+    /// reported as unknown.
     pub(super) fn require_run(&self, caller: &Caller, id: &str) -> Result<(), ChangeError> {
         let role = self
             .owner(id)

@@ -1,8 +1,9 @@
 //! Liveness polling and TCP probes for the agents that have instances.
 //!
-//! A framework learns of a lost agent only when the masters mark it unreachable, after more than a minute. The masters
-//! notice within seconds, so this module polls them. Because the masters may be the ones cut off, it then probes an
-//! instance on each suspect agent. The same poll returns the current host names and attributes of the agents.
+//! A framework is notified of a lost agent only when the masters mark it unreachable, after more than a minute. The
+//! masters notice the disconnection within seconds, so this module polls them. The agent may be healthy and only cut
+//! off from the masters, so the module then probes an instance on each disconnected agent. The same poll returns the
+//! current host names and attributes of the agents.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
@@ -46,14 +47,14 @@ const ELECTION_GRACE: Duration = Duration::from_secs(10);
 /// The endpoint to probe on each agent, if it has one.
 type Endpoints = BTreeMap<String, Option<(String, u16)>>;
 
-/// The poll interval for a cluster of this size. It ignores the duration of the last call, which may include an
-/// election.
+/// The poll interval for a cluster of this size. It is not derived from the duration of the last call, because that
+/// call may have waited for an election.
 pub(crate) fn poll_interval(agents: usize) -> Duration {
     let agents = u32::try_from(agents).unwrap_or(u32::MAX);
     (INTERVAL_PER_AGENT * agents).clamp(INTERVAL, INTERVAL_MAX)
 }
 
-/// Polls the masters and sends changes in agent liveness to the scheduler, until that stops.
+/// Polls the masters and sends changes in agent liveness to the scheduler, until the scheduler stops.
 pub(crate) async fn poll_liveness(masters: Masters, catalogue: watch::Receiver<Catalogue>, sender: Sender<Message>) {
     let mut operator = OperatorClient::new(masters).timeout(POLL_TIMEOUT);
     let mut missing_since: HashMap<String, Instant> = HashMap::new();

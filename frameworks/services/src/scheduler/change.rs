@@ -1,4 +1,5 @@
-//! Service changes, from users and from finished or failed updates. Each is stored before the plan sees it.
+//! Service changes, from users and from finished or failed updates. Each change is stored before it is passed to the
+//! plan, the state machine that decides on launches and kills.
 
 use proffer_proto::Rejection;
 use proffer_sdk::{Caller, Context};
@@ -13,7 +14,7 @@ use crate::store::StoreError;
 use crate::versions::{Change, Version, Versions};
 
 impl Services {
-    /// Carries out the deferred effects.
+    /// Carries out the plan's effects that need an asynchronous write to the store.
     pub(super) async fn run_deferred_effects(&mut self, context: &mut Context<Message>) {
         if self.deferred.is_empty() {
             return;
@@ -49,7 +50,7 @@ impl Services {
         self.publish_and_arm_timer(context);
     }
 
-    /// Stores launches, after their volume sets.
+    /// Stores the persistent volumes of the placed instances, and then their launches.
     pub(super) async fn save_launches(
         &mut self,
         decisions: &OfferDecisions,
@@ -72,7 +73,7 @@ impl Services {
         }
     }
 
-    /// Stores and applies a blue-green switch.
+    /// Stores and applies a blue-green switch. `base` is the first instance index of the version that gets the traffic.
     async fn store_switch(&mut self, context: &mut Context<Message>, id: String, base: u32) {
         let Some(versions) = self.versions.get(&id).cloned() else {
             return;

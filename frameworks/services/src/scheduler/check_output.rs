@@ -1,5 +1,5 @@
-//! The output of failed checks. It requires the `read` permission, so it stays out of the plan, whose texts reach
-//! events and logs.
+//! The output of failed health and readiness checks. Only callers with the `read` permission may see it. It is
+//! therefore kept apart from the other instance state, whose texts appear in events and logs.
 
 use std::collections::HashMap;
 
@@ -11,7 +11,8 @@ use crate::plan::{InstanceId, Plan};
 /// The size limit for each instance.
 const BYTES_MAX: usize = 1024;
 
-/// The latest output by service and index. It outlives the task, because it often explains why that was killed.
+/// The latest output by service and instance index. It outlives the task, because it often explains why the task was
+/// killed.
 #[derive(Debug, Default)]
 pub(super) struct CheckOutputs(HashMap<String, HashMap<u32, String>>);
 

@@ -1,4 +1,5 @@
-//! Requests for offers, by role: demand, offer constraints and suppression.
+//! Requests for offers, by role: demand, offer constraints and suppression. Demand tells the master which task sizes
+//! the scheduler wants to launch. A *missing* instance is one that has no task.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +17,8 @@ impl Services {
             return self.suppress(context);
         }
         let mut missing: BTreeMap<&str, Vec<_>> = BTreeMap::new();
-        // Volumes pin a role to particular agents, so it sends no constraints or demand.
+        // A role with persistent volumes needs offers from the agents of those volumes, so no constraints or demand are
+        // sent for it.
         let obsolete = self.plan.volume_sets().obsolete();
         let mut with_volumes: BTreeSet<&str> = obsolete
             .map(|volume_set| volume_set.role_or(self.roles.own()))
@@ -34,7 +36,8 @@ impl Services {
                 all.role_constraints.extend(of_role.role_constraints);
             }
         }
-        // Declared demand applies to the whole framework: a role without any would get no offers.
+        // Declared demand limits the offers of the whole framework, so a role without demand would get none. Declare it
+        // only if every active role has some.
         let demand = match missing.len() == active.len() {
             true => placement::demand_by_role(missing),
             false => Vec::new(),

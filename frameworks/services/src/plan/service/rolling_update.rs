@@ -22,7 +22,8 @@ impl Service {
         };
         self.start_strategy();
         if self.unresponsive.outage {
-            // No instance can report readiness during an outage.
+            // While most agents are unresponsive, instances cannot report readiness, so the progress deadline is
+            // extended.
             self.rollout.extend(now.saturating_add(progress_timeout(&self.spec)));
         }
         if self.rollout.evaluate(now, progress_timeout(&self.spec), count) {
@@ -56,18 +57,18 @@ impl Service {
         let slots = self.slots.iter();
         let failed = slots.filter(|(_, slot)| slot.failures > 0 || !slot.recent_restarts.is_empty());
         let (index, slot) = failed.max_by_key(|(_, slot)| (slot.failures, slot.last_exit_at))?;
-        let end = slot.last_exit.as_deref().filter(|end| !end.is_empty())?;
+        let exit = slot.last_exit.as_deref().filter(|exit| !exit.is_empty())?;
         Some(match slot.failures {
-            ..=1 => format!("; instance {index} failed with {end}"),
-            failures => format!("; instance {index} failed {failures} times in a row, most recently with {end}"),
+            ..=1 => format!("; instance {index} failed with {exit}"),
+            failures => format!("; instance {index} failed {failures} times in a row, most recently with {exit}"),
         })
     }
 
-    /// Kills as many outdated instances as the minimum allows, unready ones first. Tasks from a previous scheduler are
-    /// spared until they are reconciled.
+    /// Kills as many outdated instances as `min_available` allows, unready ones first. A task that a previous scheduler
+    /// launched is spared until the master has confirmed its state.
     fn kill_outdated(&mut self, effects: &mut Vec<Effect>) {
-        let least = UpdateBounds::of(&self.spec).min_available;
-        let observed = if self.rollout.is_observing() {
+        let min_available = UpdateBounds::of(&self.spec).min_available;
+        let under_observation = if self.rollout.is_observing() {
             self.counters.current
         } else {
             0
@@ -77,12 +78,12 @@ impl Service {
                 .counters
                 .outdated_unready
                 .first()
-                .filter(|_| self.counters.alive > least)
+                .filter(|_| self.counters.alive > min_available)
                 .or_else(|| {
                     self.counters
                         .outdated_ready
                         .first()
-                        .filter(|_| self.counters.ready > least + observed)
+                        .filter(|_| self.counters.ready > min_available + under_observation)
                 })
                 .copied()
         {
@@ -105,15 +106,16 @@ impl Service {
             .is_none_or(|canary| updated < canary.instances as usize)
     }
 
-    /// Advances a blue-green update: kills leftovers on the new side, and switches when all new instances are ready.
+    /// Advances a blue-green update: kills outdated instances on the side that gets no traffic, and requests the switch
+    /// when all new instances are ready.
     fn advance_blue_green(&mut self, effects: &mut Vec<Effect>) {
-        let aside = |index: &&u32| !self.blue_green.serves(**index);
+        let is_standby = |index: &&u32| !self.blue_green.serves(**index);
         let older = self
             .counters
             .outdated_unready
             .iter()
             .chain(&self.counters.outdated_ready);
-        let older: Vec<u32> = older.filter(aside).copied().collect();
+        let older: Vec<u32> = older.filter(is_standby).copied().collect();
         for index in older {
             self.kill(index, effects);
         }
