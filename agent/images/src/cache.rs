@@ -35,12 +35,13 @@ use crate::writable_layer::{self, create_mount_point_layer};
 const STAGING_SUFFIX: &str = ".making";
 const DELETING_SUFFIX: &str = ".going";
 const SYNCED_SUFFIX: &str = ".written";
-/// The short name of the mount point layer.
+/// The name of the link in `short/` that points to `places/`, the layer with the standard mount points.
 const MOUNT_POINT_LAYER: &str = "_";
 /// The size limit for reading a file of an image, such as its `/etc/passwd`.
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
-/// A cache directory: the public one, or a private one for a set of task credentials.
+/// One cache directory. The public cache is shared by all tasks. An image that is pulled with a task's own registry
+/// credentials goes into a private cache for these credentials.
 #[derive(Debug)]
 pub(crate) struct ImageCache {
     pub(crate) directory: PathBuf,
@@ -65,7 +66,8 @@ struct State {
 pub(crate) struct NameEntry {
     /// The digest of the manifest for this platform.
     pub(crate) image: Checksum,
-    /// The digest that the name itself resolved to, which may be that of an index, or the version of a local file.
+    /// The digest that the name resolved to, which may be the digest of a multi-platform index. For a local archive, a
+    /// string that changes whenever the file does.
     pub(crate) version: String,
 }
 
@@ -111,7 +113,7 @@ impl Image {
         &self.record.config
     }
 
-    /// Returns a directory, and the names of the layers in it, uppermost first.
+    /// Returns the directory of short links, and the name of each layer's link in it, uppermost layer first.
     pub fn layers(&self) -> (&Path, impl Iterator<Item = &str>) {
         (
             &self.link_directory,

@@ -36,7 +36,8 @@ impl Login {
         }
     }
 
-    /// Returns a secret that identifies these credentials. Private caches are named by its hash.
+    /// Returns a secret that identifies these credentials. The cache of the images that are pulled with them is named
+    /// by its hash.
     pub(crate) fn secret(&self) -> String {
         match self {
             Login::Password { user, password } => basic(user, password),
@@ -61,7 +62,7 @@ impl fmt::Debug for Login {
     }
 }
 
-/// The sources of the login for one repository.
+/// The places where the login for one repository may be found: a credential helper first, then `config.json` itself.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Credentials {
     /// The credential helper, and the host to ask it about.

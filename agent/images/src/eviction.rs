@@ -41,7 +41,8 @@ pub(crate) fn evict(caches: &[Arc<ImageCache>], has_space: &dyn Fn() -> bool) ->
     };
     let mut evicted = 0;
     loop {
-        // This keeps all images, but removes the layers that failed pulls have left.
+        // This first sweep keeps every image. It finds the longest idle time, and removes the layers that failed pulls
+        // have left.
         let oldest = Cell::new(Duration::ZERO);
         sweep(&|age| {
             oldest.set(oldest.get().max(age));

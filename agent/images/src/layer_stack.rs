@@ -22,7 +22,7 @@ pub(crate) struct MergedEntry {
     /// The path in the uppermost layer that has the entry.
     pub(crate) path: PathBuf,
     pub(crate) metadata: Metadata,
-    /// The directories that are merged. Empty for other file types.
+    /// For a directory, its path in each layer that contributes entries to it. Empty for other file types.
     merged: Vec<PathBuf>,
 }
 

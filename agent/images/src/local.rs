@@ -60,7 +60,8 @@ struct Layout {
     manifests: Vec<Descriptor>,
 }
 
-/// Finds an image in the image directory. Returns its path, and a version that changes with the file.
+/// Finds an image in the agent's `--image-dir`. Returns its path, and a version string that changes whenever the file
+/// does.
 pub(crate) fn find(directory: &Path, name: &Name) -> Option<(PathBuf, String)> {
     let host_and_path = name.host_and_path();
     let archive = directory.join(format!("{host_and_path}:{}.tar", name.tag()));

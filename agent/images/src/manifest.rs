@@ -6,7 +6,7 @@ use serde::Deserialize;
 
 /// The size limit of a manifest and of an image configuration.
 pub(crate) const BYTES_MAX: usize = 4 << 20;
-/// Two fewer than the 500 layers that overlayfs supports.
+/// Overlayfs supports 500 layers. Two are kept in reserve for layers that are not part of the image.
 const LAYERS_MAX: usize = 498;
 
 /// The `Accept` header for manifests.

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 
 use parking_lot::Mutex;
 
-/// Updated by the pull, and read by all launches that wait for it.
+/// The progress of one pull. The pull updates it, and every container launch that waits for the image reads it.
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
     layers: AtomicUsize,
@@ -38,7 +38,7 @@ impl Progress {
         self.bytes_received.fetch_sub(bytes, Relaxed);
     }
 
-    /// Adds a line to `fetch.log`, unless it repeats the last one.
+    /// Adds a message for the `fetch.log` in the sandbox of each waiting task, unless it repeats the previous message.
     pub(crate) fn note(&self, text: &str) {
         let mut notes = self.notes.lock();
         if notes.last().is_none_or(|last| last != text) {
@@ -55,7 +55,7 @@ impl Progress {
     }
 }
 
-/// `2 of 3 layers, 40 of 111 MB`
+/// Formats the progress as `2 of 3 layers, 40 of 111 MB`.
 impl fmt::Display for Progress {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let megabytes = |bytes: &AtomicU64| bytes.load(Relaxed).div_ceil(1_000_000);

@@ -29,9 +29,10 @@ use crate::transport::{self, Downloader};
 const LAYERS_PARALLEL: usize = 6;
 /// How often a waiting request checks for progress and cancellation.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The directory of the caches for images pulled with task credentials.
+/// The subdirectory with the private caches. Each holds the images that were pulled with one set of task credentials.
 const PRIVATE_CACHES: &str = "private";
-/// The number of attempts of a pull that runs out of space. Other pulls may take the space that was freed.
+/// The number of attempts of a pull that runs out of disk space. One eviction may not be enough, because concurrent
+/// pulls can use up the freed space.
 const ATTEMPTS_MAX: u32 = 3;
 
 #[derive(Debug, Clone)]

@@ -48,8 +48,8 @@ pub(crate) fn has_mount_points(layers: &LayerStack, working_directory: &Path) ->
     })
 }
 
-/// Creates a layer with the standard mount points, unless it exists. As the lowest layer it saves each container from
-/// creating those that its image lacks.
+/// Creates a layer that contains only the standard mount points, unless it exists. It is mounted below every image, so
+/// a container need not create the mount points that its image lacks.
 pub(crate) fn create_mount_point_layer(layer: &Path, ids: Option<IdRange>) -> io::Result<()> {
     let staging = layer.with_extension("making");
     if staging.exists() {

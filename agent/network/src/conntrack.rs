@@ -33,8 +33,8 @@ const BY_SOURCE: u32 = 1;
 const BY_PROTOCOL: u32 = 1 << 3;
 /// The number of entries deleted in one request.
 const DELETE_BATCH_SIZE: usize = 500;
-/// Each filtered address costs the kernel two scans of its table. For more addresses than this, one full dump is
-/// cheaper.
+/// Filtering by one address costs the kernel two scans of its conntrack table. For more addresses than this, it is
+/// cheaper to dump the whole table once.
 const FILTERED_ADDRESSES_MAX: usize = 2;
 
 /// Deletes the entries of connections from and to these containers.
@@ -92,9 +92,9 @@ pub(crate) fn flush_udp_ports(socket: &Socket, ports: &[HostPort]) -> io::Result
     flush(socket, (ORIGINAL, BY_PROTOCOL), add_tuple, matches)
 }
 
-/// Deletes the entries of connections from these containers and to these host ports that were tracked while the NAT
-/// rules were missing. They would stay untranslated as long as traffic continues. TCP connections that got a reply are
-/// kept, because they need no NAT.
+/// Deletes the entries that the kernel created while the agent's NAT rules were missing, for connections from
+/// containers or to their host ports. Such connections would stay untranslated as long as traffic continues. TCP
+/// connections that got a reply are kept, because they work without NAT.
 pub(crate) fn flush_untranslated(
     socket: &Socket,
     is_container: impl Fn(Ipv4Addr) -> bool,

@@ -3,7 +3,7 @@
 //!
 //! A container is connected by a routed veth pair, without a bridge: see [`crate::links`]. The nftables table of
 //! [`crate::nat_table`] does NAT and filtering. The host's network is not changed until the first container is
-//! connected.
+//! connected. A periodic reconciliation compares the host with the desired state, and repairs it.
 
 mod inspection;
 mod repair;
@@ -38,7 +38,7 @@ pub(crate) const ATTEMPTS_MAX: u32 = 1000;
 pub(crate) struct DefaultNetwork {
     config: DefaultNetworkConfig,
     state: Mutex<State>,
-    /// Locked before `state`.
+    /// The last check of whether the host supports this network. Lock it before `state`.
     inspection: Mutex<Inspection>,
     sockets: OnceLock<Sockets>,
 }
@@ -52,14 +52,16 @@ struct State {
     table: Option<Table>,
     /// The links of running containers.
     links: HashMap<Ipv4Addr, Link>,
-    /// The links of terminated containers: since the last reconciliation, and before it. The kernel normally removes
-    /// links in batches together with their namespaces, but an unclosed connection keeps a namespace alive for minutes.
+    /// The veth links of terminated containers: `[0]` has those that terminated since the last reconciliation, `[1]`
+    /// the older ones, which the next reconciliation deletes. The kernel normally removes a link with its namespace,
+    /// but an unclosed connection keeps a namespace alive for minutes.
     stale_links: [Vec<Link>; 2],
     /// For each container, the consecutive reconciliations that found its link missing.
     missing_link_counts: HashMap<String, u32>,
-    /// The addresses of containers in CNI networks.
+    /// By container id, the addresses in CNI networks. They are exempt from the rule that drops forwarded packets of
+    /// anything but this network.
     exempt: HashMap<String, Vec<Ipv4Addr>>,
-    /// The warning about dropped foreign packets has been logged.
+    /// True once the agent has warned that its rules drop forwarded packets that do not belong to containers.
     has_reported_drops: bool,
 }
 
@@ -76,7 +78,7 @@ pub(crate) enum ConntrackState {
 struct Sockets {
     links: Socket,
     nftables: Socket,
-    conntrack_socket: Socket,
+    conntrack: Socket,
 }
 
 /// The settings that are fixed at agent start.
@@ -87,9 +89,11 @@ pub(crate) struct DefaultNetworkConfig {
     pub(crate) resolver: Resolver,
     pub(crate) agent: Option<SocketAddrV4>,
     pub(crate) mtu: Option<u16>,
-    pub(crate) forwards_for_others: bool,
+    pub(crate) /// If the agent enables IP forwarding, forward all packets and not only those of containers.
+forwards_for_others: bool,
     pub(crate) enforces_firewall_check: bool,
-    /// A file that exists while the host forwards because this agent enabled it. Unlike the table, it survives a flush.
+    /// A marker file that exists while IP forwarding is on only because this agent enabled it. The nftables table
+    /// records the same fact, but is lost when somebody flushes the rules.
     pub(crate) forwarding_marker: PathBuf,
 }
 
@@ -122,7 +126,7 @@ impl DefaultNetwork {
         let sockets = Sockets {
             links: links::open()?,
             nftables: nat_table::open()?,
-            conntrack_socket: nat_table::open()?,
+            conntrack: nat_table::open()?,
         };
         Ok(self.sockets.get_or_init(|| sockets))
     }
@@ -211,7 +215,7 @@ impl DefaultNetwork {
         drop(state);
         let ports: Vec<HostPort> = added.into_keys().collect();
         let previous_addresses: BTreeSet<Ipv4Addr> = removed.into_values().map(|to| *to.ip()).collect();
-        conntrack::flush_udp_ports(&sockets.conntrack_socket, &ports)?;
+        conntrack::flush_udp_ports(&sockets.conntrack, &ports)?;
         self.flush_conntrack(&Vec::from_iter(previous_addresses))
     }
 
@@ -229,7 +233,7 @@ impl DefaultNetwork {
     pub(crate) fn flush_conntrack(&self, addresses: &[Ipv4Addr]) -> io::Result<()> {
         match addresses.is_empty() {
             true => Ok(()),
-            false => conntrack::flush_containers(&self.sockets()?.conntrack_socket, addresses),
+            false => conntrack::flush_containers(&self.sockets()?.conntrack, addresses),
         }
     }
 

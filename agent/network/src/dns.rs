@@ -18,10 +18,10 @@ const SYSTEMD_UPSTREAM_RESOLV_CONF: &str = "/run/systemd/resolve/resolv.conf";
 const SYSTEMD_STUBS: [Ipv4Addr; 2] = [Ipv4Addr::new(127, 0, 0, 53), Ipv4Addr::new(127, 0, 0, 54)];
 pub(crate) const DNS_PORT: u16 = 53;
 
-/// The choice of DNS servers for containers.
+/// Chooses the DNS servers and search domains of containers, from the agent's flags and the host's `resolv.conf`.
 #[derive(Clone, Debug)]
 pub(crate) struct Resolver {
-    /// The configured servers. If empty, the host's are used.
+    /// The servers from `--container-dns`. If empty, the host's servers are used.
     explicit: Vec<SocketAddrV4>,
     search: Vec<String>,
 }
@@ -36,7 +36,8 @@ impl Resolver {
         !self.explicit.is_empty()
     }
 
-    /// The server that containers ask first. Queries to the host's address are redirected to it.
+    /// Returns the first DNS server. Containers in the default network reach it at [`HOST_ADDRESS`], from where NAT
+    /// rules redirect their queries.
     pub(crate) fn primary(&self) -> Option<SocketAddrV4> {
         self.explicit
             .first()
@@ -44,8 +45,8 @@ impl Resolver {
             .or_else(|| first_ipv4(&host_config().servers))
     }
 
-    /// Returns the DNS settings for a container whose network provides none. `in_default_network` is true in the default
-    /// network, where the host's address is reachable.
+    /// Returns the DNS settings for a container whose network plugins provide none. Only the default network can reach
+    /// a server on the host's loopback interface, by way of [`HOST_ADDRESS`].
     pub(crate) fn container_config(&self, in_default_network: bool) -> DnsConfig {
         let mut config = host_config();
         if !self.search.is_empty() {

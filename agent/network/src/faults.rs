@@ -1,4 +1,5 @@
-//! Failpoints for connecting and disconnecting containers; see `proffer_faults`.
+//! Failpoints for connecting and disconnecting containers: named points at which a test can crash the agent (see
+//! `proffer_faults`). An attachment is one network of one container, and a plugin is a CNI plugin.
 
 proffer_faults::failpoints! {
     /// An attachment was recorded, either before it is set up or with the plugins' result.

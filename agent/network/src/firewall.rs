@@ -20,17 +20,17 @@ use crate::netlink::Socket;
 /// Returns a message that names the blocking firewalls and the command that allows the traffic, or `None` if it may
 /// pass.
 pub(crate) fn check(socket: &Socket, traffic: &Traffic<'_>) -> io::Result<Option<String>> {
-    let mut blocks = Vec::new();
+    let mut blocking = Vec::new();
     for table in nftables::tables(socket)? {
-        blocks.extend(blocks_of(&table, traffic));
+        blocking.extend(blocking_chains(&table, traffic));
     }
     if let Some(table) = legacy::table()? {
-        blocks.extend(blocks_of(&table, traffic));
+        blocking.extend(blocking_chains(&table, traffic));
     }
-    Ok(remedy::describe(&blocks))
+    Ok(remedy::describe(&blocking))
 }
 
-fn blocks_of(table: &Table<'_>, traffic: &Traffic<'_>) -> Vec<BlockingChain> {
+fn blocking_chains(table: &Table<'_>, traffic: &Traffic<'_>) -> Vec<BlockingChain> {
     let chains = table.base_chains.iter().filter(|chain| {
         let flows = traffic.flows(chain.hook);
         flows

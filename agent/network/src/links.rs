@@ -14,8 +14,8 @@ use crate::netlink::{ACKNOWLEDGE, CREATE, EXCLUSIVE, Message, Socket, attribute,
 pub(crate) const NAME_PREFIX: &str = "proffer";
 /// The address of the host as seen from every container.
 pub const HOST_ADDRESS: Ipv4Addr = Ipv4Addr::new(169, 254, 1, 1);
-/// The same for every host-side link, since each link is point-to-point. It is set explicitly, so that no host daemon
-/// assigns another.
+/// The MAC address of every host-side link. It can be shared, because each link is point-to-point. It is set
+/// explicitly, so that no daemon on the host assigns another one.
 const HOST_MAC_ADDRESS: [u8; 6] = [0xee; 6];
 
 const NEW_LINK: u16 = 16;

@@ -1,4 +1,5 @@
-//! Creation and pinning of network namespaces: network_namespaces(7).
+//! Creation of network namespaces (network_namespaces(7)), and pinning them: a bind mount keeps a namespace alive while
+//! it has no process.
 
 use std::fs::File;
 use std::io;
@@ -23,7 +24,8 @@ const SETTINGS: [(&str, &str); 3] = [
     ("ipv6/conf/default/disable_ipv6", "1"),
 ];
 
-/// How long to delay the next namespace after a launch, so that the launch is reported first.
+/// The delay between a container's launch and the creation of the next spare namespace, so that the creation does not
+/// slow down the report of the launch.
 const REFILL_DELAY: Duration = Duration::from_millis(5);
 
 /// A network namespace with only `lo`. It is destroyed with its last process, unless it is bind-mounted.
@@ -74,10 +76,10 @@ impl AsFd for Namespace {
     }
 }
 
-/// Keeps one spare namespace, because creating one takes as long as connecting it.
+/// Keeps one spare namespace ready, because creating a namespace takes as long as connecting it to a network.
 ///
-/// The kernel serializes the two operations. So the spare is created after a launch, unless launches follow each other
-/// closely.
+/// The kernel does not create one namespace while it connects another. So the spare is created after a container has
+/// started, unless launches follow each other closely.
 #[derive(Debug, Default)]
 pub(crate) struct NamespacePool {
     next: Mutex<Spare>,

@@ -37,7 +37,7 @@ const BATCH_END: u16 = 17;
 const IPV4: [u8; 4] = [2, 0, 0, 0];
 pub(crate) const FIXED_BYTES: usize = 4;
 
-/// The table is the first attribute in rule, set and element messages.
+/// Attribute types. The name of the table is attribute 1 in rule, set and element messages alike.
 pub(crate) const TABLE: u16 = 1;
 pub(crate) const RULE_CHAIN: u16 = 2;
 pub(crate) const RULE_EXPRESSIONS: u16 = 4;
@@ -53,8 +53,8 @@ pub(crate) const ELEMENT_DATA: u16 = 2;
 const PORTS: &str = "ports";
 /// The set of addresses in CNI networks, which are exempt from [`CONTAINERS_ONLY_RULE`].
 const CNI: &str = "cni";
-/// The comment of the rule that drops foreign packets. It exists only if IP forwarding was off before the agent enabled
-/// it.
+/// The comment of the rule that drops forwarded packets that do not belong to containers. The rule exists only if IP
+/// forwarding was off before the agent enabled it.
 const CONTAINERS_ONLY_RULE: &str = "the host forwards for its containers alone";
 /// The maximum number of elements in one message.
 const ELEMENTS_MAX: usize = 500;
@@ -71,7 +71,7 @@ pub(crate) struct Table {
     pub(crate) subnet: Subnet,
     /// The DNS server to which queries for [`HOST_ADDRESS`] are redirected.
     pub(crate) dns_server: Option<SocketAddrV4>,
-    /// The operator configured that server.
+    /// True if the operator set `dns_server` with `--container-dns`.
     pub(crate) is_dns_explicit: bool,
     /// The agent's listening address, to which connections to its port at [`HOST_ADDRESS`] are redirected.
     pub(crate) agent: Option<SocketAddrV4>,
@@ -93,7 +93,7 @@ struct Chain<'a> {
 struct KernelRule {
     chain: String,
     comment: Vec<u8>,
-    /// 0 without a counter.
+    /// The value of the rule's packet counter, or 0 if it has none.
     packets: u64,
 }
 
@@ -105,8 +105,8 @@ pub(crate) fn open() -> io::Result<Socket> {
 impl Table {
     fn chains(&self) -> Vec<Chain<'_>> {
         use Expression::{
-            Accept, ClampSegmentSize, Count, Drop, Established, ForwardBy, ForwardTo, Forwarded, From, FromDestination,
-            InputInterface, LocalDestination, Masquerade, NeitherIn, OutputInterface, Port, To,
+            Accept, ClampSegmentSize, Count, DnatByMap, DnatTo, Drop, Established, From, InputInterface, IsDnat,
+            LocalDestination, Masquerade, NeitherIn, OutputInterface, Port, SnatToDestination, To,
         };
         let prefix = NAME_PREFIX;
         let loopback = Subnet::new(Ipv4Addr::new(127, 0, 0, 0), 8).expect("127.0.0.0/8 is a subnet");
@@ -115,7 +115,7 @@ impl Table {
         let port_forward_rule = || {
             rule(
                 "host ports lead to containers",
-                vec![LocalDestination, ForwardBy(PORTS)],
+                vec![LocalDestination, DnatByMap(PORTS)],
             )
         };
         let (mut queries, mut prerouting, mut to_host) = (Vec::new(), Vec::new(), Vec::new());
@@ -132,7 +132,7 @@ impl Table {
                     To(host, true),
                     Expression::Protocol(protocol),
                     Port(53),
-                    ForwardTo(dns_server),
+                    DnatTo(dns_server),
                 ];
                 queries.push((format!("containers ask {dns_server} for names ({origin})"), to));
                 let server = Subnet::new(*dns_server.ip(), 32).expect("an address is a subnet");
@@ -141,7 +141,7 @@ impl Table {
                     To(server, true),
                     Expression::Protocol(protocol),
                     Port(dns_server.port()),
-                    FromDestination,
+                    SnatToDestination,
                 ];
                 to_host.push((
                     format!("queries to {dns_server} come from the host, as its access rules may demand"),
@@ -155,7 +155,7 @@ impl Table {
                 To(host, true),
                 Expression::Protocol(TCP),
                 Port(agent.port()),
-                ForwardTo(agent),
+                DnatTo(agent),
             ];
             prerouting.push((format!("executors reach the agent at {agent}"), to));
         }
@@ -172,7 +172,7 @@ impl Table {
             rule("answers pass", vec![Established, Accept]),
             rule(
                 "what came to a host port passes",
-                vec![OutputInterface(prefix, true), Forwarded, Accept],
+                vec![OutputInterface(prefix, true), IsDnat, Accept],
             ),
             rule(
                 "nothing else reaches a container",
@@ -214,7 +214,7 @@ impl Table {
                     ),
                     rule(
                         &format!("containers of {subnet} reach host ports of their own and their neighbours"),
-                        vec![Forwarded, From(subnet, true), inside, Masquerade],
+                        vec![IsDnat, From(subnet, true), inside, Masquerade],
                     ),
                     rule(
                         &format!("the host reaches ports of {subnet} at 127.0.0.1"),

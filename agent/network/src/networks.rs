@@ -1,7 +1,8 @@
 //! The life cycle of container networks: connect, recover, reconcile and disconnect.
 //!
-//! Each attachment is recorded on disk before it is set up. The record is removed after the container is disconnected.
-//! A failed or interrupted setup is rolled back from the record.
+//! Each container has a record, a file that lists its networks. A network is added to the record before it is set up,
+//! and the record is removed after the container is disconnected. A failed or interrupted setup is rolled back from the
+//! record.
 
 mod disconnect;
 
@@ -31,7 +32,7 @@ use crate::subnet::Subnet;
 const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Marathon's name for its bridge network. It is an alias of the default network, unless a CNI network has this name.
 const MARATHON_NETWORK: &str = "mesos-bridge";
-/// The file on which a namespace is pinned.
+/// The file in a container's runtime directory on which its namespace is bind-mounted, to keep it alive.
 const NAMESPACE_FILE: &str = "net";
 
 #[derive(Clone, Debug)]
@@ -88,7 +89,7 @@ pub struct Request {
     /// The networks to join; the first becomes `eth0`. If empty, the container has only `lo`.
     pub networks: Vec<NetworkRequest>,
     pub hostname: String,
-    /// Keep the namespace alive while it has no processes, as a pod needs.
+    /// Keep the namespace alive while it has no processes, as a pod (a group of tasks that share one network) needs.
     pub is_pinned: bool,
 }
 

@@ -27,11 +27,11 @@ pub(super) struct LayerDirectory {
     pub(super) path: PathBuf,
     root: OwnedFd,
     ids: Option<IdRange>,
-    /// The cached parent directory of the last entry. The next entry usually has the same.
+    /// The parent directory of the previous tar entry, kept open because the next entry usually has the same parent.
     cached_parent: Option<(PathBuf, OwnedFd)>,
     /// Parent directories that have no entry of their own in the archive.
     pub(super) implicit_directories: BTreeSet<PathBuf>,
-    /// The last user or group that was replaced, and its replacement.
+    /// The last user or group id that was outside the mapped range, and the id that replaced it.
     pub(super) replaced_id: Cell<Option<(u64, u32)>>,
 }
 

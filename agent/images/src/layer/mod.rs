@@ -47,14 +47,15 @@ impl IdRange {
     }
 }
 
-/// The size limit and the cancellation state that all layers of a pull share.
+/// The limit on the unpacked size of one image, and the cancellation state of its pull. All threads that unpack layers
+/// of the image share it.
 #[derive(Debug, Default)]
 pub(crate) struct PullBudget {
     pub(crate) bytes_max: u64,
     bytes_written: AtomicU64,
     /// The reason for the cancellation.
     cancel_reason: OnceLock<String>,
-    /// The free space that the next attempt needs, if this one failed for lack of it.
+    /// The free disk space that a new attempt of the pull needs. Set only if this attempt failed for lack of space.
     requested_space: OnceLock<u64>,
 }
 
@@ -75,7 +76,8 @@ impl PullBudget {
         self.cancel_reason.get_or_init(|| cause);
     }
 
-    /// Stops all layers if the error is a full disk. The image's size is unknown, so twice what was written is requested.
+    /// Cancels all layers if the error is a full disk. The image's full size is unknown, so the next attempt asks for
+    /// twice the bytes written so far.
     pub(crate) fn cancel_if_disk_is_full(&self, error: &io::Error) {
         if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) {
             self.request_space(self.bytes_written.load(Relaxed).saturating_mul(2));

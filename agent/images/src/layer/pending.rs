@@ -1,4 +1,5 @@
-//! The deferred steps of unpacking, which need the lower layers.
+//! The deferred steps of unpacking a layer. They need the lower layers, which may still be downloading: hard links into
+//! them, and the owners and modes of implicit directories (parents that have no entry in the archive).
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,7 +11,7 @@ use rustix::fs::{Mode, Timestamps};
 use super::directory::LayerDirectory;
 use crate::layer_stack::LayerStack;
 
-/// A layer whose own files are unpacked.
+/// A layer whose archive is unpacked, but whose deferred steps have not run yet.
 #[derive(Debug)]
 pub(crate) struct PendingLayer {
     pub(super) directory: LayerDirectory,

@@ -20,7 +20,7 @@ use crate::layer_stack::LayerStack;
 use crate::progress::Progress;
 use crate::registry::{Registry, RegistryError};
 
-/// The capacity of that channel, in chunks.
+/// The capacity of the channel from the download to the unpacking thread, in chunks.
 const CHANNEL_CAPACITY: usize = 64;
 /// The number of attempts for a layer that does not match its digest.
 const ATTEMPTS_MAX: u32 = 2;
@@ -78,7 +78,7 @@ impl Drop for StagingDirectory {
 enum LayerError {
     /// The digest does not match. A retry may succeed.
     Corrupt(String),
-    /// Unpacking was cancelled. The budget has the cause.
+    /// Unpacking was cancelled. The pull's [`PullBudget`] has the cause.
     Cancelled,
     Failed(String),
 }

@@ -34,6 +34,7 @@ const UNPACKED_SIZE_FACTOR: u64 = 3;
 pub(crate) type VersionedImage = (Arc<Image>, String);
 
 #[derive(Debug)]
+/// The state of one attempt to pull an image.
 pub(crate) struct Pull {
     pub(crate) cache: Arc<ImageCache>,
     pub(crate) ids: Option<IdRange>,
@@ -59,13 +60,13 @@ pub(crate) use self::layer::LayerLocks;
 #[derive(Debug)]
 struct Blob {
     name: String,
-    /// The layer's name if it depends on the lower layers.
+    /// The layer's name in the cache if its files depend on the lower layers. It is derived from the OCI ChainID.
     chain_name: String,
     /// The digest of the uncompressed archive.
     diff_id: Option<Checksum>,
     bytes: u64,
     from: BlobSource,
-    /// The directory of the archive that holds the files.
+    /// If set, only the entries below this directory of the archive are unpacked.
     prefix: Option<PathBuf>,
 }
 
@@ -79,7 +80,8 @@ impl Pull {
     /// Returns true if the tag no longer points to the cached version.
     ///
     /// # Errors
-    /// The outer error is a rejection by the registry. The inner error is an outage, so the result is unknown.
+    /// The outer error means that the registry denies the image or no longer has it. The inner error means that the
+    /// registry could not be asked, so the caller may use the cached image.
     pub(crate) async fn has_tag_changed(&self, name: &Name, version: &str) -> Result<Result<bool, String>, String> {
         match self.try_sources(async |source| source.resolve(name.tag()).await).await {
             Ok(digest) => Ok(Ok(digest.to_string() != version)),

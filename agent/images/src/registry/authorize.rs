@@ -35,7 +35,8 @@ pub(super) struct Authorization {
 }
 
 impl Registry {
-    /// Responds to a challenge, which must come from the registry itself. Does not retry.
+    /// Builds the `Authorization` header that a `WWW-Authenticate` challenge asks for. The challenge must come from the
+    /// registry itself, not from a server that it redirected to. Does not retry.
     pub(super) async fn authorize(&self, challenge: Challenge) -> Result<Authorization, RegistryError> {
         let login = self.credentials.login().await.map_err(RegistryError::Helper)?;
         let value = match challenge {

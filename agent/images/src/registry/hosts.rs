@@ -32,7 +32,8 @@ impl Hosts {
         let Some(path) = path else { return Ok(Hosts::default()) };
         let failed = |error: &dyn std::fmt::Display| format!("--registries {}: {error}", path.display());
         let text = std::fs::read_to_string(path).map_err(|error| failed(&error))?;
-        // The parser's own message quotes the line, which may contain a proxy password, and tasks can read the error.
+        // Report only the line number. The parser's own message quotes the line, which may contain a proxy password,
+        // and tasks can read this error.
         let table = DeTable::parse(&text).map_err(|error| {
             let before = text.bytes().take(error.span().map_or(0, |span| span.start));
             let line = 1 + before.filter(|byte| *byte == b'\n').count();

@@ -1,7 +1,8 @@
 //! A client for one repository of a registry (distribution-spec), with mirrors and retries.
 //!
-//! A retry repeats a whole attempt: the credential helper, the token request, the request itself, and a short body. The
-//! login goes only to the registry and to the token server that the registry itself names.
+//! A retry repeats every step of a request: running the credential helper, fetching a token, sending the request, and
+//! reading the body unless it is a layer. Credentials are sent only to the registry and to the token server that the
+//! registry names.
 
 mod authorize;
 mod challenge;
@@ -34,7 +35,7 @@ const ATTEMPTS_MAX: u32 = 5;
 const BUSY_BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
 /// The timeout per registry for resolving the tag of a cached image.
 const TAG_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long that check is retried.
+/// How long resolving the tag of a cached image is retried.
 const TAG_CHECK_RETRY_TIME: Duration = Duration::from_secs(2);
 /// The size limit of a token or error response.
 const SHORT_BODY_BYTES_MAX: usize = 1 << 20;
@@ -88,7 +89,8 @@ struct ErrorDetail {
 }
 
 impl ClientContext<'_> {
-    /// The mirrors of an image's registry, and last the registry itself. `task_login` is for the registry only.
+    /// Returns a client for each mirror of the image's registry, followed by one for the registry itself. The task's
+    /// login is never sent to a mirror.
     pub(crate) fn sources(&self, name: &Name, task_login: Option<&Login>) -> Result<Vec<Registry>, String> {
         let host = name.host(self.hosts.default_host());
         let repository = name.repository(host);

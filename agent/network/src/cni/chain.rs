@@ -12,7 +12,8 @@ use crate::faults;
 /// The container and interface that a chain operates on.
 #[derive(Clone, Debug)]
 pub(crate) struct AttachTarget<'a> {
-    /// The agent's record directory. It identifies plugin processes that outlive their agent.
+    /// The agent's directory of network records. It is passed to each plugin in an environment variable, so that a
+    /// restarted agent can find the plugin processes of its predecessor.
     pub(crate) records: &'a Path,
     pub(crate) container: &'a str,
     /// `None` if the network namespace no longer exists.

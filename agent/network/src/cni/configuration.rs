@@ -15,8 +15,8 @@ pub(crate) struct Configuration {
     /// The acceptable CNI versions.
     pub(crate) versions: Vec<String>,
     pub(crate) plugins: Vec<Map<String, Value>>,
-    /// The configuration text, including the plugins of its directory. It is recorded, so that DEL uses the same
-    /// configuration as ADD.
+    /// The JSON text of the configuration, with the plugins from separate files merged in. It is stored with the
+    /// container, so that the CNI command DEL uses the same configuration as ADD did.
     pub(crate) text: String,
 }
 

@@ -9,16 +9,17 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, getpgid, getpgrp, kill_process_group};
 
-/// The environment variable that marks a plugin with its agent's record directory.
+/// The environment variable that marks a plugin process as belonging to one agent. Its value is the agent's directory
+/// of network records.
 pub(super) const VARIABLE: &str = "PROFFER_NETWORKS";
 /// How long to wait for a process that does not die.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Kills the process groups of the plugins that were started with this record directory.
-pub(crate) fn kill_orphans(records: &Path) {
+pub(crate) fn kill_orphans(record_directory: &Path) {
     let deadline = Instant::now() + TIMEOUT;
     while Instant::now() < deadline {
-        let groups = groups(records);
+        let groups = groups(record_directory);
         if groups.is_empty() {
             return;
         }
@@ -30,9 +31,10 @@ pub(crate) fn kill_orphans(records: &Path) {
     }
 }
 
-/// Returns the process groups of the marked processes. A zombie has an empty environment.
-fn groups(records: &Path) -> HashSet<Pid> {
-    let variable = [VARIABLE.as_bytes(), b"=", records.as_os_str().as_bytes()].concat();
+/// Returns the process groups of the processes whose environment has the marker variable. Zombies are not found,
+/// because their environment is empty.
+fn groups(record_directory: &Path) -> HashSet<Pid> {
+    let variable = [VARIABLE.as_bytes(), b"=", record_directory.as_os_str().as_bytes()].concat();
     let processes = std::fs::read_dir("/proc").into_iter().flatten().flatten();
     let pids = processes.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
     let is_marked = |pid: &i32| {

@@ -23,7 +23,7 @@ impl CniResult {
     pub(crate) fn read(result: &Value) -> Self {
         let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
         let interfaces = list(&result["interfaces"]);
-        // Host-side interfaces have no `sandbox`.
+        // In a CNI result, `sandbox` is the path of the container's namespace. Interfaces on the host have none.
         let is_in_container = |address: &Value| {
             let interface = address["interface"]
                 .as_u64()

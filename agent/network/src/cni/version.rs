@@ -4,14 +4,14 @@ use serde_json::{Map, Value};
 
 /// The supported versions, oldest first.
 const SUPPORTED: [&str; 7] = ["0.1.0", "0.2.0", "0.3.0", "0.3.1", "0.4.0", "1.0.0", "1.1.0"];
-/// The first version in which DEL receives the result of ADD.
+/// The first version in which the CNI command DEL receives the result of ADD.
 const FIRST_WITH_RESULT_AT_DELETE: &str = "0.4.0";
 
 /// Returns the newest version that the configuration lists and all plugins support.
 pub(super) fn choose<'a>(configured: &'a [String], plugins: &[(String, Vec<String>)]) -> Result<&'a str, String> {
-    let candidate = configured.iter().filter(|version| rank(version).is_some());
-    let candidate = candidate.filter(|version| plugins.iter().all(|(_, supported)| supported.contains(version)));
-    if let Some(newest) = candidate.max_by_key(|version| rank(version)) {
+    let candidates = configured.iter().filter(|version| rank(version).is_some());
+    let candidates = candidates.filter(|version| plugins.iter().all(|(_, supported)| supported.contains(version)));
+    if let Some(newest) = candidates.max_by_key(|version| rank(version)) {
         return Ok(newest);
     }
     let configured = configured.join(", ");
@@ -34,14 +34,14 @@ fn rank(version: &str) -> Option<usize> {
     SUPPORTED.iter().position(|supported| *supported == version)
 }
 
-/// Parses the response to VERSION.
+/// Parses a plugin's response to the CNI command VERSION.
 pub(super) fn read(response: &Map<String, Value>) -> Vec<String> {
     let versions = response.get("supportedVersions").and_then(Value::as_array);
     let versions = versions.into_iter().flatten().filter_map(Value::as_str);
     versions.map(str::to_owned).collect()
 }
 
-/// Returns the versions assumed for a plugin without VERSION.
+/// Returns the versions assumed for a plugin that does not implement the command VERSION.
 pub(super) fn oldest() -> Vec<String> {
     vec![SUPPORTED[0].to_owned()]
 }

@@ -12,12 +12,14 @@ use crate::nat_table;
 use crate::ports::Protocol;
 use crate::routes::Routes;
 
-/// Launches reuse a successful inspection for this multiple of its duration, which bounds its share of their time.
+/// Container launches reuse a successful inspection for this multiple of the time that it took. That bounds the share
+/// of launch time that is spent on inspections.
 const REUSE_FACTOR: u32 = 20;
 const REUSE_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(super) struct Inspection {
+    /// Why the default network cannot be used, with the remedy. `None` if it can.
     unavailability: Option<String>,
     /// A problem that does not block launches.
     warning: Option<String>,
@@ -66,7 +68,7 @@ impl DefaultNetwork {
         self.config.mtu.map(u32::from).or_else(|| self.inspection.lock().mtu)
     }
 
-    /// Returns the obstacle, and stores the warning and the MTU in `inspection`.
+    /// Returns why the default network is unavailable, if it is. Stores any warning and the MTU in `inspection`.
     fn inspect(&self, has_cni: bool, inspection: &mut Inspection) -> io::Result<Option<String>> {
         let sockets = self.sockets()?;
         match nat_table::check_support(&sockets.nftables) {

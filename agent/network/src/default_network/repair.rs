@@ -16,7 +16,8 @@ impl DefaultNetwork {
     pub(crate) fn recover(&self) -> io::Result<()> {
         let sockets = self.sockets()?;
         let mut state = self.state.lock();
-        // The marker may predate a reboot, unless a container has survived with it.
+        // The marker file says that this agent enabled IP forwarding. It may be left from before a reboot, so it is
+        // trusted only if a container is still running.
         let is_marked = !state.links.is_empty() && self.config.forwarding_marker.exists();
         let has_containers = !state.links.is_empty() || !state.forwards.is_empty();
         let table_exists = || matches!(self.table(false).forwards(&sockets.nftables), Ok(Some(_)));
@@ -26,8 +27,8 @@ impl DefaultNetwork {
         }
     }
 
-    /// Sets up the host before the first container, and repairs it before later ones. Only the periodic reconciliation
-    /// compares the port map.
+    /// Sets up the host before the first container is connected, and checks it before each later one. This check skips
+    /// the map of port forwards, which only the periodic reconciliation compares.
     pub(super) fn prepare(&self, sockets: &Sockets) -> io::Result<()> {
         let mut state = self.state.lock();
         match &state.table {
@@ -118,7 +119,7 @@ impl DefaultNetwork {
                 let (removed, added) = (only_in(&actual, &state.forwards), only_in(&state.forwards, &actual));
                 table.change(&sockets.nftables, &removed, &added)?;
                 let stale_ports: Vec<HostPort> = removed.into_keys().collect();
-                conntrack::flush_udp_ports(&sockets.conntrack_socket, &stale_ports)?;
+                conntrack::flush_udp_ports(&sockets.conntrack, &stale_ports)?;
                 !stale_ports.is_empty() || !added.is_empty()
             }
             _ => {
@@ -132,7 +133,7 @@ impl DefaultNetwork {
         }
         if differs && !state.links.is_empty() {
             conntrack::flush_untranslated(
-                &sockets.conntrack_socket,
+                &sockets.conntrack,
                 |address| state.links.contains_key(&address),
                 |port| state.forwards.contains_key(&port),
             )?;

@@ -29,16 +29,16 @@ const DROP: u32 = 0;
 /// The families of tables that see IPv4 packets, by their numbers.
 const FAMILIES: [(u8, &str); 2] = [(1, "inet"), (2, "ip")];
 /// The table with which firewalld pauses new connections during a reload.
-const RELOADING: &str = "firewalld_policy_drop";
+const FIREWALLD_RELOAD_TABLE: &str = "firewalld_policy_drop";
 
-/// Reads the active tables that filter IPv4 packets, except those of agents.
+/// Reads the active tables that filter IPv4 packets, except the tables that Proffer agents have created.
 pub(super) fn tables(socket: &Socket) -> io::Result<Vec<Table<'_>>> {
     let mut tables = Vec::new();
     for (family, family_name) in FAMILIES {
         for table in list(socket, &request(family, GET_TABLE))? {
             let name = text(attribute(&table, &[TABLE])).unwrap_or_default();
             let is_dormant = number(attribute(&table, &[TABLE_FLAGS])).is_some_and(|flags| flags & DORMANT != 0);
-            if !is_dormant && !name.starts_with(NAME_PREFIX) && name != RELOADING {
+            if !is_dormant && !name.starts_with(NAME_PREFIX) && name != FIREWALLD_RELOAD_TABLE {
                 let source = KernelTable { socket, family, name };
                 tables.push(source.read(family_name)?);
             }

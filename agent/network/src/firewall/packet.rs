@@ -40,12 +40,14 @@ pub(super) struct Endpoint {
 pub(crate) struct Traffic<'a> {
     pub(crate) subnet: Subnet,
     pub(crate) uplinks: &'a [Interface],
-    /// The host's servers that containers use. The flag is true if they are reached by destination NAT.
+    /// The servers on the host that containers connect to: the agent and DNS. The `bool` is true if the server is
+    /// reached through destination NAT.
     pub(crate) servers: Vec<(Protocol, SocketAddrV4, bool)>,
 }
 
 impl Traffic<'_> {
-    /// The flows of a hook. Each has a packet for every path that it can take, and works if one of them passes.
+    /// Returns the flows of container traffic that pass a hook. A flow has one sample packet for each interface that it
+    /// may use, and works if the firewall accepts any of them.
     pub(super) fn flows(&self, hook: Hook) -> Vec<Vec<Packet>> {
         let address = Ipv4Addr::from_bits(self.subnet.address().to_bits() + 1);
         let container = Endpoint {

@@ -34,7 +34,9 @@ impl BlockingChain {
             && ["filter", "mangle", "raw", "security"].contains(&name.as_str())
             && ["FORWARD", "INPUT", "OUTPUT"].contains(&chain.name.as_str());
         let (firewall, commands, persistence) = if name == "firewalld" || is_iptables && has_chain("FORWARD_ZONES") {
-            let trust = |when| format!("firewall-cmd {when}--zone=trusted --change-interface={NAME_PREFIX}+");
+            let trust = |permanent_flag| {
+                format!("firewall-cmd {permanent_flag}--zone=trusted --change-interface={NAME_PREFIX}+")
+            };
             ("firewalld".to_owned(), vec![trust("--permanent "), trust("")], None)
         } else if is_iptables && has_chain("ufw-user-input") {
             let route = if hook == Hook::Forward { "route " } else { "" };

@@ -1,6 +1,7 @@
 //! Tracing of a packet through the chains of a firewall table.
 //!
-//! An undecidable condition is followed both ways. A packet counts as dropped only if no path accepts it.
+//! The sample packets are only partly known, so a rule may or may not match. Both cases are then followed. A packet
+//! counts as dropped only if no path accepts it.
 
 use std::collections::HashMap;
 
@@ -9,7 +10,7 @@ use super::packet::{Hook, Packet};
 /// How deep jumps are followed. The limit of nftables is 16.
 const DEPTH_MAX: usize = 64;
 
-/// A three-valued match result. `min` is the conjunction.
+/// A three-valued match result. The variants are ordered so that `min` of two results is their logical AND.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Match {
     No,

@@ -11,7 +11,7 @@ pub(super) fn target(name: &str) -> Verdict {
     match name {
         "DROP" | "REJECT" => Verdict::Drop,
         "RETURN" => Verdict::Return,
-        // The queue's consumer or the proxy may accept the packet.
+        // A userspace queue or a SYN proxy may accept the packet, so it does not count as dropped.
         "ACCEPT" | "NFQUEUE" | "QUEUE" | "SYNPROXY" => Verdict::Accept,
         _ => Verdict::Continue,
     }
@@ -43,7 +43,8 @@ fn read_u16(info: &[u8], offset: usize) -> Option<u16> {
     info.get(offset..)?.first_chunk().copied().map(u16::from_ne_bytes)
 }
 
-/// `struct xt_conntrack_mtinfo2`, with which revision 3 begins.
+/// Evaluates a `conntrack` match. `info` is a `struct xt_conntrack_mtinfo2`, or its revision 3, which begins with the
+/// same fields.
 fn conntrack(info: &[u8], packet: &Packet) -> Option<Match> {
     const BY_STATE: u16 = 1;
     /// Records that the rule was written as `-m state`.
@@ -54,14 +55,14 @@ fn conntrack(info: &[u8], packet: &Packet) -> Option<Match> {
     (flags & BY_STATE != 0).then_some(state.min(others))
 }
 
-/// `struct xt_tcp`
+/// Evaluates a `tcp` match. `info` is a `struct xt_tcp`.
 fn tcp(info: &[u8], packet: &Packet) -> Option<Match> {
     let [option, flags, _, inverted] = *info.get(8..)?.first_chunk()?;
     let others = Match::from_option((option == 0 && flags == 0).then_some(true));
     Some(ports(info, inverted, packet)?.min(others))
 }
 
-/// The two ranges with which `struct xt_tcp` and `struct xt_udp` begin.
+/// Evaluates the source and destination port ranges with which `struct xt_tcp` and `struct xt_udp` begin.
 fn ports(info: &[u8], inverted: u8, packet: &Packet) -> Option<Match> {
     let side = |offset, bit: u8, port: Option<u16>| {
         let range = read_u16(info, offset)?..=read_u16(info, offset + 2)?;
@@ -71,7 +72,7 @@ fn ports(info: &[u8], inverted: u8, packet: &Packet) -> Option<Match> {
     Some(side(0, 1, packet.from.port)?.min(side(4, 2, packet.to.port)?))
 }
 
-/// `struct xt_multiport_v1`
+/// Evaluates a `multiport` match. `info` is a `struct xt_multiport_v1`.
 fn multiport(info: &[u8], packet: &Packet) -> Option<Match> {
     let info: &[u8; 48] = info.first_chunk()?;
     let port = match info[0] {

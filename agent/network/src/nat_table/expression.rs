@@ -5,7 +5,8 @@
 use crate::netlink::{Attributes, Message, attribute};
 use crate::subnet::Subnet;
 
-/// The verdict register, and two data registers. The second value of a concatenation goes to [`SECOND`].
+/// Register numbers: the verdict register, and two data registers. A key of two values, such as protocol and port, has
+/// its second value in [`SECOND`].
 const VERDICT: u32 = 0;
 const FIRST: u32 = 1;
 const SECOND: u32 = 9;
@@ -39,15 +40,15 @@ pub(super) enum Expression<'a> {
     /// The connection is established or related.
     Established,
     /// The connection's destination was translated (DNAT).
-    Forwarded,
+    IsDnat,
     /// DNAT by looking up protocol and port in a map. Does not match if there is no entry.
-    ForwardBy(&'a str),
+    DnatByMap(&'a str),
     /// DNAT to a fixed address and port.
-    ForwardTo(std::net::SocketAddrV4),
+    DnatTo(std::net::SocketAddrV4),
     /// SNAT to the address of the output interface.
     Masquerade,
     /// Replaces the source address with the destination address.
-    FromDestination,
+    SnatToDestination,
     /// Neither the source nor the destination is in a set of addresses.
     NeitherIn(&'a str),
     /// Lowers the maximum segment size in a TCP SYN to what the routes of both directions carry.
@@ -76,20 +77,20 @@ impl Expression<'_> {
             Expression::Protocol(protocol) => compare(meta(rule, 16), true, &[protocol]),
             Expression::Port(port) => compare(destination_port(rule, FIRST), true, &port.to_be_bytes()),
             Expression::Established => connection(rule, 0, 2 | 4),
-            Expression::Forwarded => connection(rule, 2, 1 << 5),
-            Expression::ForwardBy(map) => {
+            Expression::IsDnat => connection(rule, 2, 1 << 5),
+            Expression::DnatByMap(map) => {
                 let rule = destination_port(meta(rule, 16), SECOND);
                 let rule = append(rule, "lookup", |lookup| {
                     with_numbers(lookup.with_text(1, map), &[(2, FIRST), (3, FIRST)])
                 });
                 forward(rule)
             }
-            Expression::ForwardTo(to) => {
+            Expression::DnatTo(to) => {
                 let rule = immediate(rule, FIRST, &to.ip().octets());
                 forward(immediate(rule, SECOND, &to.port().to_be_bytes()))
             }
             Expression::Masquerade => append(rule, "masq", |masquerade| masquerade),
-            Expression::FromDestination => append(payload(rule, FIRST, 1, 16, 4), "nat", |nat| {
+            Expression::SnatToDestination => append(payload(rule, FIRST, 1, 16, 4), "nat", |nat| {
                 let (source, ipv4) = (0, 2);
                 with_numbers(nat, &[(1, source), (2, ipv4), (3, FIRST)])
             }),

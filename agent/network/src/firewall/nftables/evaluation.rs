@@ -1,6 +1,7 @@
 //! An interpreter that evaluates one nftables rule on a partially known packet.
 //!
-//! The numbers of attributes are those of `enum nft_*_attributes` in `nf_tables.h`.
+//! The numeric attribute types in this file are those of `enum nft_*_attributes` in Linux's `nf_tables.h`, which has
+//! one enum for each kind of expression.
 
 use std::cmp::Ordering;
 
@@ -101,7 +102,7 @@ impl Evaluation<'_> {
             }
             "target" => self.decide(xtables::target(&data.text(1)?)),
             "reject" => self.decide(Verdict::Drop),
-            // The queue's consumer or the proxy may accept the packet.
+            // A userspace queue or a SYN proxy may accept the packet, so it does not count as dropped.
             "queue" | "synproxy" => self.decide(Verdict::Accept),
             _ => None,
         }
