@@ -1,4 +1,4 @@
-//! The job graph: vertices and edges, identical on every worker.
+//! The job graph, which is identical on every worker. Its vertices are sources, chains of operators, and sinks.
 
 use std::collections::{HashMap, HashSet};
 use std::fmt;
@@ -14,7 +14,8 @@ use crate::operators::{Operator, OperatorError, Output};
 pub enum Route {
     /// Forward: rows stay on their worker.
     Here,
-    /// Hash exchange: rows go to the owner of the key in these columns. Without columns, all go to one worker.
+    /// Hash exchange: each row goes to the worker that owns the key in these columns. Without columns, all rows go to
+    /// one worker.
     ByKey(Vec<usize>),
 }
 
@@ -54,7 +55,7 @@ impl Edge {
 pub struct EventTimes {
     /// The event-time column, of type [`crate::batch::EVENT_TIME`].
     pub column: usize,
-    /// The allowed out-of-orderness within a split, in milliseconds.
+    /// The allowed out-of-orderness within a split (one file or partition of the source), in milliseconds.
     pub delay_ms: i64,
     /// The idle timeout, after which a split without rows no longer holds back the watermark.
     pub idle: Option<Duration>,
@@ -67,13 +68,14 @@ pub type OpenSink = Box<dyn FnOnce(&SinkContext) -> Result<Box<dyn Sink>, Connec
 
 /// The kind of a vertex.
 pub enum Body {
-    /// A source. Its output 1 carries dead letters, as rows of [`super::rejected_schema`].
+    /// A source. Its output 0 carries rows. Its output 1 carries the records that failed to decode (dead letters), as
+    /// rows of [`super::rejected_schema`].
     Source {
         /// Opens the source.
         open: OpenSource,
         /// Stateless operators that run before event time is extracted. Their output 1 carries dead letters too.
         head: Vec<Box<dyn Operator>>,
-        /// The watermark strategy, over the output of `head`.
+        /// The watermark strategy. Its column index refers to the output of `head`.
         event_times: Option<EventTimes>,
         /// Stateless operators that run after event time is extracted.
         tail: Vec<Box<dyn Operator>>,

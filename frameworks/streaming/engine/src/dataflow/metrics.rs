@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
-/// The metrics of one operator on one worker, since the start of the attempt.
+/// The metrics of one operator on one worker, since the worker started.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Measures {
     /// Rows received or, for a source, read.
@@ -21,7 +21,7 @@ pub struct Measures {
     pub late: u64,
     /// Busy time in microseconds.
     pub busy_us: u64,
-    /// Time under backpressure, waiting for credit, in microseconds.
+    /// The time in microseconds for which backpressure kept a source from reading.
     pub held_back_us: u64,
     /// The approximate memory size of the state.
     pub state_bytes: u64,

@@ -1,4 +1,5 @@
-//! The runtime of one worker: runs a job's operators on timely dataflow.
+//! The runtime of one worker: runs a job's operators on the dataflow library timely. A *coordinator* outside the worker
+//! commits snapshots. It receives [`Event`]s and sends commands, [`Order`]s.
 //!
 //! ```text
 //! sources ── batches, stamped (epoch, watermark) ──▶ stages ── exchanged by key group ──▶ stages ──▶ sinks
@@ -8,16 +9,17 @@
 //!                                                    Event::Snapshot ──▶ coordinator ──▶ Order::Committed
 //! ```
 //!
-//! Snapshots use a two-phase commit. Epoch boundaries act as checkpoint barriers. When an epoch ends:
+//! An *epoch* is the interval between two snapshots, and its boundaries act as checkpoint barriers. Snapshots use a
+//! two-phase commit. When an epoch ends:
 //! 1. Sources write their positions.
 //! 2. Each operator writes its state once timely's progress tracking shows that no more rows of the epoch can arrive.
 //! 3. Sinks stage (pre-commit) their output.
 //! 4. The worker reports its parts of the snapshot.
 //! 5. The coordinator commits the snapshot when it has the parts of all workers. Sinks then commit their staged output.
 //!
-//! Each worker starts epochs by its own clock. It runs at most [`Settings::epochs_in_flight_max`] + 1 epochs ahead of
-//! the last committed one, unless a command moves it further. So a command to end an epoch on all workers can name one
-//! that none has passed.
+//! Each worker starts epochs by its own clock, but runs at most [`Settings::epochs_in_flight_max`] + 1 epochs ahead of
+//! the last committed one, unless a command moves it further. The coordinator can therefore name an epoch that no
+//! worker has passed yet, and command all workers to end it.
 
 mod allocator_tuning;
 mod backpressure;
@@ -69,7 +71,7 @@ pub use crate::state::{LAST, Restore, WrittenEpoch, WrittenPart};
 pub struct Settings {
     /// The job's id.
     pub job: String,
-    /// The number of the attempt.
+    /// The number of this run of the job's workers. It increases with each restart.
     pub attempt: u64,
     /// The length of an epoch, which is the snapshot interval.
     pub epoch: Duration,
@@ -99,7 +101,7 @@ pub enum Order {
     Committed(u64),
     /// End all epochs up to this one now. No effect if the current epoch is later.
     EndThrough(u64),
-    /// Like `EndThrough`, but stop reading, and exit once this epoch is committed.
+    /// End all epochs up to this one, stop reading, and exit once this epoch is committed.
     StopBehind(u64),
     /// Read every source up to its current end, then finish.
     Drain,
@@ -110,11 +112,12 @@ pub enum Order {
 /// An event from a worker to the coordinator.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Event {
-    /// This worker's snapshot of an epoch is complete. After that of [`LAST`], only commits remain.
+    /// This worker's snapshot of an epoch is complete. After the snapshot of the epoch [`LAST`], the worker only waits
+    /// for commits.
     Snapshot(WrittenEpoch),
     /// A vertex has a problem, or has recovered from it.
     Trouble {
-        /// The vertex.
+        /// The name of the vertex.
         vertex: String,
         /// The error message, or `None` on recovery.
         trouble: Option<String>,

@@ -17,8 +17,9 @@ type Open<C, T> = Box<dyn FnOnce(&C) -> Result<T, ConnectError>>;
 /// Returns a graph that retries opening its sources and sinks, without limit, while they fail with
 /// [`ConnectError::Again`].
 ///
-/// `build` must return the same graph each time. `report` is called with the vertex and each error, and with `None` on
-/// recovery. [`run`](super::run) handles no commands while it waits, so use this only in workers that can be killed.
+/// `build` must return the same graph each time. `report` is called with the name of the vertex and each error, and
+/// with `None` on recovery. The worker ([`run`](super::run)) handles no commands while it retries, so use this function
+/// only in workers that can be killed.
 ///
 /// # Errors
 /// If `build` fails.
@@ -55,7 +56,8 @@ struct Retries {
 }
 
 impl Retries {
-    /// An opener can be called only once, so each retry extracts a new one from a new graph with `opener`.
+    /// Replaces the function `open` of a vertex by one that retries. Such a function can be called only once, so each
+    /// retry builds a new graph, and uses `opener` to extract the function from it.
     fn wrap<C: 'static, T: 'static>(
         self: &Rc<Self>,
         name: &str,

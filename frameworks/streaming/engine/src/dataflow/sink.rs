@@ -1,5 +1,6 @@
-//! The sink operator and its two-phase commit: output is staged at the end of each epoch, and committed with that
-//! epoch's snapshot.
+//! The sink operator and its two-phase commit. At the end of each *epoch* (the interval between two snapshots), the
+//! sink stages its output and returns a commit *handle*, which is stored in the snapshot. The output is published when
+//! that snapshot is committed.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -17,7 +18,7 @@ use crate::operators::{Operator, OperatorError, Output};
 use crate::state::codec::{Reader, put_bytes};
 use crate::state::{Part, Restore, Writer};
 
-/// The timeout and the retry interval for committing the staged output of an earlier attempt.
+/// The timeout and the retry interval for committing the output that was staged before a restart.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
@@ -27,7 +28,8 @@ pub(super) struct SinkOperator {
     shared: WorkerContext,
     /// Batches that the sink has not accepted yet, in order.
     backlog: VecDeque<RecordBatch>,
-    /// The result of `prepare` for the epoch that has just ended.
+    /// The result of the sink's `prepare` for the epoch that has just ended: a commit handle, or `None` if nothing was
+    /// staged. The outer `None` means that `prepare` has not succeeded yet.
     prepared: Option<Option<Vec<u8>>>,
     is_failing: bool,
 }

@@ -1,6 +1,9 @@
-//! Collects the parts of this worker's snapshots. An epoch is complete when every participant has delivered it.
+//! Collects the parts of this worker's snapshots. A snapshot is taken at the end of each *epoch*. Each *participant* (a
+//! stateful operator, source or sink) contributes a *part*: either a *base* with its whole state, or a *delta* with its
+//! changes.
 //!
-//! Participants are stateful operators, sources and sinks. Each delivers in epoch order, at its own pace.
+//! Each participant delivers its parts in epoch order, at its own pace. An epoch is complete when every participant has
+//! delivered it.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -13,7 +16,7 @@ const DELTAS_MAX: u32 = 100;
 #[derive(Debug, Default)]
 struct Participant {
     name: String,
-    /// The last epoch that it has delivered.
+    /// The last epoch that the participant has delivered.
     through_epoch: u64,
     base_bytes: usize,
     delta_bytes: usize,
@@ -27,20 +30,20 @@ pub(super) struct SnapshotTracker {
     participants: Vec<Participant>,
     /// The parts of incomplete epochs.
     parts: BTreeMap<u64, Vec<WrittenPart>>,
-    restored: u64,
-    owned: Range<usize>,
-    reported: u64,
+    restored_epoch: u64,
+    key_groups: Range<usize>,
+    reported_epoch: u64,
 }
 
 impl SnapshotTracker {
-    /// Creates a tracker for a worker that owns `owned`, and resumes after the epoch `restored`.
-    pub(super) fn new(restored: u64, owned: Range<usize>) -> SnapshotTracker {
+    /// Creates a tracker for a worker that owns `key_groups`, and resumes after `restored_epoch`.
+    pub(super) fn new(restored_epoch: u64, key_groups: Range<usize>) -> SnapshotTracker {
         SnapshotTracker {
             participants: Vec::new(),
             parts: BTreeMap::new(),
-            restored,
-            owned,
-            reported: restored,
+            restored_epoch,
+            key_groups,
+            reported_epoch: restored_epoch,
         }
     }
 
@@ -48,7 +51,7 @@ impl SnapshotTracker {
     pub(super) fn add(&mut self, name: &str) -> usize {
         self.participants.push(Participant {
             name: name.to_owned(),
-            through_epoch: self.restored,
+            through_epoch: self.restored_epoch,
             ..Participant::default()
         });
         self.participants.len() - 1
@@ -60,10 +63,11 @@ impl SnapshotTracker {
         let base = !participant.has_base
             || participant.delta_count >= DELTAS_MAX
             || participant.delta_bytes * 2 > participant.base_bytes;
-        Writer::new(base, epoch, self.owned.clone())
+        Writer::new(base, epoch, self.key_groups.clone())
     }
 
-    /// Accepts a participant's part for the writer's epoch. Its state then stays unchanged up to the epoch `through_epoch`.
+    /// Accepts a participant's part for the epoch of `writer`. The participant promises that its state does not change
+    /// again up to `through_epoch`.
     pub(super) fn deliver(&mut self, participant: usize, through_epoch: u64, writer: Writer) {
         let participant = &mut self.participants[participant];
         participant.through_epoch = through_epoch;
@@ -100,11 +104,11 @@ impl SnapshotTracker {
             .map(|participant| participant.through_epoch)
             .min()
             .unwrap_or(LAST);
-        if newest <= self.reported {
+        if newest <= self.reported_epoch {
             return None;
         }
         let epoch = self.parts.keys().next().map_or(newest, |epoch| newest.min(*epoch));
-        self.reported = epoch;
+        self.reported_epoch = epoch;
         Some(WrittenEpoch {
             epoch,
             parts: self.parts.remove(&epoch).unwrap_or_default(),
@@ -168,11 +172,11 @@ mod tests {
             deliver(&mut tracker, one, epoch, 0);
         }
         tracker.deliver(one, 6, Writer::new(false, 6, 0..1));
-        let reported = std::iter::from_fn(|| tracker.complete());
-        let reported: Vec<_> = reported
-            .map(|reported| (reported.epoch, reported.parts.len()))
+        let reported_epoch = std::iter::from_fn(|| tracker.complete());
+        let reported_epoch: Vec<_> = reported_epoch
+            .map(|reported_epoch| (reported_epoch.epoch, reported_epoch.parts.len()))
             .collect();
-        assert_eq!(reported, [(1, 1), (2, 1), (5, 1), (6, 0)]);
+        assert_eq!(reported_epoch, [(1, 1), (2, 1), (5, 1), (6, 0)]);
     }
 
     #[test]

@@ -1,5 +1,6 @@
-//! The source operator: reads splits round-robin, stamps batches with epoch and watermark, and snapshots the positions
-//! at each epoch.
+//! The source operator. It reads this worker's *splits* (files or partitions) round-robin, and stamps each batch with
+//! the watermark and the current *epoch*, the interval between two snapshots. At the end of each epoch, it stores the
+//! read position of each split.
 
 use std::collections::{BTreeMap, HashSet};
 use std::rc::Rc;
@@ -18,7 +19,7 @@ use super::source_dependencies::SourceDependencies;
 use super::source_progress::{Activity, SourceProgress, TimeCoverage};
 use super::split::{RETRY_BACKOFF, ReadExtent, SplitCheckpoint, SplitReader};
 use super::timestamp::Time;
-use super::watermark::{STALL_PREFIX, Watermark};
+use super::watermark::{STALL_PREFIX, WatermarkGenerator};
 use crate::batch::{BEGINNING, END, EventTime, rejected_schema, row_text};
 use crate::connect::{ConnectError, Progress, ReadResult, Rejected, Source};
 use crate::key;
@@ -32,7 +33,7 @@ const TIME_SLICE: Duration = Duration::from_millis(1);
 /// The bounds of the polling backoff of an idle source.
 const IDLE_BACKOFF_MIN: Duration = Duration::from_millis(1);
 const IDLE_BACKOFF_MAX: Duration = Duration::from_millis(20);
-/// How long a source waits for lookup tables before it reports that.
+/// How long a source waits for lookup tables to load before it reports the wait.
 const WAIT_REPORT_DELAY: Duration = Duration::from_millis(500);
 
 fn rejected_batch(source: &str, rejected: &[Rejected], now_ms: i64) -> RecordBatch {
@@ -51,12 +52,13 @@ fn rejected_batch(source: &str, rejected: &[Rejected], now_ms: i64) -> RecordBat
     .expect("the columns match the schema")
 }
 
-/// One worker's instance of a source.
+/// One worker's instance of a source. `head` and `tail` are stateless operators that run before and after event time is
+/// extracted. `participant` is its index in the snapshot tracker, and `number` its index among the job's sources.
 pub(super) struct SourceVertex {
     pub(super) name: String,
     pub(super) source: Box<dyn Source>,
     pub(super) head: Vec<Box<dyn Operator>>,
-    event_time: Option<Watermark>,
+    event_time: Option<WatermarkGenerator>,
     pub(super) tail: Vec<Box<dyn Operator>>,
     pub(super) participant: usize,
     pub(super) shared: WorkerContext,
@@ -64,7 +66,7 @@ pub(super) struct SourceVertex {
     /// Restored checkpoints of splits that have not been discovered yet.
     restored: BTreeMap<String, SplitCheckpoint>,
     splits: Vec<SplitReader>,
-    next: usize,
+    next_split: usize,
     /// The names of all discovered splits, including those of other workers.
     known_splits: HashSet<String>,
     is_discovery_complete: bool,
@@ -74,11 +76,11 @@ pub(super) struct SourceVertex {
     epoch: u64,
     number: usize,
     dependencies: SourceDependencies,
-    /// Since when it has waited for lookup tables; `None` once it has started.
+    /// The time since which the source has waited for lookup tables; `None` once it has started to read.
     waiting_since: Option<Instant>,
-    /// The epoch in which it caught up with the data that existed at the start of the job.
+    /// The epoch in which the source had read all data that existed at the start of the job.
     caught_up_epoch: Option<u64>,
-    /// The time of its last rows or its last error.
+    /// The time when the source last read rows or had an error.
     last_active: Instant,
     watermark: EventTime,
     backpressured_since: Option<Instant>,
@@ -86,7 +88,7 @@ pub(super) struct SourceVertex {
     is_failing: bool,
     /// The last reported message about missing input.
     missing: Option<String>,
-    /// The stall that was reported last.
+    /// The last reported message about a stalled watermark.
     stall: Option<String>,
     stall_check_at: Instant,
     draining: bool,
@@ -141,11 +143,11 @@ impl SourceVertex {
             .source_progress
             .find(&name)
             .ok_or("the source is not in the job graph")?;
-        let mut event_time = event_times.map(|times| Watermark::new(times, dependencies.triggers.clone()));
+        let mut event_time = event_times.map(|times| WatermarkGenerator::new(times, dependencies.triggers.clone()));
         if let Some(watermark) = &mut event_time {
             restored
                 .values()
-                .for_each(|checkpoint| watermark.restore(checkpoint.latest));
+                .for_each(|checkpoint| watermark.restore(checkpoint.max_event_time));
         }
         let finished = shared.restore.is_finished();
         let must_wait = !finished && !dependencies.tables.is_empty();
@@ -159,7 +161,7 @@ impl SourceVertex {
             meter,
             restored,
             splits: Vec::new(),
-            next: 0,
+            next_split: 0,
             known_splits: HashSet::new(),
             is_discovery_complete: finished,
             has_discovered: finished,
@@ -383,7 +385,7 @@ impl SourceVertex {
                 checkpoint.encode(&split.name, bytes);
                 split.stored_position.clone_from(&checkpoint.position);
                 if std::mem::take(&mut split.is_dirty) {
-                    split.written.push_back((epoch, checkpoint.position));
+                    split.uncommitted.push_back((epoch, checkpoint.position));
                 }
             }
             // Keep the checkpoints of missing splits, which may reappear.
@@ -398,8 +400,11 @@ impl SourceVertex {
     /// Notifies the splits of the positions that the snapshot of `epoch` has committed.
     pub(super) fn committed(&mut self, epoch: u64) {
         for split in &mut self.splits {
-            let count = split.written.partition_point(|(written, _)| *written <= epoch);
-            if let (Some((_, position)), Some(split)) = (split.written.drain(..count).next_back(), &mut split.split) {
+            let count = split
+                .uncommitted
+                .partition_point(|(uncommitted, _)| *uncommitted <= epoch);
+            if let (Some((_, position)), Some(split)) = (split.uncommitted.drain(..count).next_back(), &mut split.split)
+            {
                 split.committed(&position);
             }
         }
@@ -457,9 +462,9 @@ impl SourceVertex {
     fn next_readable_split(&mut self, now: Instant) -> Option<usize> {
         let count = self.splits.len();
         let index = (0..count)
-            .map(|offset| (self.next + offset) % count)
+            .map(|offset| (self.next_split + offset) % count)
             .find(|&index| self.splits[index].is_readable(now))?;
-        self.next = index + 1;
+        self.next_split = index + 1;
         Some(index)
     }
 

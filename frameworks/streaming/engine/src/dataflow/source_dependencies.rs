@@ -1,5 +1,5 @@
-//! Dependencies between the sources of a job. A stream starts after its lookup tables are loaded. An idle stream
-//! follows the event time of the streams that share a stateful operator with it.
+//! Dependencies between the sources of a job. A stream starts only after the tables of its lookup joins are loaded. An
+//! idle stream adopts the watermark of its *co-inputs*, the streams that feed the same stateful operator.
 
 use std::collections::BTreeSet;
 
@@ -10,13 +10,14 @@ use super::watermark::Trigger;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct SourceDependencies {
     pub(super) name: String,
-    /// The tables that must be loaded before this source starts.
+    /// The numbers of the sources of lookup tables that must be loaded before this source starts.
     pub(super) tables: BTreeSet<usize>,
-    /// True if another source waits for this one.
+    /// True if this source is a lookup table that another source waits for.
     pub(super) is_awaited: bool,
-    /// The sources with event time that share a stateful operator with this one.
+    /// The numbers of the other sources with event time that feed a stateful operator together with this one.
     pub(super) co_inputs: BTreeSet<usize>,
-    /// The watermarks at which downstream operators emit results.
+    /// The watermark advances at which downstream operators emit results. They are used to diagnose a stalled
+    /// watermark.
     pub(super) triggers: Vec<Trigger>,
 }
 

@@ -1,4 +1,5 @@
-//! Source progress: each worker's state and watermark for each source, shared among all workers.
+//! The progress of sources: the activity and the watermark of each source on each worker, shared among all workers. A
+//! source consists of *splits*, such as files or partitions, which are divided among the workers.
 //!
 //! A worker that reads nothing from a source must not hold back event time, so it *follows* the other workers: it
 //! adopts their watermarks. If no worker reads, event time advances to the highest watermark of any split. A source
@@ -12,21 +13,21 @@ use serde::{Deserialize, Serialize};
 use super::source_dependencies::SourceDependencies;
 use crate::batch::{BEGINNING, END, EventTime};
 
-/// The update interval for workers that follow this one's watermark.
+/// The interval between updates to a worker that follows this worker's watermark.
 const FOLLOWER_UPDATE_INTERVAL: Duration = Duration::from_millis(5);
-/// The update interval for all other workers, which need it only to diagnose a stall.
+/// The interval between updates to all other workers, which need them only to diagnose a stalled watermark.
 const BROADCAST_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The state of a source on one worker.
+/// The activity of a source on one worker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Activity {
-    /// It is reading, or may have unread input.
+    /// The source is reading, or may have unread input.
     #[serde(rename = "Reads")]
     Reading,
-    /// It has nothing to read.
+    /// The source has nothing to read.
     #[serde(rename = "Pauses")]
     Paused,
-    /// It has exceeded its idle timeout, so other sources need not wait for it.
+    /// The source has had nothing to read for longer than its idle timeout, so other sources need not wait for it.
     #[serde(rename = "Rests")]
     Idle,
 }
@@ -36,10 +37,10 @@ pub(super) enum Activity {
 pub(super) struct SourceProgress {
     pub(super) activity: Activity,
     pub(super) watermark: EventTime,
-    /// The epoch in which it caught up with the data that existed at the start of the job.
+    /// The epoch (snapshot interval) in which the source had read all data that existed at the start of the job.
     #[serde(rename = "present")]
     pub(super) caught_up_epoch: Option<u64>,
-    /// The number of discovered splits that it owns.
+    /// The number of discovered splits that are assigned to the worker.
     pub(super) splits: usize,
     pub(super) coverage: TimeCoverage,
 }
@@ -47,12 +48,12 @@ pub(super) struct SourceProgress {
 /// The event-time range that a source's splits have produced on one worker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct TimeCoverage {
-    /// The earliest start time of any split.
+    /// The earliest event time in the first batch of any split.
     pub(super) earliest: EventTime,
     /// The highest watermark of any split.
     #[serde(rename = "reached")]
     pub(super) max_watermark: EventTime,
-    /// The latest start time of a split that was read to its end.
+    /// Among the splits that were read to their end, the latest event time at which one starts.
     #[serde(rename = "landed_start")]
     pub(super) completed_start: EventTime,
     /// The highest watermark that a split had when it was first read to its end.
@@ -88,7 +89,8 @@ impl GlobalProgress {
     };
 }
 
-/// The event-time range that a source and its co-inputs have read.
+/// The event-time range that a source and its co-inputs have read: from the `earliest` event time to the highest
+/// watermark, `ahead`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Lag {
     pub(super) earliest: EventTime,

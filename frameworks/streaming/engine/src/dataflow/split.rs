@@ -1,4 +1,4 @@
-//! The state of one split of a source: its position, its event time and its retries.
+//! The state of one split (a file or partition) of a source: its read position, its event time and its retries.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -10,11 +10,11 @@ use crate::state::codec::{Reader, put_bytes};
 pub(super) const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(5);
 
-/// The stored state of a split.
+/// The state of a split in a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct SplitCheckpoint {
     pub(super) position: Vec<u8>,
-    pub(super) latest: EventTime,
+    pub(super) max_event_time: EventTime,
     pub(super) extent: ReadExtent,
 }
 
@@ -22,9 +22,9 @@ pub(super) struct SplitCheckpoint {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ReadExtent {
     Partial,
-    /// All of it, and it has ended.
+    /// The split has ended, and was read completely.
     Ended,
-    /// Everything that it contained at the start of the job.
+    /// Everything that the split contained at the start of the job was read.
     CaughtUp,
 }
 
@@ -32,7 +32,7 @@ impl SplitCheckpoint {
     pub(super) fn encode(&self, name: &str, bytes: &mut Vec<u8>) {
         put_bytes(bytes, name.as_bytes());
         put_bytes(bytes, &self.position);
-        bytes.extend_from_slice(&self.latest.to_le_bytes());
+        bytes.extend_from_slice(&self.max_event_time.to_le_bytes());
         bytes.push(match self.extent {
             ReadExtent::Partial => 0,
             ReadExtent::Ended => 1,
@@ -43,7 +43,7 @@ impl SplitCheckpoint {
     pub(super) fn decode(reader: &mut Reader<'_>) -> Option<(String, SplitCheckpoint)> {
         let name = std::str::from_utf8(reader.bytes()?).ok()?.to_owned();
         let position = reader.bytes()?.to_vec();
-        let latest = reader.i64()?;
+        let max_event_time = reader.i64()?;
         let extent = match reader.u8()? {
             1 => ReadExtent::Ended,
             2 => ReadExtent::CaughtUp,
@@ -53,7 +53,7 @@ impl SplitCheckpoint {
             name,
             SplitCheckpoint {
                 position,
-                latest,
+                max_event_time,
                 extent,
             },
         ))
@@ -65,29 +65,30 @@ impl SplitCheckpoint {
 pub(super) struct SplitReader {
     pub(super) name: String,
     pub(super) split: Option<Box<dyn Split>>,
-    pub(super) latest: EventTime,
-    /// The earliest event time in its first batch, if this attempt read that batch.
+    pub(super) max_event_time: EventTime,
+    /// The earliest event time in the split's first batch; `None` if that batch was read before a restart.
     pub(super) start: Option<EventTime>,
-    /// True once it was read to its end with at least one row.
+    /// True once the split was read to its current end, and had at least one row.
     pub(super) was_read_to_end: bool,
     pub(super) outlook: Outlook,
     pub(super) ended: bool,
-    /// True if the job is draining, and the split has reached its end for the drain.
+    /// True if the job is draining (reading its existing input before it finishes), and the split has no more of that
+    /// input.
     pub(super) drained: bool,
-    /// True once everything that it contained when it was opened has been read.
+    /// True once everything that the split contained when it was opened has been read.
     pub(super) caught_up: bool,
-    /// Since when it has been idle; `None` while it is failing.
+    /// The time since which the split has had no more data. `None` while it has data or is failing.
     pub(super) idle_since: Option<Instant>,
     pub(super) retry_at: Option<Instant>,
     retry_backoff: Duration,
-    /// True if it has changed since the last snapshot.
+    /// True if the split's state has changed since the last snapshot.
     pub(super) is_dirty: bool,
-    /// The position at which to open it.
+    /// The restored position, at which the split is opened.
     pub(super) position: Option<Vec<u8>>,
     /// The position in the last snapshot.
     pub(super) stored_position: Vec<u8>,
     /// The positions in uncommitted snapshots, with their epochs.
-    pub(super) written: VecDeque<(u64, Vec<u8>)>,
+    pub(super) uncommitted: VecDeque<(u64, Vec<u8>)>,
 }
 
 impl SplitReader {
@@ -96,7 +97,7 @@ impl SplitReader {
         SplitReader {
             name,
             split: None,
-            latest: checkpoint.map_or(BEGINNING, |checkpoint| checkpoint.latest),
+            max_event_time: checkpoint.map_or(BEGINNING, |checkpoint| checkpoint.max_event_time),
             ended: checkpoint.is_some_and(|checkpoint| checkpoint.extent == ReadExtent::Ended),
             start: None,
             was_read_to_end: false,
@@ -109,7 +110,7 @@ impl SplitReader {
             is_dirty: false,
             stored_position: Vec::new(),
             position: restored.map(|checkpoint| checkpoint.position),
-            written: VecDeque::new(),
+            uncommitted: VecDeque::new(),
         }
     }
 
@@ -117,7 +118,7 @@ impl SplitReader {
         let opened = self.split.as_ref().map(|split| split.position());
         SplitCheckpoint {
             position: opened.or_else(|| self.position.clone()).unwrap_or_default(),
-            latest: self.latest,
+            max_event_time: self.max_event_time,
             extent: match (self.ended, self.caught_up) {
                 (true, _) => ReadExtent::Ended,
                 (false, true) => ReadExtent::CaughtUp,
@@ -200,7 +201,7 @@ mod tests {
         for (ended, extent) in [(0, ReadExtent::Partial), (1, ReadExtent::Ended)] {
             let checkpoint = SplitCheckpoint {
                 position: b"xy".to_vec(),
-                latest: 7,
+                max_event_time: 7,
                 extent,
             };
             let old = old(ended);
@@ -216,7 +217,7 @@ mod tests {
     fn a_checkpoint_round_trips() {
         let checkpoint = SplitCheckpoint {
             position: vec![1, 2],
-            latest: -5,
+            max_event_time: -5,
             extent: ReadExtent::CaughtUp,
         };
         let mut bytes = Vec::new();

@@ -1,12 +1,13 @@
-//! The driver of an operator chain: delivers batches in epoch order, advances the watermark, and takes snapshots at
-//! epoch boundaries.
+//! A *stage*: the driver of one operator chain. It delivers batches in epoch order, advances the watermark, and takes a
+//! snapshot at the end of each *epoch* (the interval between two snapshots).
 //!
-//! Batches of a later epoch wait in the stash until the current epoch is complete, which corresponds to barrier
-//! alignment. The operator's watermark is the minimum of its input frontiers and the timestamps of stashed batches. The
-//! frontier alone would overtake stashed rows, and windows would fire twice.
+//! Batches of a later epoch wait in the *stash* until the current epoch is complete, which corresponds to Flink's
+//! barrier alignment. The *frontier* of an input is timely's lower bound on the timestamps that can still arrive. The
+//! operator's watermark is the minimum of the frontiers and the timestamps of stashed batches. A watermark from the
+//! frontiers alone would overtake stashed rows, and windows would fire twice.
 //!
-//! If all batches come from one operator on the same worker, each is processed at the watermark of its own timestamp.
-//! Lateness then depends only on the data, not on the timing of the frontier.
+//! If all batches come from one operator on the same worker, each batch is processed at the watermark in its own
+//! timestamp. Whether a row is late then depends only on the data, not on when the frontier advances.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -28,7 +29,8 @@ use crate::key;
 use crate::operators::{Operator, OperatorError, Output, Warning};
 use crate::state::LAST;
 
-/// The number of pairs that a join may produce before it yields to downstream operators.
+/// The number of joined rows that a join may produce in one activation (one call by timely's scheduler) before it
+/// yields to downstream operators.
 const PAIRS_PER_ACTIVATION: usize = 16 * ROWS_MAX;
 
 /// A batch that waits for its epoch, or for the next activation.
@@ -38,7 +40,8 @@ struct StashedBatch {
     message: BatchMessage,
 }
 
-/// One worker's instance of an operator chain or a sink.
+/// One worker's instance of an operator chain or a sink. `operator` is the first of the chain, and `rest` are the
+/// stateless operators after it. `participant` is its index in the snapshot tracker, if it has state.
 pub(super) struct Stage {
     name: String,
     operator: Box<dyn Operator>,
@@ -54,8 +57,8 @@ pub(super) struct Stage {
     stash: BTreeMap<u64, Vec<StashedBatch>>,
     /// The remaining budget of [`PAIRS_PER_ACTIVATION`].
     pairs_left: usize,
-    /// The operator's bounded inputs that have not ended.
-    bounded: Vec<usize>,
+    /// The ports of the operator's bounded inputs that have not ended yet.
+    open_bounded_inputs: Vec<usize>,
     /// True while the operator is blocked on external I/O.
     is_blocked: bool,
     next_timer: Option<i64>,
@@ -85,7 +88,7 @@ impl Stage {
             name,
             delay_ms: operator.watermark_delay_ms(),
             pairs_left: PAIRS_PER_ACTIVATION,
-            bounded: operator.bounded_inputs(),
+            open_bounded_inputs: operator.bounded_inputs(),
             operator,
             rest,
             participant,
@@ -232,7 +235,7 @@ impl Stage {
 
     /// Notifies the operator, once, of each bounded input that is fully processed.
     fn end_inputs(&mut self, frontiers: &[MutableAntichain<Time>], emitter: &mut Emitter<'_>) {
-        for port in std::mem::take(&mut self.bounded) {
+        for port in std::mem::take(&mut self.open_bounded_inputs) {
             match frontiers[port].is_empty()
                 && self
                     .stash
@@ -241,7 +244,7 @@ impl Stage {
                     .all(|stashed_batch| stashed_batch.port != port)
             {
                 true => self.run_operator(emitter, |stage, output| stage.operator.end_input(port, output)),
-                false => self.bounded.push(port),
+                false => self.open_bounded_inputs.push(port),
             }
         }
     }
@@ -265,7 +268,7 @@ impl Stage {
             .map(|stashed_batch| stashed_batch.watermark)
             .min();
         let watermark = frontier.min(stashed.unwrap_or(END));
-        if watermark > self.watermark && self.bounded.is_empty() {
+        if watermark > self.watermark && self.open_bounded_inputs.is_empty() {
             self.set_watermark(watermark, emitter);
         }
     }

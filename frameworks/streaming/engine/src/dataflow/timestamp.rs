@@ -1,7 +1,9 @@
-//! The timestamps of the dataflow: an epoch and a watermark, under the product order.
+//! The timestamps of the dataflow: a pair of an *epoch* (the interval between two snapshots) and a watermark. One
+//! timestamp precedes another only if both components do (the product order).
 //!
-//! The lowest epoch of a frontier drives snapshots, and its lowest watermark drives windows. Neither waits for the
-//! other. A lexicographic order would be wrong: for the frontier {(5, 100), (6, 50)} it would report the watermark 100.
+//! A *frontier* is timely's set of lower bounds on the timestamps that can still arrive. Its lowest epoch drives
+//! snapshots, and its lowest watermark drives windows. Neither waits for the other. A lexicographic order would be
+//! wrong: for the frontier {(5, 100), (6, 50)} it would report the watermark 100.
 
 use serde::{Deserialize, Serialize};
 use timely::order::PartialOrder;
@@ -16,7 +18,7 @@ use crate::batch::{BEGINNING, END, EventTime};
 pub struct Time {
     /// The epoch, which identifies the snapshot.
     pub epoch: u64,
-    /// All rows with this or a later timestamp are newer in event time, or late.
+    /// Rows with this or a later dataflow timestamp have an event time after the watermark, unless they are late.
     pub watermark: EventTime,
 }
 
@@ -79,9 +81,9 @@ pub(super) fn min_frontier(frontiers: &[MutableAntichain<Time>]) -> Time {
             epoch: u64::MAX,
             watermark: END,
         },
-        |min_frontier, time| Time {
-            epoch: min_frontier.epoch.min(time.epoch),
-            watermark: min_frontier.watermark.min(time.watermark),
+        |min, time| Time {
+            epoch: min.epoch.min(time.epoch),
+            watermark: min.watermark.min(time.watermark),
         },
     )
 }

@@ -1,10 +1,10 @@
 //! Watermark generation for a source on one worker, and the diagnosis of stalled watermarks.
 //!
-//! The watermark is the minimum over the splits that can still produce rows. A worker without such splits follows the
-//! other workers; see [`super::source_progress`]. It adopts their progress only if it has listed the splits since the last
-//! discovery on any worker. That prevents this race:
-//! 1. Files 1 and 2 arrive together. Worker B lists them, and reads file 2 to its end.
-//! 2. Worker A has not listed them yet. If it followed B now, all rows of file 1 would be late.
+//! The watermark is the minimum over the worker's *splits* (files or partitions) that can still produce rows. A worker
+//! without such splits adopts the watermark of the other workers; see [`super::source_progress`]. It does so only if it
+//! has listed the splits since any worker last discovered a new one. That prevents this race:
+//! 1. File 1, for worker A, and file 2, for worker B, arrive together. B lists them, and reads file 2 to its end.
+//! 2. A has not listed them yet. If it adopted B's watermark now, all rows of file 1 would be late.
 
 use std::time::{Duration, Instant};
 
@@ -20,22 +20,23 @@ use crate::connect::{Outlook, Source};
 
 /// The prefix of the vertex name under which a stalled watermark is reported. The name of the source follows.
 pub const STALL_PREFIX: &str = "event time of ";
-/// How long results must wait for a stuck watermark before it is reported.
+/// A watermark is reported as stalled when results have waited for it for this long.
 const STALL_AFTER: Duration = Duration::from_secs(10);
-/// A source whose idle timeout is at most this reports no stall, because the timeout will end it soon.
+/// A source whose idle timeout is at most this long reports no stall, because the timeout will soon end the stall.
 const IDLE_UNREPORTED_MAX: Duration = Duration::from_secs(60);
 
 /// The advance of the watermark that makes an operator emit results.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Trigger {
-    /// The end of a window: a multiple of the period, plus the offset.
+    /// The watermark passes the end of a window: a multiple of the period, plus the offset.
     Boundary { period_ms: i64, offset_ms: i64 },
     /// Any advance of at least this many milliseconds.
     Advance(i64),
 }
 
 impl Trigger {
-    /// The trigger of operators that can emit at any watermark. A smaller skew between splits is not worth a report.
+    /// The trigger for operators that can emit at any watermark. A lag of less than 10 s between splits is not worth a
+    /// report.
     pub(crate) const ANY: Trigger = Trigger::Advance(10_000);
 
     fn fires(self, from: EventTime, to: EventTime) -> bool {
@@ -51,21 +52,21 @@ impl Trigger {
 
 /// The watermark generator of one source on this worker.
 #[derive(Debug)]
-pub(super) struct Watermark {
-    times: EventTimes,
+pub(super) struct WatermarkGenerator {
+    strategy: EventTimes,
     triggers: Vec<Trigger>,
     pub(super) current: EventTime,
     pub(super) coverage: TimeCoverage,
-    /// The progress of all workers that this one may adopt.
+    /// The combined progress of all workers, as far as this worker may adopt it.
     pub(super) global_progress: GlobalProgress,
-    /// The stuck watermark, and since when results have waited for it.
+    /// The value at which the watermark is stuck, and the time since which results have waited for it.
     stalled: Option<(EventTime, Instant)>,
 }
 
-impl Watermark {
-    pub(super) fn new(times: EventTimes, triggers: Vec<Trigger>) -> Watermark {
-        Watermark {
-            times,
+impl WatermarkGenerator {
+    pub(super) fn new(strategy: EventTimes, triggers: Vec<Trigger>) -> WatermarkGenerator {
+        WatermarkGenerator {
+            strategy,
             triggers,
             current: BEGINNING,
             coverage: TimeCoverage::NONE,
@@ -75,44 +76,50 @@ impl Watermark {
     }
 
     pub(super) fn column(&self) -> usize {
-        self.times.column
+        self.strategy.column
     }
 
     /// Records the latest event time of a split that an earlier attempt read.
-    pub(super) fn restore(&mut self, latest: EventTime) {
-        if latest > BEGINNING {
-            self.coverage.earliest = self.coverage.earliest.min(latest);
-            self.coverage.max_watermark = self.coverage.max_watermark.max(self.watermark_for(latest));
+    pub(super) fn restore(&mut self, max_event_time: EventTime) {
+        if max_event_time > BEGINNING {
+            self.coverage.earliest = self.coverage.earliest.min(max_event_time);
+            self.coverage.max_watermark = self.coverage.max_watermark.max(self.watermark_for(max_event_time));
         }
     }
 
     /// Records the event times of a batch from a split.
     pub(super) fn observe(&mut self, split: &mut SplitReader, batch: &RecordBatch) {
         let times = batch
-            .column(self.times.column)
+            .column(self.strategy.column)
             .as_primitive::<TimestampMillisecondType>();
-        if split.latest == BEGINNING
+        if split.max_event_time == BEGINNING
             && let Some(start) = times.iter().flatten().min()
         {
             split.start = Some(start);
             self.coverage.earliest = self.coverage.earliest.min(start);
         }
-        let latest = match times.null_count() {
+        let max_event_time = match times.null_count() {
             0 => times.values().iter().copied().max(),
             _ => times.iter().flatten().max(),
         };
-        split.latest = split.latest.max(latest.unwrap_or(BEGINNING));
-        self.coverage.max_watermark = self.coverage.max_watermark.max(self.watermark_for(split.latest));
+        split.max_event_time = split.max_event_time.max(max_event_time.unwrap_or(BEGINNING));
+        self.coverage.max_watermark = self
+            .coverage
+            .max_watermark
+            .max(self.watermark_for(split.max_event_time));
     }
 
-    /// Records the initial content of a split, when it is first read to its end.
+    /// When a split is first read to its end, records the event-time range that it contained.
     pub(super) fn observe_end(&mut self, split: &mut SplitReader) {
         if let Some(start) = split.start
             && (split.ended || split.idle_since.is_some())
             && !std::mem::replace(&mut split.was_read_to_end, true)
         {
             self.coverage.completed_start = self.coverage.completed_start.max(start);
-            self.coverage.completed_watermark = self.coverage.completed_watermark.max(self.watermark_for(split.latest));
+            self.coverage.completed_watermark = self
+                .coverage
+                .completed_watermark
+                .max(self.watermark_for(split.max_event_time));
         }
     }
 
@@ -142,7 +149,7 @@ impl Watermark {
             let from = self.current.max(lag.earliest);
             self.triggers.iter().any(|trigger| trigger.fires(from, lag.ahead))
         });
-        if !is_quiet || !is_awaited || self.times.idle.is_some_and(|idle| idle <= IDLE_UNREPORTED_MAX) {
+        if !is_quiet || !is_awaited || self.strategy.idle.is_some_and(|idle| idle <= IDLE_UNREPORTED_MAX) {
             self.stalled = None;
             return None;
         }
@@ -157,19 +164,19 @@ impl Watermark {
             Ok(watermark) => (format!(" at {watermark}"), "newer rows"),
             Err(_) => (String::new(), "rows"),
         };
-        let remedy = match self.times.idle {
+        let remedy = match self.strategy.idle {
             None => "set the source option idle_ms",
             Some(_) => "lower the source option idle_ms",
         };
         format!("stalled{at}: {culprit} has no {rows}, while other input is ahead; {remedy} to stop waiting for it")
     }
 
-    fn watermark_for(&self, latest: EventTime) -> EventTime {
-        latest.saturating_sub(self.times.delay_ms)
+    fn watermark_for(&self, max_event_time: EventTime) -> EventTime {
+        max_event_time.saturating_sub(self.strategy.delay_ms)
     }
 
     fn is_idle(&self, since: Instant) -> bool {
-        self.times.idle.is_some_and(|idle| since.elapsed() >= idle)
+        self.strategy.idle.is_some_and(|idle| since.elapsed() >= idle)
     }
 
     /// The split with the lowest watermark, and that watermark.
@@ -183,7 +190,7 @@ impl Watermark {
         if split.is_finished() || split.idle_since.is_some_and(|since| self.is_idle(since)) {
             return None;
         }
-        let own_watermark = self.watermark_for(split.latest);
+        let own_watermark = self.watermark_for(split.max_event_time);
         let next = self.global_progress.completed_start;
         match split.outlook {
             _ if split.idle_since.is_none() => Some(own_watermark),
@@ -218,7 +225,7 @@ mod tests {
         }
     }
 
-    fn watermark(idle_s: Option<u64>) -> Watermark {
+    fn watermark(idle_s: Option<u64>) -> WatermarkGenerator {
         let times = EventTimes {
             column: 0,
             delay_ms: 1_000,
@@ -228,12 +235,12 @@ mod tests {
             period_ms: MINUTE,
             offset_ms: 0,
         };
-        Watermark::new(times, vec![minutes])
+        WatermarkGenerator::new(times, vec![minutes])
     }
 
-    fn quiet(start: EventTime, latest: EventTime, outlook: Outlook) -> SplitReader {
+    fn quiet(start: EventTime, max_event_time: EventTime, outlook: Outlook) -> SplitReader {
         let mut split = SplitReader::new("a".to_owned(), None);
-        (split.start, split.latest) = ((latest > BEGINNING).then_some(start), latest);
+        (split.start, split.max_event_time) = ((max_event_time > BEGINNING).then_some(start), max_event_time);
         (split.idle_since, split.outlook) = (Some(Instant::now()), outlook);
         split
     }
@@ -261,8 +268,8 @@ mod tests {
 
     #[test]
     fn a_stall_is_reported_only_when_a_window_has_waited() {
-        let stall = |latest, ahead, idle_s, after| {
-            let (mut watermark, splits) = (watermark(idle_s), [quiet(0, latest, Outlook::Open)]);
+        let stall = |max_event_time, ahead, idle_s, after| {
+            let (mut watermark, splits) = (watermark(idle_s), [quiet(0, max_event_time, Outlook::Open)]);
             let (lag, now) = (Some(Lag { earliest: 0, ahead }), Instant::now());
             watermark.advance(&splits, now);
             assert_eq!(watermark.stall(&splits, lag, &Named, now), None);
@@ -280,9 +287,9 @@ mod tests {
         );
         assert_eq!(stall(5_000, MINUTE, None, STALL_AFTER / 2), None);
         assert_eq!(stall(5_000, MINUTE, Some(30), STALL_AFTER), None);
-        for latest in [BEGINNING, 0, 5_000] {
+        for max_event_time in [BEGINNING, 0, 5_000] {
             assert_eq!(
-                stall(latest, MINUTE - 1, None, STALL_AFTER),
+                stall(max_event_time, MINUTE - 1, None, STALL_AFTER),
                 None,
                 "no window would close"
             );

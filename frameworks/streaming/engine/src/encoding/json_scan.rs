@@ -34,14 +34,16 @@ impl<'a> Text<'a> {
 pub(crate) struct Scanner<'a> {
     bytes: &'a [u8],
     offset: usize,
-    /// The bitwise OR of all words that were scanned in strings. It may include adjacent bytes.
+    /// The bitwise OR of all eight-byte words that were scanned in strings. A set high bit in any byte indicates
+    /// non-ASCII text, possibly just outside a string.
     string_bits: u64,
 }
 
 const LOW_BITS: u64 = 0x0101_0101_0101_0101;
 const HIGH_BITS: u64 = 0x8080_8080_8080_8080;
 
-/// Sets the high bit of the first quote, backslash or control character. Later bytes may be marked wrongly.
+/// In a word of eight bytes, sets the high bit of the first quote, backslash or control character. Later bytes may be
+/// marked wrongly.
 #[inline]
 fn mark_special(word: u64) -> u64 {
     let zero = |word: u64| word.wrapping_sub(LOW_BITS) & !word;
@@ -49,7 +51,8 @@ fn mark_special(word: u64) -> u64 {
     (zero(word ^ (LOW_BITS * u64::from(b'"'))) | zero(word ^ (LOW_BITS * u64::from(b'\\'))) | control) & HIGH_BITS
 }
 
-/// Sets the high bit of the first non-digit. Later bytes may be marked wrongly.
+/// In a word of eight bytes, sets the high bit of the first byte that is not a digit. Later bytes may be marked
+/// wrongly.
 #[inline]
 fn mark_non_digit(word: u64) -> u64 {
     (word.wrapping_sub(LOW_BITS * 0x30) | word.wrapping_add(LOW_BITS * 0x46)) & HIGH_BITS

@@ -104,8 +104,8 @@ impl BatchBuilder {
         self.rows
     }
 
-    /// Returns a column, to which the caller must append exactly one value. It replaces any earlier value in the
-    /// current row.
+    /// Returns the builder of a column, to which the caller must append exactly one value. That value replaces any
+    /// earlier value of the column in the current row.
     #[inline]
     pub(crate) fn column(&mut self, column: usize) -> &mut Column {
         let column = &mut self.columns[column];

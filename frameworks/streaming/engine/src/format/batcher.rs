@@ -68,7 +68,7 @@ impl Batcher {
         }
     }
 
-    /// Decodes a record. `location` returns its position, and is called only if it is rejected.
+    /// Decodes a record. `location` describes where the record came from, and is called only if the record is rejected.
     #[inline]
     pub fn record(&mut self, record: &[u8], location: impl FnOnce() -> String, result: &mut ReadResult) {
         if record.len() > self.record_bytes_max {

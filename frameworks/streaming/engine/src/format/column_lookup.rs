@@ -1,5 +1,6 @@
-//! Matching of field names to columns. An exact match wins. Otherwise names match case-insensitively, unless that is
-//! ambiguous.
+//! Matching of the field names of records to the declared columns of a source. An exact match wins. Otherwise names
+//! match case-insensitively, unless that is ambiguous. The *used* (or *wanted*) columns are the declared columns that
+//! the job reads.
 
 use std::collections::{HashMap, HashSet};
 
@@ -15,9 +16,9 @@ pub(super) struct ColumnLookup(Vec<ColumnName>);
 #[derive(Debug)]
 struct ColumnName {
     exact: String,
-    /// The lower-case name, or `None` if another column has the same.
+    /// The lower-case name, or `None` if another column has the same lower-case name.
     folded: Option<String>,
-    /// Its index among the used columns.
+    /// The column's index among the used columns, or `None` if the job does not use it.
     wanted: Option<usize>,
 }
 
@@ -86,7 +87,7 @@ impl Columns {
         header.iter().enumerate().map(name).collect()
     }
 
-    /// For each used column, its index among the field names `found`.
+    /// Returns, for each used column, its index among the field names `found`, or `None` if it is missing there.
     ///
     /// # Errors
     /// If `found` contains none of the declared columns.

@@ -62,7 +62,8 @@ impl Dialect {
         self.quote
     }
 
-    /// The blank lines to skip if records have several fields.
+    /// The blank lines to skip, for a source with several columns. A line of whitespace is a record if the delimiter is
+    /// whitespace.
     pub(super) fn blank(&self) -> BlankLines {
         match self.delimiter.is_ascii_whitespace() {
             true => BlankLines::Empty,
@@ -76,7 +77,7 @@ impl Dialect {
         names.peek().is_some() && names.all(|name| name.starts_with(b" "))
     }
 
-    /// Returns true if a quote after the unquoted text `before` opens a field.
+    /// Returns true if a quote that follows the unquoted text `before` opens a quoted field.
     pub(super) fn opens(&self, before: &[u8]) -> bool {
         before.last() == Some(&self.delimiter) || before == BYTE_ORDER_MARK
     }

@@ -1,8 +1,8 @@
 //! The Debezium format: change records whose envelope has `op`, `before` and `after`, either alone or as the `payload`
 //! beside a `schema`.
 //!
-//! Each row is rewritten as plain JSON (`value`) according to the record's schema (`schema`), and then passed to the
-//! JSON decoder.
+//! The module `value` rewrites each row as plain JSON, according to the types that the module `schema` reads from the
+//! record. The result is passed to the JSON decoder.
 
 mod row;
 mod schema;
@@ -21,7 +21,8 @@ use crate::encoding::text::Timestamps;
 use crate::format::{Columns, DecodeError, Decoder, Patterns};
 use crate::options::OptionError;
 
-/// Decodes change records. It also fills the columns [`DELETES`] and [`crate::changes::BEFORE`] if they are used.
+/// Decodes change records. If the job uses them, it also fills the engine's internal columns: [`DELETES`], which marks
+/// a deletion, and [`crate::changes::BEFORE`], which hold the primary key before an update.
 #[derive(Debug)]
 pub(in crate::format) struct DebeziumDecoder {
     rows: JsonDecoder,
@@ -56,10 +57,10 @@ impl DebeziumDecoder {
     }
 
     fn envelope<'a>(&mut self, text: &'a [u8]) -> Result<Envelope<'a>, Malformed> {
-        let mut found = Envelope::default();
+        let mut envelope = Envelope::default();
         if text.trim_ascii() == b"null" {
-            found.is_tombstone = true;
-            return Ok(found);
+            envelope.is_tombstone = true;
+            return Ok(envelope);
         }
         let mut members = Members::new(text)?;
         while let Some(name) = members.next_name(&mut self.unescaped)? {
@@ -70,15 +71,15 @@ impl DebeziumDecoder {
             }
             let value = Some(members.scanner.slice_from(start)).filter(|value| *value != b"null");
             match name {
-                b"\"schema\"" => found.schema = value,
-                b"\"payload\"" => (found.payload, found.is_tombstone) = (value, value.is_none()),
-                b"\"op\"" => found.operation = value,
-                b"\"before\"" => found.before = value,
-                b"\"after\"" => found.after = value,
+                b"\"schema\"" => envelope.schema = value,
+                b"\"payload\"" => (envelope.payload, envelope.is_tombstone) = (value, value.is_none()),
+                b"\"op\"" => envelope.operation = value,
+                b"\"before\"" => envelope.before = value,
+                b"\"after\"" => envelope.after = value,
                 _ => {}
             }
         }
-        Ok(found)
+        Ok(envelope)
     }
 
     fn read(&mut self, parts: &[(RowPart, &[u8])]) -> Result<(), DecodeError> {
@@ -89,26 +90,26 @@ impl DebeziumDecoder {
 impl Decoder for DebeziumDecoder {
     fn record(&mut self, record: &[u8]) -> Result<(), DecodeError> {
         let malformed = |_| not_json(record);
-        let mut found = self.envelope(strip_registry_prefix(record)).map_err(malformed)?;
-        let schema = found.schema;
-        if let (None, Some(payload)) = (found.operation, found.payload) {
-            found = self.envelope(payload).map_err(malformed)?;
+        let mut envelope = self.envelope(strip_registry_prefix(record)).map_err(malformed)?;
+        let schema = envelope.schema;
+        if let (None, Some(payload)) = (envelope.operation, envelope.payload) {
+            envelope = self.envelope(payload).map_err(malformed)?;
         }
-        self.has_deleted = found.operation == Some(b"\"d\"");
+        self.has_deleted = envelope.operation == Some(b"\"d\"");
         let no_row = || DecodeError::new("the change record has no row in `before` or `after`");
-        match found.operation.unwrap_or_default() {
+        match envelope.operation.unwrap_or_default() {
             b"\"c\"" | b"\"r\"" | b"\"u\"" => {
                 self.writer.select(schema);
-                let after = (RowPart::Row, found.after.ok_or_else(no_row)?);
+                let after = (RowPart::Row, envelope.after.ok_or_else(no_row)?);
                 // If the old key fails to decode, no row of the table can have it.
-                match found.before.filter(|_| self.writer.has_primary_key()) {
+                match envelope.before.filter(|_| self.writer.has_primary_key()) {
                     Some(before) if self.read(&[after, (RowPart::OldKey, before)]).is_ok() => Ok(()),
                     _ => self.read(&[after]),
                 }
             }
             b"\"d\"" if self.wants_deletions => {
                 self.writer.select(schema);
-                let before = found.before.ok_or_else(no_row)?;
+                let before = envelope.before.ok_or_else(no_row)?;
                 // An undecodable value must not prevent the deletion.
                 match self.read(&[(RowPart::DeletedRow, before)]) {
                     Err(_) if self.writer.has_primary_key() => self.read(&[(RowPart::DeletedKey, before)]),
@@ -121,7 +122,7 @@ impl Decoder for DebeziumDecoder {
                 "the table was truncated in its database, but its rows remain in this job: rerun the job from \
                  a new Debezium snapshot",
             )),
-            b"" if found.is_tombstone => Ok(()),
+            b"" if envelope.is_tombstone => Ok(()),
             b"" => Err(DecodeError::new("not a Debezium record: `op` is missing")),
             _ => Err(DecodeError::new("unknown `op`: expected c, r, u, d, t or m")),
         }
@@ -133,10 +134,10 @@ impl Decoder for DebeziumDecoder {
         if !std::mem::take(&mut self.has_deleted)
             && self.wants_deletions
             && self.writer.has_primary_key()
-            && let Ok(found) = self.envelope(key)
+            && let Ok(envelope) = self.envelope(key)
         {
-            let wrapped = found.schema.and(found.payload);
-            self.writer.select(wrapped.and(found.schema));
+            let wrapped = envelope.schema.and(envelope.payload);
+            self.writer.select(wrapped.and(envelope.schema));
             // The record's key may differ from the table's. In that case only the preceding `d` record deletes the row.
             let _ = self.read(&[(RowPart::DeletedKey, wrapped.unwrap_or(key))]);
         }

@@ -1,4 +1,5 @@
-//! Rewrites Debezium rows as plain JSON objects with the used columns, and caches recent schemas.
+//! Rewrites Debezium rows as plain JSON objects that contain only the columns that the job uses. The layouts of recent
+//! schemas are cached.
 
 use arrow_schema::FieldRef;
 
@@ -18,12 +19,12 @@ const SCHEMAS_MAX: usize = 16;
 /// The maximum number of cached members for each schema.
 const MEMBERS_MAX: usize = 4_096;
 
-/// The columns to extract from an object.
+/// The part of a change record that a JSON object represents, which determines the columns to extract from it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum RowPart {
     /// All columns of a row that is inserted or replaced.
     Row,
-    /// The primary key before an update, for the columns [`BEFORE`].
+    /// The primary key before an update. It fills the internal columns whose names start with [`BEFORE`].
     OldKey,
     /// All columns of a row that is deleted.
     DeletedRow,
@@ -35,10 +36,10 @@ pub(super) enum RowPart {
 pub(super) struct RowWriter {
     columns: Vec<Column>,
     names: ColumnLookup,
-    /// The most recently used one comes first.
+    /// The schema cache, most recently used first.
     layouts: Vec<RowLayout>,
     values: ValueWriter,
-    /// The JSON suffix of an upserted row and of a deleted row.
+    /// The end of the JSON object, with the column [`DELETES`]: for an upserted row, and for a deleted row.
     suffixes: [Vec<u8>; 2],
     unescaped: Vec<u8>,
 }
@@ -46,10 +47,10 @@ pub(super) struct RowWriter {
 #[derive(Debug)]
 struct Column {
     field: FieldRef,
-    is_wanted: bool,
+    is_used: bool,
     /// For a primary key column: the quoted name of the column that receives its old value.
     old_key_name: Option<Vec<u8>>,
-    /// From the option `type.COLUMN`.
+    /// The encoding that the option `type.COLUMN` sets, for records without a schema.
     encoding: Encoding,
 }
 
@@ -64,7 +65,7 @@ struct RowLayout {
 
 #[derive(Debug)]
 struct Member {
-    /// Including the quotes.
+    /// The member's name as JSON, including the quotes.
     name: Box<[u8]>,
     column: Option<usize>,
     encoding: Encoding,
@@ -76,7 +77,7 @@ impl RowWriter {
         let column = |(field, encoding): (&FieldRef, Encoding)| {
             let before = format!("{BEFORE}{}", field.name());
             Column {
-                is_wanted: columns.wanted().index_of(field.name()).is_ok(),
+                is_used: columns.wanted().index_of(field.name()).is_ok(),
                 old_key_name: declared.index_of(&before).is_ok().then(|| quoted(&before)),
                 field: field.clone(),
                 encoding,
@@ -164,7 +165,7 @@ impl RowWriter {
             keys += usize::from(column.old_key_name.is_some() && value != b"null");
             let name = match (part, &column.old_key_name) {
                 (RowPart::OldKey, Some(before)) => before,
-                (RowPart::Row | RowPart::DeletedRow, _) | (RowPart::DeletedKey, Some(_)) if column.is_wanted => name,
+                (RowPart::Row | RowPart::DeletedRow, _) | (RowPart::DeletedKey, Some(_)) if column.is_used => name,
                 _ => continue,
             };
             self.values.json.extend_from_slice(name);

@@ -15,13 +15,13 @@ pub(super) enum Encoding {
     /// There is no schema, or it adds nothing to the JSON type.
     Unknown,
     Text,
-    /// Base64.
+    /// Bytes in base64.
     Bytes,
     /// Days since the Unix epoch.
     Date,
-    /// Units since the Unix epoch.
+    /// A number of [`Unit`]s since the Unix epoch.
     Timestamp(Unit),
-    /// Units since midnight, or a duration.
+    /// A number of [`Unit`]s since midnight, or a duration.
     Time(Unit),
     /// A big-endian two's complement integer in base64, with `scale` fractional digits.
     Decimal {
@@ -29,7 +29,7 @@ pub(super) enum Encoding {
     },
     /// An object with the `scale` and the `value` of a decimal.
     VariableScaleDecimal,
-    /// The base64 of a little-endian number.
+    /// A bit string of `length` bits, as the base64 of a little-endian number.
     Bits {
         length: usize,
     },
