@@ -9,6 +9,9 @@
 //! A restored group keeps the cluster id, so agents and frameworks reconnect to it. The old group may have advanced
 //! after the backup, so all counters jump ahead: the term, which is part of new ids; the log index, which versions
 //! framework state; and the versions of agent layouts.
+//!
+//! The registry is the cluster state that the masters replicate with raft. An agent's layout is the list of its
+//! reservations and volumes.
 
 use std::io;
 use std::path::{Path, PathBuf};

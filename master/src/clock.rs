@@ -1,4 +1,7 @@
 //! The driver's clock: wall-clock time with small adjustments smoothed out.
+//!
+//! The driver is the thread that runs the master's state machine (the core) and its raft member. Its timeouts must not
+//! jump when NTP adjusts the system clock slightly.
 
 use std::time::{Duration, Instant};
 
@@ -7,7 +10,7 @@ use proffer_units::unix_time;
 
 /// A larger difference from wall-clock time steps the clock.
 const STEP_THRESHOLD: Duration = Duration::from_secs(60);
-/// A smaller difference is slewed, at 1/`SLEW_DIVISOR` of the elapsed time.
+/// A smaller difference is corrected gradually (slewed), at 1/`SLEW_DIVISOR` of the elapsed time.
 const SLEW_DIVISOR: u32 = 10;
 
 /// Unix time that advances at about the rate of the monotonic clock.

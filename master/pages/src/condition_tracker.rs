@@ -1,4 +1,7 @@
 //! Tracking of the start times of conditions for which the API has no timestamp.
+//!
+//! A condition is a state such as "this master is unreachable". The tracker compares consecutive snapshots of the
+//! cluster (models), and takes the time of the first snapshot that shows a condition as its start.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,7 @@
 //! The role hierarchy: totals with child roles, fair shares, and the reasons why a role waits.
+//!
+//! Role names are paths such as `ads/web`. A role's fair share is the part of the cluster that its weight entitles it
+//! to, in thousandths.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
@@ -96,7 +99,7 @@ pub enum WaitReason {
     Limit(String),
     /// All of this resource is in use.
     InUse(&'static str),
-    /// Another reason, which EXPLAIN reports.
+    /// The role wants more resources for another reason, which the master's EXPLAIN call reports.
     More,
 }
 

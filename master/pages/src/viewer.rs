@@ -1,6 +1,9 @@
 //! The viewer of a page and their permissions, which pages check before showing a button or a task's output.
 //!
 //! The model contains only what the viewer may list, and the master authorizes every action and file again.
+//!
+//! A `Right` is a kind of permission, such as `read`, `run` or `manage`, and `Grants` lists the roles on which the
+//! viewer has each right.
 
 use proffer_proto::access::{Grants, Right};
 use proffer_proto::permissions::{ALL, refusal};

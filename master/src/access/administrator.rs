@@ -1,5 +1,7 @@
 //! The local administrator token: a file in the work directory that grants full access to anyone who can read it. It is
 //! renewed daily. It is derived from the cluster key, so every master accepts it.
+//!
+//! An `Authority` is the cluster key together with the certificate authority that is derived from it.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -60,7 +62,8 @@ pub async fn renew_periodically(
     }
 }
 
-/// Returns true if the token needs renewal. That includes one issued in the future, which would stay valid too long.
+/// Returns true if the token needs renewal. A token whose issue time is in the future, because the clock was set back,
+/// is renewed too: it would stay valid too long.
 fn is_due(issued: Option<SystemTime>, now: SystemTime) -> bool {
     let age = issued.and_then(|issued| now.duration_since(issued).ok());
     age.is_none_or(|age| age >= RENEWAL_INTERVAL)

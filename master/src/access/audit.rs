@@ -4,6 +4,10 @@
 //! The line of a request is written when the request ends. The lines go to the file of `--audit-file`, which also gets launches, or
 //! else to the log with the target `audit`. They hold no bodies, environments or secrets. Unauthenticated calls are only counted,
 //! because they could fill a disk.
+//!
+//! In a line, `name` is the caller, `call` the requested action, `object` its target, and `answer` either `ok` or the
+//! reason for the rejection. A scoped token is a short-lived token that authorizes one caller on one agent; the
+//! protocol calls it a pass.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};

@@ -1,4 +1,7 @@
 //! Join requests: validates a join token and issues an agent certificate or the cluster key.
+//!
+//! A join token lets a new machine enter the cluster. A limited-use token is "spent" by a registry change that counts
+//! one use. An `Authority` is the cluster key together with the certificate authority that is derived from it.
 
 use std::time::SystemTime;
 
@@ -10,7 +13,8 @@ use proffer_units::{format_timestamp, unix_time};
 /// An approved join request.
 #[derive(Debug)]
 pub struct Admission {
-    /// The response, to be sent once `spend` is committed.
+    /// The response for the joining machine. It may be sent only after the `spend` change, if there is one, is
+    /// committed.
     pub answer: JoinAnswer,
     /// The registry change that records the use of a limited-use token.
     pub spend: Option<SpendToken>,

@@ -5,6 +5,9 @@
 //! | `cluster.key.next` | the staged key, adopted as soon as another master uses it |
 //! | `cluster.key.new` | the committed key, installed at the next start |
 //! | `cluster.key.old` | the previous key, for secrets that are not re-encrypted yet |
+//!
+//! A new key is first staged, which means that it is stored but not used, then committed, and finally installed as
+//! `cluster.key`. An `Authority` is the cluster key together with the certificate authority that is derived from it.
 
 use std::ffi::OsString;
 use std::fs;

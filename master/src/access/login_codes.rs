@@ -1,4 +1,7 @@
 //! Login codes for the web UI, which replace typing a token. `proffer open` requests a single-use code.
+//!
+//! The browser presents the code in the login URL, and gets a session cookie for the user who requested the code. Only
+//! hashes of the codes are kept.
 
 use std::collections::HashMap;
 use std::sync::Arc;

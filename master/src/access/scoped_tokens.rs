@@ -1,4 +1,8 @@
 //! Scoped tokens: short-lived tokens that authorize a caller on one agent.
+//!
+//! The protocol calls such a token a pass. The master's state machine (the core) decides whether the caller gets one
+//! and names the agent's certificate in `credential`; this module only signs the token with the cluster key
+//! (`authority`).
 
 use std::time::Duration;
 

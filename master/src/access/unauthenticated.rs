@@ -12,7 +12,8 @@ use proffer_units::unix_time;
 const RETENTION_MS: i64 = 24 * 60 * 60 * 1000;
 const CALLERS_MAX: usize = 1000;
 
-/// The time of the last call, by API and client address. Schedulers are excluded: the core tracks them by name.
+/// The time of the last call, by API and client address. Schedulers are not recorded, because the master's state
+/// machine already tracks them by framework name.
 #[derive(Debug, Clone, Default)]
 pub struct UnauthenticatedCallers(Arc<Mutex<BTreeMap<(&'static str, IpAddr), i64>>>);
 

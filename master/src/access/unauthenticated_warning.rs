@@ -1,4 +1,7 @@
 //! An hourly warning about unauthenticated callers, while the cluster does not require authentication.
+//!
+//! The warning names each caller that would be locked out once authentication is required. A closed cluster is one that
+//! requires authentication.
 
 use std::time::Duration;
 

@@ -22,6 +22,8 @@
 //!
 //! sled panics on some corruption, and those panics are caught. In case opening aborts the process, a marker file
 //! exists while sled opens; if the next start finds it, the cache is discarded.
+//!
+//! The registry is the cluster state that the masters replicate with raft. A level is a version of its format.
 
 mod batch;
 mod keys;

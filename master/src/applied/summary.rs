@@ -1,4 +1,7 @@
 //! The summary record, which detects missing or corrupt records.
+//!
+//! The record belongs to the registry cache, the sled database that speeds up the master's start. When the cache is
+//! opened, the summary is recomputed and compared with the stored one.
 
 use super::Error;
 

@@ -9,6 +9,9 @@
 //!
 //! A record starts with the version, followed by 0 and the value, or by 1 and the length and checksum of the file. A
 //! file is written before the record that references it, and removed only after the record's removal is flushed.
+//!
+//! Framework state is the key-value store that the masters offer to frameworks. The version of a value is the index of
+//! the raft log entry that wrote it.
 
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};

@@ -1,5 +1,8 @@
 //! The handle and the request types with which the transport talks to the driver, the event loop that owns the master's
 //! state.
+//!
+//! The core is the state machine inside the driver. An `Outbox` is the bounded queue of one outgoing stream, and a
+//! `Ticket` is the reply handle of one call in a batch.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,4 +1,8 @@
 //! Limited-use join tokens, whose uses the registry counts.
+//!
+//! A join token lets a new machine enter the cluster. "Spending" a token commits a registry change that counts one use;
+//! the reply waits for that commit. A level is a version of the registry's format; a group uses the highest level that
+//! all of its masters support.
 
 use std::collections::HashMap;
 
@@ -8,7 +12,7 @@ use tokio::sync::oneshot;
 
 use super::Driver;
 
-/// The registry level that introduced them.
+/// The lowest registry level that can count the uses of a token.
 const LEVEL: u32 = 4;
 
 /// The use of a token could not be recorded.

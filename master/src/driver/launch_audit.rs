@@ -1,7 +1,8 @@
 //! Audit events for task launches: the caller, the tasks and their users.
 //!
-//! The core decides these, so they are read from the messages to agents. There is one event for each accepted offer,
-//! and for each agent of a gang. Launches are logged only to an audit file.
+//! Only the master's state machine (the core) knows which tasks of a call are really launched, so the driver reads the
+//! launches from the messages that the core sends to agents. There is one event for each accepted offer, and for each
+//! agent of a gang (a group of tasks that start together). Launches are logged only to an audit file.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,7 +16,7 @@ use serde_json::json;
 
 use super::audit_events::AuditAction;
 
-/// The logged user of a task that runs as its image's user.
+/// The text that is logged in place of a user name if the task runs as the default user of its container image.
 const IMAGE_USER: &str = "the image's";
 
 /// A sink that takes the caller's name, the action and its result.
@@ -48,7 +49,7 @@ impl fmt::Debug for AuditSink {
     }
 }
 
-/// The launches of the current step.
+/// The launches of the core's current step, collected by framework and agent until the step ends.
 #[derive(Debug)]
 pub(super) struct LaunchAudit {
     log: Option<AuditSink>,

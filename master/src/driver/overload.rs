@@ -1,8 +1,9 @@
 //! Detection of an overloaded transport runtime.
 //!
 //! When ten thousand agents register at once, messages from other masters queue behind theirs. The leader must not
-//! mistake that for silence, so raft ticks are skipped while the runtime has not run a marker task. The skipping is
-//! bounded: a master whose runtime hangs must lose its leadership.
+//! mistake the delay for a failure of those masters. So the driver spawns a trivial marker task on the transport's
+//! runtime, and skips raft ticks until the marker has run. The skipping is bounded: a master whose runtime hangs must
+//! lose its leadership.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

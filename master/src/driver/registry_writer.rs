@@ -2,8 +2,11 @@
 //!
 //! Nothing waits for it. Changes are batched, for longer under load, so the thread uses a small share of a CPU. It
 //! receives only committed and durable changes, so it never gets ahead of the log; anything missing at shutdown is
-//! replayed from the log. A cache that fails is rebuilt from the whole registry, and so, after a delay, is one that
-//! falls behind. If that does not help, it is rebuilt at the next start.
+//! replayed from the log. A cache that fails is rebuilt from the whole registry at once. A cache that falls behind is
+//! discarded, and rebuilt after a delay. If rebuilds keep failing, the cache is rebuilt at the next start.
+//!
+//! The registry is the cluster state that the masters replicate with raft. The cache is a copy of it in a sled
+//! database, which spares the next start from replaying the log.
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -1,4 +1,7 @@
 //! Translation of the transport's requests into inputs of the core, the master's state machine.
+//!
+//! For a request that expects a reply, the driver stores the reply channel under a request id, which the core returns
+//! with its response.
 
 use proffer_master_core::{Caller, Input, RequestId, StreamId};
 

@@ -1,6 +1,8 @@
 //! Audit events for writes and deletions of secrets.
 //!
-//! These calls arrive on long-lived streams, so the driver logs them instead of a request handler.
+//! Secrets are keys in a reserved namespace of the masters' key-value store. Calls to the store may share one
+//! long-lived stream, which the per-request audit middleware cannot look into. So the driver, the thread that runs the
+//! master's state machine (the core), logs each call when the core responds to it.
 
 use std::collections::HashMap;
 
@@ -13,7 +15,8 @@ use serde_json::json;
 use super::audit_events::AuditAction;
 use super::launch_audit::AuditSink;
 
-/// The SDK reads a key before its first write, so an unauthorized write is denied as this call.
+/// The audit name of a read. The SDK reads a key before its first write, so an unauthorized write shows up as a denied
+/// read.
 const GET: &str = "GET_SECRET";
 
 /// The calls that the core has not answered yet.

@@ -1,4 +1,6 @@
 //! Logging of steps that are slow enough to delay raft heartbeats.
+//!
+//! A step is the handling of one input by the master's state machine. Steps and raft share one thread.
 
 use std::time::{Duration, Instant};
 
@@ -26,7 +28,12 @@ impl StepTimer {
         let elapsed = self.started.elapsed();
         if elapsed >= SLOW_STEP_THRESHOLD {
             let (input, spent_ms) = (self.kind, elapsed.as_millis() as u64);
-            tracing::warn!(input, spent_ms, effects, "a scheduling step was slow enough to delay raft heartbeats");
+            tracing::warn!(
+                input,
+                spent_ms,
+                effects,
+                "a scheduling step was slow enough to delay raft heartbeats"
+            );
         }
     }
 }

@@ -1,4 +1,7 @@
 //! The sink for a scheduler's events. Each transport queues them in its own representation.
+//!
+//! The driver, which runs the master's state machine, sends events through this trait. The gRPC transport queues them
+//! as messages, and the HTTP transport as encoded bytes.
 
 use std::fmt;
 

@@ -1,4 +1,8 @@
 //! The I/O loop of a [`Formation`]: polls the other masters, handles their calls and writes the result.
+//!
+//! An introduction is the message in which a master reports its member id, address, version and cluster to another
+//! master. The founder is the master that creates the cluster, and a `Founding` is the initial configuration that it
+//! announces: the cluster id and the members. A blocker is a reason why the group cannot form yet.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,7 @@
 //! Validation of a new group's initial configuration.
+//!
+//! The founder is the master that creates the cluster, and a `Founding` is the initial configuration that it announces:
+//! the cluster id and the members.
 
 use std::collections::BTreeSet;
 

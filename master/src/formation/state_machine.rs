@@ -1,5 +1,10 @@
 //! The bootstrap state machine, without I/O: it checks that all initial masters are present and agree, and picks the
 //! founder.
+//!
+//! An introduction is the message in which a master reports its member id, address, version and cluster to another
+//! master. The founder is the master that creates the cluster, and a `Founding` is the initial configuration that it
+//! announces: the cluster id and the members. The founder is the master with the lowest address. A blocker is a reason
+//! why the group cannot form yet.
 
 use std::collections::{BTreeMap, BTreeSet};
 

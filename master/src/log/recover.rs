@@ -11,6 +11,9 @@
 //! The last segment is rewritten because its data may exist only in the page cache: after a failed write, the kernel
 //! marks the pages clean and reports the error once (fsync(2)). A master that exited on that error must not treat them
 //! as durable after a restart. Earlier segments were synced before the last one was created.
+//!
+//! The log is a series of segment files. A frame is the checksummed unit of one write, and is "torn" if a crash
+//! interrupted that write.
 
 use std::collections::VecDeque;
 

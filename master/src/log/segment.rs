@@ -5,6 +5,8 @@
 //! with the log's state: sequence, first index, snapshot marker and hard state. Earlier segments can therefore be
 //! removed as soon as a snapshot covers their entries. The header and the first frame share one sector, so they are
 //! written atomically.
+//!
+//! A frame is the checksummed unit of one write. The hard state is raft's term, vote and commit index.
 
 use proffer_replication::eraftpb::HardState;
 

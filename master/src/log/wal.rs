@@ -1,4 +1,7 @@
 //! The write-ahead log. Each group of batches takes one frame, one write and one sync.
+//!
+//! The log is a series of segment files. A frame is the checksummed unit of one write, and a batch is the data that one
+//! raft step must make durable.
 
 use std::collections::VecDeque;
 use std::io;

@@ -1,4 +1,7 @@
 //! Validation of raft messages and snapshots from other masters.
+//!
+//! An envelope is a batch of raft messages with the ids of its sender and recipient. A snapshot arrives as a head,
+//! which describes it, followed by pieces of data. Valid messages go to the driver, the thread that runs raft.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,7 @@
 //! The outbound message stream to one master, with reconnection.
+//!
+//! An envelope is a batch of raft messages with the ids of its sender and recipient. The address book (`book`) maps
+//! member ids to addresses. Lost messages are reported to the driver, the thread that runs raft.
 
 use std::pin::Pin;
 use std::sync::Arc;

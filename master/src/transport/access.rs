@@ -1,4 +1,8 @@
 //! The gRPC `Access` service: principals, permissions and tokens.
+//!
+//! The master's state machine, reached through `handle`, decides each call. This service adds what needs the cluster
+//! key or the transport: signed tokens, login codes and the list of unauthenticated callers. A scoped token is a
+//! short-lived token that authorizes one caller on one agent; the protocol calls it a pass.
 
 use std::sync::Arc;
 use std::time::Instant;

@@ -2,6 +2,9 @@
 //! body is read.
 //!
 //! Authorization happens where the call is handled: in the core, or through [`permit`] for calls that do not reach it.
+//!
+//! The core is the master's state machine. A machine is a master or an agent that presents a client certificate. A
+//! closed cluster is one that requires authentication. A `Refusal` is an HTTP error status with a message.
 
 use std::sync::Arc;
 use std::time::SystemTime;

@@ -1,4 +1,7 @@
 //! The gRPC `Backups` service.
+//!
+//! The driver, which runs the master's state machine, hands out a snapshot of the registry. The service encodes it as a
+//! backup file on a blocking thread, and streams the file in chunks.
 
 use bytes::Bytes;
 use proffer_proto::api::backups_server::Backups;

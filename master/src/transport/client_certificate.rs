@@ -2,6 +2,8 @@
 //!
 //! A cluster certificate proves only that a machine is a master or an agent. A compromised agent cannot act as a
 //! master, a framework or an operator.
+//!
+//! A machine is a master or an agent. The `credential` of an agent is the id of its certificate.
 
 use std::net::SocketAddr;
 

@@ -1,4 +1,7 @@
 //! The cluster id check: a request may name its cluster, and every response names this one.
+//!
+//! Both use a header. The check stops an agent or a scheduler from attaching to another cluster that has taken over a
+//! master's address.
 
 use axum::extract::{Request, State};
 use axum::middleware::Next;

@@ -1,4 +1,8 @@
 //! The routes of a master that is waiting for its group: the formation calls and health checks.
+//!
+//! An introduction is the message in which a master reports its member id, address, version and cluster to another
+//! master. A `Founding` is the initial configuration of a new group. Every other call fails with "unavailable" until
+//! the group is formed.
 
 use axum::Router;
 use axum::extract::Extension;

@@ -1,4 +1,8 @@
 //! The gRPC `Keys` service for cluster key rotation.
+//!
+//! An operator calls `Rotate` on the leader, the leader calls `Stage` on the other masters, clients wait in `Next` for
+//! the new pin, and agents call `Renew` for a new certificate. A pin is the fingerprint by which clients recognize a
+//! cluster key.
 
 use std::sync::Arc;
 

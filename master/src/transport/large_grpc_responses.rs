@@ -1,5 +1,8 @@
 //! Streaming of large unary gRPC responses. This bypasses tonic, which would build and encode the whole message in
 //! memory.
+//!
+//! The handler takes over the route of `Operator.Submit`. It serves the calls whose responses grow with the cluster,
+//! such as GET_STATE, and passes all others to tonic.
 
 use axum::body::{Body, to_bytes};
 use axum::extract::{Request, State};

@@ -1,4 +1,7 @@
 //! The policy for plaintext requests, and the response to those that it rejects.
+//!
+//! `setting` is the flag `--allow-plaintext`. Without it, a cluster that requires authentication accepts plaintext only
+//! from the master's own host.
 
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 

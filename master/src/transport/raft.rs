@@ -1,4 +1,8 @@
 //! The gRPC `Raft` service of a master that belongs to a cluster.
+//!
+//! An introduction is the message in which a master reports its member id, address, version and cluster to another
+//! master. The founders are the initial members of the group, and a `Founding` is its initial configuration. An initial
+//! member that missed the announcement of that configuration gets it again when it introduces itself.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

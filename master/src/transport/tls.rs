@@ -1,4 +1,7 @@
 //! Server-side TLS: selects the certificate, and identifies the client's machine.
+//!
+//! A machine is a master or an agent with a client certificate. A client can ask through ALPN for the leader only; a
+//! follower then fails the handshake, so that the client tries its next address.
 
 use std::io;
 use std::sync::Arc;

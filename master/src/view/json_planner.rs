@@ -2,6 +2,9 @@
 //!
 //! serde serializes the response as usual, except that a [`LazyList`] only records its position. Its entries are
 //! encoded later, chunk by chunk.
+//!
+//! An `Entry` refers to one task, agent or framework in a `View`, which is an immutable snapshot of the cluster's
+//! state.
 
 use std::cell::RefCell;
 use std::io;

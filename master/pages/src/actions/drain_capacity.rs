@@ -1,4 +1,7 @@
 //! An estimate of how many of an agent's tasks fit on other agents, shown before a drain.
+//!
+//! Draining an agent stops all of its tasks. The estimate packs them into the free resources of the other active
+//! agents, and ignores constraints and quotas.
 
 use crate::model::{Agent, AgentState, Amounts, Model, RESOURCE_KINDS, Task};
 use crate::text::{count, pluralize};

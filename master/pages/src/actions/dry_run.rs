@@ -1,4 +1,6 @@
 //! Dry runs of actions: the services scheduler previews scaling and rollbacks, and the master previews quotas.
+//!
+//! An `Ask` call is an HTTP request that the master proxies to a framework's scheduler.
 
 use std::collections::BTreeMap;
 

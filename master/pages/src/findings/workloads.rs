@@ -1,4 +1,7 @@
 //! Findings that schedulers report about their services and jobs.
+//!
+//! A finding is a health problem that the web UI and `proffer status` report. A workload is a service or a streaming
+//! job whose status its scheduler publishes to the master. The scheduler names the kind of finding in that status.
 
 use super::{Finding, IgnoreFilter, Severity, has_lasted};
 use crate::links;

@@ -1,4 +1,6 @@
 //! The status history of a task.
+//!
+//! The history dereferences to a slice of statuses.
 
 use std::ops::Deref;
 

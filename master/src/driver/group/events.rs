@@ -1,4 +1,7 @@
 //! Cluster events for elections and membership changes.
+//!
+//! Cluster events are the history that `proffer events` shows. They are stored with the registry change that caused
+//! them.
 
 use proffer_proto::registry::change::Body;
 use proffer_proto::registry::{Event, ForgetCompleted};
@@ -8,7 +11,8 @@ use crate::driver::Driver;
 impl Driver {
     /// Records the `master-elected` event.
     pub(in crate::driver) fn record_election(&mut self) {
-        // Events are attached to changes, so this proposes a no-op. It is lost only if another master is elected.
+        // Events are attached to changes, so this proposes an empty `ForgetCompleted` change, which has no other
+        // effect. The event is lost only if another master is elected.
         let _ = self.propose_change(Body::ForgetCompleted(ForgetCompleted::default()));
     }
 

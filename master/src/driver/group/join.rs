@@ -1,4 +1,9 @@
 //! Adding a new master as a learner.
+//!
+//! A learner receives the raft log but does not vote. The leader first writes the new master's record to the registry,
+//! and then adds it to raft. An introduction is the message in which a master reports its member id, address, version
+//! and cluster to another master. A level is a version of the registry's format; a group uses the highest level that
+//! all of its masters support.
 
 use proffer_proto::raft::{Introduction, JoinAnswer, Joined, join_answer};
 use proffer_proto::registry::change::Body;
@@ -10,7 +15,7 @@ use super::{CHANGE_TIMEOUT, Goal, Progress, WaitingFor};
 use crate::driver::Driver;
 use crate::faults;
 
-/// The level that introduced members.
+/// The lowest registry level that can record more than one master.
 const MEMBERS_LEVEL: u32 = 2;
 
 impl Driver {

@@ -1,4 +1,7 @@
 //! The list of masters, as this master sees it.
+//!
+//! The list merges the raft configuration, which gives each member's role and progress, with the registry's records,
+//! which give its address and version.
 
 use std::collections::BTreeSet;
 

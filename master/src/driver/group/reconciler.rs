@@ -11,9 +11,9 @@ use super::join::member_of;
 use crate::driver::Driver;
 use crate::work_directory::AUTHENTICATION_LEVEL;
 
-/// Level 1 has no member records.
+/// The lowest level. A registry at this level has no member records.
 const LEVEL_MIN: u32 = 1;
-/// The highest level that a group without a cluster key can reach.
+/// The highest level that a group without a cluster key can reach, because later levels need authentication.
 const LEVEL_WITHOUT_KEY: u32 = AUTHENTICATION_LEVEL - 1;
 
 /// The reconciliation state.

@@ -1,4 +1,5 @@
-//! Closing the connection of a stalled reader. Its response body is no longer polled, so it cannot end by itself.
+//! Closing the connection of a stalled reader. When a client stops reading an event stream, the server stops polling
+//! the response body, so the body cannot end the response.
 
 use std::sync::Arc;
 

@@ -1,4 +1,6 @@
 //! The RecordIO event stream: each event is one record and one HTTP chunk.
+//!
+//! RecordIO is the framing of the Mesos HTTP API: each record is its length in decimal, a newline, and the data.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};

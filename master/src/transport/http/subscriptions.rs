@@ -1,4 +1,7 @@
 //! The open HTTP subscriptions, with their event queues and resource formats.
+//!
+//! A subscription is the event stream of one scheduler. Its resource formats say whether the framework needs resources
+//! in the legacy Mesos form.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,4 +1,7 @@
 //! The Mesos-compatible `/slaves` endpoint.
+//!
+//! Mesos calls agents "slaves", so the JSON field names do too. Lists are encoded lazily by a `JsonPlanner`, so that a
+//! large response is never fully in memory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

@@ -1,4 +1,7 @@
 //! Operator calls about the master process rather than the cluster: flags, metrics, logging and files.
+//!
+//! The core, which is the master's state machine, does not know these things. A `Refusal` is an HTTP error status with
+//! a message.
 
 use std::time::Duration;
 

@@ -1,4 +1,6 @@
 //! Construction of HTTP responses.
+//!
+//! The reader pool is a pair of low-priority threads that encode large responses.
 
 use std::sync::Arc;
 

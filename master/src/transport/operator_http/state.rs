@@ -1,4 +1,7 @@
 //! The Mesos-compatible `/state` endpoint.
+//!
+//! The endpoint returns the master, its agents and its frameworks in one object. Mesos calls agents "slaves". The large
+//! lists are encoded lazily by a `JsonPlanner`.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,6 @@
 //! The Mesos-compatible `/state-summary` endpoint.
+//!
+//! The endpoint lists agents (which Mesos calls "slaves") and frameworks with their task counts, but without the tasks.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -4,6 +4,9 @@
 //! The stream carries state, not history, so a client that reconnects gets all fragments again. A caller's streams of
 //! the same page share the rendering. A stream ends when the caller's permissions change or its credential expires; the
 //! browser then reconnects and is authorized again.
+//!
+//! A fragment is a section of a page that is replaced as a whole. A `Site` is the state that the UI handlers share,
+//! plus the caller.
 
 use std::collections::HashMap;
 use std::convert::Infallible;

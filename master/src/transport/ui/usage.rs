@@ -1,4 +1,6 @@
 //! Resource usage of the last half hour, fetched from an agent.
+//!
+//! The request to the agent carries a scoped token, which a `PassRequest` describes.
 
 use http::StatusCode;
 use proffer_http::client::Request;

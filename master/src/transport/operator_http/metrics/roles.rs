@@ -1,4 +1,6 @@
 //! Capacity and per-role metrics. Up to 100 roles have their own series, and the rest are aggregated.
+//!
+//! Amounts arrive in thousandths of a CPU, a GPU or a MiB.
 
 use std::collections::BTreeMap;
 
