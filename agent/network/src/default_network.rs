@@ -89,8 +89,8 @@ pub(crate) struct DefaultNetworkConfig {
     pub(crate) resolver: Resolver,
     pub(crate) agent: Option<SocketAddrV4>,
     pub(crate) mtu: Option<u16>,
-    pub(crate) /// If the agent enables IP forwarding, forward all packets and not only those of containers.
-forwards_for_others: bool,
+    /// If the agent enables IP forwarding, forward all packets and not only those of containers.
+    pub(crate) forwards_for_others: bool,
     pub(crate) enforces_firewall_check: bool,
     /// A marker file that exists while IP forwarding is on only because this agent enabled it. The nftables table
     /// records the same fact, but is lost when somebody flushes the rules.
