@@ -1,4 +1,5 @@
-//! Placement of missing instances on offers.
+//! Placement of *missing* instances, which have no task, on offers. Also destroys obsolete persistent volumes when they
+//! are offered.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -17,7 +18,7 @@ use crate::plan::{
 };
 use crate::spec::ServiceSpec;
 
-/// The size limit of the tasks in one call for an agent. gRPC's default message limit is 4 MiB.
+/// The size limit of the tasks in the ACCEPT call for one agent. gRPC's default message limit is 4 MiB.
 const LAUNCH_BYTES_MAX: usize = 3 << 20;
 
 /// The id prefix of operations that destroy volumes.
@@ -31,7 +32,7 @@ pub(super) struct PlacedInstance {
     /// The approximate encoded size of the task.
     bytes: usize,
     pub(super) launch: Launch,
-    /// Its persistent volumes, and the operations before the launch.
+    /// The instance's persistent volumes, and the operations that reserve, create or grow them before the launch.
     pub(super) volumes: Option<(VolumeSet, Vec<Operation>)>,
 }
 
@@ -41,12 +42,12 @@ pub(super) struct OfferDecisions {
     pub(super) placed: Vec<PlacedInstance>,
     /// True if placements were dropped to respect the call size limit.
     pub(super) is_truncated: bool,
-    /// Offers with the operations that destroy their obsolete volumes.
+    /// For each agent with obsolete volumes: its offers, and the operations that destroy the volumes.
     pub(super) destroyed: Vec<(Vec<proffer_proto::v1::OfferId>, Vec<Operation>)>,
 }
 
 impl OfferDecisions {
-    /// Drops placements beyond the call size limit of each agent, but never the first.
+    /// Drops an agent's placements beyond [`LAUNCH_BYTES_MAX`], but always keeps its first one.
     fn truncate_to_call_limit(mut self) -> Self {
         let mut by_agent: HashMap<String, usize> = HashMap::new();
         let before = self.placed.len();

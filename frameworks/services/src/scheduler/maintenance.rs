@@ -1,8 +1,11 @@
 //! Agent maintenance: instances are replaced elsewhere before an agent is released.
 //!
-//! An inverse offer announces maintenance. It is declined until shortly before the window, with a filter that makes the
-//! master ask again in time. It is accepted once all instances on the agent are being killed. A drained agent kills its
-//! tasks itself, and their replacements start at the first such update.
+//! An inverse offer announces a maintenance window. The scheduler declines it until shortly before the window, with a
+//! filter that makes the master ask again in time. The scheduler accepts it once all instances on the agent are being
+//! killed.
+//!
+//! An agent that an operator drains kills its tasks itself. The replacements for all its instances start at the first
+//! status update about such a kill.
 
 use std::collections::HashMap;
 

@@ -27,10 +27,10 @@ pub enum Message {
         /// The grace period after SIGTERM.
         grace_ms: u64,
     },
-    /// A blue-green switch could not be stored, so the old side still serves.
+    /// The switch of traffic in a blue-green update could not be stored, so the old version still gets the traffic.
     SwitchFailed {
         service: String,
-        /// The first index of the serving side.
+        /// The first instance index of the version that gets the traffic.
         base: u32,
     },
     /// The liveness of agents with instances has changed.
@@ -103,7 +103,7 @@ impl From<Forbidden> for ChangeError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct Accepted {
     pub version: u64,
-    /// The last version that changed the instances themselves.
+    /// The last version that changed the instances themselves, and not only their number.
     pub instance_version: u64,
     /// True if the service is new.
     pub created: bool,

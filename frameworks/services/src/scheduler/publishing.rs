@@ -1,4 +1,5 @@
-//! Publication of the catalogue, and the plan's wake-up timer.
+//! Publication of the catalogue (the status of all services), and the timer that wakes the plan (the scheduling state
+//! machine) at its next timeout.
 
 use std::time::Duration;
 
@@ -21,7 +22,7 @@ impl Services {
         let now = self.clock.now();
         let publish_at = self.published_at + PUBLISH_INTERVAL_MS;
         let is_throttled = now < publish_at;
-        // Deferred effects are about to change it again.
+        // Skip the publication while deferred effects are pending, because they will change the catalogue again.
         if !is_throttled && self.deferred.is_empty() {
             self.published_at = now;
             self.publish(context);

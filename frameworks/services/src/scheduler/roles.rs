@@ -32,7 +32,7 @@ impl Services {
         self.roles_in_use().into_iter().map(str::to_owned).collect()
     }
 
-    /// The framework description for a SUBSCRIBE.
+    /// The framework description for the next SUBSCRIBE call, with the roles in use.
     pub(crate) fn description(&mut self) -> Framework {
         let in_use = self.owned_roles_in_use();
         self.roles.reset(in_use.iter().map(String::as_str))
@@ -44,7 +44,8 @@ impl Services {
         self.update_framework_info(context, description);
     }
 
-    /// Subscribes to the granted roles in use, and drops the others.
+    /// Subscribes to the roles that are in use and that the scheduler's credential permits, and unsubscribes from all
+    /// others.
     pub(super) async fn update_roles(&mut self, context: &mut Context<Message>) {
         let in_use = self.owned_roles_in_use();
         if let Some(description) = self.roles.update(context, in_use).await {

@@ -1,6 +1,7 @@
 //! Stall detection: periods in which the scheduler had no master, was paused, or was blocked by a write.
 //!
-//! In that time it could neither launch nor receive updates, so the plan excludes the time from its timeouts.
+//! During a stall the scheduler can neither launch tasks nor receive updates, so the time does not count towards the
+//! timeouts of instances and updates.
 
 use std::time::Duration;
 
@@ -37,7 +38,8 @@ impl Stalls {
         }
     }
 
-    /// Records that the event loop runs. Returns the length of the outage since the last call, if there was one.
+    /// Records that the event loop runs. Returns the time since the last call if the scheduler was stalled or had no
+    /// master in that time.
     pub(super) fn check(&mut self, now: Millis, connected: bool) -> Option<Millis> {
         let gap = now.saturating_sub(self.last_run_at);
         let is_outage = !self.connected || gap >= STALL_MS;

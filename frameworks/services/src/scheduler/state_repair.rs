@@ -29,8 +29,8 @@ impl Services {
     }
 }
 
-/// After a restore, the masters name an older scheduler as the active one. This one then stops, and its process needs
-/// the state when it becomes active again.
+/// After a restore, the masters name the scheduler that was active at the time of the backup. The current scheduler
+/// then stops. Its process keeps a snapshot of the state, to repair the store when it becomes active again.
 impl Drop for Services {
     fn drop(&mut self) {
         self.store.save_snapshot(live_state(&self.plan, &self.versions));

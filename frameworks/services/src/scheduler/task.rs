@@ -95,6 +95,7 @@ pub(crate) fn build(spec: &ServiceSpec, context: &InstanceContext<'_>) -> (Launc
         let task = sidecar_task(spec, sidecar, launched.task_id(context.task), context);
         bytes += task.encoded_len();
         let task = with_resources(Task::from(task), sidecar.cpus, sidecar.mem, sidecar.disk);
+        // An optional sidecar runs apart from the main task, so that its exit does not end the pod.
         pod = match launched.optional {
             true => pod.apart(task),
             false => pod.beside(task),

@@ -1,4 +1,4 @@
-//! Conversion of task status updates to inputs of the plan.
+//! Conversion of task status updates to inputs of the plan, the state machine that decides on launches and kills.
 
 use std::net::IpAddr;
 
@@ -9,12 +9,13 @@ use proffer_sdk::proto::v1::{CheckStatusInfo, TaskState, TaskStatus};
 use crate::plan::{CheckResults, ObservedState, TaskUpdate};
 use crate::spec::DEFAULT_NETWORK;
 
-/// Converts a status update. Its message reaches events, logs and callers with `list`, so it is redacted.
+/// Converts a status update. Its message is redacted, because it appears in events and logs, and callers with only the
+/// `list` permission see it.
 pub(super) fn to_task_update(mut status: TaskStatus) -> TaskUpdate {
     redact::status(&mut status);
     TaskUpdate {
         state: match is_draining(&status) {
-            // A kill for a drain is not the task's fault.
+            // A task that is killed because its agent is drained has not failed.
             true if status.state() == TaskState::TaskKilled => ObservedState::Lost,
             _ => to_observed_state(status.state()),
         },

@@ -90,14 +90,14 @@ const RESERVED: &[&str] = &["stdout", "stderr", ".tmp", ".fetched", "fetch.log"]
 /// Unsupported archive formats.
 const UNSUPPORTED_ARCHIVES: &[&str] = &[".tar.bz2", ".tbz2", ".bz2"];
 
-/// Archive formats, whose content determines the paths in the sandbox.
+/// Archive formats that the agent unpacks. Their paths in the sandbox depend on their content.
 const ARCHIVES: &[&str] = &[
     ".tar.gz", ".tgz", ".tar.xz", ".txz", ".tar.zst", ".tzst", ".tar", ".zip",
 ];
 
-/// Finds artifacts for which every start would fail.
+/// Finds artifacts that would make every launch fail.
 ///
-/// This is separate from [`validate`], so that such services can still be loaded from the store.
+/// This check is separate from [`validate`], so that stored services with such artifacts can still be loaded.
 pub(super) fn check_fetchable(artifacts: &[Artifact]) -> Problems {
     let mut problems = Problems::default();
     let mut destinations: Vec<(String, usize)> = Vec::new();

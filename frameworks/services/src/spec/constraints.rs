@@ -29,9 +29,9 @@ pub struct Constraint {
 pub enum Operator {
     /// At most one instance for each value.
     Unique,
-    /// All instances have this value or, without one, the same value.
+    /// All instances have the given attribute value. If none is given, they all share any one value.
     Cluster(Option<String>),
-    /// Instance counts differ by at most one between values, over at least this many values.
+    /// Instances are spread evenly over the attribute's values, and over at least the given number of values.
     GroupBy(Option<u32>),
     /// The whole value matches this regular expression.
     Like(String),
@@ -71,7 +71,7 @@ impl Constraint {
     }
 
     fn validate(&self) -> Result<(), Rejection> {
-        attribute("[0]", &self.attribute)?;
+        check_attribute("[0]", &self.attribute)?;
         match &self.operator {
             Operator::Like(pattern) | Operator::Unlike(pattern) => regex("[2]", pattern).map(drop),
             Operator::GroupBy(Some(0)) | Operator::MaxPer(0) => {
@@ -147,7 +147,7 @@ pub(super) fn validate(constraints: &[Constraint]) -> Problems {
 }
 
 /// Checks the name of an attribute.
-pub(super) fn attribute(field: &str, name: &str) -> Result<(), Rejection> {
+pub(super) fn check_attribute(field: &str, name: &str) -> Result<(), Rejection> {
     check_text(field, name, 1, 256)?;
     if name.starts_with('@') && !matches!(name, "@agent" | "@hostname" | "@region" | "@zone") {
         let accepted = "the name of an attribute, or hostname, @agent, @region, @zone";

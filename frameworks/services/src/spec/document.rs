@@ -27,7 +27,7 @@ impl<'a> Document<'a> {
         }
         let json = match after_bracket.map(|_| serde_json::from_str(text)) {
             Some(Ok(value)) => return Ok(Self { value, yaml: None }),
-            // YAML would read the comment as part of the next key.
+            // Do not fall back to YAML, which would read the comment as part of the next key.
             Some(Err(error)) if is_comment(text, &error) => {
                 return Err(reject(format!("is not JSON, which has no comments ({error})")));
             }
@@ -44,7 +44,8 @@ impl<'a> Document<'a> {
             Err(YamlError::Limit(rejection)) => return Err(rejection),
             Err(error) => error,
         };
-        // YAML has braces and brackets too, but usually with unquoted keys.
+        // Both parsers failed. Report the JSON error only if the text looks like JSON: YAML has braces and brackets
+        // too, but usually with unquoted keys.
         let is_json =
             after_bracket.is_some_and(|after_bracket| after_bracket.trim_start().starts_with(['"', '{', '[']));
         Err(reject(match json.filter(|_| is_json) {
@@ -84,7 +85,8 @@ fn is_comment(text: &str, error: &serde_json::Error) -> bool {
     rest.starts_with(b"//") || rest.starts_with(b"/*")
 }
 
-/// Walks the source text in parallel with its parsed value.
+/// Deserializes the YAML source a second time, in parallel with its parsed value, and replaces the numbers and booleans
+/// in `env` and `labels` by their source text.
 struct SourceTextRestorer<'v> {
     value: &'v mut Value,
     /// True inside `env` or `labels`.

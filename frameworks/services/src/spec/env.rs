@@ -43,7 +43,7 @@ pub(crate) fn secret_of(value: &str) -> Option<&str> {
 
 /// Returns true if Proffer sets this variable for an instance with these ports.
 ///
-/// `PORT_` followed by a number is free unless a port has that name.
+/// A name such as `PORT_8080` is allowed, unless the service has a port named `8080`.
 pub(super) fn is_reserved(name: &str, ports: &[PortSpec]) -> bool {
     let is_number = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
     match name.strip_prefix("PORT") {

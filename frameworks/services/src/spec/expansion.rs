@@ -1,4 +1,4 @@
-//! Limits on the expansion of placeholders.
+//! Limits on the expansion of placeholders, such as `{{port.http}}`, in a service's commands, variables and files.
 
 use proffer_proto::Rejection;
 
@@ -12,8 +12,8 @@ const PLACEHOLDERS_MAX: usize = 10_000;
 const PEERS_MAX: usize = 100_000;
 
 impl ServiceSpec {
-    /// Checks the limits. This is separate from [`validate`](Self::validate), so that stored services above them can
-    /// still be loaded.
+    /// Checks the limits. This check is separate from [`validate`](Self::validate), so that stored services that exceed
+    /// the limits can still be loaded.
     pub(crate) fn check_expansion(&self) -> Result<(), Rejection> {
         let (mut placeholders, mut peers) = (0, 0);
         for (field, text) in self.templates() {

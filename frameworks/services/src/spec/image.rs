@@ -22,7 +22,8 @@ pub(super) fn validate(image: Option<&String>) -> Problems {
     problems
 }
 
-/// Follows the JSON schema. Tags, digests and hosts may contain upper-case letters.
+/// Returns true for a valid image reference, by the same rules as the JSON schema of specifications. Tags, digests and
+/// hosts may contain upper-case letters.
 fn is_name(image: &str) -> bool {
     let is_part =
         |part: &str| !part.is_empty() && !part.contains(|letter: char| letter == '@' || letter.is_whitespace());

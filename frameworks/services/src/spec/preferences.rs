@@ -4,7 +4,7 @@ use proffer_proto::Rejection;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::constraints::{attribute, regex};
+use super::constraints::{check_attribute, regex};
 use super::fields::FieldReader;
 use super::problems::Problems;
 use super::values::{check_count, check_label};
@@ -61,7 +61,7 @@ impl Spread {
     }
 
     fn validate(&self) -> Result<(), Rejection> {
-        attribute("attribute", &self.attribute)?;
+        check_attribute("attribute", &self.attribute)?;
         if !(1..=100).contains(&self.weight) {
             return Err(Rejection::new("weight", format!("is {}", self.weight), "1 to 100"));
         }
@@ -93,7 +93,7 @@ impl Affinity {
     fn validate(&self) -> Result<(), Rejection> {
         match &self.to {
             AffinityTo::Attribute { attribute: name, like } => {
-                attribute("attribute", name)?;
+                check_attribute("attribute", name)?;
                 regex("like", like)?;
             }
             AffinityTo::Service { service } => check_label("service", service)?,

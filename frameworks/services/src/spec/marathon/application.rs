@@ -106,7 +106,8 @@ pub(super) struct Draft {
     pub(super) invalid: Problems,
     /// Maps specification paths to paths in the file, where they differ.
     source_paths: Vec<(String, String)>,
-    /// The requested port numbers, with the names of their ports.
+    /// The non-zero port numbers that the application requests, each with the name of its port. They become
+    /// `PORT_<number>` variables.
     pub(super) numbered_ports: Vec<(u16, String)>,
 }
 

@@ -4,10 +4,11 @@ use super::super::Artifact;
 use super::super::fields::FieldReader;
 use super::application::Draft;
 
-/// The archives that `uris` unpacks. For `fetch`, the agent decides.
+/// The file endings for which Marathon unpacks an entry of `uris`. For an entry of `fetch`, the agent decides.
 const UNPACKED: &[&str] = &[".tgz", ".tar.gz", ".tbz2", ".tar.bz2", ".txz", ".tar.xz", ".zip"];
 
-/// Some Marathon versions write a URI into both fields, so duplicates are fetched once.
+/// Converts both fields to artifacts. Some Marathon versions write a URI into both, so a duplicate is fetched only
+/// once.
 pub(super) fn convert(fields: &mut FieldReader, draft: &mut Draft) {
     let uris: Option<Vec<String>> = fields.nullable("uris", "a list of URIs");
     for (index, value) in fields.values("fetch").into_iter().enumerate() {

@@ -49,9 +49,9 @@ fn read_image(value: Value, draft: &mut Draft) {
     };
     draft.spec.image = docker.nullable("image", "the name of an image");
     draft.map_path("image".to_owned(), format!("{PATH}.image"));
-    // Converted with the ports.
+    // Only marks the field as read; the `ports` module converts it.
     let _: Option<Value> = docker.nullable("portMappings", "a list");
-    // Converted with the networks.
+    // Only marks the field as read; the `ports` module converts it.
     let _: Option<Value> = docker.nullable("network", "HOST or BRIDGE");
     for (name, default) in [
         ("privileged", json!(false)),

@@ -25,12 +25,13 @@ pub(super) fn absolute(id: &str, group: &str) -> String {
     format!("/{}", parts.join("/"))
 }
 
-/// `/prod/web` is the service `prod-web`.
+/// Converts an application id to a service id: `/prod/web` becomes `prod-web`.
 pub(super) fn service(id: &str) -> String {
     id.trim_matches('/').replace(['/', '.'], "-")
 }
 
-/// Rejects an application whose service id belongs to another one: `/a/b-c` and `/a-b/c` map to the same id.
+/// Rejects an application if its service id belongs to a different application. For example, `/a/b-c` and `/a-b/c` map
+/// to the same service id.
 pub(crate) fn same_application(existing: &ServiceSpec, requested: &ServiceSpec) -> Result<(), Rejection> {
     match (existing.env.get(APP_ID_VARIABLE), requested.env.get(APP_ID_VARIABLE)) {
         (Some(existing), Some(requested_id)) if existing != requested_id => {

@@ -10,7 +10,8 @@ use super::application::Draft;
 /// The name of an application's implicit port.
 const DEFAULT_PORT_NAME: &str = "default";
 
-/// Without `requirePorts`, a port number is meant for an external load balancer, and the instance gets any port.
+/// Converts `portDefinitions`, `ports` or the container's port mappings. Without `requirePorts`, a port number is meant
+/// for an external load balancer, and the instance gets any free port.
 pub(super) fn convert(fields: &mut FieldReader, draft: &mut Draft) {
     let required = fields.nullable("requirePorts", "true or false").unwrap_or(false);
     let numbers: Option<Vec<Value>> = fields.nullable("ports", "a list of ports from 0 to 65535");

@@ -38,7 +38,7 @@ fn convert_backoff(fields: &mut FieldReader, draft: &mut Draft) {
 fn convert_unreachable_strategy(fields: &mut FieldReader, draft: &mut Draft) {
     let accepted = "\"disabled\", or a map with `inactiveAfterSeconds`";
     match fields.nullable::<Value>("unreachableStrategy", accepted) {
-        // An instance with persistent volumes waits for its agent.
+        // By default, an instance with persistent volumes is not replaced, but waits for its agent.
         None if draft.spec.is_stateful() => draft.spec.partition = Partition::Keep,
         None => {}
         Some(Value::String(text)) if text == "disabled" => draft.spec.partition = Partition::Keep,
@@ -48,7 +48,8 @@ fn convert_unreachable_strategy(fields: &mut FieldReader, draft: &mut Draft) {
                 return;
             };
             let after: Option<f64> = fields.nullable("inactiveAfterSeconds", "a number of seconds");
-            // Ignored: a task is abandoned as soon as it is replaced.
+            // `expungeAfterSeconds` is ignored, because the scheduler gives up an unreachable task as soon as it
+            // replaces the task.
             let _: Option<f64> = fields.nullable("expungeAfterSeconds", "a number of seconds");
             draft.close(path, fields);
             draft.spec.partition = Partition::Replace {
@@ -62,8 +63,9 @@ fn convert_unreachable_strategy(fields: &mut FieldReader, draft: &mut Draft) {
     }
 }
 
-/// Marathon's default is 1 and 1, even for an application that can never place an additional instance. For those the
-/// surge is dropped, and instances are replaced one at a time.
+/// Converts `upgradeStrategy`. Marathon's default sets both `minimumHealthCapacity` and `maximumOverCapacity` to 1,
+/// which starts new instances before old ones stop. Some applications can never place such a surge instance. Their
+/// `over_capacity` is left unset, so that instances are replaced one at a time.
 fn convert_upgrade_strategy(fields: &mut FieldReader, draft: &mut Draft) {
     let path = "upgradeStrategy";
     let value: Option<Value> = fields.nullable(path, "a map");
@@ -79,7 +81,8 @@ fn convert_upgrade_strategy(fields: &mut FieldReader, draft: &mut Draft) {
         draft.close(path, fields);
     }
     let no_surge = cannot_surge(&draft.spec);
-    // In this case Marathon runs one extra instance. An unset `over_capacity` has that effect here.
+    // With a minimum of 1 and no over-capacity, no instance could be replaced, so Marathon runs one extra instance
+    // anyway. Leaving `over_capacity` unset also allows a surge.
     let cannot_progress = minimum == 1.0 && over_capacity == 0.0;
     draft.spec.update = UpdatePolicy {
         minimum_healthy: (!no_surge || minimum != 1.0).then_some(minimum),
@@ -88,7 +91,8 @@ fn convert_upgrade_strategy(fields: &mut FieldReader, draft: &mut Draft) {
     };
 }
 
-/// Returns true if instances need something exclusive, so that no surge instance can be placed.
+/// Returns true if instances need something exclusive, such as a fixed port or a volume, so that no additional instance
+/// can be placed during an update.
 fn cannot_surge(spec: &ServiceSpec) -> bool {
     let limits_count = |operator: &Operator| matches!(operator, Operator::Unique | Operator::MaxPer(_));
     spec.is_stateful()

@@ -1,4 +1,5 @@
-//! The `MARATHON_APP_*` environment variables.
+//! The `MARATHON_APP_*` environment variables, which Marathon sets for every task and which converted applications may
+//! rely on.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +22,7 @@ pub(super) fn add(id: &str, draft: &mut Draft) {
     ]);
     variables.extend(resource_variables(spec).map(|(name, amount)| (name.to_owned(), amount)));
     for (number, name) in &draft.numbered_ports {
-        // A port whose name is this number has the variable anyway.
+        // Skip a number that is also the name of a port, because that port already defines `PORT_<number>`.
         if spec.ports.iter().all(|port| port.name != number.to_string()) {
             variables.insert(format!("PORT_{number}"), format!("{{{{port.{name}}}}}"));
         }
