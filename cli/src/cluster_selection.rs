@@ -1,7 +1,10 @@
 //! Selection of the cluster and the token for a command.
 //!
-//! Flags override variables, which override the current context. If the address does not determine the token, a TLS
-//! handshake does: a token identifies its cluster's key, and is never sent to a server with another key.
+//! A context is a named list of masters with a token, which `proffer login` has stored. Flags override environment
+//! variables, which override the current context.
+//!
+//! Several stored tokens may fit an address. A token contains the fingerprint of its cluster's key, so a TLS handshake
+//! shows which one is right. A token is never sent to a server with another key.
 
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -19,12 +22,13 @@ use crate::exit::Failure;
 
 /// Users are warned this long before their token expires.
 const EXPIRY_WARNING: Duration = Duration::from_secs(14 * 24 * 60 * 60);
-/// Timeout of the handshakes that test one token's key.
+/// Timeout of the TLS handshakes that test whether a token belongs to the addressed cluster.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// If the stored list of masters is older than this, a command waits for its refresh, up to `REFRESH_TIMEOUT`.
+/// Each command refreshes the context's list of masters in the background. If the list is older than this, the command
+/// waits for the refresh before it exits, for up to `REFRESH_TIMEOUT`.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(600);
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long other commands wait for the refresh when they exit.
+/// How long a command waits for the refresh if the list is newer than `REFRESH_INTERVAL`.
 const REFRESH_GRACE: Duration = Duration::from_millis(100);
 
 /// The value of `--context` before the subcommand.
@@ -37,7 +41,7 @@ static ACTIVE_CONTEXT: Mutex<Option<(Context, Masters)>> = Mutex::new(None);
 pub(crate) struct ClusterSelection {
     master: Option<Masters>,
     pub(crate) context: Option<String>,
-    /// True if a flag selected the context, rather than the variable.
+    /// True if `--context` selected the context, and not `PROFFER_CONTEXT`.
     is_flag: bool,
     /// Seconds to wait for a leading master.
     pub(crate) timeout: u64,
@@ -94,7 +98,8 @@ impl ClusterSelection {
     pub(crate) fn resolve(&self) -> Result<(Masters, Option<String>), Failure> {
         let from_environment = Credential::from_environment().map_err(Failure::usage)?;
         let contexts = match Contexts::load() {
-            // A program with its own credential does not depend on the file.
+            // A caller whose credential is in the environment does not need the credentials file, so an unreadable one
+            // is ignored.
             Err(_) if from_environment.is_some() && self.context.is_none() => Contexts::parse(""),
             contexts => contexts?,
         };

@@ -20,7 +20,8 @@ pub(crate) fn command() -> Command {
     })
 }
 
-/// Builds only as much of the tree as the subcommand needs.
+/// Builds only as much of the command tree as the subcommand needs. A master or an agent would otherwise keep the
+/// memory of the whole tree.
 fn command_for(name: Option<&str>) -> Command {
     let Some(name) = name.filter(|name| Daemon::has_subcommand(name)) else {
         return command();
@@ -40,7 +41,7 @@ pub(crate) fn program(name: &str) -> Command {
 /// The parsed command line.
 pub(crate) struct Parsed {
     pub(crate) cli: Cli,
-    /// The source of each of a program's settings.
+    /// For a daemon, where each setting came from: a flag, a variable, the settings file or the default.
     pub(crate) origins: Origins,
     /// The `--watch` interval in seconds, and the output format.
     pub(crate) watch: Option<(u64, Format)>,
@@ -91,7 +92,8 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Parsed {
     }
     let parsed = command.try_get_matches_from_mut(arguments).and_then(|matches| {
         if let Some(context) = global_context(&matches) {
-            // These programs read their settings file only if the subcommand is the first argument.
+            // The daemons read their settings file only if the subcommand is the first argument, so `--context` must
+            // not precede it.
             if let Some(program) = matches.subcommand_name().filter(|name| PROGRAMS.contains(name)) {
                 let text = format!("`proffer {program}` does not use contexts");
                 return Err(clap::Error::raw(ErrorKind::ArgumentConflict, text));

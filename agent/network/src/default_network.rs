@@ -257,7 +257,7 @@ impl DefaultNetwork {
     /// Restores the address and ports of a recovered container.
     pub(crate) fn restore(&self, address: Ipv4Addr, ports: &[PortMapping]) {
         let mut state = self.state.lock();
-        state.addresses.keep(address);
+        state.addresses.mark_allocated(address);
         let to = |port: &PortMapping| (port.host_port(), SocketAddrV4::new(address, port.container));
         state.forwards.extend(ports.iter().map(to));
     }

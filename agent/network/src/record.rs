@@ -1,5 +1,5 @@
-//! On-disk records of container networks. An attachment is recorded before it is set up, with everything needed to undo
-//! it.
+//! On-disk records of the networks of containers. An attachment, which is one network of one container, is recorded
+//! before it is set up, with everything needed to undo it.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -16,7 +16,7 @@ use crate::ports::PortMapping;
 pub(crate) struct Record {
     pub(crate) container: String,
     pub(crate) hostname: String,
-    /// The namespace is pinned, so it outlives its processes.
+    /// True if the network namespace is bind-mounted on a file, so that it outlives its processes.
     #[serde(rename = "is_kept")]
     pub(crate) is_pinned: bool,
     pub(crate) networks: Vec<Attachment>,
@@ -29,11 +29,11 @@ pub(crate) struct Attachment {
     pub(crate) interface: String,
     pub(crate) ports: Vec<PortMapping>,
     pub(crate) addresses: Vec<Address>,
-    /// `None` for the default network.
+    /// The state of the CNI plugins. `None` for the built-in default network, which has none.
     pub(crate) plugins: Option<Plugins>,
 }
 
-/// An address. The family is stored for readers of the file.
+/// An IP address. The family is redundant, and is stored only for other readers of the file.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Address {
     family: Family,
@@ -54,7 +54,7 @@ impl From<IpAddr> for Address {
     }
 }
 
-/// The input for CNI DEL.
+/// The input for the CNI command DEL, which undoes an attachment.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Plugins {
     /// The network configuration at the time of ADD.
@@ -103,8 +103,8 @@ impl Records {
         crate::ignore_not_found(std::fs::remove_file(self.path(container)))
     }
 
-    /// Reads all records, and deletes unreadable ones. Their containers were never connected, because a record is
-    /// complete before that.
+    /// Reads all records, and deletes unreadable ones. That is safe: a record is written completely before its
+    /// container is connected, so such a container has nothing to undo.
     pub(crate) fn read_all(&self) -> io::Result<Vec<Record>> {
         let entries = match std::fs::read_dir(&self.0) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),

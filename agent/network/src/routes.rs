@@ -28,7 +28,8 @@ const LOCAL: u8 = 2;
 #[derive(Debug)]
 pub(crate) struct Routes {
     routes: Vec<Route>,
-    /// The interfaces that reach other hosts: those of default routes, and all other routed ones except local bridges.
+    /// The interfaces that lead to other hosts: every interface of a default route, and every other interface that has
+    /// a route to a subnet and is not a bridge.
     pub(crate) uplinks: Vec<Interface>,
 }
 
@@ -36,7 +37,7 @@ pub(crate) struct Routes {
 struct Route {
     kind: u8,
     destination: Subnet,
-    /// Empty for a blackhole.
+    /// The indexes of the outgoing interfaces. Empty for a blackhole route.
     interfaces: Vec<u32>,
     mtu: Option<u32>,
 }
@@ -60,8 +61,12 @@ impl Routes {
 
     /// Finds a conflicting route: one within the subnet that does not belong to a container. Returns its destination
     /// and interface name.
-    pub(crate) fn within(&self, socket: &Socket, subnet: Subnet) -> io::Result<Option<(Subnet, String)>> {
-        for route in self.routes.iter().filter(|route| subnet.holds(route.destination)) {
+    pub(crate) fn find_conflict(&self, socket: &Socket, subnet: Subnet) -> io::Result<Option<(Subnet, String)>> {
+        for route in self
+            .routes
+            .iter()
+            .filter(|route| subnet.contains_subnet(route.destination))
+        {
             let Some(index) = route.interfaces.first() else {
                 return Ok(Some((route.destination, "no interface".to_owned())));
             };
@@ -114,7 +119,7 @@ impl Route {
     }
 
     fn is_default(&self) -> bool {
-        // VPNs override the default route with its two halves.
+        // VPNs override the default route with two /1 routes, which count as default routes too.
         self.kind == UNICAST && self.destination.bits <= 1
     }
 }

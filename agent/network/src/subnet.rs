@@ -33,7 +33,7 @@ impl Subnet {
     }
 
     /// Returns true if `other` lies entirely within the subnet.
-    pub fn holds(self, other: Subnet) -> bool {
+    pub fn contains_subnet(self, other: Subnet) -> bool {
         other.bits >= self.bits && self.contains(other.address)
     }
 
@@ -95,7 +95,7 @@ impl AddressPool {
     }
 
     /// Marks an address as allocated.
-    pub(crate) fn keep(&mut self, address: Ipv4Addr) {
+    pub(crate) fn mark_allocated(&mut self, address: Ipv4Addr) {
         self.allocated.insert(address);
     }
 
@@ -132,15 +132,15 @@ mod tests {
     #[test]
     fn a_subnet_holds_smaller_ones() {
         let all = subnet("10.77.0.0/16");
-        assert!(all.holds(subnet("10.77.5.0/24")) && all.holds(all));
-        assert!(!all.holds(subnet("10.0.0.0/8")) && !all.holds(subnet("10.78.0.0/16")));
+        assert!(all.contains_subnet(subnet("10.77.5.0/24")) && all.contains_subnet(all));
+        assert!(!all.contains_subnet(subnet("10.0.0.0/8")) && !all.contains_subnet(subnet("10.78.0.0/16")));
         assert!(all.contains(Ipv4Addr::new(10, 77, 255, 255)) && !all.contains(Ipv4Addr::new(10, 78, 0, 0)));
     }
 
     #[test]
     fn every_address_is_given_once_and_again_as_late_as_possible() {
         let mut addresses = AddressPool::new(subnet("10.0.0.0/29"), 4);
-        addresses.keep(Ipv4Addr::new(10, 0, 0, 2));
+        addresses.mark_allocated(Ipv4Addr::new(10, 0, 0, 2));
         let mut take = || addresses.take().map(|address| address.octets()[3]);
         assert_eq!([take(), take(), take()], [Some(5), Some(6), Some(1)]);
         addresses.release(Ipv4Addr::new(10, 0, 0, 5));

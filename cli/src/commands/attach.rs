@@ -40,8 +40,8 @@ impl DetachKeys {
             name.starts_with("ctrl-"),
         ) {
             ([letter @ b'a'..=b'z'], true) => Ok(letter - b'a' + 1),
-            ([sign @ (b'@' | b'[' | b'\\' | b']' | b'^' | b'_')], true) => Ok(sign - b'@'),
-            ([sign @ b'!'..=b'~'], false) => Ok(*sign),
+            ([symbol @ (b'@' | b'[' | b'\\' | b']' | b'^' | b'_')], true) => Ok(symbol - b'@'),
+            ([symbol @ b'!'..=b'~'], false) => Ok(*symbol),
             _ => Err(format!(
                 "`{name}` is not a key; expected a character, or ctrl- with one of a-z @ [ \\ ] ^ _"
             )),
@@ -57,7 +57,8 @@ struct DetachFilter {
 }
 
 impl DetachFilter {
-    /// Returns the bytes to forward, and true if the sequence is complete. A partial match is held back until it fails.
+    /// Returns the bytes to forward, and true if the whole key sequence was typed. Bytes that begin the sequence are
+    /// held back, and forwarded if the next byte does not continue it.
     fn filter(&mut self, bytes: &[u8]) -> (Vec<u8>, bool) {
         let mut forwarded = Vec::with_capacity(bytes.len() + self.matched);
         for byte in bytes {

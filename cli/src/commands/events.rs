@@ -17,7 +17,7 @@ use crate::times::format_time;
 const POLL_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long `--follow` waits for a leading master.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(60);
-/// Part of the rejection with which released masters answer an unknown call. They send no error code for it.
+/// Part of the message with which older masters reject a call that they do not know. They send no error code for that.
 const UNKNOWN_CALL_TEXT: &str = "no type of call";
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct EventsArgs {

@@ -17,7 +17,7 @@ use super::terminal::{self, RawTerminal};
 use crate::commands::name_and_value;
 use crate::exit::Failure;
 
-/// Capacity of the queue of input calls; a full queue applies backpressure.
+/// Capacity of the queue of messages that carry standard input to the agent. A full queue applies backpressure.
 const INPUT_QUEUE_CAPACITY: usize = 4;
 
 #[derive(Debug, clap::Args)]

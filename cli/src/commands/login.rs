@@ -17,8 +17,8 @@ use crate::output::{self, Format, columns, or_dash};
 /// Input limit, far above the size of any token.
 const TOKEN_BYTES_MAX: u64 = 4096;
 
-/// Reads a token from standard input, verifies it, and stores it in a context, which becomes the current one. An argument would stay in
-/// the shell's history.
+/// Reads a token from standard input, verifies it, and stores it in a context (a named cluster with its token), which
+/// becomes the current one. The token is not an argument, because it would stay in the shell's history.
 pub(crate) async fn login(selection: &ClusterSelection) -> Result<(), Failure> {
     selection.context.as_deref().map(credentials::check_name).transpose()?;
     let masters = selection.addresses(&Contexts::load()?)?;
@@ -65,7 +65,8 @@ pub(crate) async fn login(selection: &ClusterSelection) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Stores a context as the current one, and returns its name. Without a `name` it replaces that of the same user and cluster.
+/// Stores a context as the current one, and returns its name. Without a `name`, it replaces the existing context of the
+/// same user and cluster, if there is one.
 fn store(contexts: &mut Contexts, mut new: Context, name: Option<&str>, cluster: &str) -> Result<String, Failure> {
     let is_same_login = |old: &&Context| {
         let is_same_cluster = old.pin() == new.pin() || old.has_any_address(&new.addresses);
@@ -80,7 +81,7 @@ fn store(contexts: &mut Contexts, mut new: Context, name: Option<&str>, cluster:
     };
     new.name.clone_from(&name);
     contexts.all.retain(|old| old.name != name);
-    // Older releases take the first line with a matching address.
+    // Put it first, because older releases use the first line of the credentials file that has a matching address.
     contexts.all.insert(0, new);
     contexts.select(&name)?;
     Ok(name)
@@ -95,7 +96,7 @@ fn read() -> Result<String, Failure> {
     } else {
         std::io::stdin().take(TOKEN_BYTES_MAX).read_to_string(&mut text)?;
     }
-    // White space would end up in the file.
+    // Remove white space, which would corrupt the line in the credentials file.
     Ok(text.split_whitespace().collect())
 }
 
@@ -125,7 +126,7 @@ struct CallerRow {
     context: Option<String>,
     masters: Vec<String>,
     #[serde(rename = "rights")]
-    permissions: access::grants::RightsField,
+    permissions: access::grants::PermissionsField,
     users: Vec<String>,
     #[serde(rename = "token_ends")]
     token_expiry: Option<String>,

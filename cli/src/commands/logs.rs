@@ -66,7 +66,7 @@ impl LogOptions {
     }
 }
 
-/// The reason that a copy is incomplete.
+/// An error while copying a task's output from its agent to this process's output.
 #[derive(Debug)]
 pub(crate) enum CopyError {
     Read(Failure),
@@ -74,7 +74,7 @@ pub(crate) enum CopyError {
 }
 
 impl CopyError {
-    /// A closed pipe is not a failure.
+    /// Converts the error to the command's result. A closed output pipe, as with `| head`, counts as success.
     pub(crate) fn into_result(self) -> Result<(), Failure> {
         match self {
             CopyError::Read(failure) | CopyError::Write(WriteError::Failed(failure)) => Err(failure),
@@ -111,7 +111,8 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &LogsArgs) -> Result<(), Fa
     copied.or_else(CopyError::into_result)
 }
 
-/// Passes the output of a task to `write`. After a gap it prints a message, continues, and fails at the end.
+/// Passes the output of a task to `write`. If part of the output was lost, it prints a message, continues, and fails at
+/// the end.
 pub(crate) async fn copy(
     cluster: &ClusterArgs,
     task: &Task,

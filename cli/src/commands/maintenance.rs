@@ -73,8 +73,8 @@ struct MachineRow {
     declined: Vec<String>,
     #[serde(rename = "asked")]
     unanswered: Vec<String>,
-    /// Number of agents on the machine; `running` counts its tasks and executors. `None` if the machine is down or the
-    /// master does not report them.
+    /// Number of agents on the machine; `running` counts their tasks and executors. Both are `None` if the machine is
+    /// down or the master does not report them.
     agents: Option<u32>,
     running: Option<u32>,
 }

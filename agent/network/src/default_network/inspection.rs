@@ -85,7 +85,7 @@ impl DefaultNetwork {
         let subnet = self.config.subnet;
         let routes = Routes::read(&sockets.links)?;
         inspection.mtu = routes.mtu();
-        if let Some((route, link)) = routes.within(&sockets.links, subnet)? {
+        if let Some((route, link)) = routes.find_conflict(&sockets.links, subnet)? {
             return Ok(Some(format!(
                 "{subnet} overlaps the route {route} on {link}; start the agent with another --container-subnet"
             )));

@@ -1,7 +1,8 @@
 //! Disconnecting containers and cleaning up their networks.
 //!
 //! To find a container's conntrack entries, the kernel scans its whole table. That takes 10 ms of CPU or more, and
-//! blocks other launches. So containers that terminate within one second are flushed in one batch.
+//! blocks the launches of other containers. So the entries of all containers that terminate within one second are
+//! deleted in one batch.
 
 use std::io;
 use std::net::Ipv4Addr;
@@ -44,7 +45,7 @@ impl Networks {
         if !is_batched {
             return self.disconnect_unbatched(record);
         }
-        // The batch retries and logs a failure.
+        // A failure can be ignored: the batch removes the forwards again, and logs an error then.
         let _ = addresses(&record).try_for_each(|address| self.0.default.remove_forwards(address));
         if !self.0.batch.is_scheduled.swap(true, Ordering::SeqCst) {
             let this = self.clone();
@@ -77,11 +78,11 @@ fn addresses(record: &Record) -> impl Iterator<Item = Ipv4Addr> {
 impl Inner {
     /// Marks a container as disconnecting. Returns its record and whether it joins the batch, or `None` if it is
     /// already marked.
-    fn begin_disconnect(&self, container: &str, may_wait: bool) -> Option<(Record, bool)> {
+    fn begin_disconnect(&self, container: &str, may_batch: bool) -> Option<(Record, bool)> {
         let mut containers = self.containers.lock();
         let entry = containers.get_mut(container).filter(|entry| !entry.is_disconnecting)?;
         entry.is_disconnecting = true;
-        entry.is_batched = may_wait && !has_plugins(&entry.record);
+        entry.is_batched = may_batch && !has_plugins(&entry.record);
         entry.namespace = None;
         Some((entry.record.clone(), entry.is_batched))
     }
@@ -97,21 +98,21 @@ impl Inner {
         let forwards_removed = all
             .iter()
             .try_for_each(|address| self.default.remove_forwards(*address));
-        let connections = match forwards_removed.and_then(|()| self.default.flush_conntrack(&all)) {
+        let conntrack_state = match forwards_removed.and_then(|()| self.default.flush_conntrack(&all)) {
             Ok(()) => ConntrackState::Flushed,
-            // Each container retries on its own, and logs its failure.
+            // `undo_attachments` then tries again for each container, and logs any failure.
             Err(_) => ConntrackState::Tracked,
         };
         for record in records {
-            self.undo_attachments(&record, connections);
+            self.undo_attachments(&record, conntrack_state);
             if let Some(entry) = self.containers.lock().get_mut(&record.container) {
                 entry.is_batched = false;
             }
         }
     }
 
-    /// Undoes the attachments of a record. Failures are retried by [`Networks::reconcile`].
-    pub(super) fn undo_attachments(&self, record: &Record, connections: ConntrackState) {
+    /// Disconnects a container from each network in its record. [`Networks::reconcile`] retries failures.
+    pub(super) fn undo_attachments(&self, record: &Record, conntrack_state: ConntrackState) {
         let container = &record.container;
         let mut is_done = true;
         faults::DISCONNECTING.pass();
@@ -119,7 +120,7 @@ impl Inner {
             let disconnected = match &network.plugins {
                 Some(plugins) => self.disconnect_cni(container, network, plugins),
                 None => ipv4(network)
-                    .try_for_each(|address| self.default.disconnect(address, connections))
+                    .try_for_each(|address| self.default.disconnect(address, conntrack_state))
                     .map_err(|error| error.to_string()),
             };
             if let Err(problem) = disconnected {

@@ -1,4 +1,5 @@
-//! `proffer access grant` and `proffer access revoke`.
+//! `proffer access grant` and `proffer access revoke`: change the permissions of a principal. A `Right` is a
+//! permission, and a `Grant` gives one permission for a list of roles.
 
 use proffer_proto::access::{Grant, Grants, Right};
 

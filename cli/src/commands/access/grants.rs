@@ -1,4 +1,5 @@
-//! Syntax of permissions on the command line and in files.
+//! Syntax of permissions on the command line and in files. In the API, a `Right` is a permission, a `Grant` gives one
+//! permission for a list of roles, and `Grants` holds everything that a principal may do.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +10,7 @@ use serde_json::Value;
 
 use crate::output::Dual;
 
-const RIGHTS: [Right; 8] = [
+const PERMISSIONS: [Right; 8] = [
     Right::List,
     Right::Read,
     Right::Exec,
@@ -20,13 +21,14 @@ const RIGHTS: [Right; 8] = [
     Right::Metrics,
 ];
 
-/// The roles of each permission, or true for a cluster-wide one. Displayed as `list=all read=web`.
-pub(in crate::commands) type RightsField = Dual<BTreeMap<String, Value>>;
+/// An output field that maps each permission to its roles, or to `true` for a cluster-wide permission. Tables show it
+/// as `list=all read=web`.
+pub(in crate::commands) type PermissionsField = Dual<BTreeMap<String, Value>>;
 
 /// Parses the name of a permission.
 pub(super) fn right(text: &str) -> Result<Right, String> {
-    let found = RIGHTS.into_iter().find(|right| right.name() == text);
-    found.ok_or_else(|| format!("expected one of {}", RIGHTS.map(Right::name).join(", ")))
+    let found = PERMISSIONS.into_iter().find(|right| right.name() == text);
+    found.ok_or_else(|| format!("expected one of {}", PERMISSIONS.map(Right::name).join(", ")))
 }
 
 /// Parses a permission with its roles, such as `read=web,db`, or a cluster-wide one, such as `operate`.
@@ -119,7 +121,7 @@ impl From<PrincipalEntry> for Grants {
             _ => entry.admin,
         };
         let mut rights = Vec::new();
-        for right in RIGHTS {
+        for right in PERMISSIONS {
             let granted = is_granted(right, &entry);
             let roles = entry.roles(right).map(std::mem::take);
             if roles.as_ref().map_or(granted, |roles| !roles.is_empty()) {
@@ -138,7 +140,7 @@ impl From<PrincipalEntry> for Grants {
 }
 
 /// Converts permissions to an output field.
-pub(in crate::commands) fn field(grants: &Grants) -> RightsField {
+pub(in crate::commands) fn field(grants: &Grants) -> PermissionsField {
     let rights = grants.rights.iter().map(|grant| {
         let roles = match grant.right().is_cluster_wide() {
             true => Value::Bool(true),

@@ -13,7 +13,7 @@ use crate::output::{self, columns, dash_if_empty};
 struct PrincipalRow {
     name: String,
     #[serde(rename = "rights")]
-    permissions: grants::RightsField,
+    permissions: grants::PermissionsField,
     users: Vec<String>,
     namespaces: Vec<String>,
     has_token: bool,

@@ -15,7 +15,7 @@ pub(super) async fn run(cluster: &ClusterArgs) -> Result<(), Failure> {
     let rotated = match cluster.access().rotate_key().await {
         Ok(rotated) => Ok(rotated),
         Err(error @ CallError::Rejected(_)) => Err(cluster.failure(error)),
-        Err(error) => Err(interrupted(cluster, pin, &error).await),
+        Err(error) => Err(interrupted_failure(cluster, pin, &error).await),
     };
     if let (Some(old), Some(new)) = (old, token()) {
         credentials::replace(&old, &new)?;
@@ -36,10 +36,11 @@ pub(super) async fn run(cluster: &ClusterArgs) -> Result<(), Failure> {
     Ok(output::text(&suggestion::text(&text))?)
 }
 
-/// Builds the failure for a rotation that got no response, by checking which key the masters use now.
-async fn interrupted(cluster: &ClusterArgs, old: Option<String>, error: &CallError) -> Failure {
+/// Builds the failure for a rotation that got no response. It compares the fingerprint (pin) of the key that the
+/// masters use now with the one from before the rotation.
+async fn interrupted_failure(cluster: &ClusterArgs, old_pin: Option<String>, error: &CallError) -> Failure {
     let outcome = match cluster.access().whoami().await {
-        Ok(identity) if identity.pin == old => {
+        Ok(identity) if identity.pin == old_pin => {
             "The key has not changed at the master that answers now. When all masters are back, run the command again"
         }
         Ok(_) => {
