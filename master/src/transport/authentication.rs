@@ -104,7 +104,7 @@ pub(super) async fn authenticate_request(
     if owner.caller.is_unknown() && access.is_closed() && !is_machine {
         return match method(request.uri().path()) {
             // The join token is in the request body. The cluster id is not revealed before it is checked.
-            Some(RequiredPermission::Nothing) => {
+            Some(RequiredPermission::Public) => {
                 request.headers_mut().remove(CLUSTER);
                 let mut response = next.run(request).await;
                 response.headers_mut().remove(CLUSTER);
@@ -168,7 +168,7 @@ fn caller_label(path: &str) -> Option<&'static str> {
         RequiredPermission::Agent
         | RequiredPermission::Run
         | RequiredPermission::Stream
-        | RequiredPermission::Nothing => None,
+        | RequiredPermission::Public => None,
         _ => Some(name.trim_start_matches("/proffer.api.v1.")),
     }
 }
@@ -181,11 +181,11 @@ fn check_path(handle: &Handle, caller: &Caller, path: &str) -> Result<(), Refusa
         // Only a caller who may run frameworks can have a stream.
         Some(RequiredPermission::Stream) => RequiredPermission::Run,
         Some(required) => required,
-        None if is_health_check(path) || route.starts_with("/api/") => RequiredPermission::Nothing,
+        None if is_health_check(path) || route.starts_with("/api/") => RequiredPermission::Public,
         None if matches!(route, "/metrics" | "/metrics/snapshot") => RequiredPermission::Metrics,
-        None if matches!(route, "/version" | "/redirect" | "/openapi.json") => RequiredPermission::Known,
-        None if login::is_open(path) => RequiredPermission::Nothing,
-        None => RequiredPermission::Some(Right::List),
+        None if matches!(route, "/version" | "/redirect" | "/openapi.json") => RequiredPermission::Authenticated,
+        None if login::is_open(path) => RequiredPermission::Public,
+        None => RequiredPermission::AnyRole(Right::List),
     };
     check(handle, caller, required)
 }

@@ -1,7 +1,7 @@
 //! Enforces revoked permissions and credentials.
 //!
-//! Streams that a caller may no longer read are closed. Tasks keep running until their framework's failover timeout.
-//! Agents are notified, so that they end the sessions of removed principals.
+//! The streams that a caller may no longer read are closed. If that disconnects a scheduler, its tasks keep running
+//! until the framework's failover timeout. Agents are notified, so that they close the sessions of removed principals.
 
 use crate::calls::authorization::RevokedStreams;
 use crate::calls::{LeaderState, framework_state, operator_events};

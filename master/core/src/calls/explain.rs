@@ -1,10 +1,11 @@
 //! EXPLAIN: the reasons why a framework role is not offered more, per agent. A *framework role* is one framework in one
 //! of its roles, the recipient of offers.
 //!
-//! The allocator evaluates every agent with the same code that makes offers. After each step everything that can be
-//! offered is offered, so every free resource has a reason. This module adds what the allocator does not know: why an
-//! agent or framework role is inactive, and which offers or gangs hold the other resources. Each agent counts for
-//! exactly one reason.
+//! The allocator evaluates every agent with the same code that makes offers. After each step, all resources that can be
+//! offered have been offered, so there is a reason for every resource that is still free. This module adds the reasons
+//! that the allocator does not know: why an agent or framework role is inactive, and which offers or gangs hold the
+//! other resources. Each agent is counted under exactly one reason. In the response, a framework role is called a
+//! `Claim`.
 
 use std::collections::BTreeMap;
 

@@ -54,7 +54,7 @@ pub(crate) fn subscribe(
 
 pub(crate) fn unsubscribe(leader: &mut LeaderState, stream: StreamId) {
     leader.subscribers.0.remove(&stream);
-    leader.access.forget(stream);
+    leader.access.remove_stream(stream);
     leader.changes.enabled = !leader.subscribers.0.is_empty();
 }
 
@@ -67,7 +67,8 @@ pub(crate) fn publish(leader: &mut LeaderState, step: &mut Step<'_>) {
     let leader = &*leader;
     let (registry, access) = (step.registry.snapshot(), step.registry.access.clone());
     let streams = leader.subscribers.0.iter();
-    let streams = streams.filter_map(|stream| Some((*stream, Visibility::of(&access, leader.access.reader(*stream)?))));
+    let streams =
+        streams.filter_map(|stream| Some((*stream, Visibility::of(&access, leader.access.stream_caller(*stream)?))));
     let streams: Vec<(StreamId, Visibility)> = streams.collect();
     for change in changes {
         let role = match &change {

@@ -173,12 +173,12 @@ fn every_call_is_refused_without_its_right_and_carried_out_with_it() {
             let answer = world.answer(&format!("1ms operator asks {}", kind.as_str_name()));
             let has = |needed: Right| right.is_some_and(|right| right.includes(needed));
             let may = match need {
-                RequiredPermission::Nothing | RequiredPermission::Known => true,
+                RequiredPermission::Public | RequiredPermission::Authenticated => true,
                 RequiredPermission::Metrics => [Right::Metrics, Right::List, Right::Run].into_iter().any(has),
-                RequiredPermission::Some(needed) | RequiredPermission::EachOrOwn(needed) => {
+                RequiredPermission::AnyRole(needed) | RequiredPermission::EachRoleOrOwner(needed) => {
                     has(needed) || has(Right::Run)
                 }
-                RequiredPermission::Each(needed) | RequiredPermission::Cluster(needed) => has(needed),
+                RequiredPermission::EachRole(needed) | RequiredPermission::Cluster(needed) => has(needed),
                 other => panic!("{kind:?} needs {other:?}"),
             };
             let is_refused = matches!(answer, Answer::Forbidden(_) | Answer::Unauthenticated);
@@ -194,7 +194,7 @@ fn every_call_is_refused_without_its_right_and_carried_out_with_it() {
         let answer = world.answer(&format!("1ms operator asks {}", kind.as_str_name()));
         assert_eq!(
             answer == Answer::Unauthenticated,
-            need != RequiredPermission::Nothing,
+            need != RequiredPermission::Public,
             "{kind:?}: {answer:?}"
         );
     }
@@ -399,7 +399,7 @@ fn lists_hold_nothing_of_other_roles() {
     world.line("4ms access add anna list=web");
     let every_list = (0..2000).filter_map(|number| Type::try_from(number).ok());
     let lists: Vec<Type> = every_list
-        .filter(|kind| operator_need(*kind) == RequiredPermission::Some(Right::List) && *kind != Type::Subscribe)
+        .filter(|kind| operator_need(*kind) == RequiredPermission::AnyRole(Right::List) && *kind != Type::Subscribe)
         .filter(|kind| !matches!(kind, Type::GetMetrics | Type::Explain))
         .collect();
     let told = |world: &mut World| {

@@ -1,8 +1,9 @@
 //! Size limits for tasks, executors and ACCEPT calls.
 //!
-//! A task's *metadata* is the part that listings show and that its agent sends with every registration: name, labels,
-//! discovery, container and health check. For an executor it is the whole `ExecutorInfo`. Only large metadata counts
-//! towards an agent's limit, so that one framework cannot lock the ordinary tasks of others out of the agent.
+//! A task's *metadata* is the part that listings show, and that its agent sends with every registration: name, labels,
+//! discovery, container and health check. An executor's metadata is its whole `ExecutorInfo`. Metadata is *large* if it
+//! exceeds `SMALL_METADATA_BYTES_MAX`. Only large metadata counts towards an agent's limit, so that one framework
+//! cannot keep the ordinary tasks of other frameworks off the agent.
 
 use proffer_proto::limits::{DESCRIPTION_BYTES_MAX, SMALL_METADATA_BYTES_MAX, check_size};
 use proffer_proto::permissions::covers;
@@ -22,6 +23,7 @@ const SECRETS_BYTES_MAX: usize = 32 << 20;
 /// The limit for the copies of `FrameworkInfo` that one ACCEPT sends to its agent.
 const COPIES_BYTES_MAX: usize = 64 << 20;
 
+/// Returns `bytes` if that size counts as large metadata, and otherwise 0.
 fn large_bytes(bytes: usize) -> usize {
     if bytes > SMALL_METADATA_BYTES_MAX { bytes } else { 0 }
 }
@@ -39,7 +41,7 @@ fn metadata(info: &v1::TaskInfo) -> v1::Task {
     task
 }
 
-/// Checks the size of a task, and returns what it adds to the total of its agent.
+/// Checks the size of a task, and returns the number of bytes that it adds to its agent's large metadata.
 pub(super) fn check_task(info: &v1::TaskInfo) -> Result<usize, Rejection> {
     match large_bytes(check_size(info, "a task", DESCRIPTION_BYTES_MAX)?) {
         0 => Ok(0),
@@ -55,7 +57,8 @@ pub(super) fn check_member(info: &v1::TaskInfo) -> Result<(), Rejection> {
     }
 }
 
-/// Checks the size of an executor, and returns what it adds to the total of its agent if it is new there.
+/// Checks the size of an executor, and returns the number of bytes that it adds to its agent's large metadata when it
+/// starts.
 pub(super) fn check_executor(info: &v1::ExecutorInfo) -> Result<usize, Rejection> {
     check_size(info, "an executor", DESCRIPTION_BYTES_MAX).map(large_bytes)
 }
@@ -95,7 +98,8 @@ pub(super) fn check_accept(
     check_secrets(leader, step, framework, accept)
 }
 
-/// Every operation, and every change of executor within one, sends a message with the `FrameworkInfo`.
+/// Limits the total size of the `FrameworkInfo` copies. Each message to the agent carries one copy, and there is a
+/// message for each operation and for each change of executor within an operation.
 fn check_framework_info_copies(info: &v1::FrameworkInfo, accept: &Accept) -> Result<(), Rejection> {
     let launches = accept.operations.iter().flat_map(|operation| &operation.launch);
     let tasks = launches.flat_map(|launch| &launch.task_infos);
@@ -112,7 +116,8 @@ fn check_framework_info_copies(info: &v1::FrameworkInfo, accept: &Accept) -> Res
     Err(Rejection::new("accept.operations", problem, accepted))
 }
 
-/// Secrets of other roles do not count; they are denied later.
+/// Limits the total size of the secrets that the tasks refer to. Secrets of other roles do not count, because the tasks
+/// that use them are rejected later.
 fn check_secrets(
     leader: &LeaderState,
     step: &Step<'_>,

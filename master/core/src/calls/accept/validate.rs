@@ -63,7 +63,8 @@ pub(super) fn check_command_or_executor(info: &v1::TaskInfo) -> Result<(), Rejec
     }
 }
 
-/// Validates a container's main command. It may be empty if there is an image, which has its own.
+/// Validates a container's main command. The command may be empty if the container has an image, because the image has
+/// a default command.
 pub(super) fn check_program(command: &v1::CommandInfo, container: Option<&v1::ContainerInfo>) -> Result<(), Rejection> {
     let is_empty = command.value.as_deref().unwrap_or_default().is_empty();
     match is_empty && has_image(container) {
@@ -109,7 +110,7 @@ fn check_texts(command: &v1::CommandInfo) -> Result<(), Rejection> {
                 "text without NUL",
             ));
         }
-        // The existence of the secret was checked earlier.
+        // Authorization has already checked that the referenced secret exists.
         if proffer_proto::secrets::is_reference(variable) {
             continue;
         }

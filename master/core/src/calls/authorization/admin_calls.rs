@@ -1,8 +1,8 @@
 //! Access management calls: principals, their grants and tokens, and whether authentication is required.
 //!
-//! Each call is validated against the registry and proposed as one change. Only one is pending at a time, so the next
-//! is validated against its result. Clients generate their own tokens and send only a hash, so no secret reaches the
-//! core.
+//! Each call is validated against the registry, and proposed as one registry change. Only one change is pending at a
+//! time, so that the next call is validated against its result. Clients generate their own tokens and send only a hash,
+//! so no secret reaches this code.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -68,9 +68,10 @@ pub(crate) fn call(
     }
     let immediate = match body {
         call::Body::Whoami(_) => Some(Ok(answer::Body::Me(whoami(&step.registry.access, caller)))),
-        // The transport generates the login code.
+        // A request for a web UI login. Only the permission is checked here: the gRPC server generates the login code.
         call::Body::Page(page) => Some(Ok(answer::Body::Page(page.clone()))),
         call::Body::Show(query) => Some(Ok(answer::Body::State(show(leader, step, &query.seen)))),
+        // A request for a scoped token, which gives short-lived access to one agent.
         call::Body::Pass(query) => Some(scoped_tokens::check(leader, step, caller, query).map(answer::Body::Pass)),
         call::Body::Task(task) => {
             Some(task_tokens::check(step, caller, task).map(|()| answer::Body::Task(task.clone())))

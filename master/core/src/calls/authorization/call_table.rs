@@ -1,5 +1,5 @@
-//! The required permission of every call and gRPC method. The table is complete: a missing call type fails to compile,
-//! and a missing method fails a test.
+//! The required permission of every gRPC method, and of every operator, state and access call. The table is complete: a
+//! missing call type fails to compile, and a missing method fails a test.
 
 // Deprecated calls need permissions too.
 #![allow(deprecated)]
@@ -14,15 +14,15 @@ pub const METHODS: &[(&str, RequiredPermission)] = &[
     ("/proffer.api.v1.Scheduler/Subscribe", RequiredPermission::Run),
     ("/proffer.api.v1.Scheduler/Submit", RequiredPermission::Stream),
     ("/proffer.api.v1.Scheduler/SubmitMany", RequiredPermission::Stream),
-    ("/proffer.api.v1.Operator/Submit", RequiredPermission::Content),
+    ("/proffer.api.v1.Operator/Submit", RequiredPermission::PerCall),
     (
         "/proffer.api.v1.Operator/Subscribe",
-        RequiredPermission::Some(Right::List),
+        RequiredPermission::AnyRole(Right::List),
     ),
-    ("/proffer.api.v1.State/Submit", RequiredPermission::Content),
-    ("/proffer.api.v1.State/SubmitMany", RequiredPermission::Content),
+    ("/proffer.api.v1.State/Submit", RequiredPermission::PerCall),
+    ("/proffer.api.v1.State/SubmitMany", RequiredPermission::PerCall),
     ("/proffer.api.v1.State/Watch", RequiredPermission::State(Right::Read)),
-    ("/proffer.api.v1.Masters/List", RequiredPermission::Some(Right::List)),
+    ("/proffer.api.v1.Masters/List", RequiredPermission::AnyRole(Right::List)),
     (
         "/proffer.api.v1.Masters/Add",
         RequiredPermission::Cluster(Right::Operate),
@@ -40,13 +40,13 @@ pub const METHODS: &[(&str, RequiredPermission)] = &[
         "/proffer.api.v1.Backups/Take",
         RequiredPermission::Cluster(Right::Admin),
     ),
-    ("/proffer.api.v1.Access/Submit", RequiredPermission::Content),
+    ("/proffer.api.v1.Access/Submit", RequiredPermission::PerCall),
     ("/proffer.api.v1.Keys/Rotate", RequiredPermission::Cluster(Right::Admin)),
-    ("/proffer.api.v1.Keys/Next", RequiredPermission::Known),
+    ("/proffer.api.v1.Keys/Next", RequiredPermission::Authenticated),
     ("/proffer.api.v1.Keys/Stage", RequiredPermission::Master),
     ("/proffer.api.v1.Keys/Renew", RequiredPermission::Agent),
-    // The join token is in the request.
-    ("/proffer.api.v1.Joining/Join", RequiredPermission::Nothing),
+    // The handler authenticates the caller by the join token in the request.
+    ("/proffer.api.v1.Joining/Join", RequiredPermission::Public),
     ("/proffer.api.v1.AgentLink/Attach", RequiredPermission::Agent),
     ("/proffer.api.v1.Raft/Deliver", RequiredPermission::Master),
     ("/proffer.api.v1.Raft/SendSnapshot", RequiredPermission::Master),
@@ -54,11 +54,11 @@ pub const METHODS: &[(&str, RequiredPermission)] = &[
     ("/proffer.api.v1.Raft/Found", RequiredPermission::Master),
     ("/proffer.api.v1.Raft/Join", RequiredPermission::Master),
     // Served by agents.
-    ("/proffer.api.v1.AgentOperator/Submit", RequiredPermission::Content),
-    ("/proffer.api.v1.AgentOperator/Output", RequiredPermission::Content),
-    ("/proffer.api.v1.AgentOperator/Input", RequiredPermission::Content),
-    ("/proffer.api.v1.Executor/Subscribe", RequiredPermission::Content),
-    ("/proffer.api.v1.Executor/Submit", RequiredPermission::Content),
+    ("/proffer.api.v1.AgentOperator/Submit", RequiredPermission::PerCall),
+    ("/proffer.api.v1.AgentOperator/Output", RequiredPermission::PerCall),
+    ("/proffer.api.v1.AgentOperator/Input", RequiredPermission::PerCall),
+    ("/proffer.api.v1.Executor/Subscribe", RequiredPermission::PerCall),
+    ("/proffer.api.v1.Executor/Submit", RequiredPermission::PerCall),
 ];
 
 /// Returns the required permission of a gRPC path, or `None` for an unknown one.
@@ -71,8 +71,8 @@ pub fn method(path: &str) -> Option<RequiredPermission> {
 pub fn operator(kind: master::call::Type) -> RequiredPermission {
     use master::call::Type;
     match kind {
-        Type::GetHealth => RequiredPermission::Nothing,
-        Type::Unknown | Type::GetVersion | Type::GetMaster => RequiredPermission::Known,
+        Type::GetHealth => RequiredPermission::Public,
+        Type::Unknown | Type::GetVersion | Type::GetMaster => RequiredPermission::Authenticated,
         Type::GetFlags | Type::GetLoggingLevel | Type::SetLoggingLevel | Type::ListFiles | Type::ReadFile => {
             RequiredPermission::Cluster(Right::Operate)
         }
@@ -94,7 +94,7 @@ pub fn operator(kind: master::call::Type) -> RequiredPermission {
         | Type::Explain
         | Type::Subscribe
         | Type::GetMaintenanceStatus
-        | Type::GetMaintenanceSchedule => RequiredPermission::Some(Right::List),
+        | Type::GetMaintenanceSchedule => RequiredPermission::AnyRole(Right::List),
         Type::UpdateWeights
         | Type::UpdateQuota
         | Type::SetQuota
@@ -104,8 +104,8 @@ pub fn operator(kind: master::call::Type) -> RequiredPermission {
         | Type::CreateVolumes
         | Type::DestroyVolumes
         | Type::GrowVolume
-        | Type::ShrinkVolume => RequiredPermission::Each(Right::Manage),
-        Type::Teardown | Type::KillTask => RequiredPermission::EachOrOwn(Right::Manage),
+        | Type::ShrinkVolume => RequiredPermission::EachRole(Right::Manage),
+        Type::Teardown | Type::KillTask => RequiredPermission::EachRoleOrOwner(Right::Manage),
         Type::UpdateMaintenanceSchedule
         | Type::StartMaintenance
         | Type::StopMaintenance
@@ -128,7 +128,7 @@ pub(super) fn state(body: &state::Body) -> RequiredPermission {
 pub(super) fn access(body: &access::Body) -> RequiredPermission {
     match body {
         // The scope of a scoped token is checked when it is issued.
-        access::Body::Whoami(_) | access::Body::Pass(_) | access::Body::Page(_) => RequiredPermission::Known,
+        access::Body::Whoami(_) | access::Body::Pass(_) | access::Body::Page(_) => RequiredPermission::Authenticated,
         access::Body::Task(_) => RequiredPermission::Run,
         access::Body::Show(_)
         | access::Body::Add(_)

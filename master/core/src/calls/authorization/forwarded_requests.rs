@@ -1,4 +1,4 @@
-//! Authorization of ASK: requests that the masters forward to a scheduler.
+//! Authorization of the ASK call, an HTTP request that the master forwards to a scheduler.
 
 use std::borrow::Cow;
 
@@ -18,8 +18,8 @@ use crate::state::registry::Access;
 use crate::state::slots::FrameworkSlot;
 use crate::state::step::Step;
 
-/// Checks a request by the rule that control ports use too, and returns an event with the caller's name and
-/// permissions.
+/// Authorizes a forwarded request, by the same rule that a scheduler applies to requests on its own HTTP port. Returns
+/// the event for the scheduler, with the caller's name and permissions filled in.
 pub(crate) fn authorize_ask(
     leader: &LeaderState,
     step: &Step<'_>,
@@ -48,7 +48,8 @@ pub(crate) fn authorize_ask(
     })
 }
 
-/// The roles in which a framework may run workloads: those of its principal, or every role if it has none.
+/// Returns the roles in which a framework may run workloads: the roles for which its principal has the `run`
+/// permission, or every role if the framework has no principal.
 pub(crate) fn served_roles<'a>(access: &'a Access, framework: &FrameworkInfo) -> Vec<&'a str> {
     match access.principal(framework.principal()) {
         Some(principal) => principal.grants.roles(Right::Run).collect(),

@@ -1,4 +1,5 @@
-//! Validation, normalization, addition and removal of grants.
+//! Validation, normalization, addition and removal of *grants*: the permissions (`Right`), Unix users and state
+//! namespaces that a principal is given.
 
 use std::collections::BTreeSet;
 

@@ -1,8 +1,9 @@
 //! Authorization: decides which caller may make which call.
 //!
-//! The transport authenticates the [`Caller`](crate::state::caller::Caller). Authorization happens here, against the
-//! current registry, because it needs frameworks, roles and users. [`Visibility`](crate::view::Visibility) filters the
-//! responses. The transport calls [`permit`] for calls that never reach the core.
+//! The master's HTTP and gRPC servers authenticate the [`Caller`](crate::state::caller::Caller). This module authorizes
+//! it against the current registry, because the decision depends on frameworks, roles and users.
+//! [`Visibility`](crate::view::Visibility) filters the responses. The servers call [`permit`] directly for calls that
+//! they handle themselves.
 
 mod admin_calls;
 mod call_table;
@@ -55,13 +56,13 @@ impl Access {
         self.admin_queue.waiting()
     }
 
-    /// Forgets the stream of an operator or a watch.
-    pub(crate) fn forget(&mut self, stream: StreamId) {
+    /// Stops tracking an operator's event stream or a watch.
+    pub(crate) fn remove_stream(&mut self, stream: StreamId) {
         self.streams.remove(stream);
     }
 
     /// Returns the caller of an operator's stream.
-    pub(crate) fn reader(&self, stream: StreamId) -> Option<&Caller> {
+    pub(crate) fn stream_caller(&self, stream: StreamId) -> Option<&Caller> {
         self.streams.caller(stream)
     }
 }
@@ -81,8 +82,8 @@ impl AuthError {
 }
 
 impl From<AuthError> for Answer {
-    fn from(refusal: AuthError) -> Self {
-        match refusal {
+    fn from(error: AuthError) -> Self {
+        match error {
             AuthError::Unauthenticated => Answer::Unauthenticated,
             AuthError::Forbidden(reason) => Answer::Forbidden(reason),
         }
@@ -98,12 +99,12 @@ pub fn permit(access: &RegistryAccess, caller: &Caller, required: RequiredPermis
     let permissions = Permissions::of(access, caller);
     let deny = |right| Err(AuthError::missing(caller, right));
     match (required, permissions) {
-        (RequiredPermission::Nothing, _) | (_, Permissions::All) => Ok(()),
+        (RequiredPermission::Public, _) | (_, Permissions::All) => Ok(()),
         (_, Permissions::None) => Err(AuthError::Unauthenticated),
         (
-            RequiredPermission::Known
+            RequiredPermission::Authenticated
             | RequiredPermission::Stream
-            | RequiredPermission::Content
+            | RequiredPermission::PerCall
             | RequiredPermission::State(_),
             _,
         ) => Ok(()),
@@ -115,26 +116,26 @@ pub fn permit(access: &RegistryAccess, caller: &Caller, required: RequiredPermis
             Ok(())
         }
         (RequiredPermission::Metrics, _) => deny(Right::Metrics),
-        (RequiredPermission::Some(right), permissions)
+        (RequiredPermission::AnyRole(right), permissions)
             if permissions.has(right) || permissions.has(Right::Run) && right == Right::List =>
         {
             Ok(())
         }
-        (RequiredPermission::EachOrOwn(right), permissions)
+        (RequiredPermission::EachRoleOrOwner(right), permissions)
             if permissions.has(right) || permissions.has(Right::Run) =>
         {
             Ok(())
         }
-        (RequiredPermission::Each(right) | RequiredPermission::Cluster(right), permissions)
+        (RequiredPermission::EachRole(right) | RequiredPermission::Cluster(right), permissions)
             if permissions.has(right) =>
         {
             Ok(())
         }
         (RequiredPermission::Run, permissions) if permissions.has(Right::Run) => Ok(()),
         (
-            RequiredPermission::Some(right)
-            | RequiredPermission::Each(right)
-            | RequiredPermission::EachOrOwn(right)
+            RequiredPermission::AnyRole(right)
+            | RequiredPermission::EachRole(right)
+            | RequiredPermission::EachRoleOrOwner(right)
             | RequiredPermission::Cluster(right),
             _,
         ) => deny(right),
@@ -158,7 +159,7 @@ pub(crate) fn authorize_operator_call(
         return Ok(());
     }
     match required {
-        RequiredPermission::Each(right) => {
+        RequiredPermission::EachRole(right) => {
             let role = affected_roles(call)
                 .into_iter()
                 .find(|role| !permissions.may(right, role));

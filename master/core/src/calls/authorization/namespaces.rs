@@ -1,4 +1,5 @@
-//! Authorization of framework state calls, by namespace.
+//! Authorization of calls to the *framework state*, the key-value store that the masters keep for schedulers. Access is
+//! granted by namespace.
 
 use proffer_proto::access::Right;
 use proffer_proto::permissions::shell_word;
@@ -57,7 +58,8 @@ pub(crate) fn authorize_watch(
 
 /// Checks that the caller may read (`Right::Read`) or write (`Right::Manage`) keys of a namespace.
 ///
-/// Only administrators are allowed in the secrets namespace, so no other caller can watch it or put it in a task token.
+/// Only administrators pass this check for the namespace that holds secrets. So no other caller can watch that
+/// namespace, or request a task token for it.
 pub(super) fn may_use(
     step: &Step<'_>,
     caller: &Caller,
@@ -96,8 +98,8 @@ fn is_granted(registry: &Registry, permissions: Permissions<'_>, right: Right, n
         || permissions.may_all(right)
 }
 
-/// A task token has no expiry. It is valid while its framework exists and the framework's principal may write the
-/// namespace.
+/// Returns true if a task's token covers these keys. Such a token has no expiry: it is valid while its framework exists
+/// and the framework's principal may write the namespace.
 fn is_in_scope(registry: &Registry, scope: &TaskScope, namespace: &str, keys: Keys<'_>) -> bool {
     let Some(framework) = registry.frameworks.get(&scope.framework) else {
         return false;

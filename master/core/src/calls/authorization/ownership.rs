@@ -1,9 +1,10 @@
 //! Framework ownership, and authorization of calls that name a framework or task by id.
 //!
-//! The checks use only what the masters have stored about the framework, never what the call says about it.
+//! The checks use only the data that the masters have stored about the framework, and never trust the data in the call.
 //!
-//! The stored owner is a name, and an administrator can give a removed principal's name to a new one. So a principal
-//! that is younger than a framework owns it only while it may run in every role that the framework uses.
+//! A framework's owner is stored as a principal name, and an administrator can give a removed principal's name to a new
+//! principal. So a principal that was created after the framework owns it only while it has the `run` permission for
+//! every role that the framework uses.
 
 use std::collections::BTreeSet;
 
@@ -27,7 +28,8 @@ pub(super) struct Target<'a> {
     caller: &'a Caller,
     permissions: Permissions<'a>,
     info: &'a FrameworkInfo,
-    /// The roles that a shared scheduler serves; empty for other frameworks.
+    /// For a *shared scheduler*, which runs the workloads of several teams, the roles in which it may run them. Empty
+    /// for other frameworks.
     served: Vec<&'a str>,
     /// Every role in which the framework may have had tasks.
     roles: BTreeSet<&'a str>,
@@ -44,7 +46,7 @@ pub(super) enum Denial<'a> {
 }
 
 impl<'a> Target<'a> {
-    /// For a registered framework.
+    /// Creates the target for a registered framework.
     pub(super) fn new(registry: &'a Registry, caller: &'a Caller, framework: &'a Framework) -> Self {
         let mut target = Self::from_info(registry, caller, &framework.info);
         target
@@ -53,7 +55,7 @@ impl<'a> Target<'a> {
         target
     }
 
-    /// For a framework of which only the `FrameworkInfo` remains.
+    /// Creates the target for a removed framework, of which only the `FrameworkInfo` remains.
     pub(super) fn from_info(registry: &'a Registry, caller: &'a Caller, info: &'a FrameworkInfo) -> Self {
         let served = match is_shared(info) {
             true => served_roles(&registry.access, info),
@@ -76,7 +78,8 @@ impl<'a> Target<'a> {
         }
     }
 
-    /// Checks a permission for some roles. The framework's own principal has it in the roles in which it may run.
+    /// Checks that the caller has a permission for each of these roles. The framework's own principal implicitly has
+    /// every permission in the roles for which it has the `run` permission.
     pub(super) fn check(&self, right: Right, roles: impl IntoIterator<Item = &'a str>) -> Result<(), Denial<'a>> {
         let is_principal = self.permissions.owns(self.info.principal());
         let is_allowed =
@@ -113,7 +116,7 @@ impl<'a> Target<'a> {
     }
 }
 
-/// Checks the id in a principal's SUBSCRIBE.
+/// Checks that a principal may subscribe under this framework id.
 pub(super) fn check_subscribe(
     leader: &LeaderState,
     registry: &Registry,

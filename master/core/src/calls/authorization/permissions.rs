@@ -1,4 +1,5 @@
-//! The effective permissions of a caller.
+//! The effective permissions of a caller. An unauthenticated caller (`Caller::Unknown`) has all permissions unless the
+//! cluster requires authentication (`Access::is_closed`).
 
 use proffer_proto::access::{Principal, Right};
 use proffer_proto::permissions::framework_roles;
@@ -51,8 +52,9 @@ impl<'a> Permissions<'a> {
         self.satisfies(|principal| principal.grants.may_all(right))
     }
 
-    /// Returns true if a framework's principal has the caller's name. The name may have belonged to another principal
-    /// before, so the caller also needs `run` for the role concerned.
+    /// Returns true if the caller has this principal name, and has the `run` permission for some role. The name may
+    /// have belonged to another principal before, so callers of this function must also check the `run` permission for
+    /// the role concerned.
     pub fn owns(&self, principal: &str) -> bool {
         self.satisfies(|caller| caller.name == principal && caller.grants.has(Right::Run))
     }

@@ -9,18 +9,19 @@ pub const WITHOUT_CREDENTIAL: &str = "this call needs a credential: set PROFFER_
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RequiredPermission {
-    /// None: unauthenticated callers are allowed.
-    Nothing,
-    /// Any credential.
-    Known,
-    /// The permission for at least one role, or an own framework. The response is filtered.
-    Some(Right),
+    /// No permission: unauthenticated callers are allowed.
+    Public,
+    /// Any valid credential.
+    Authenticated,
+    /// The permission for at least one role, or ownership of a framework. The response is filtered to what the caller
+    /// may see.
+    AnyRole(Right),
     /// The `metrics` permission, or any permission that can list something.
     Metrics,
     /// The permission for every role that the call names.
-    Each(Right),
-    /// Like `Each`, but not needed for the caller's own framework.
-    EachOrOwn(Right),
+    EachRole(Right),
+    /// Like `EachRole`, but the owner of the framework that the call names needs no permission.
+    EachRoleOrOwner(Right),
     /// A cluster-wide permission.
     Cluster(Right),
     /// The `run` permission for each of the framework's roles and users.
@@ -29,10 +30,11 @@ pub enum RequiredPermission {
     Stream,
     /// Read or write access to a namespace of the framework state.
     State(Right),
-    /// Depends on the call in the request.
-    Content,
+    /// The permission depends on the call in the request body, so the handler checks it.
+    PerCall,
     /// The certificate of another master.
     Master,
+    /// The certificate of an agent.
     Agent,
 }
 

@@ -47,7 +47,7 @@ pub(crate) fn authorize_info(step: &Step<'_>, caller: &Caller, info: &mut Framew
     let within = |rejection: Rejection| rejection.within("framework_info");
     match info.principal() {
         "" => info.principal = Some(name.to_string()),
-        role_name if role_name == &**name => {}
+        stated if stated == &**name => {}
         other => {
             let problem = format!("is {other:?}, but the credential belongs to {name}");
             let rejection = Rejection::new("principal", problem, format!("{name:?}, or none"));
@@ -56,7 +56,8 @@ pub(crate) fn authorize_info(step: &Step<'_>, caller: &Caller, info: &mut Framew
     }
     check_roles(principal, info).map_err(within)?;
     let registered = info.id.as_ref().and_then(|id| step.registry.frameworks.get(id));
-    // A known framework keeps its original user. Each launch is checked separately.
+    // A registered framework keeps its original user, so only a new framework's user is checked here. The user of each
+    // task is checked at its launch.
     if registered.is_none() {
         if info.user.is_empty() {
             info.user = principal.grants.default_user().to_owned();

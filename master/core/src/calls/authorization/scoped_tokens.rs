@@ -1,5 +1,6 @@
-//! Authorization of scoped tokens (`Pass` in the API), which give a caller access to one agent. The transport signs
-//! them.
+//! Authorization of *scoped tokens*: short-lived tokens that let a caller use the API of one agent, for example to read
+//! a task's logs. The API calls such a token a `Pass`. This module only decides whether to issue it; the gRPC server
+//! then signs it.
 
 use std::collections::BTreeSet;
 
@@ -19,8 +20,8 @@ use crate::state::registry::Registry;
 use crate::state::slots::FrameworkSlot;
 use crate::state::step::Step;
 
-/// Authorizes a request for a scoped token. The response names the agent's certificate if the caller needs a token
-/// there.
+/// Authorizes a request for a scoped token. For an authenticated caller, the response contains the id of the agent's
+/// certificate (`credential`), which identifies the agent that the token is for.
 pub(super) fn check(
     leader: &LeaderState,
     step: &Step<'_>,
@@ -34,7 +35,8 @@ pub(super) fn check(
     Ok(build_response(caller, agent))
 }
 
-/// Like `check`, on a follower, which knows no tasks. Returns `None` if only the leader can decide.
+/// Like `check`, but on a follower. A follower knows no tasks, so it returns `None` if the decision needs them and only
+/// the leader can make it.
 pub(crate) fn check_on_follower(
     registry: &Registry,
     caller: &Caller,
@@ -52,14 +54,15 @@ pub(crate) fn check_on_follower(
 fn build_response(caller: &Caller, agent: &wire::Agent) -> PassAnswer {
     PassAnswer {
         token: None,
-        // An unauthenticated caller needs no token: agents admit it while authentication is not required.
+        // Omit the certificate id for an unauthenticated caller, which gets no token. Agents admit such a caller as
+        // long as the cluster does not require authentication.
         credential: agent.credential.clone().filter(|_| !caller.is_unknown()),
     }
 }
 
 fn find_agent<'a>(registry: &'a Registry, request: &PassRequest) -> Result<&'a wire::Agent, Answer> {
-    let active = registry.agents.get(&AgentId::from(&*request.agent_id));
-    active.map(|agent| &**agent).ok_or_else(|| {
+    let stored = registry.agents.get(&AgentId::from(&*request.agent_id));
+    stored.map(|agent| &**agent).ok_or_else(|| {
         let problem = format!("is {:?}, which is not an agent of this cluster", request.agent_id);
         let accepted = "an id that \"proffer agents\" lists";
         Answer::Rejected(Rejection::new("pass.agent_id", problem, accepted))
@@ -88,7 +91,8 @@ fn is_granted_everywhere(registry: &Registry, caller: &Caller, request: &PassReq
     }
 }
 
-/// Checks the permission for the roles of one executor, or else for every role of the framework.
+/// Checks the permission for the roles of the executor that the request names. Without an executor, the caller needs
+/// the permission for every role of the framework.
 fn check_scope(leader: &LeaderState, step: &Step<'_>, caller: &Caller, request: &PassRequest) -> Result<(), Answer> {
     let (registry, right) = (step.registry, request.right());
     let Some(id) = request.framework_id.as_deref().map(FrameworkId::from) else {
@@ -114,7 +118,8 @@ fn check_scope(leader: &LeaderState, step: &Step<'_>, caller: &Caller, request: 
         false => target.check(right, roles.iter().map(String::as_str)),
     };
     checked.map_err(|denial| match denial {
-        // The agent has not reported its tasks since the election. Clients retry after this response.
+        // The agent has not reported its tasks since the election, so the executor may exist. `NotLeader` makes the
+        // client retry.
         Denial::HiddenRole if agent.phase == Phase::Recovered => Answer::NotLeader,
         Denial::HiddenRole => {
             let problem = format!("is {executor:?}, which is not a task or executor of the framework");

@@ -31,7 +31,8 @@ pub(super) fn may_use(access: &Access, caller: &Caller, keys: Keys<'_>) -> Resul
     permit(access, caller, need).map_err(Answer::from)
 }
 
-/// Returns true if the caller may store, list and remove a secret: with `run` for its role, or as an administrator.
+/// Returns true if the caller may store, list and remove a secret. That requires the `run` permission for the secret's
+/// role, or the `admin` permission.
 pub(crate) fn is_managed_by(permissions: Permissions<'_>, name: &str) -> bool {
     permissions.has(Right::Admin) || role_of(name).is_some_and(|role| role != ALL && permissions.may(Right::Run, role))
 }
@@ -56,7 +57,8 @@ pub(crate) fn check_executor(step: &Step<'_>, role: &str, executor: &mut Executo
     checked
 }
 
-/// A secret of another role gets the same rejection as a missing one.
+/// Stores a rejection in `checked` if a task in `role` may not use the secret. A secret of another role gets the same
+/// rejection as a missing secret, so that its existence is not revealed.
 fn check(step: &Step<'_>, role: &str, secret: &Secret, checked: &mut Result<(), Rejection>) {
     let Some(name) = name_of(secret).filter(|_| checked.is_ok()) else {
         return;

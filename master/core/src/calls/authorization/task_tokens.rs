@@ -1,4 +1,5 @@
-//! Authorization of task tokens, which give a scheduler's tasks access to some keys of the framework state.
+//! Authorization of *task tokens*. A scheduler requests such a token for its tasks, to give them access to some keys of
+//! the framework state, the key-value store in the masters.
 
 use proffer_proto::Rejection;
 use proffer_proto::access::{Right, TaskAccess};

@@ -13,7 +13,8 @@ use crate::state::time::Timestamp;
 /// Callers last seen longer ago are not listed.
 const RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Returns the unauthenticated frameworks and agents of the last day, plus the other callers in `seen`.
+/// Returns the unauthenticated frameworks and agents of the last day. `seen` lists the other unauthenticated callers,
+/// which the servers have recorded, and is appended.
 pub(super) fn list(leader: &LeaderState, step: &Step<'_>, seen: &[UnknownCaller]) -> Vec<UnknownCaller> {
     let now = step.now;
     let frameworks = leader.frameworks.iter().filter_map(|(_, framework)| {

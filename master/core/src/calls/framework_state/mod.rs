@@ -2,8 +2,8 @@
 //!
 //! | call | how it works |
 //! |---|---|
-//! | write | Validated, then proposed. Its condition is evaluated when it is applied, so all masters agree. The response follows |
-//! | read | Waits until the group confirms that this master was the leader after the read arrived. Then served from the registry |
+//! | write | Validated, then proposed. Its expected version is checked when it is applied, so all masters agree on the result |
+//! | read | Waits until a majority of masters confirms that this master is still the leader, and is then served from the registry |
 //! | watch | Starts as a read, and then reports every applied write |
 
 mod limits;
@@ -100,13 +100,13 @@ fn check(registry: &crate::state::registry::Registry, call: wire::Call) -> Resul
     checked.map(|()| (call.namespace, body))
 }
 
-/// Returns true if the change may be committed without a proposal from the core, because no leader state is derived
-/// from it.
+/// Returns true if the leader can apply this change although it did not propose it, because no leader state is derived
+/// from the change.
 pub(crate) fn is_independent(change: &registry::Change) -> bool {
     match &change.body {
         Some(Body::PutMember(_) | Body::RemoveMember(_) | Body::RaiseLevel(_) | Body::WriteState(_)) => true,
         Some(Body::SetAccess(_) | Body::SetPrincipals(_) | Body::SpendToken(_) | Body::RevokeCredential(_)) => true,
-        // An empty change only carries an event.
+        // An empty `ForgetCompleted` changes nothing. It is used to record an event in the history.
         Some(Body::ForgetCompleted(forget)) => *forget == registry::ForgetCompleted::default(),
         _ => false,
     }

@@ -1,7 +1,8 @@
-//! Linearizable reads.
+//! Linearizable reads of the framework state.
 //!
-//! A leadership check that started before a read arrived proves nothing for it. So all reads that arrive during one
-//! check share the next.
+//! A read is served only after a *leadership check*, in which a majority of masters confirms that this master is still
+//! the leader. The check must start after the read arrived. So all reads that arrive during one check wait together for
+//! the next check.
 
 use proffer_proto::state::answer::Body;
 use proffer_proto::{secrets, state as wire};
@@ -27,7 +28,7 @@ pub(super) enum Read {
 pub(super) struct Reads {
     /// The check in progress, and the reads that it covers.
     in_flight: Option<(ReadId, Vec<Read>)>,
-    /// The reads that arrived after it started.
+    /// The reads that arrived after that check started, and wait for the next one.
     next: Vec<Read>,
 }
 

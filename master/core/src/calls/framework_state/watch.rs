@@ -1,4 +1,5 @@
-//! Watches: the current keys under a prefix, followed by every change in the order of application.
+//! Watches of the framework state. A watch is a stream that sends the current entries under a key prefix, and then
+//! every change to them, in log order.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -118,7 +119,7 @@ pub(super) fn send_initial(leader: &mut LeaderState, step: &mut Step<'_>, reques
 }
 
 pub(crate) fn on_stream_closed(leader: &mut LeaderState, stream: StreamId) {
-    leader.access.forget(stream);
+    leader.access.remove_stream(stream);
     let watches = &mut leader.state.watches;
     match watches.streams.get_mut(&stream) {
         Some(watch) if !watch.started => watch.ended = true,

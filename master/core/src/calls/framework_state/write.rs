@@ -1,8 +1,8 @@
 //! Writes to the framework state, and enforcement of its size limit.
 //!
-//! The possible growth of pending writes counts as used, so the limit holds whichever of them succeed. A write that
-//! replaces an entry counts only the difference. If another write to the same key is pending, the replaced size is
-//! unknown, so the whole entry counts.
+//! The bytes that pending writes may add count as used, so the limit holds no matter which of those writes succeed. A
+//! write that replaces an entry counts only the difference in size. If another write to the same key is pending, the
+//! size of the replaced entry is unknown, so the whole new entry counts.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

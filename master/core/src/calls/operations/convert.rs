@@ -21,7 +21,7 @@ pub(crate) enum Requester<'a> {
     Operator,
 }
 
-/// Returns true if the operation converts resources, as opposed to launching tasks.
+/// Returns true if the operation changes reservations or volumes, as opposed to launching tasks.
 pub(crate) fn is_conversion(operation: &Operation) -> bool {
     matches!(
         operation.r#type(),
@@ -29,7 +29,8 @@ pub(crate) fn is_conversion(operation: &Operation) -> bool {
     )
 }
 
-/// Validates an operation and returns its conversion. `volumes` are the agent's existing volumes, by role and id.
+/// Validates an operation and returns its *conversion*: the resources that it consumes and those that it produces.
+/// `volumes` are the agent's existing volumes, by role and id.
 ///
 /// # Errors
 /// The field path is relative to the operation.
