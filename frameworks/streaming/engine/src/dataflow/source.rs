@@ -400,9 +400,7 @@ impl SourceVertex {
     /// Notifies the splits of the positions that the snapshot of `epoch` has committed.
     pub(super) fn committed(&mut self, epoch: u64) {
         for split in &mut self.splits {
-            let count = split
-                .uncommitted
-                .partition_point(|(uncommitted, _)| *uncommitted <= epoch);
+            let count = split.uncommitted.partition_point(|(stored_in, _)| *stored_in <= epoch);
             if let (Some((_, position)), Some(split)) = (split.uncommitted.drain(..count).next_back(), &mut split.split)
             {
                 split.committed(&position);

@@ -1,4 +1,5 @@
-//! Decoding of a line-based file or stream into batches, with title and header lines.
+//! Decoding of a line-based file or stream into batches. It skips the leading title lines (the option `skip_rows`), and
+//! reads the header line.
 
 use super::{Batcher, DecodeError, Decoding, LinePosition, Lines};
 use crate::read_result::ReadResult;
@@ -11,7 +12,7 @@ pub struct LineReader {
     batcher: Batcher,
     /// The number of leading lines to skip (`skip_rows`).
     lines_to_skip: u64,
-    /// True until the header has been read.
+    /// True while a header line is still expected.
     header: bool,
 }
 
@@ -59,7 +60,7 @@ impl LineReader {
         Ok(count)
     }
 
-    /// Flushes the buffered rows as a batch. Call it before a read returns.
+    /// Flushes the buffered rows into `result` as a batch. A source must call this before its read returns.
     pub fn finish(&mut self, result: &mut ReadResult) {
         self.batcher.finish(result);
     }

@@ -1,7 +1,7 @@
 //! Line splitting for byte streams that arrive in arbitrary chunks, in bounded memory.
 //!
 //! In CSV, a newline inside quotes does not end a record. A multi-line record with invalid quoting is returned line by
-//! line, so an unclosed quote costs one line and not the rest of the stream.
+//! line, so an unclosed quote loses one line and not the rest of the stream.
 //!
 //! Lines end with LF or CRLF, or with CR if the start of the stream has only CRs.
 
@@ -26,7 +26,7 @@ pub enum Piece<'a> {
 pub struct LinePosition {
     /// The byte offset from the start of the stream.
     pub offset: u64,
-    /// True inside an oversized line, whose rest is skipped.
+    /// True if the position is inside an oversized line, whose rest must be skipped.
     pub skipping: bool,
     /// The number of preceding newlines, if known.
     pub newlines: Option<u64>,
@@ -55,12 +55,13 @@ impl fmt::Display for LinePosition {
 pub struct Lines {
     /// The CSV dialect, if fields can be quoted.
     quotes: Option<csv::Dialect>,
-    /// True if `ends_with_cr` is detected from the start of the stream.
+    /// True if the line ending is detected from the start of the stream. `ends_with_cr` holds the result.
     detects_cr: bool,
     ends_with_cr: bool,
     line_bytes_max: usize,
     buffer: Vec<u8>,
-    /// The next line starts at `start`, has been scanned up to `scanned`, and the data ends at `end`.
+    /// Offsets in `buffer`: the next line starts at `start`, it has been scanned up to `scanned`, and the data ends at
+    /// `end`.
     start: usize,
     scanned: usize,
     end: usize,
@@ -69,7 +70,7 @@ pub struct Lines {
     skipping: bool,
     ended: bool,
     offset: u64,
-    /// The number of newlines passed. It is the line number only if `is_counted`.
+    /// The number of newlines consumed. It counts from the start of the stream only if `is_counted`.
     newlines: u64,
     is_counted: bool,
 }
@@ -79,10 +80,10 @@ pub struct Lines {
 struct QuoteState {
     /// True if the scan position is inside quotes.
     in_quotes: bool,
-    /// The offset in the line after the last closing quote, where another quote is an escaped one. Initially zero,
-    /// where a quote also opens a field.
-    closed: usize,
-    /// The number of quoted newlines, and the offset of the first in the line.
+    /// The offset in the line just after the last closing quote. A quote at this offset is an escaped quote. The
+    /// initial value is zero, because a quote at the start of a line opens a field.
+    last_quote_end: usize,
+    /// The number of newlines inside quotes, and the offset of the first such newline in the line.
     newlines: u64,
     first_newline: usize,
 }
@@ -99,7 +100,8 @@ impl Lines {
         }
     }
 
-    /// The start of the next line or, inside an oversized line, the current position.
+    /// The position from which reading can resume: the start of the next line or, inside an oversized line, the current
+    /// position.
     #[inline]
     pub fn mark(&self) -> LinePosition {
         LinePosition {
@@ -264,13 +266,13 @@ impl Lines {
             let line_offset = index - self.start;
             if rest[found] == quote {
                 if self.quoted.in_quotes {
-                    (self.quoted.in_quotes, self.quoted.closed) = (false, line_offset + 1);
+                    (self.quoted.in_quotes, self.quoted.last_quote_end) = (false, line_offset + 1);
                 } else {
                     self.quoted.in_quotes =
-                        line_offset == self.quoted.closed || dialect.opens(&self.buffer[self.start..index]);
+                        line_offset == self.quoted.last_quote_end || dialect.opens(&self.buffer[self.start..index]);
                 }
             } else if !self.quoted.in_quotes {
-                self.quoted.closed = 0;
+                self.quoted.last_quote_end = 0;
                 return Some(index);
             } else {
                 if self.quoted.newlines == 0 {

@@ -106,7 +106,7 @@ impl Records {
     }
 }
 
-/// The declared columns of a source, and the projection of them that the job uses.
+/// The `declared` columns of a source, and the subset of them that the job uses (`wanted`).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Columns {
     declared: SchemaRef,

@@ -1,7 +1,8 @@
 //! Debezium's placeholder for a large (TOASTed) value that an update did not change.
 //!
-//! The connector has a form of it for each type. The decoder finds any of them ([`is_in_json`]) and writes the form of the
-//! declared type ([`write_json`]), which operators then find in columns ([`rows`]).
+//! The placeholder has a different form for each database type. The decoder recognizes any form ([`is_in_json`]), and
+//! writes the form of the column's declared type ([`write_json`]). Operators later find it in the decoded columns
+//! ([`rows`]), and substitute the previous value.
 
 use arrow_array::Array;
 use arrow_array::cast::AsArray;
@@ -11,7 +12,7 @@ use arrow_buffer::BooleanBuffer;
 use crate::batch::DataType;
 use crate::encoding::text;
 
-/// The default of the connector's `unavailable.value.placeholder`.
+/// The default of Debezium's setting `unavailable.value.placeholder`.
 pub(crate) const PLACEHOLDER: &str = "__debezium_unavailable_value";
 
 const AS_NUMBERS: &str =
@@ -59,7 +60,7 @@ fn as_json(data_type: &DataType) -> Option<String> {
     }
 }
 
-/// In an array of these types, each byte of the placeholder is an element.
+/// Returns true if, in an array with this element type, each byte of the placeholder becomes one element.
 fn is_byte_element(element: &DataType) -> bool {
     matches!(
         element,

@@ -1,5 +1,6 @@
-//! Changelog consolidation in front of a sink. An insertion and a deletion of the same row within an epoch cancel out.
-//! A deletion and an insertion with the same key become an update.
+//! Consolidation of a changelog (a stream of row insertions and deletions) in front of a sink. An insertion and a
+//! deletion of the same row within one *epoch*, the interval between two snapshots, cancel out. A deletion and an
+//! insertion with the same key become an update.
 //!
 //! [`AdjacentConsolidator`] needs the changes of a key to be adjacent, and does not buffer. [`BufferedConsolidator`] buffers until the end of
 //! the epoch. Neither has state between epochs.
@@ -20,12 +21,13 @@ use crate::operators::{Operator, OperatorError, Output};
 /// The number of rows to emit before yielding to other operators.
 const ROWS_PER_CALL: usize = 32 * ROWS_MAX;
 
-/// Encodes rows in the row format, with the key as a prefix.
+/// Encodes rows in Arrow's row format, with the key as a prefix. `all` is the format of a whole row, and `count` is the
+/// number of key columns.
 #[derive(Debug)]
 struct KeyedRowFormat {
-    /// The key columns, then the others.
+    /// The indices of the key columns, followed by those of the other columns.
     columns: Vec<usize>,
-    /// `None` if the key is empty.
+    /// The format of the key alone; `None` if the key is empty.
     key: Option<RowFormat>,
     all: RowFormat,
     count: usize,

@@ -1,6 +1,6 @@
 //! Deduplication: emits the first row of each key at once, and stores only the keys.
 //!
-//! The stored state is:
+//! A snapshot has one block that is common to all keys, and blocks for each key group (a range of key hashes):
 //!
 //! ```text
 //! common block:    format version u8 (1)
@@ -35,9 +35,10 @@ pub struct FirstRows {
     /// The input columns to emit.
     columns: Vec<usize>,
     /// True if a row number column is appended. It is always 1.
-    number: bool,
+    with_row_number: bool,
     groups: Groups,
-    /// The time at which each key was first seen. A key that has expired is emitted again.
+    /// The time at which each key was first seen, indexed by the key's number in `groups` (its slot). After a key has
+    /// expired, its next row is emitted again.
     first_seen: Vec<u32>,
     /// The slots that changed since the last snapshot.
     changed: Vec<u32>,
@@ -48,14 +49,14 @@ pub struct FirstRows {
 }
 
 impl FirstRows {
-    /// Creates the operator. `schema` has `columns` of the input and, with `number`, the row number 1. A key expires
-    /// `ttl_ms` after its first row.
+    /// Creates the operator. `schema` has the input's `columns` and, if `with_row_number`, the row number 1. A key
+    /// expires `ttl_ms` after its first row.
     pub fn new(
         input: &SchemaRef,
         schema: SchemaRef,
         keys: &[usize],
         columns: Vec<usize>,
-        number: bool,
+        with_row_number: bool,
         ttl_ms: Option<i64>,
     ) -> FirstRows {
         let key_types = types_of(input, keys);
@@ -65,7 +66,7 @@ impl FirstRows {
             groups: Groups::new(&key_types),
             key_types,
             columns,
-            number,
+            with_row_number,
             first_seen: Vec::new(),
             changed: Vec::new(),
             expired_count: 0,
@@ -135,7 +136,7 @@ impl Operator for FirstRows {
             false => batch,
         };
         let mut columns = columns_of(&first, &self.columns);
-        if self.number {
+        if self.with_row_number {
             columns.push(Arc::new(Int64Array::from(vec![1; first.num_rows()])));
         }
         output.emit(RecordBatch::try_new(Arc::clone(&self.schema), columns).map_err(OperatorError::arrow)?);

@@ -1,6 +1,7 @@
-//! Materializes a changelog, and emits its final rows at the end of the input.
+//! Materializes a changelog (a stream of row insertions and retractions), and emits the remaining rows at the end of
+//! the input.
 //!
-//! The stored state is:
+//! A snapshot has one block that is common to all keys, and blocks for each key group (a range of key hashes):
 //!
 //! ```text
 //! common block:    format version u8 (1)
@@ -35,7 +36,7 @@ struct RowState {
 pub struct FinalRows {
     schema: SchemaRef,
     /// The columns by which the input is partitioned.
-    route: Vec<usize>,
+    partition_columns: Vec<usize>,
     format: RowFormat,
     rows: HashMap<Box<[u8]>, RowState>,
     /// True once the rows are emitted. The next snapshot then drops them.
@@ -45,12 +46,13 @@ pub struct FinalRows {
 }
 
 impl FinalRows {
-    /// Creates the operator. It emits rows of `schema`, and its input is partitioned by the columns `route`.
-    pub fn new(schema: SchemaRef, route: Vec<usize>) -> FinalRows {
+    /// Creates the operator. It emits rows of `schema`, and its input is partitioned among the workers by
+    /// `partition_columns`.
+    pub fn new(schema: SchemaRef, partition_columns: Vec<usize>) -> FinalRows {
         FinalRows {
             format: RowFormat::for_schema(&schema),
             schema,
-            route,
+            partition_columns,
             rows: HashMap::new(),
             is_emitted: false,
             bytes: 0,
@@ -91,7 +93,7 @@ impl FinalRows {
 
 impl Operator for FinalRows {
     fn batch(&mut self, _: usize, batch: RecordBatch, _: &mut Output) -> Result<(), OperatorError> {
-        key::hashes(&batch, &self.route, &mut self.hashes);
+        key::hashes(&batch, &self.partition_columns, &mut self.hashes);
         let (batch, operations) = changes::split(batch);
         let rows = self.format.rows(batch.columns());
         for (index, row) in rows.iter().enumerate() {

@@ -14,7 +14,8 @@ use crate::options::OptionError;
 pub(in crate::format) struct JsonDecoder {
     rows: BatchBuilder,
     names: ColumnLookup,
-    /// The member sequence of an earlier record. Most records repeat it, which allows a fast path.
+    /// The sequence of members in an earlier record. Most records repeat this sequence, so the decoder first tries to
+    /// match it byte for byte, without looking up names.
     shape: Vec<Member>,
     /// The number of mismatching records since `shape` was learned.
     mismatches: u32,
@@ -24,13 +25,13 @@ pub(in crate::format) struct JsonDecoder {
 
 #[derive(Debug)]
 struct Member {
-    /// The exact bytes between the previous value and this one: `,"name":`.
+    /// The exact bytes between the previous value and this member's value: `,"name":`.
     prefix: Box<[u8]>,
-    /// The column that it maps to.
+    /// The column that the member maps to.
     column: NameMatch,
 }
 
-/// The shape is relearned after this many mismatches.
+/// After this many records that do not match it, the `shape` is learned again from the next record.
 const MISMATCHES_MAX: u32 = 64;
 /// The maximum number of members in a shape.
 const MEMBERS_MAX: usize = 1_024;
@@ -39,7 +40,7 @@ enum RecordError {
     Malformed,
     NotUtf8,
     NotObject,
-    /// The column cannot hold the value.
+    /// The column with this index cannot hold the value.
     Mistyped(usize),
     Null(usize),
     Missing(DecodeError),
@@ -76,7 +77,8 @@ impl JsonDecoder {
         let is_learning = self.shape.is_empty();
         let (mut expected, mut matches_shape) = (0, true);
         loop {
-            // Members may be missing, but only the first begins with the brace.
+            // Up to two expected members may be missing, so try the next three. Only the first member's prefix has the
+            // opening brace.
             let lookahead_end = if expected == 0 { 1 } else { expected + 3 };
             let matched = (expected..lookahead_end.min(self.shape.len()))
                 .find(|index| !is_learning && scanner.consume(&self.shape[*index].prefix));

@@ -1,4 +1,5 @@
-//! The [`Accumulator`] trait, with COUNT and the append-only SUM, MIN and MAX.
+//! The [`Accumulator`] trait, which computes an aggregate function. This file also has the accumulators for COUNT, and
+//! for SUM, MIN and MAX over append-only input.
 
 use std::any::Any;
 use std::fmt;
@@ -22,13 +23,16 @@ use crate::batch::{DataType, TimeUnit};
 use crate::plan::{Aggregate, Function, Statistic};
 use crate::state::codec::{Reader, put_bytes};
 
-/// The state of one aggregate function for many groups. A slot is the index of a group.
+/// The state of one aggregate function for all groups of a GROUP BY. Groups are numbered from 0, and the number of a
+/// group is its *slot*.
 pub(crate) trait Accumulator: Any + fmt::Debug {
     /// Sets the number of groups. New groups are empty.
     fn resize(&mut self, groups: usize);
-    /// Adds each row to the group in its slot. Skips rows that are filtered out or have a NULL argument.
+    /// Adds each row to its group: `slots` has one slot per row. Skips rows that are filtered out or have a NULL
+    /// argument.
     fn update(&mut self, slots: &[u32], rows: &AccumulatorInput<'_>);
-    /// Merges group `from` of another accumulator of the same aggregate into `slot`.
+    /// Merges the group in slot `from` of `other` into the group in `slot`. Both accumulators must be for the same
+    /// aggregate.
     fn merge(&mut self, slot: usize, other: &dyn Accumulator, from: usize);
     /// Computes the results of the groups in `slots`.
     fn finish(&self, slots: &[u32]) -> ArrayRef;

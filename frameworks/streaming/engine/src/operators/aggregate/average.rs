@@ -1,4 +1,5 @@
-//! AVG over append-only input.
+//! The accumulator for AVG over append-only input. It keeps one state for each group of a GROUP BY, indexed by the
+//! group's number (its *slot*).
 
 use std::sync::Arc;
 
@@ -13,7 +14,8 @@ pub(super) struct Average {
     groups: Vec<Group>,
 }
 
-/// The mean is stored beside the sum: after a restore, a retraction must repeat the last result bit for bit.
+/// The state of one group. The mean is stored beside the sum, because after a restore the operator must retract exactly
+/// the result that it last emitted, bit for bit.
 #[derive(Debug, Default, Clone, Copy)]
 struct Group {
     count: u64,
@@ -79,7 +81,7 @@ impl Accumulator for Average {
     fn deserialize(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
         let count = reader.u64()?;
         let (mean, stored) = (f64::from_bits(reader.u64()?), f64::from_bits(reader.u64()?));
-        // Older versions stored squared deviations instead of the sum, and never read them for AVG.
+        // Older versions stored the squared deviations in the place of the sum, but never used them for AVG.
         let is_sum = stored / count as f64 == mean;
         let sum = if is_sum { stored } else { mean * count as f64 };
         self.groups[slot] = Group { count, mean, sum };

@@ -1,9 +1,12 @@
-//! Local pre-aggregation (a combiner). It merges rows with equal keys before the exchange, which reduces traffic and
-//! spreads the load of a hot key.
+//! Local pre-aggregation (a combiner). It merges rows with equal keys before they are sent to the worker that owns the
+//! key. That reduces traffic, and spreads the load of a hot key.
 //!
-//! A slice is flushed before the watermark passes the end of any of its windows, and at the end of each epoch, so there
-//! is no state to snapshot. Rows behind the local watermark pass through, because only the owner of their key knows
-//! whether they are late. All rows pass through for a while if combining did not reduce them enough.
+//! Rows are aggregated per *slice*, a time span whose rows all belong to the same windows. A *pane* holds the groups of
+//! one slice. A pane is flushed before the watermark passes the end of any of its windows, and before each snapshot, so
+//! this operator stores no state.
+//!
+//! Rows that are older than the local watermark pass through unchanged, because only the owner of their key knows
+//! whether they are late. All rows pass through for a while if combining has not reduced them enough.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,12 +23,13 @@ use crate::plan::{Aggregate, Function};
 /// The output port of partial aggregates.
 const PARTIALS_PORT: usize = 1;
 
-/// Combining pays off from this many rows per group, measured over [`SAMPLE_ROWS`]. With more groups, they do not fit
-/// into the CPU caches either.
+/// Combining pays off only with at least this many rows per group, measured over a sample of [`SAMPLE_ROWS`] rows. With
+/// fewer, the groups also outgrow the CPU caches.
 const MIN_ROWS_PER_GROUP: u64 = 4;
 const SAMPLE_ROWS: u64 = 1 << 18;
 
-/// The backoff: this many rows pass through after an ineffective sample. It doubles each time.
+/// The number of rows that bypass the combiner after a sample has shown it to be ineffective. It doubles after each
+/// such sample.
 const BYPASS_ROWS: u64 = 1 << 22;
 const BYPASS_ROWS_MAX: u64 = 1 << 28;
 
@@ -42,7 +46,7 @@ pub(super) struct Combine {
     /// The lowest watermark at which a pane must be flushed.
     next_flush: EventTime,
     hashes: Vec<u64>,
-    /// The rows and groups flushed in the current sample.
+    /// The numbers of input rows and of groups that were flushed during the current sample.
     rows: u64,
     groups: u64,
     bypass_rows: u64,
@@ -60,7 +64,7 @@ struct PartialSlice {
 fn is_exact((aggregate, argument): &(Aggregate, Option<DataType>)) -> bool {
     match aggregate.function {
         Function::Count | Function::Min | Function::Max | Function::ApproximatePercentile(_) => true,
-        // These keep all their values, so combining saves little.
+        // DISTINCT aggregates keep all their values, so combining saves little.
         Function::Sum | Function::Statistic(_) if aggregate.distinct => false,
         Function::Sum | Function::Statistic(_) => *argument != Some(DataType::Float64),
         Function::Avg

@@ -1,4 +1,4 @@
-//! Exact SUM, MIN and MAX of DECIMALs.
+//! The accumulator for exact SUM, MIN and MAX of DECIMALs. A *slot* is the number of a group of the GROUP BY.
 
 use std::sync::Arc;
 

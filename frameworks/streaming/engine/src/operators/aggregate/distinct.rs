@@ -1,6 +1,8 @@
 //! COUNT(DISTINCT) over append-only input.
 //!
-//! Values are compared and stored in Arrow's row format. A snapshot has the number of values of each group, and then the values.
+//! Each group of the GROUP BY has a hash set of its values, in Arrow's row format. The set's table stores one `u64`, a
+//! *word*, per value: the value itself if it is short, or otherwise a reference to it. A snapshot stores the number of
+//! values of each group, and then the values.
 
 use std::fmt;
 use std::sync::Arc;
@@ -23,7 +25,7 @@ pub(super) fn new(argument: Option<&DataType>) -> Box<dyn Accumulator> {
     }
 }
 
-/// A hash table of `u64` words with linear probing. Unlike hashbrown, a lookup costs one cache miss, which can be
+/// A hash table of words, with linear probing. Unlike in hashbrown, a lookup costs only one cache miss, which can be
 /// prefetched.
 #[derive(Debug, Default)]
 struct WordTable {
@@ -35,9 +37,9 @@ struct WordTable {
 const EMPTY: u64 = 0;
 
 impl WordTable {
-    /// The first bucket to probe for a hash.
+    /// Loads the first bucket for a hash, which brings it into the CPU cache.
     #[inline]
-    fn peek(&self, hash: u64) -> u64 {
+    fn prefetch(&self, hash: u64) -> u64 {
         let mask = self.buckets.len().wrapping_sub(1);
         self.buckets.get(hash as usize & mask).copied().unwrap_or(EMPTY)
     }
@@ -84,7 +86,7 @@ trait DistinctSet: Default + fmt::Debug + 'static {
     /// The table entry for a value, or `None` if the value has the wrong type.
     fn word(value: &[u8]) -> Option<u64>;
     /// Prefetches the memory that inserting `word` will touch.
-    fn peek(&self, word: u64) -> u64;
+    fn prefetch(&self, word: u64) -> u64;
     fn insert(&mut self, word: u64, value: &[u8]);
     fn for_each(&self, visit: impl FnMut(&[u8]));
     fn len(&self) -> usize;
@@ -96,7 +98,7 @@ trait DistinctSet: Default + fmt::Debug + 'static {
     }
 }
 
-/// The first byte of a value of fixed width that is not NULL.
+/// In the row format, the first byte of a fixed-width value that is not NULL.
 const VALID: u8 = 1;
 
 /// Values of `WIDTH` bytes, stored inline in the table.
@@ -116,8 +118,8 @@ impl<const WIDTH: usize> DistinctSet for FixedWidthSet<WIDTH> {
     }
 
     #[inline]
-    fn peek(&self, word: u64) -> u64 {
-        self.table.peek(hash_number(word))
+    fn prefetch(&self, word: u64) -> u64 {
+        self.table.prefetch(hash_number(word))
     }
 
     #[inline]
@@ -171,8 +173,8 @@ impl DistinctSet for VariableWidthSet {
     }
 
     #[inline]
-    fn peek(&self, word: u64) -> u64 {
-        self.table.peek(hash_of_string(word)) ^ u64::from(self.buffer.last().copied().unwrap_or(0))
+    fn prefetch(&self, word: u64) -> u64 {
+        self.table.prefetch(hash_of_string(word)) ^ u64::from(self.buffer.last().copied().unwrap_or(0))
     }
 
     #[inline]
@@ -236,8 +238,8 @@ impl<S: DistinctSet> Accumulator for CountDistinct<S> {
         });
         for words in words.chunks(PREFETCHED_ROWS) {
             // Prefetch: no branch depends on these loads, so their cache misses overlap.
-            let peeked = words.iter().map(|&(slot, word, _)| self.sets[slot].peek(word));
-            std::hint::black_box(peeked.fold(0, u64::wrapping_add));
+            let prefetched = words.iter().map(|&(slot, word, _)| self.sets[slot].prefetch(word));
+            std::hint::black_box(prefetched.fold(0, u64::wrapping_add));
             for &(slot, word, value) in words {
                 self.sets[slot].insert(word, value);
             }

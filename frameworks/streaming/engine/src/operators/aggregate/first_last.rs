@@ -1,4 +1,5 @@
-//! FIRST_VALUE, LAST_VALUE and NTH_VALUE over append-only input.
+//! The accumulators for FIRST_VALUE, LAST_VALUE and NTH_VALUE over append-only input. A *slot* is the number of a group
+//! of the GROUP BY.
 
 use arrow_array::cast::AsArray;
 use arrow_array::types::TimestampMillisecondType;
@@ -10,7 +11,8 @@ use crate::operators::groups::RowFormat;
 use crate::plan::Function;
 use crate::state::codec::{Reader, put_bytes};
 
-/// Splits ROW(time, value) into its columns. A NULL time is replaced by one that loses every comparison.
+/// Splits an argument of the form ROW(time, value) into its columns. A NULL time is replaced by the earliest time if
+/// the `last` value is wanted, and otherwise by the latest, so that it never wins.
 pub(super) fn times_and_values(argument: &ArrayRef, last: bool) -> (Int64Array, &ArrayRef) {
     let rows = argument.as_struct();
     let missing = if last { i64::MIN } else { i64::MAX };
@@ -19,7 +21,8 @@ pub(super) fn times_and_values(argument: &ArrayRef, last: bool) -> (Int64Array, 
     (times, rows.column(1))
 }
 
-/// The value with the least or the greatest time. Ties go to the first or the last arrival.
+/// Keeps the value with the earliest time or, if `last`, with the latest. Among equal times, the first or the last row
+/// to arrive wins.
 #[derive(Debug)]
 pub(super) struct FirstOrLast {
     last: bool,

@@ -1,11 +1,12 @@
 //! Grouped aggregation over tumbling, hopping and processing-time windows, or without a window.
 //!
 //! A window fires when the watermark reaches its last millisecond. Late rows go unchanged to output 1. During the
-//! allowed lateness, a window still accepts rows, and emits its result again for them. If the output schema has
-//! [`changes::OPERATION`], the old result is retracted first.
+//! allowed lateness, a window still accepts rows, and emits its result again after each. If the output is a changelog
+//! (it has the column [`changes::OPERATION`]), the old result is retracted first.
 //!
-//! State is kept by slice ([`slices`]) and written by key group. Snapshots include the watermark, so a restored
-//! operator does not repeat results, however low its own watermark starts.
+//! Rows are aggregated per *slice*, a time span whose rows all belong to the same windows; see [`slices`]. A *pane*
+//! holds the groups of one slice. Snapshots include the watermark, so a restored operator does not repeat results,
+//! although its own watermark starts again from the beginning.
 
 pub(super) mod accumulator;
 mod average;
@@ -54,7 +55,7 @@ use crate::state::{Part, Writer};
 /// The assignment of rows to slices.
 #[derive(Debug, Clone, Copy)]
 enum Slicing {
-    /// By event time.
+    /// By the event time in the column `time`.
     Event { time: usize, slices: Slices },
     /// By processing time.
     Clock { slices: Slices },
@@ -84,7 +85,7 @@ pub struct WindowAggregate {
     hashes: Vec<u64>,
     /// True for an aggregate without GROUP BY, which emits one row even for empty input.
     is_scalar: bool,
-    /// True if this worker owns that single group, and it has not been emitted yet.
+    /// True if this worker owns the single group of such an aggregate, and the result has not been emitted yet.
     owns_scalar_group: bool,
 }
 

@@ -1,5 +1,5 @@
-//! Retractable aggregates that keep a sorted multiset of each group's values: MIN, MAX, percentiles, DISTINCT and
-//! others.
+//! Aggregates that support retractions by keeping a sorted multiset of each group's values: MIN, MAX, percentiles,
+//! DISTINCT aggregates and others. A *slot* is the number of a group of the GROUP BY.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,13 +11,14 @@ use arrow_buffer::i256;
 
 use super::accumulator::{self, Accumulator, AccumulatorInput, digits, downcast};
 use super::first_last::times_and_values;
-use super::statistic::{ratio, unit_of};
+use super::statistic::{ratio, scale_factor};
 use crate::batch::DataType;
 use crate::operators::groups::{RowFormat, canonical_doubles};
 use crate::plan::Aggregate;
 use crate::state::codec::{Reader, put_bytes};
 
-/// The denominator of a percentile's fraction, so that 0.7 is exactly seven tenths and not the nearest DOUBLE.
+/// A percentile's fraction is rounded to a multiple of 1 / `FRACTION_SCALE`, so that 0.7 is exactly seven tenths and
+/// not the nearest DOUBLE.
 const FRACTION_SCALE: i128 = 1_000_000_000_000_000;
 
 /// The function computed from the multiset.
@@ -26,15 +27,16 @@ pub(super) enum MultisetFunction {
     Count,
     /// The least value. A ROW whose first field is NULL is skipped.
     Least,
-    /// The greatest value, with the same rule for ROWs.
+    /// The greatest value. A ROW whose first field is NULL is skipped.
     Greatest,
     Any,
-    /// The value with the least or the greatest time. Ties go to the least or the greatest value.
+    /// The value with the earliest time or, if `last`, with the latest. Among equal times, the least or the greatest
+    /// value wins.
     ByTime {
         last: bool,
     },
     Percentile(f64),
-    /// An append-only aggregate, computed from all values for each result.
+    /// An aggregate whose accumulator cannot retract. It is recomputed from all values for each result.
     Recomputed(Aggregate),
 }
 
@@ -75,7 +77,7 @@ impl Multiset {
         columns.pop().expect("the value is the last column")
     }
 
-    /// The values below and above a percentile, and the interpolation weight in [`FRACTION_SCALE`].
+    /// The two values around a percentile, and the weight of the upper one in units of 1 / [`FRACTION_SCALE`].
     fn neighbours(&self, slot: u32, fraction: f64) -> Option<([&[u8]; 2], i128)> {
         let count: i64 = self.entries(slot).map(|(_, count)| count).sum();
         let position = (fraction * FRACTION_SCALE as f64).round() as i128 * i128::from(count - 1);
@@ -105,7 +107,7 @@ impl Multiset {
                 }
             }),
             None => {
-                let (units, below, above) = (unit_of(below.data_type()), digits(&below), digits(&above));
+                let (units, below, above) = (scale_factor(below.data_type()), digits(&below), digits(&above));
                 let times = |value: i128, parts: i128| i256::from(value).wrapping_mul(parts.into());
                 Box::new(move |row, weight| {
                     let parts = times(below(row), FRACTION_SCALE - weight).wrapping_add(times(above(row), weight));

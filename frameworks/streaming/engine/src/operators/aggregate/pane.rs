@@ -1,4 +1,6 @@
-//! Panes: the groups of one time slice, with their accumulators.
+//! Panes. A *pane* holds the state of a GROUP BY for one *slice* of time, a span whose rows all belong to the same
+//! windows. It has a table that maps each key to a *slot* (the number of its group), and an accumulator for each
+//! aggregate.
 
 use arrow_array::builder::BinaryBuilder;
 use arrow_array::cast::AsArray;
@@ -46,7 +48,7 @@ pub(super) struct Input<'a> {
     pub(super) batch: &'a RecordBatch,
     pub(super) hashes: &'a [u64],
     pub(super) times: &'a [i64],
-    /// Empty for append-only input.
+    /// The operation of each row (insertion or retraction); empty for append-only input.
     pub(super) operations: &'a [i8],
 }
 
@@ -55,7 +57,7 @@ pub(super) struct Input<'a> {
 pub(super) struct Pane {
     pub(super) groups: Groups,
     accumulators: Vec<Box<dyn Accumulator>>,
-    /// The groups that changed since the last snapshot, and their number.
+    /// For each slot: true if the group changed since the last snapshot. `changed_count` counts these groups.
     changed: Vec<bool>,
     changed_count: usize,
     /// The slot of each row of the last batch.

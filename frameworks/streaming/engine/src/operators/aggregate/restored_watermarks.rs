@@ -1,4 +1,8 @@
-//! Watermarks restored from a snapshot, by key group. They prevent windows from firing twice after a restore.
+//! Watermarks restored from a snapshot. They prevent windows from firing twice after a restart, when the operator's own
+//! watermark starts from the beginning.
+//!
+//! Keys are hashed into a fixed number of *key groups*. After rescaling, a worker's key groups come from several old
+//! workers with different watermarks, so one watermark is kept for each key group.
 
 use std::ops::Range;
 
@@ -40,7 +44,8 @@ impl RestoredWatermarks {
         }
     }
 
-    /// Writes the watermarks as a common block.
+    /// Writes the watermarks as a *common* block of the snapshot, which reaches every worker that takes over any of
+    /// these key groups.
     pub(crate) fn snapshot(&self, watermark: EventTime, writer: &mut Writer) {
         let owned = writer.owned();
         writer.for_owners(|bytes| self.serialize(owned, watermark, bytes));
@@ -60,7 +65,7 @@ impl RestoredWatermarks {
         }
     }
 
-    /// Restores the watermarks from a part whose common blocks contain nothing else.
+    /// Restores the watermarks from a snapshot part whose common blocks contain nothing else.
     pub(crate) fn restore(&mut self, part: &Part<'_>) -> Result<(), OperatorError> {
         self.0.resize(KEY_GROUPS, BEGINNING);
         let mut blocks = part.common.iter();
@@ -69,7 +74,7 @@ impl RestoredWatermarks {
             .ok_or_else(corrupt_state)
     }
 
-    /// Reads the block of one worker.
+    /// Reads the block that one worker wrote with [`RestoredWatermarks::serialize`].
     pub(crate) fn deserialize(&mut self, block: &[u8]) -> Option<()> {
         self.0.resize(KEY_GROUPS, BEGINNING);
         let mut reader = Reader(block);

@@ -1,6 +1,8 @@
-//! Retractable accumulators, for aggregates over a changelog.
+//! Accumulators that support retractions, for aggregates over a changelog (a stream of insertions and retractions of
+//! rows). A *slot* is the number of a group of the GROUP BY.
 //!
-//! Within an epoch a retraction may arrive before its insertion, so counts can be negative until the epoch ends.
+//! Within an epoch (the interval between two snapshots), a retraction may arrive before its insertion. So counts can be
+//! negative until the epoch ends.
 
 use std::sync::Arc;
 
@@ -60,7 +62,7 @@ pub(super) fn new(aggregate: &Aggregate, argument: Option<&DataType>) -> Box<dyn
 #[derive(Debug)]
 struct ExactSum {
     data_type: DataType,
-    /// The count and sum of each group. The sum may wrap, and a later retraction unwraps it.
+    /// The count and the sum of each group. The sum uses wrapping arithmetic, so a later retraction undoes an overflow.
     sums: Vec<(i64, i128)>,
 }
 

@@ -30,7 +30,7 @@ impl Sketch {
         if value.is_nan() {
             return;
         }
-        // Within an epoch a retraction may come before its row, so counts wrap.
+        // A retraction may arrive shortly before its insertion, so counts use wrapping arithmetic.
         let bucket = bucket(value);
         let count = self.buckets.entry(bucket).or_default();
         *count = count.wrapping_add_signed(sign);

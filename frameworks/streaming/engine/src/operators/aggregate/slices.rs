@@ -9,7 +9,8 @@ use arrow_array::{Array, RecordBatch};
 use crate::batch::EventTime;
 use crate::operators::batches::split_by;
 
-/// The geometry of fixed-size windows and their slices, in milliseconds.
+/// The geometry of fixed-size windows, in milliseconds: their `size`, the `slide` between their starts, the `offset` of
+/// their starts, and the length of a `slice`. A window or slice is identified by its start time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Slices {
     size: i64,
@@ -51,7 +52,7 @@ impl Slices {
     pub(crate) fn split(&self, batch: RecordBatch, time: usize) -> Vec<(Option<i64>, RecordBatch)> {
         let times = batch.column(time).as_primitive::<TimestampMillisecondType>();
         if times.null_count() == 0 {
-            // Folded, because `Iterator::min` calls a function for each row.
+            // Use `fold`, because `Iterator::min` would call a function for each row.
             let bounds = (i64::MAX, i64::MIN);
             let (min_time, max_time) = times.values().iter().fold(bounds, |(min_time, max_time), &time| {
                 (min_time.min(time), max_time.max(time))

@@ -1,4 +1,4 @@
-//! Mean, variance and standard deviation.
+//! The accumulators for mean, variance and standard deviation. A *slot* is the number of a group of the GROUP BY.
 
 use std::sync::Arc;
 
@@ -10,15 +10,15 @@ use crate::batch::DataType;
 use crate::plan::Statistic;
 use crate::state::codec::Reader;
 
-/// Ten to the power of the type's scale.
-pub(super) fn unit_of(data_type: &DataType) -> i256 {
+/// Ten to the power of a DECIMAL's scale, or 1 for an integer type.
+pub(super) fn scale_factor(data_type: &DataType) -> i256 {
     match data_type {
         DataType::Decimal128(_, scale) => i256::from(10).wrapping_pow(scale.unsigned_abs().into()),
         _ => i256::ONE,
     }
 }
 
-/// The DOUBLE nearest to a fraction. Both parts are below 2^254, and the denominator is positive.
+/// The DOUBLE nearest to `numerator / denominator`. Both must be below 2^254, and the denominator must be positive.
 pub(super) fn ratio(numerator: i256, denominator: i256) -> f64 {
     let (mut rest, mut divisor) = (numerator.wrapping_abs(), denominator);
     if rest.max(divisor) <= i256::from(1_i64 << f64::MANTISSA_DIGITS) || rest == i256::ZERO {
@@ -49,7 +49,7 @@ pub(super) struct ExactMoments {
     statistic: Statistic,
     unit: i256,
     sums: Vec<(i64, i256)>,
-    /// Empty for the mean.
+    /// The sum of squares of each group. It stays empty if the statistic is the mean.
     squares: Vec<i256>,
 }
 
@@ -57,7 +57,7 @@ impl ExactMoments {
     pub(super) fn new(statistic: Statistic, argument: &DataType) -> ExactMoments {
         ExactMoments {
             statistic,
-            unit: unit_of(argument),
+            unit: scale_factor(argument),
             sums: Vec::new(),
             squares: Vec::new(),
         }

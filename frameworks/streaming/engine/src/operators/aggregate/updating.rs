@@ -1,7 +1,7 @@
-//! GROUP BY without a window, which emits a changelog. At the end of each epoch, it retracts the old row and inserts
-//! the new row of every group whose result changed.
+//! GROUP BY without a window. It emits a changelog: at the end of each epoch (the interval between two snapshots), it
+//! retracts the old row and inserts the new row of every group whose result changed. A *slot* is the number of a group.
 //!
-//! The stored state is:
+//! A snapshot has one block that is common to all keys, and blocks for each key group (a range of key hashes):
 //!
 //! ```text
 //! common block:    format version u8 (1)
@@ -51,7 +51,7 @@ struct ChangedGroups {
 pub struct UpdatingAggregate {
     spec: AggregateSpec,
     schema: SchemaRef,
-    /// The operation column, if the input is a changelog.
+    /// The index of the column that marks each input row as an insertion or a retraction; `None` for append-only input.
     operation: Option<usize>,
     /// True for an aggregate without GROUP BY, which emits one row even for empty input.
     is_scalar: bool,
@@ -109,9 +109,8 @@ impl UpdatingAggregate {
         }
     }
 
-    /// Saves the previous results of the groups that the current batch changes first in this epoch. `old_group_count`
-    /// is the
-    /// number of groups before the batch.
+    /// Saves the previous results of the groups that the current batch changes for the first time in this epoch.
+    /// `old_group_count` is the number of groups before the batch.
     fn save_previous(&mut self, old_group_count: usize) {
         let mut changed = Vec::new();
         self.pane.mark_new(&mut changed);

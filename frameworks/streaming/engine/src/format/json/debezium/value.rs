@@ -10,21 +10,24 @@ use crate::encoding::json_write::put_text;
 use crate::encoding::text::{self, Timestamps};
 use crate::format::{DecodeError, toast_placeholder};
 
-/// 0001-01-01 and 9999-12-31, which stand for `-infinity` and `infinity`.
+/// The dates 0001-01-01 and 9999-12-31 as days since the Unix epoch. They stand for `-infinity` and `infinity`.
 const FIRST_DAY: i64 = -719_162;
 const LAST_DAY: i64 = 2_932_896;
-/// The range of PostgreSQL's `date`, followed by the connector's values for the infinite dates.
+/// The range of PostgreSQL's `date` in days since the Unix epoch, and the values that Debezium writes for the infinite
+/// dates.
 const DAYS: std::ops::RangeInclusive<i64> = -2_440_588..=2_145_042_905;
 const DATE_INFINITY: i64 = 2_146_033_979;
 const DATE_NEGATIVE_INFINITY: i64 = -2_147_472_691;
-/// In any unit, the connector writes an infinite timestamp as a number at least this large.
+/// In any unit, Debezium writes an infinite timestamp as a number with at least this magnitude.
 const TIMESTAMP_INFINITY: u64 = 9_223_372_036_825_200_000;
-/// A number below this is plausible as milliseconds: the years 1739 to 2200. As microseconds it is within 85 days of 1970.
+/// A timestamp without a schema is plausible as milliseconds if its magnitude is below this limit, which covers the
+/// years 1739 to 2200. A value in microseconds is that small only within 85 days of 1970.
 const PLAUSIBLE_MS: u64 = 7_289_654_400_000;
-/// Conversion to decimal digits takes quadratic time. This is enough for 2,400 of them.
+/// The limits for a binary decimal, because its conversion to digits takes quadratic time. They allow about 2,400
+/// digits.
 const DECIMAL_BYTES_MAX: usize = 1_024;
 const SCALE_MAX: u32 = 2_400;
-/// A bit string is padded with zeros up to this length.
+/// A bit string is padded with zeros to its declared length, but to no more than this length.
 const BITS_PADDED_MAX: usize = 4_096;
 
 #[derive(Debug, Clone, Copy)]
@@ -100,7 +103,8 @@ impl ValueWriter {
             }
             _ => {
                 let converted_text = self.scalar(node, encoding, target)?;
-                // Within an ARRAY or a ROW, the JSON decoder would make it NULL.
+                // Validate the value now. Inside an ARRAY or a ROW, the JSON decoder would silently turn an invalid
+                // value into NULL.
                 if !is_valid_text(converted_text.as_bytes(), target) {
                     return Err(ValueError::Mistyped);
                 }
