@@ -88,15 +88,17 @@ pub(crate) struct ChangeArgs {
 
 #[derive(Debug, Serialize)]
 struct MasterRow {
-    /// A string, because JSON readers that use floating point would lose digits.
+    /// The id as a string, because JSON readers that use floating point would lose digits of the number.
     id: String,
     address: String,
     role: &'static str,
     leads: bool,
     version: String,
+    /// The highest feature level of the replicated state that the master supports.
     level: u32,
-    /// Replication status, which only the leader knows.
+    /// This field and the next two are the replication status. They are `None` unless the leader answered.
     reachable: Option<bool>,
+    /// The number of log entries that the master lags behind the leader.
     behind: Option<u64>,
     receives_snapshot: Option<bool>,
 }

@@ -99,7 +99,9 @@ struct ViolationRow {
     resource: Option<String>,
     field: String,
     problem: String,
+    /// The values that would be accepted.
     accepted: String,
+    /// True if `--force` overrides this violation.
     forcible: bool,
 }
 

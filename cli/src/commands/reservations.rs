@@ -105,14 +105,15 @@ pub(crate) async fn unreserve(cluster: &ClusterArgs, args: &UnreserveArgs) -> Re
 pub(super) fn reserved(agent: Option<&Agent>, role: &str, id: Option<&str>) -> Resources {
     let total = agent.and_then(|agent| Resources::from_wire(&agent.total_resources).ok());
     total.unwrap_or_default().unallocate().filter(|entry| {
-        let layer = entry.key().reservations().last();
-        let wanted = layer.is_some_and(|layer| layer.dynamic && layer.role == role);
-        let has_id = id.is_none() || layer.is_some_and(|layer| layer.id.as_deref() == id);
+        let last = entry.key().reservations().last();
+        let wanted = last.is_some_and(|last| last.dynamic && last.role == role);
+        let has_id = id.is_none() || last.is_some_and(|last| last.id.as_deref() == id);
         wanted && has_id && entry.key().volume_id().is_none()
     })
 }
 
-/// Gives each wanted resource the reservation that it has in `reserved`. Fails if there is none or more than one.
+/// Assigns to each resource in `wanted` the reservation that the resource of the same name has in `reserved`. Fails if
+/// there is none, or more than one.
 fn match_reservations(reserved: &Resources, wanted: &Resources) -> Result<Resources, Failure> {
     let mut matched = Resources::new();
     for entry in wanted {
@@ -146,13 +147,13 @@ mod tests {
 
     #[test]
     fn unreserved_resources_must_match_one_reservation() {
-        let layer = |id: &str| Reservation {
+        let last = |id: &str| Reservation {
             role: "web".into(),
             dynamic: true,
             id: Some(id.into()),
             ..Reservation::default()
         };
-        let of = |text: &str, id: &str| parse(text).expect("resources").reserve(&layer(id));
+        let of = |text: &str, id: &str| parse(text).expect("resources").reserve(&last(id));
         let both = of("cpus:4;mem:100", "a") + of("cpus:2", "b");
         let agent = Agent {
             total_resources: both.to_wire(),

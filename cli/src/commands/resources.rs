@@ -8,7 +8,8 @@ use serde::Serialize;
 
 use crate::output::Dual;
 
-/// Resources that serialize by name and display as `cpus:4;ports:[31000-32000]`.
+/// An output field for resources. JSON Lines and YAML get a map by resource name; tables and JSON get a string such as
+/// `cpus:4;ports:[31000-32000]`.
 pub(super) type ResourcesField = Dual<Totals>;
 
 /// Resources by name, summed over reservations.

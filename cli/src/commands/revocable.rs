@@ -1,4 +1,7 @@
 //! `proffer revocable`: lists revocable resources in use and pending preemptions.
+//!
+//! Revocable resources are idle resources of one role that another role uses until they are needed. The API calls such
+//! a use a `Loan`, and a pending preemption a `recall`.
 
 use proffer_proto::v1::master::response::get_loans::{Agent, Loan, Wanted};
 use serde::Serialize;
@@ -16,7 +19,7 @@ struct RevocableRow {
     framework: String,
     framework_id: String,
     role: String,
-    /// `None` for an outstanding offer.
+    /// The task that uses the resources, or `None` if they are only offered.
     task: Option<String>,
     resources: ResourcesField,
     /// The frameworks for which resources on this agent are being preempted.

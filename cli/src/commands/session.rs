@@ -1,4 +1,8 @@
-//! Code that `run`, `exec` and `attach` share: agent authentication, input calls, and output.
+//! Code that `run`, `exec` and `attach` share: authentication at the task's agent, and the messages that carry input
+//! and output.
+//!
+//! A caller authenticates with a scoped token, which is short-lived and which the masters issue for one task, or else
+//! with the token in the agent's own token file.
 
 pub(crate) mod stdio;
 

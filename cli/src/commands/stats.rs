@@ -74,11 +74,12 @@ pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs, args: &Stats
     let interval = Duration::try_from_secs_f64(args.interval)
         .map_err(|_| Failure::failed("--interval: expected a number of seconds, zero or more"))?;
     let mut operator = cluster.operator();
-    // A scoped token for a whole agent needs `list` for every role.
+    // The masters issue a token for a whole agent only to callers with the permission `list` for every role. Other
+    // callers need one token for each task.
     let has_credential = matches!(cluster.master.credential(), Ok(Some(_)));
-    let is_limited = has_credential && !cluster.whoami().await?.grants.may_all(Right::List);
+    let needs_task_tokens = has_credential && !cluster.whoami().await?.grants.may_all(Right::List);
     let mut tasks = Vec::new();
-    if args.task.is_some() || is_limited {
+    if args.task.is_some() || needs_task_tokens {
         tasks = all_tasks(operator.get_tasks().await.or_fail(cluster)?);
     }
     let find = |text: &String| find_task(&tasks, text, args.framework.as_deref());
@@ -89,7 +90,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs, args: &Stats
     let mut requests = Vec::new();
     for agent in &all.agents {
         let id = agent.agent_info.id.clone().unwrap_or_default();
-        let tokens: Vec<AgentTokens> = match selected.is_some() || is_limited {
+        let tokens: Vec<AgentTokens> = match selected.is_some() || needs_task_tokens {
             true => {
                 let matching = tasks.iter().filter(|task| task.agent_id == id);
                 matching.map(|task| session::agent_tokens(cluster, task)).collect()
@@ -108,7 +109,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs, args: &Stats
     for (agent, request) in requests {
         match request.await.map_err(Failure::failed)? {
             Ok((before, current)) => {
-                // The tasks of a pod share a scoped token.
+                // The tasks of a pod share one token, so several responses may contain the same container.
                 let new = current
                     .iter()
                     .filter(|current| seen.insert(current.container_id.value.clone()));

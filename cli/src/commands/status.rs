@@ -1,4 +1,5 @@
-//! `proffer status`: reports cluster health, with the same findings as the web UI.
+//! `proffer status`: reports cluster health. A finding is one detected problem; they are computed by the same code as
+//! in the web UI.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -19,7 +20,7 @@ use crate::exit::Failure;
 use crate::output::{self, Format};
 use crate::suggestion;
 
-/// Exit code for an unhealthy cluster. It is above all exit codes of failures.
+/// The exit code for an unhealthy cluster. It differs from the exit codes of all failures, which are 1 to 6.
 const UNHEALTHY_CODE: u8 = 7;
 
 #[derive(Debug, Clone, clap::Args)]
@@ -37,7 +38,7 @@ pub(crate) struct StatusArgs {
 #[derive(Serialize)]
 struct Report<'a> {
     cluster: &'a str,
-    /// The headline; `summary` has the counts behind it.
+    /// The overall verdict in one line. `summary` has the counts that it is based on.
     title: &'a str,
     summary: &'a str,
     findings: &'a [Finding],

@@ -81,7 +81,8 @@ pub(super) fn restore(output: &OutputArgs, work_dir: &Path, path: &Path) -> Resu
     let backup = Backup::read(path).map_err(failed)?;
     let row = row(path, &backup);
     let directory = real_directory(&std::path::absolute(work_dir)?, Path::new(SYSTEMD_STATE_ROOT));
-    // The master often runs as a different user than this command. A new directory gets the owner of its parent.
+    // The master often runs as another user than this command. So the restored files get the owner of the directory, or
+    // of its nearest existing parent.
     let owner = directory.ancestors().find_map(|path| path.metadata().ok());
     let is_new = !directory.exists();
     backup.restore(&directory, "", VERSION).map_err(failed)?;
@@ -113,13 +114,14 @@ pub(super) fn restore(output: &OutputArgs, work_dir: &Path, path: &Path) -> Resu
 
 /// Resolves the directory that a master will use for an absolute path, which need not exist.
 ///
-/// With `DynamicUser=yes`, systemd keeps `/var/lib/NAME` in `/var/lib/private/NAME` and links to it. If the directory
-/// was moved away, the link dangles. If only the link was, systemd still uses the directory.
+/// With `DynamicUser=yes`, systemd keeps `/var/lib/NAME` in `/var/lib/private/NAME`, and makes the former a link. If an
+/// operator has moved the private directory away, the link dangles. If only the link was moved away, systemd still uses
+/// the private directory.
 fn real_directory(path: &Path, state: &Path) -> PathBuf {
     if let Ok(real) = path.canonicalize() {
         return real;
     }
-    // Without a trailing slash, which would make the kernel follow the link.
+    // Remove any trailing slash, which would make the kernel follow the link.
     let path = path.components().as_path();
     if let Ok(target) = path.read_link() {
         return path.with_file_name(target);

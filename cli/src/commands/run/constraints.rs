@@ -14,10 +14,11 @@ pub(super) struct Constraints {
 }
 
 impl Constraints {
-    /// Describes the first constraint that no agent could meet even when idle. The text follows "waiting for".
+    /// Describes the first constraint that no agent could meet even when idle. The caller prints the result after the
+    /// words "waiting for".
     pub(super) fn unmet(&self, agents: &[Agent]) -> Option<String> {
         let mut agents: Vec<&Agent> = agents.iter().collect();
-        // The requirements that the remaining agents meet.
+        // The constraints checked so far, which all agents that remain in the list meet.
         let mut met = Vec::new();
         let no_agent = |met: &[String]| match met {
             [] => "no agent".to_owned(),

@@ -16,8 +16,8 @@ use crate::exit::Failure;
 const CHUNKS_MAX: usize = 4;
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Forwards standard input until it ends. After a failure the task gets no end of file, so it cannot mistake partial
-/// input for complete.
+/// Forwards standard input until it ends. If forwarding fails, the task gets no end of file, so it cannot mistake
+/// partial input for complete input.
 ///
 /// A broken connection is retried only before the first byte, because afterwards it is unknown how much arrived.
 pub(super) async fn forward_stdin(endpoint: AgentEndpoint, container: ContainerId) -> Result<(), Failure> {

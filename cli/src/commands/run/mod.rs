@@ -40,7 +40,8 @@ use scheduler::{Event, RunScheduler, TaskControl, TaskLocation};
 
 /// How long the task survives while this process is disconnected from the master.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(5);
-/// Grace period of the task after this process has died. With the failover timeout it stays below ten seconds.
+/// The time between SIGTERM and SIGKILL for the task after this process has died. Together with [`FAILOVER_TIMEOUT`],
+/// the task is gone within ten seconds.
 const KILL_GRACE: Duration = Duration::from_secs(3);
 /// Timeout for removing the framework at exit.
 const TEARDOWN_TIMEOUT: Duration = Duration::from_secs(5);

@@ -53,8 +53,8 @@ pub(super) struct Network {
     /// From `--network`.
     pub(super) name: Option<String>,
     pub(super) published: Vec<PublishedPort>,
-    /// If true, the task joins the default network when the agent has one and the image exposes a port, so that its
-    /// server can listen.
+    /// If true, the task joins the agent's default network, provided that the agent has one and the image exposes a
+    /// port. The image's server can then listen on that port.
     pub(super) prefers_default: bool,
 }
 
@@ -66,10 +66,10 @@ impl Network {
     }
 
     /// Returns the network requests for an agent with these attributes and host ports; empty for the host network.
-    pub(super) fn infos(&self, attributes: &[Attribute], ports: &[u16]) -> Vec<NetworkInfo> {
+    pub(super) fn to_infos(&self, attributes: &[Attribute], ports: &[u16]) -> Vec<NetworkInfo> {
         let is_explicit = self.name.is_some() || !self.published.is_empty();
         if is_explicit || !self.prefers_default || !has_network(attributes, DEFAULT) {
-            return infos(self.name.as_deref(), &self.published, ports);
+            return to_infos(self.name.as_deref(), &self.published, ports);
         }
         let label = Label {
             key: IF_EXPOSED_LABEL.to_owned(),
@@ -83,7 +83,7 @@ impl Network {
     }
 }
 
-fn infos(network: Option<&str>, published: &[PublishedPort], ports: &[u16]) -> Vec<NetworkInfo> {
+fn to_infos(network: Option<&str>, published: &[PublishedPort], ports: &[u16]) -> Vec<NetworkInfo> {
     let is_host = network.is_none_or(|network| network == HOST);
     if is_host && published.is_empty() {
         return Vec::new();
@@ -129,8 +129,8 @@ mod tests {
 
     #[test]
     fn a_published_port_needs_a_network() {
-        assert!(infos(None, &[], &[]).is_empty() && infos(Some("host"), &[], &[]).is_empty());
-        let info = infos(None, &[published("80").expect("a port")], &[31_000]).remove(0);
+        assert!(to_infos(None, &[], &[]).is_empty() && to_infos(Some("host"), &[], &[]).is_empty());
+        let info = to_infos(None, &[published("80").expect("a port")], &[31_000]).remove(0);
         assert_eq!((info.name(), info.port_mappings[0].host_port), ("default", 31_000));
     }
 }

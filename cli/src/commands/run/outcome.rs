@@ -17,7 +17,7 @@ const KILLED: i32 = 9;
 /// Local I/O results and interrupts during the run.
 #[derive(Debug, Default)]
 pub(super) struct Outcome {
-    /// The sum of both streams.
+    /// The totals of standard output and standard error.
     copied: CopyResult,
     write_error: Option<WriteError>,
     pub(super) input_failure: Option<Failure>,
@@ -43,7 +43,8 @@ impl Outcome {
         match (self.write_error, self.input_failure) {
             (Some(WriteError::Failed(failure)), _) => return Err(failure),
             (Some(WriteError::Closed), _) => return Ok(BROKEN_PIPE_CODE),
-            // A command that ended by itself did not wait for the rest of its input.
+            // When forwarding input fails, this process kills the task, and reports the input failure. A task that
+            // exited by itself did not need the rest of its input.
             (None, Some(failure)) if status.exit_status == Some(KILLED) => return Err(failure),
             (None, _) => {}
         }

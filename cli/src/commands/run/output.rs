@@ -1,7 +1,8 @@
 //! Copying of the task's output, with backpressure.
 //!
-//! The agent streams the files `stdout` and `stderr` of the sandbox until the container has ended. This process acknowledges what it has
-//! written, and the agent keeps the rest. So a broken stream resumes at the same offset, also after a restart of the agent.
+//! The agent streams the files `stdout` and `stderr` of the task's sandbox until the container has ended. This process
+//! acknowledges the offset up to which it has written the output, and the agent does not delete anything after that
+//! offset. So a broken stream can resume where it stopped, also after a restart of the agent.
 
 use std::time::Duration;
 
@@ -23,12 +24,13 @@ const AGENT_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// Idle time after which the stream is reopened, because a dead connection looks idle too.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
-/// The longest time between acknowledgements. Each renews a lease of a minute.
+/// The longest time between acknowledgements. The agent keeps unacknowledged output only under a lease of one minute,
+/// which each acknowledgement renews.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(10);
-/// Progress of this size is acknowledged at once, and less after [`ACKNOWLEDGEMENT_DELAY`].
+/// This many new bytes are acknowledged at once. Fewer bytes are acknowledged after [`ACKNOWLEDGEMENT_DELAY`].
 const ACKNOWLEDGEMENT_BYTES: u64 = 64 << 10;
 const ACKNOWLEDGEMENT_DELAY: Duration = Duration::from_millis(250);
-/// The shortest time between acknowledgements, each of which takes a connection.
+/// The shortest time between acknowledgements, because each one opens a new connection.
 const ACKNOWLEDGEMENT_INTERVAL_MIN: Duration = Duration::from_millis(10);
 /// Size limit of an error response.
 const ERROR_BYTES_MAX: usize = 64 * 1024;
@@ -38,7 +40,7 @@ const ERROR_BYTES_MAX: usize = 64 * 1024;
 pub(super) struct AgentEndpoint {
     pub(super) address: String,
     pub(super) tokens: AgentTokens,
-    /// The agent's own token, used if the masters issue no scoped tokens.
+    /// The token from the agent's token file. It is used if the masters issue no short-lived tokens for this agent.
     pub(super) token: Option<String>,
 }
 
@@ -46,7 +48,7 @@ pub(super) struct AgentEndpoint {
 #[derive(Debug, Default, Clone, Copy)]
 pub(super) struct CopyResult {
     pub(super) bytes: u64,
-    /// True if a loss was reported.
+    /// True if part of the output was lost, and a warning about it was printed.
     pub(super) has_loss: bool,
 }
 
@@ -90,9 +92,9 @@ impl From<CallError> for StreamError {
     }
 }
 
-/// The body of status 410.
+/// The body of a response with status 410 (Gone): the first offset that the agent still has.
 #[derive(serde::Deserialize)]
-struct Gone {
+struct GoneResponse {
     kept_from: u64,
 }
 
@@ -213,7 +215,7 @@ impl OutputStream {
         let body = response.rest(ERROR_BYTES_MAX).await?;
         let reason = format!("{status}: {}", String::from_utf8_lossy(&body));
         Err(match (status.as_u16(), serde_json::from_slice(&body)) {
-            (410, Ok(Gone { kept_from })) => StreamError::Gap(kept_from),
+            (410, Ok(GoneResponse { kept_from })) => StreamError::Gap(kept_from),
             // The scoped token may have expired, or the agent may not know the masters' key yet.
             (401 | 500.., _) => StreamError::Disconnected(reason),
             _ => StreamError::Rejected(reason),

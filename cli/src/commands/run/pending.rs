@@ -25,7 +25,7 @@ pub(super) struct PendingReporter<'a> {
     operator: OperatorClient,
     constraints: Constraints,
     framework_id: Option<FrameworkId>,
-    next: Instant,
+    next_poll: Instant,
     last_reported: Option<String>,
 }
 
@@ -36,7 +36,7 @@ impl<'a> PendingReporter<'a> {
             operator: cluster.operator(),
             constraints,
             framework_id: None,
-            next: Instant::now() + INITIAL_DELAY,
+            next_poll: Instant::now() + INITIAL_DELAY,
             last_reported: None,
         }
     }
@@ -50,7 +50,7 @@ impl<'a> PendingReporter<'a> {
     /// subscribed.
     pub(super) async fn explain(&mut self) -> Failure {
         loop {
-            tokio::time::sleep_until(self.next).await;
+            tokio::time::sleep_until(self.next_poll).await;
             let response = match &self.framework_id {
                 Some(id) => self.operator.explain(Some(id.clone()), None).await.map(Some),
                 None => self.operator.get_master().await.map(|_| None),
@@ -64,7 +64,7 @@ impl<'a> PendingReporter<'a> {
                 Err(error) if self.framework_id.is_none() => return self.cluster.failure(error),
                 Err(_) => self.report("a leading master".into()),
             }
-            self.next = Instant::now() + INTERVAL;
+            self.next_poll = Instant::now() + INTERVAL;
         }
     }
 
@@ -106,7 +106,7 @@ fn reason(explained: &Explain) -> String {
     }
 }
 
-/// Describes a reason without its times, which would cause a new line every second.
+/// Describes a reason without its countdowns, which would change the text and print a new line every second.
 fn detail(reason: &Reason) -> String {
     match reason.kind() {
         Kind::Constraints => "an attribute does not match".to_owned(),

@@ -14,7 +14,8 @@ use tokio::sync::mpsc;
 use super::constraints::has_network;
 use super::network::{self, Network};
 
-/// The grace period after an interrupt. In effect it lasts until the second interrupt.
+/// The task's grace period after the user's first interrupt. It is so long that in practice the task runs until it
+/// exits, or until a second interrupt kills it.
 const INTERRUPT_GRACE: Duration = Duration::from_secs(24 * 3600);
 
 /// An event that the scheduler reports to the command.
@@ -113,7 +114,7 @@ impl Scheduler for RunScheduler {
             container.stdin = Some(true);
         }
         let attributes = offer.map_or(&[][..], |offer| &offer.attributes);
-        let networks = self.network.infos(attributes, &location.ports);
+        let networks = self.network.to_infos(attributes, &location.ports);
         if !networks.is_empty() {
             task.container = Some(network::with_networks(task.container.take(), networks));
         }

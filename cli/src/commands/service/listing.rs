@@ -1,4 +1,7 @@
-//! Output of `proffer service ls`, `show`, `versions` and `plan`.
+//! Output of `proffer service ls`, `show`, `versions` and `plan`, built from the JSON responses of the services
+//! scheduler.
+//!
+//! A [`Dual`] field is a string in tables and in JSON, and a typed value in JSON Lines and YAML.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -71,7 +74,7 @@ pub(super) fn services(output: &OutputArgs, all: &Value) -> Result<(), Failure> 
 #[derive(Serialize)]
 struct InstanceRow<'a> {
     index: Count,
-    /// The string form also mentions a crash loop.
+    /// The state. Its string form also mentions a crash loop.
     state: Dual<String>,
     crash_looping: bool,
     /// True if the instance's agent does not respond.

@@ -19,7 +19,7 @@ use crate::exit::Failure;
 
 /// Timeout of one long poll for changes.
 const POLL_TIMEOUT: Duration = Duration::from_secs(50);
-/// Shorter poll timeout while a failed check or reload is to be retried.
+/// The shorter poll timeout after the `--check` or `--reload` command has failed, so that it is retried soon.
 const RETRY_POLL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Delay after a failed request.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -95,8 +95,9 @@ pub(super) async fn run(scheduler: &SchedulerArgs, args: &RenderArgs) -> Result<
 }
 
 async fn render_once(scheduler: &SchedulerArgs, args: &RenderArgs, template: Template) -> Result<(), Failure> {
-    // Index 0 waits for the first data, which a scheduler that has just started does not have yet.
-    let directory = directory(
+    // The request waits for discovery data that is newer than the given index. With 0 it waits only if the scheduler
+    // has just started and has no data yet.
+    let discovery = discovery(
         &SchedulerClient::find(scheduler).await?,
         args,
         Some(0),
@@ -104,12 +105,12 @@ async fn render_once(scheduler: &SchedulerArgs, args: &RenderArgs, template: Tem
     )
     .await?;
     if args.out == Path::new("-") {
-        let rendered = template.make(&directory).map_err(|error| template_failure(&error))?;
+        let rendered = template.make(&discovery).map_err(|error| template_failure(&error))?;
         OmissionReporter::default().report(rendered.warnings);
         return print(&rendered.text);
     }
     let mut renderer = renderer(args, template);
-    let updated = renderer.update(&directory).await;
+    let updated = renderer.update(&discovery).await;
     OmissionReporter::default().report(renderer.warnings());
     if updated.map_err(render_failure)? == Installed::Changed {
         print(&format!("{} changed\n", args.out.display()))?;
@@ -132,8 +133,8 @@ async fn watch(scheduler: &SchedulerArgs, args: &RenderArgs, template: Template)
         } else {
             RETRY_POLL_TIMEOUT
         };
-        let directory = match ask(scheduler, args, &mut client, index, wait).await {
-            Ok(directory) => directory,
+        let discovery = match ask(scheduler, args, &mut client, index, wait).await {
+            Ok(discovery) => discovery,
             Err(failure) => {
                 client = None;
                 errors.report(&failure.to_string());
@@ -141,12 +142,12 @@ async fn watch(scheduler: &SchedulerArgs, args: &RenderArgs, template: Template)
                 continue;
             }
         };
-        let found = directory["index"].as_u64();
+        let found = discovery["index"].as_u64();
         if is_up_to_date && found == index {
             continue;
         }
         index = found;
-        let rendered = renderer.update(&directory).await.map_err(render_failure);
+        let rendered = renderer.update(&discovery).await.map_err(render_failure);
         warnings.report(renderer.warnings());
         is_up_to_date = rendered.is_ok() && !renderer.wants_retry();
         match rendered {
@@ -172,7 +173,7 @@ async fn ask(
         *client = Some(SchedulerClient::find(scheduler).await?);
     }
     match client {
-        Some(client) => directory(client, args, index.or(Some(0)), wait).await,
+        Some(client) => discovery(client, args, index.or(Some(0)), wait).await,
         None => unreachable!("the client was set above"),
     }
 }
@@ -217,7 +218,7 @@ impl ErrorDeduplicator {
     }
 }
 
-async fn directory(
+async fn discovery(
     client: &SchedulerClient,
     args: &RenderArgs,
     index: Option<u64>,

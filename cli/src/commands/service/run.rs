@@ -37,7 +37,8 @@ pub(super) async fn change(
     }
 }
 
-/// Waits for an update, and fails unless it completes. The version's minimum ready time extends the timeout.
+/// Waits until a version of a service is rolled out, and fails otherwise. The timeout is extended by the time for which
+/// the version's instances must stay ready (`update.min_ready_seconds`).
 async fn wait(client: &SchedulerClient, id: &str, version: u64, timeout: Duration) -> Result<(), Failure> {
     let started = Instant::now();
     let (mut min_ready, mut is_announced) = (Duration::ZERO, false);
@@ -77,8 +78,8 @@ async fn wait(client: &SchedulerClient, id: &str, version: u64, timeout: Duratio
     }
 }
 
-/// Returns true if exactly the wanted number of instances exist and are ready. Scaling changes that number without an
-/// update.
+/// Returns true if exactly the wanted number of instances exist and are ready. The update's state is not enough,
+/// because scaling changes the number without starting an update.
 fn is_settled(service: &Value) -> bool {
     let instances = service["instances"].as_array().map(Vec::len);
     let wanted = service["spec"]["instances"].as_u64();

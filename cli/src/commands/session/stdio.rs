@@ -1,4 +1,4 @@
-//! The standard streams of this process as a data channel: no error is mistaken for the end of the data.
+//! Reading and writing the standard streams of this process, with errors kept distinct from the end of the data.
 
 use std::fmt;
 use std::io::{self, Read as _};
