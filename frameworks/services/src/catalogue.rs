@@ -63,7 +63,7 @@ pub struct ServiceStatus {
     pub created: u64,
     /// The sequence numbers of the proxy host names and listeners that the service's labels claimed after its creation.
     /// If two services claim the same one, the lower number wins.
-    #[serde(skip_serializing_if = "Claimed::is_empty")]
+    #[serde(skip_serializing_if = "ClaimSequences::is_empty")]
     pub claimed: ClaimSequences,
     /// The progress of the rolling update.
     pub update: Update,

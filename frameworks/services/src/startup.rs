@@ -37,7 +37,8 @@ pub struct ServicesProgram {
     specs: Vec<ServiceSpec>,
     /// The start of the standby period; `None` after the warning.
     standby_since: Option<Instant>,
-    /// The discovery directory, from this scheduler or mirrored from the active one.
+    /// The discovery directory (services and their instance addresses), built by this scheduler or mirrored from the
+    /// active one.
     directory: watch::Sender<LatestDirectory>,
     dns: Option<dns::Server>,
     mirror: Option<Mirror>,

@@ -1,7 +1,7 @@
 //! The scheduler's persistent state: the framework id, service versions, restart counts, volumes and launches.
 //!
-//! A launch is stored before its ACCEPT is sent, so that a later scheduler never launches a duplicate. The state is in
-//! the masters ([`Replicated`]) or in a local directory ([`Directory`]).
+//! A *launch* is the record of a task. It is stored before the task's ACCEPT call is sent, so that a later scheduler
+//! never launches a duplicate. The state is in the masters ([`Replicated`]) or in a local directory ([`Directory`]).
 
 mod directory;
 mod namespace;

@@ -1,8 +1,9 @@
 //! The version history of a service, and rollback.
 //!
 //! The specification version grows with every accepted change, which allows optimistic concurrency control. Instances
-//! carry the *instance version*: the last version that changed the instances themselves. Returning to an earlier
-//! instance definition reuses its number, so instances that still have it are not replaced.
+//! carry the *instance version*: the last version that changed the instances themselves, and not only their number. A
+//! change back to an earlier definition of the instances reuses that definition's instance version, so instances that
+//! still run it are not replaced.
 
 use serde::{Deserialize, Serialize};
 
@@ -45,10 +46,12 @@ pub struct Versions {
     /// The creation sequence number; 0 if an older release stored the service.
     #[serde(default)]
     pub created: u64,
-    /// The order of proxy host names and listeners that were claimed after creation.
-    #[serde(default, skip_serializing_if = "Claimed::is_empty")]
+    /// The sequence numbers of the proxy host names and listeners that the service's labels claimed after its creation.
+    /// If two services claim the same one, the lower number wins.
+    #[serde(default, skip_serializing_if = "ClaimSequences::is_empty")]
     pub claimed: ClaimSequences,
-    /// The first index of the serving side: see [`SECOND_SIDE_START`](crate::plan::SECOND_SIDE_START).
+    /// The first index of the instances that get traffic. Blue-green updates alternate it between 0 and
+    /// [`SECOND_SIDE_START`](crate::plan::SECOND_SIDE_START).
     #[serde(default)]
     pub base: u32,
     /// The earlier versions, oldest first.

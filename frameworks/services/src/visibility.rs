@@ -1,4 +1,5 @@
-//! The visibility filter: a caller sees the services of roles that it may list, and their contents only with `read`.
+//! The visibility filter. A caller sees the services of the roles for which it has the `list` permission. It sees their
+//! commands, environments and files only with the `read` permission.
 
 use std::collections::BTreeMap;
 

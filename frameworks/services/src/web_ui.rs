@@ -1,4 +1,5 @@
-//! Publishes the status of services to the masters, for the web UI and `proffer status`.
+//! Publishes the status of services to the masters, for the web UI and `proffer status`. In the masters' API, a
+//! workload is a `Subject`, its metrics are `Figure`s, and its instances are `Part`s.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -23,7 +24,8 @@ pub(crate) async fn follow(mut catalogue: watch::Receiver<Catalogue>, publisher:
     loop {
         {
             let catalogue = catalogue.borrow_and_update();
-            // The masters reject the whole call if one service has a role that is not granted.
+            // Skip services whose role the scheduler's credential lacks, because the masters would reject the whole
+            // call.
             let services = catalogue
                 .services
                 .iter()
@@ -37,7 +39,7 @@ pub(crate) async fn follow(mut catalogue: watch::Receiver<Catalogue>, publisher:
     }
 }
 
-/// The health summary of a service.
+/// The health summary of a service. `finding` is the id under which the masters list the problem, if there is one.
 struct HealthSummary {
     condition: Condition,
     state: &'static str,
@@ -79,7 +81,7 @@ fn to_workload(id: &str, service: &ServiceStatus) -> Subject {
             metric("version", service.version as f64),
             metric("restarts", service.restarts as f64),
         ],
-        parts: instances.into_iter().map(part).collect(),
+        parts: instances.into_iter().map(to_part).collect(),
         path: Some(format!("/v1/services/{id}")),
         details: Some(details.to_string()),
         finding: health.finding.map(str::to_owned),
@@ -179,7 +181,7 @@ fn restarts_frequently(instance: &Instance) -> bool {
     instance.recent_restarts >= FREQUENT_RESTARTS
 }
 
-fn part(instance: &Instance) -> Part {
+fn to_part(instance: &Instance) -> Part {
     let (condition, state) = match instance.state {
         _ if instance.crash_looping => (Condition::Bad, "crash loop"),
         _ if instance.silent => (Condition::Bad, "unresponsive"),

@@ -1,10 +1,13 @@
 //! The protocol between the scheduler and workers: the assignment of a worker, and the commit entry of a job.
 //!
-//! The scheduler places an attempt and passes each worker its [`Assignment`] in the task's environment. From then on
-//! the workers depend only on the masters: worker 0 collects all parts of a snapshot and commits it with one
-//! compare-and-set on [`snapshot_key`]. So a job keeps running without its scheduler. Before it launches an attempt,
-//! the scheduler writes the attempt's number into that entry, which fences out older workers. Apart from the savepoint
-//! list, it changes nothing else there.
+//! An *attempt* is one execution of a job, and an *epoch* is the interval between two of its snapshots. The *commit
+//! entry*, stored in the masters under [`snapshot_key`], names the latest attempt and its latest committed snapshot.
+//!
+//! The scheduler passes each worker its [`Assignment`] in the task's environment. From then on the workers depend only
+//! on the masters: worker 0 collects all parts of a snapshot, and commits it with one compare-and-set on the commit
+//! entry. So a job keeps running without its scheduler. Before the scheduler launches an attempt, it writes the
+//! attempt's number into the commit entry, which fences out older workers. Apart from the savepoint list, the scheduler
+//! changes nothing else in the entry.
 //!
 //! [`crate::report`] has the workers' HTTP API and exit codes.
 
@@ -19,12 +22,16 @@ pub const ASSIGNMENT_VARIABLE: &str = "PROFFER_STREAM_ASSIGNMENT";
 /// traffic between hosts.
 pub const SECRET_VARIABLE: &str = "PROFFER_STREAM_SECRET";
 
-/// The environment variable with the version of the job's entry at which a user last reset the job's state, to a
-/// savepoint or by a new run; 0 if never. Workers ignore the commit records of attempts that began earlier. An older
-/// scheduler does not set it, and then workers neither read nor write commit records.
+/// The environment variable that says when a user last reset the job's state, to a savepoint or by a new run. Its value
+/// is the version of the commit entry at that time, or 0 if there was no reset.
+///
+/// Workers keep copies of the commit entry, called commit records, in the snapshot store. They ignore the records of
+/// attempts that began before the reset. An older scheduler does not set the variable, and then workers neither read
+/// nor write commit records.
 pub const RESET_VARIABLE: &str = "PROFFER_STREAM_RESET_VERSION";
 
-/// The time for which the cleanup of a job is retried. By then Kafka has aborted transactions with the default timeout.
+/// The time for which the task that ends a cancelled job's open transactions is retried. By then Kafka has aborted
+/// transactions that have the default timeout.
 pub(crate) const CLEANUP_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
 /// The configuration of one worker.

@@ -1,4 +1,4 @@
-//! Prometheus metrics from the status reports of workers.
+//! Prometheus metrics from the status reports of workers. A *vertex* is a source, operator or sink of a job.
 
 use proffer_http::metrics::Page;
 

@@ -1,4 +1,5 @@
-//! Redaction of a worker's status report, for callers without the `read` permission.
+//! Redaction of a worker's status report, for callers without the `read` permission. A `Trouble` is a current problem
+//! of the job, and its `place` names the affected component.
 
 use proffer_sdk::HIDDEN;
 use proffer_stream_engine::dataflow::STALL_PREFIX;
@@ -25,7 +26,8 @@ pub(crate) fn hint(name: &str) -> String {
     format!("`proffer stream show {name}` has the error, for callers with `read`")
 }
 
-/// A path contains the job's uid, which keeps workers with the same Unix user out of each other's snapshots.
+/// Hides the paths of savepoints. A path contains the job's secret unique id, which keeps other jobs with the same Unix
+/// user out of the job's snapshots.
 pub(crate) fn savepoints(savepoints: &mut [Savepoint]) {
     for savepoint in savepoints {
         HIDDEN.clone_into(&mut savepoint.manifest);

@@ -46,7 +46,7 @@ pub struct Entry {
     pub created: u64,
     /// The sequence numbers of the proxy host names and listeners that the service's labels claimed after its creation.
     /// If two services claim the same one, the lower number wins.
-    #[serde(default, skip_serializing_if = "Claimed::is_empty")]
+    #[serde(default, skip_serializing_if = "ClaimSequences::is_empty")]
     pub claimed: ClaimSequences,
     /// Its role. Empty if it comes from an older scheduler, whose services all have the scheduler's role.
     #[serde(default)]

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::fields::FieldReader;
 use super::problems::Problems;
-use super::values::{check_count, check_text, sandbox_path};
+use super::values::{check_count, check_sandbox_path, check_text};
 
 /// The maximum number of artifacts of one service.
 pub const ARTIFACTS_MAX: usize = 64;
@@ -72,7 +72,7 @@ impl Artifact {
             }
         }
         if let Some(path) = &self.path {
-            sandbox_path("path", path)?;
+            check_sandbox_path("path", path)?;
         }
         Ok(())
     }

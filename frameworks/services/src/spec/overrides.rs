@@ -28,7 +28,7 @@ impl ServiceSpec {
             } else {
                 parsed()
             };
-            // The two fields exclude each other.
+            // `command` and `argv` exclude each other, so setting one removes the other.
             if let ([Segment::Field(name)], Value::Object(fields)) = (&segments[..], &mut spec) {
                 match name.as_str() {
                     "command" => drop(fields.remove("argv")),

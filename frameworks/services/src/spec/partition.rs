@@ -1,4 +1,4 @@
-//! The `partition` field.
+//! The `partition` field: what happens to an instance during a network partition.
 
 use proffer_proto::Rejection;
 use serde::Serialize;
@@ -14,7 +14,7 @@ use super::values::check_range;
 pub enum Partition {
     /// Never replace it; wait until its agent returns or is marked gone.
     Keep,
-    /// Replace it after a timeout. If it then returns, one of the two is killed.
+    /// Replace the instance after a timeout. If the old task then returns, either it or its replacement is killed.
     #[serde(untagged)]
     Replace {
         /// The timeout.

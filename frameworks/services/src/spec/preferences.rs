@@ -17,7 +17,7 @@ pub const PREFERENCES_MAX: usize = 16;
 pub struct Spread {
     /// An attribute, or `hostname`, `@agent`, `@region`, `@zone`.
     pub attribute: String,
-    /// The cost of each instance that already has the same value, 1 to 100.
+    /// The penalty, from 1 to 100, for each instance that already runs on an agent with the same attribute value.
     pub weight: u32,
 }
 

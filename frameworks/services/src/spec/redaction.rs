@@ -8,7 +8,7 @@ use proffer_sdk::HIDDEN;
 use super::{Artifact, Probe, Run, ServiceSpec};
 
 impl ServiceSpec {
-    /// Redacts the specification for callers with only `list`.
+    /// Redacts the specification for callers who have the `list` permission, but not `read`.
     pub(crate) fn hide_contents(&mut self) {
         redact_task(&mut self.run, &mut self.env, &mut self.artifacts);
         self.init.iter_mut().for_each(|step| redact_command(&mut step.run));

@@ -15,12 +15,13 @@ pub enum Run {
     Command(String),
     /// A program followed by its arguments.
     Argv(Vec<String>),
-    /// The image's entry point. Non-empty arguments replace the image's own.
+    /// The image's entry point, with these arguments. If there are none, the image's own arguments apply.
     Arguments(Vec<String>),
 }
 
 impl Run {
-    /// Without a command or an image, records the problem and returns an empty command.
+    /// Parses the command fields. If there is neither a command nor an image, records the problem and returns an empty
+    /// command.
     pub(super) fn read(fields: &mut FieldReader, image: Option<&String>) -> Self {
         let missing = !fields.has("command") && !fields.has("argv");
         let command = fields.optional("command", "a shell command");

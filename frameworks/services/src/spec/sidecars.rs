@@ -38,7 +38,8 @@ pub struct Sidecar {
     /// Files to fetch into its own sandbox before the start.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub artifacts: Vec<Artifact>,
-    /// A check that kills it on failure, and with it the instance unless it is optional.
+    /// A check that kills the sidecar when it fails. Unless the sidecar is optional, the whole instance is then
+    /// replaced.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub health: Option<HealthCheck>,
     /// True if the instance keeps running without it.

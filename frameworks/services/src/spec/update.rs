@@ -18,7 +18,7 @@ pub struct UpdatePolicy {
     /// The fraction of the desired instances that must stay ready.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub minimum_healthy: Option<f64>,
-    /// The surge, as a fraction of the desired instances.
+    /// The number of additional instances that may run during an update, as a fraction of the desired instances.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub over_capacity: Option<f64>,
     /// The time that the first new instance must stay ready before the update continues. It is serialized only if set,
@@ -54,9 +54,9 @@ pub struct CanaryPolicy {
     /// The number of canary instances.
     #[serde(flatten)]
     pub size: CanarySize,
-    /// The watch period, from when they are ready.
+    /// The time for which the canary instances are watched, from when they are ready.
     pub watch_seconds: f64,
-    /// The number of exits and readiness losses allowed until then.
+    /// The number of exits and readiness losses that the canary instances may have before the watch period ends.
     pub max_failures: u32,
 }
 

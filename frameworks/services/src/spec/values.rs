@@ -63,7 +63,7 @@ pub(super) fn check_count(field: &str, len: usize, max: usize) -> Result<(), Rej
 }
 
 /// Checks a path within the sandbox.
-pub(super) fn sandbox_path(field: &str, path: &str) -> Result<(), Rejection> {
+pub(super) fn check_sandbox_path(field: &str, path: &str) -> Result<(), Rejection> {
     check_text(field, path, 1, 4096)?;
     if is_normalized(path) {
         return Ok(());
@@ -73,9 +73,9 @@ pub(super) fn sandbox_path(field: &str, path: &str) -> Result<(), Rejection> {
 }
 
 /// Checks the path of a file: within the sandbox, or absolute in an image.
-pub(super) fn file_path(field: &str, path: &str, has_image: bool) -> Result<(), Rejection> {
+pub(super) fn check_file_path(field: &str, path: &str, has_image: bool) -> Result<(), Rejection> {
     let Some(relative) = path.strip_prefix('/') else {
-        return sandbox_path(field, path);
+        return check_sandbox_path(field, path);
     };
     check_text(field, path, 1, 4096)?;
     let accepted = if !has_image {

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::fields::FieldReader;
 use super::problems::Problems;
-use super::values::{check_count, check_range, check_text, file_path, sandbox_path};
+use super::values::{check_count, check_file_path, check_range, check_sandbox_path, check_text};
 
 /// The limit on volumes and files together, which is the agent's mount limit.
 pub const MOUNTS_MAX: usize = 32;
@@ -115,7 +115,7 @@ impl VolumeSpec {
         }
         match self.path.strip_prefix('/') {
             Some(_) => check_text("path", &self.path, 2, 4096),
-            None => sandbox_path("path", &self.path),
+            None => check_sandbox_path("path", &self.path),
         }
     }
 }
@@ -146,7 +146,7 @@ pub(super) fn validate(volumes: &[VolumeSpec], files: &[FileSpec], has_image: bo
         problems.push(volume_problems.at(index).within("volumes"));
     }
     for (index, file) in files.iter().enumerate() {
-        let mut file_problems = Problems::from(file_path("path", &file.path, has_image));
+        let mut file_problems = Problems::from(check_file_path("path", &file.path, has_image));
         file_problems.push(check_unique_path(&mut paths, &file.path));
         problems.push(file_problems.at(index).within("files"));
     }

@@ -10,8 +10,9 @@
 //!   tasks.log             one JSON object a line: {"launch": {...}} or {"forget": "<task id>"}
 //! ```
 //!
-//! A launch is synced to disk before its ACCEPT is sent. A lost `forget` line is harmless, because reconciliation
-//! reports the termination again.
+//! A launch (the record of a task) is synced to disk before the task's ACCEPT call is sent. A `forget` line records
+//! that the task has terminated. Losing it is harmless, because reconciliation with the master reports the termination
+//! again.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs::{self, File, OpenOptions};
@@ -40,7 +41,7 @@ const STALE_LINES_MAX: usize = 4_096;
 pub struct Directory {
     directory: PathBuf,
     log: File,
-    /// The live launches in the log, by sequence number.
+    /// The launches of the tasks that have not terminated, by their sequence number in the log.
     live: BTreeMap<u64, Launch>,
     sequences: HashMap<String, u64>,
     next_sequence: u64,

@@ -1,4 +1,6 @@
-//! A namespace in the masters' state, with this process's last snapshot of it.
+//! The scheduler's namespace in the masters' key-value state, with this process's last snapshot of its contents.
+//!
+//! If the masters are restored from a backup, the scheduler uses the snapshot to write the lost entries again.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -44,7 +46,7 @@ impl fmt::Debug for Namespace {
     }
 }
 
-/// The snapshot from the last scheduler in this process.
+/// The snapshot that the last active scheduler in this process took when it stopped.
 pub(super) type SharedSnapshot = Arc<Mutex<Option<StateSnapshot>>>;
 
 /// A stopped scheduler's copy of the persistent state.

@@ -10,9 +10,9 @@
 //! restarts/<id>         the restart count of a service
 //! ```
 //!
-//! Only the active scheduler writes, and it checks its fence before it acts on a write: see
-//! [`leadership`](proffer_sdk::leadership). On opening, it rewrites the services unchanged, so that a predecessor's
-//! compare-and-set fails.
+//! Only the active scheduler writes. Before it acts on a write, it checks its *fence*, which shows whether it is still
+//! the active one: see [`leadership`](proffer_sdk::leadership). On opening the store, it *claims* the services: it
+//! rewrites them unchanged, so that a compare-and-set by the previous scheduler fails.
 
 mod repair;
 mod write_behind;
@@ -51,7 +51,7 @@ const VALUE_BYTES_MAX: usize = 1024 * 1024;
 struct StoredService {
     #[serde(flatten)]
     versions: Versions,
-    /// The version that is stored under its own `past/` key.
+    /// The number of the history version that did not fit into this value, and is stored under its own `past/` key.
     #[serde(default, rename = "apart", skip_serializing_if = "Option::is_none")]
     overflow: Option<u64>,
 }
@@ -74,7 +74,7 @@ pub(super) struct WrittenKeys {
     id_version: u64,
     /// The version of each service key, which the next write must match.
     services: HashMap<String, u64>,
-    /// The versions under `past/` keys, by service.
+    /// The number of the service version that is stored under a `past/` key, by service id.
     overflow: HashMap<String, u64>,
     /// The ids of the stored tasks.
     live: HashSet<String>,
@@ -112,7 +112,7 @@ impl Replicated {
         let services = leadership::claim(state, SERVICE).await;
         let services = services.map_err(state_error("claim", SERVICE))?;
         let mut tasks = state.list(TASK).await.map_err(state_error("list", TASK))?;
-        // Versions only grow, so this restores the launch order.
+        // The masters number all writes in increasing order, so this sorts the tasks by launch time.
         tasks.sort_by_key(|entry| entry.version);
         let volume_sets = state.list(VOLUME_SET).await.map_err(state_error("list", VOLUME_SET))?;
         let restarts = state.list(RESTARTS).await.map_err(state_error("list", RESTARTS))?;

@@ -1,4 +1,4 @@
-//! The job catalogue: the status of every job, as the HTTP API returns it.
+//! The job catalogue: the status of every job, as the HTTP API returns it. An *attempt* is one execution of a job.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,14 +30,14 @@ pub struct JobStatus {
     pub phase: JobPhase,
     /// The desired number of workers.
     pub workers_wanted: usize,
-    /// True if a drain or stop was requested.
+    /// True if the job is to end, because a user has requested a drain or a stop.
     pub ends: bool,
-    /// The resources or backoff that it is waiting for.
+    /// The resources or the restart backoff that the job is waiting for, as text.
     pub waits_for: Option<String>,
-    /// Why its workers cannot be placed.
+    /// The reason why the job's workers cannot be placed on the current offers.
     #[serde(default)]
     pub shortfall: Option<String>,
-    /// A problem that keeps the scheduler from monitoring it.
+    /// A problem that keeps the scheduler from monitoring the job.
     #[serde(default)]
     pub trouble: Option<String>,
     /// The latest attempt, without its token.
@@ -46,7 +46,7 @@ pub struct JobStatus {
     pub restarts: u64,
     /// Why the last attempt failed, if one did.
     pub last_failure: Option<String>,
-    /// The part of it that callers without `read` may see.
+    /// The start of `last_failure`, which callers without the `read` permission may see.
     #[serde(default)]
     pub failure_summary: Option<String>,
     /// The downtime of its last interruption.
@@ -74,9 +74,7 @@ impl JobStatus {
         let waits_for = match job.need(now) {
             PlacementNeed::Nothing if job.phase() == JobPhase::Waiting => Some("its restart backoff".to_owned()),
             PlacementNeed::Nothing | PlacementNeed::These(_) => None,
-            PlacementNeed::Places { least, .. } => {
-                Some((least, "workers")).map(|wanted| describe_capacity(wanted, spec.cpus, spec.mem))
-            }
+            PlacementNeed::Places { least, .. } => Some(describe_capacity((least, "workers"), spec.cpus, spec.mem)),
             PlacementNeed::More { missing, .. } => {
                 Some(describe_capacity((missing, "more workers"), spec.cpus, spec.mem))
             }

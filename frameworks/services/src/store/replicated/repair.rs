@@ -1,7 +1,7 @@
 //! Repair of the store after the masters were restored from a backup. See [`proffer_sdk::restore`] for the rules.
 //!
-//! Restored masters name the scheduler that was active at the time of the backup. A later one is then replaced and must
-//! become active again. Its process keeps a snapshot of the state meanwhile.
+//! Restored masters name the scheduler that was active at the time of the backup. A scheduler that became active later
+//! therefore loses its leadership, and must win it again. Meanwhile its process keeps a snapshot of the state.
 
 use futures_util::future::try_join_all;
 use proffer_sdk::restore::KeyVersions;
@@ -12,11 +12,12 @@ use super::{
 use crate::store::LiveState;
 use crate::store::namespace::StateSnapshot;
 
-/// After a restore, versions continue more than this above those of the backup.
+/// Restored masters continue their key versions more than this far above those in the backup.
 const RESTORE_VERSION_GAP: u64 = 1 << 39;
 
 impl WrittenKeys {
-    /// The highest version among the claimed keys.
+    /// The highest key version among the framework id and the services. Every scheduler rewrites those keys when it
+    /// becomes active.
     fn highest_version(&self) -> u64 {
         let services = self.services.values().copied();
         services.chain([self.id_version]).max().unwrap_or_default()
@@ -62,7 +63,8 @@ impl Replicated {
         let launches = launches.map(|launch| (format!("{TASK}{}", launch.task_id), encode(launch)));
         let volume_sets = live_state.volume_sets.into_iter();
         let volume_sets = volume_sets.map(|volume_set| (format!("{VOLUME_SET}{}", volume_set.id), encode(volume_set)));
-        // A volume set may have changed without a recorded version, so after any loss all are rewritten.
+        // The key versions of volume sets are not tracked, so a stale one cannot be detected. After any loss, all of
+        // them are rewritten.
         let volume_sets = volume_sets.filter(|(key, _): &(String, _)| lost > 0 || stored.get(key).is_none());
         let puts = launches.filter(|(key, _)| stored.get(key).is_none()).chain(volume_sets);
         let puts: Vec<_> = puts.map(async |(key, value)| self.put(&key, value).await).collect();
@@ -105,14 +107,14 @@ impl Replicated {
 
     /// Takes the snapshot when the scheduler stops.
     pub(in crate::store) fn save_snapshot(&self, live_state: LiveState<'_>) {
-        // A framework without an id has no state, or was torn down.
+        // Without a framework id there is nothing to repair: the framework has not registered, or was torn down.
         let snapshot = StateSnapshot::new(self.written.clone(), live_state);
         *self.snapshot.lock() = (!self.written.id.is_empty()).then_some(snapshot);
     }
 }
 
-/// Warns about services that were lost, when another scheduler has continued from the backup and its writes must not be
-/// undone.
+/// Warns about the services that a restore has lost. They are not rewritten, because another scheduler has continued
+/// from the backup, and its writes must not be undone.
 fn warn_about_lost_services(snapshot: &StateSnapshot, stored: &KeyVersions) {
     let is_stored = |id: &&String| stored.get(&format!("{SERVICE}{id}")).is_some();
     let missing: Vec<&String> = snapshot.services.keys().filter(|id| !is_stored(id)).collect();

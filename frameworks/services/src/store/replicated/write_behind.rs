@@ -1,4 +1,5 @@
-//! A write-behind queue for writes whose loss is harmless.
+//! A write-behind queue for writes to the masters' state whose loss is harmless: restart counts, and deletions of
+//! obsolete records.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +21,7 @@ enum Command {
 }
 
 impl WriteBehind {
-    /// Spawns the writer, which drains the queue after this is dropped.
+    /// Spawns the writer task, which still drains the queue after the `WriteBehind` is dropped.
     pub(super) fn start(state: State, fence: Fence) -> Self {
         let (sender, mut commands) = mpsc::unbounded_channel();
         tokio::spawn(async move {
@@ -59,10 +60,11 @@ impl WriteBehind {
     }
 }
 
-/// Restart counts are written before their tasks are deleted, because a task that is recovered gets counted again.
+/// Writes one batch, with the puts first. A put has a restart count, and a delete removes a terminated task. A task
+/// that is still stored is counted again by the next scheduler, so this order never loses a restart.
 async fn write(state: &State, fence: &Fence, writes: BTreeMap<String, Option<Vec<u8>>>) {
     let (puts, deletes): (Vec<_>, Vec<_>) = writes.into_iter().partition(|(_, value)| value.is_some());
-    // Do not overwrite the counts of a newer scheduler.
+    // Skip the puts if another scheduler has become active, so that its restart counts are not overwritten.
     if !puts.is_empty() && fence.check().await.is_ok() {
         let puts = puts.into_iter().map(async |(key, value)| {
             let put = state.put(&key, value.unwrap_or_default()).await;
