@@ -168,19 +168,19 @@ fn a_lost_acknowledgement_is_found() {
 #[test]
 fn each_promise_of_the_core_has_a_checker_that_sees_it_broken() {
     for (bug, checker) in [
-        (CoreBug::RescindedStaysInUse, "resources_conserved"),
-        (CoreBug::OfferNumbersAgain, "offers_exclusive"),
+        (CoreBug::RescindLeaksResources, "resources_conserved"),
+        (CoreBug::OfferIdsReused, "offers_exclusive"),
         (CoreBug::LaunchedEverywhere, "no_task_twice"),
-        (CoreBug::WrittenOffAtOnce, "no_task_lost"),
+        (CoreBug::TasksLostOnDisconnect, "no_task_lost"),
         (CoreBug::AdmittedTooEarly, "durable_before_visible"),
         (CoreBug::RemovedAtOnce, "frameworks_kept"),
         (CoreBug::VolumesDestroyed, "volumes_kept"),
-        (CoreBug::FollowersPassOver, "states_equal"),
-        (CoreBug::AcknowledgementsKeptBack, "progress_after_heal"),
+        (CoreBug::FollowersSkipChanges, "states_equal"),
+        (CoreBug::AcknowledgementsDropped, "progress_after_heal"),
         (CoreBug::LimitsIgnored, "resources_conserved"),
-        (CoreBug::GangsInPart, "gangs_whole"),
+        (CoreBug::PartialGangs, "gangs_whole"),
         (CoreBug::SlowReadersFlooded, "readers_spared"),
-        (CoreBug::NonsenseAccepted, "nonsense_refused"),
+        (CoreBug::InvalidCallsAccepted, "nonsense_refused"),
     ] {
         let is_seen =
             failures(Planted::Core(bug), &Options::default()).any(|failure| failure.violation.checker == checker);

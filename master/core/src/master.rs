@@ -197,7 +197,7 @@ impl Master {
         }
         self.applied = index;
         let is_disconnection = matches!(change.body, Some(Body::FrameworkDisconnected(_)));
-        if is_disconnection && self.leader.is_none() && self.config.has_planted_bug(PlantedBug::FollowersPassOver) {
+        if is_disconnection && self.leader.is_none() && self.config.has_planted_bug(PlantedBug::FollowersSkipChanges) {
             return;
         }
         let applied = self.registry.apply(index, change);

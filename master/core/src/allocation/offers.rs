@@ -58,7 +58,7 @@ pub(crate) fn create(
     resources: Resources,
     is_trial: bool,
 ) -> OfferNumber {
-    if allocation.offers.is_empty() && step.config.has_planted_bug(PlantedBug::OfferNumbersAgain) {
+    if allocation.offers.is_empty() && step.config.has_planted_bug(PlantedBug::OfferIdsReused) {
         allocation.counters.offers = 0;
     }
     allocation.counters.offers += 1;
@@ -200,7 +200,7 @@ pub(crate) fn release_all(allocation: &mut Allocation, numbers: Vec<OfferNumber>
 
 pub(crate) fn rescind(allocation: &mut Allocation, step: &mut Step<'_>, number: OfferNumber) {
     let Some(offer) = take(allocation, number) else { return };
-    if !step.config.has_planted_bug(PlantedBug::RescindedStaysInUse) {
+    if !step.config.has_planted_bug(PlantedBug::RescindLeaksResources) {
         release(allocation, &offer);
     }
     offer_hoarding::on_unanswered(allocation, step, number, &offer);

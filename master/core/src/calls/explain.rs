@@ -40,7 +40,7 @@ pub(crate) fn explain(
     let omitted = truncate_to_limit(&mut framework_roles, leader.agents.iter().count());
     let explained = |framework_role| {
         let mut framework_role = explain_role(leader, framework_role, step.now);
-        filter.explanation(&mut framework_role);
+        filter.filter_explanation(&mut framework_role);
         framework_role
     };
     Ok(response::Explain {

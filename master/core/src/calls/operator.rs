@@ -35,12 +35,12 @@ fn dispatch(
         return Err(Rejection::missing("type"));
     };
     let Ok(kind) = Type::try_from(number) else {
-        // Released command lines look for "no type of call" to detect a master that lacks a call.
+        // Released versions of the command-line client look for "no type of call" to detect a master that lacks a call.
         let problem = format!("is {number}, which is no type of call");
         return Err(Rejection::new("type", problem, "a type of the operator API"));
     };
-    if let Some((agent, update)) = operations::parse_call(&call, request)? {
-        update.start(leader, step, &agent);
+    if let Some((agent, operation)) = operations::parse_call(&call, request)? {
+        operation.start(leader, step, &agent);
         return Ok(());
     }
     match kind {

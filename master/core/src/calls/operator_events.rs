@@ -30,7 +30,8 @@ impl Subscribers {
     }
 }
 
-/// Handles an operator's SUBSCRIBE. The driver starts the stream with the current view.
+/// Handles an operator's SUBSCRIBE. The server sends a snapshot of the cluster as the first event, and this module
+/// sends the changes that follow.
 pub(crate) fn subscribe(
     leader: &mut LeaderState,
     step: &mut Step<'_>,
@@ -120,20 +121,20 @@ fn filter_event(filter: VisibilityFilter<'_>, mut event: Event, role: &str) -> O
         }
     }
     if let Some(added) = agent_added {
-        filter.agent(&mut added.agent);
+        filter.filter_agent(&mut added.agent);
     }
     let added = framework_added.as_mut().map(|added| &mut added.framework);
     if let Some(framework) = added.or(framework_updated.as_mut().map(|updated| &mut updated.framework)) {
         if !filter.is_visible(&framework.framework_info) {
             return None;
         }
-        filter.framework(framework);
+        filter.filter_framework(framework);
     }
     if let Some(FrameworkRemoved { framework_info }) = framework_removed {
         if !filter.is_visible(framework_info) {
             return None;
         }
-        filter.framework_info(framework_info);
+        filter.filter_framework_info(framework_info);
     }
     Some(event)
 }

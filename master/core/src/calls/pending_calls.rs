@@ -1,4 +1,5 @@
-//! Calls that wait for their own registry change, or for another pending change of their agent.
+//! Calls that wait for a registry change to be committed: either the change that they proposed, or an earlier pending
+//! change of the same agent.
 
 use proffer_proto::access::answer;
 use proffer_proto::registry::Event;
@@ -18,7 +19,7 @@ use crate::state::step::Step;
 /// The purpose of a change that a call proposed.
 #[derive(Debug)]
 pub(crate) enum Pending {
-    /// Operations convert an agent's resources.
+    /// Operations change the reservations or volumes of this agent.
     Convert(AgentSlot, Box<PendingConversion>),
     /// An operator sets quotas or weights of these roles.
     Roles(RequestId, Vec<String>),
@@ -64,7 +65,8 @@ pub(crate) fn on_committed(
     }
 }
 
-/// Handles a change that was dropped although this master still leads. The caller is asked to retry.
+/// Handles a proposed change that was not committed, although this master is still the leader. The caller gets
+/// `NotLeader`, which makes it retry.
 pub(crate) fn on_dropped(leader: &mut LeaderState, step: &mut Step<'_>, pending: Pending) {
     if let Some(request) = pending.request() {
         step.effects.answer(request, Answer::NotLeader);

@@ -80,7 +80,8 @@ fn check(leader: &LeaderState, step: &Step<'_>, slot: FrameworkSlot, workload: &
     let Some(role) = workload.role.as_deref() else {
         return Ok(());
     };
-    // The role may be in a pending update of the `FrameworkInfo`.
+    // Also accept a role that the caller is permitted to use: the scheduler may have added it in an UPDATE_FRAMEWORK
+    // that is not committed yet.
     let caller = framework.caller.as_ref();
     let is_permitted =
         caller.is_some_and(|caller| Permissions::of(&step.registry.access, caller).may(Right::Run, role));

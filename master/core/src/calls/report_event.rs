@@ -1,5 +1,5 @@
-//! REPORT: events from frameworks, such as deployments. They are rate-limited and small, because every master stores
-//! them.
+//! The REPORT call: a framework adds an event, such as a deployment, to the cluster's event history. Events are
+//! rate-limited and small, because every master stores them.
 
 use std::time::Duration;
 
@@ -23,8 +23,8 @@ const BURST: u32 = 100;
 /// The interval at which one more event is allowed.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Returns true if the rate limit allows an event now. `idle_at` is the time at which the full burst is available
-/// again.
+/// Returns true if the rate limit allows an event now, and counts the event. `idle_at` is the limiter's state: the time
+/// at which a full burst of events is allowed again.
 fn is_allowed(idle_at: &mut Timestamp, now: Timestamp) -> bool {
     let next = (*idle_at).max(now).plus(INTERVAL);
     let allowed = next.since(now) <= INTERVAL * BURST;

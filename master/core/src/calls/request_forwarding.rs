@@ -1,7 +1,8 @@
-//! ASK and ANSWER: HTTP requests that the master forwards to a scheduler.
+//! The ASK and ANSWER calls: an operator sends an HTTP request with ASK, the master forwards it to a scheduler, and the
+//! scheduler responds with ANSWER.
 //!
-//! The request goes out on the scheduler's event stream, and the response comes back as a call. So a client that
-//! reaches the masters reaches every scheduler, and the masters alone authorize the request.
+//! The master sends the request on the scheduler's event stream. So a client that can reach the masters can reach every
+//! scheduler, and only the masters need to authorize the request.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,7 +26,8 @@ use crate::state::timers::Timer;
 const PATH_BYTES_MAX: usize = 8 << 10;
 const BODY_BYTES_MAX: usize = 2 << 20;
 const WAITING_MAX: usize = 256;
-/// The size limit for their bodies. A larger backlog would get the scheduler disconnected.
+/// The limit for the total body size of one scheduler's unanswered requests. A larger backlog on its event stream would
+/// get the scheduler disconnected.
 const WAITING_BYTES_MAX: usize = 8 << 20;
 /// The only content encoding allowed in responses.
 const GZIP: &str = "gzip";
@@ -43,7 +45,7 @@ pub(crate) struct ForwardedRequests {
 /// The pending requests of one scheduler.
 #[derive(Debug)]
 struct SchedulerRequests {
-    /// The stream that they were sent on. They fail when it ends.
+    /// The event stream that the requests were sent on. The requests fail when that stream closes.
     stream: StreamId,
     waiting: BTreeMap<u64, PendingRequest>,
     bytes: usize,

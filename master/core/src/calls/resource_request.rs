@@ -1,4 +1,5 @@
-//! REQUEST: a framework declares its demand.
+//! The REQUEST call: a framework declares the resources that it needs. Each request has a *shape*, the resources of one
+//! task, and a count.
 
 use proffer_proto::resources::Resources;
 use proffer_proto::v1::scheduler::call::Request;

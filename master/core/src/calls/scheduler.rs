@@ -30,7 +30,7 @@ pub(crate) fn call(
     match calling_framework(leader, step, stream, &call) {
         Ok(slot) => {
             if let Err(error) = dispatch(leader, step, slot, request, call) {
-                let answer = match step.config.has_planted_bug(PlantedBug::NonsenseAccepted) {
+                let answer = match step.config.has_planted_bug(PlantedBug::InvalidCallsAccepted) {
                     true => Answer::Accepted,
                     false => error.into(),
                 };
@@ -64,7 +64,8 @@ fn calling_framework(
     Ok(slot)
 }
 
-/// The handlers send the response themselves, unless this returns an error.
+/// Runs the handler of a call. On success the handler has sent the response, or will send it. On an error the caller
+/// must send the response.
 fn dispatch(
     leader: &mut LeaderState,
     step: &mut Step<'_>,

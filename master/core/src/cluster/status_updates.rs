@@ -85,8 +85,7 @@ fn send_acknowledgement(
     uuid: Vec<u8>,
 ) {
     let connection = cluster.agents[agent].connection();
-    if let Some(connection) = connection.filter(|_| !step.config.has_planted_bug(PlantedBug::AcknowledgementsKeptBack))
-    {
+    if let Some(connection) = connection.filter(|_| !step.config.has_planted_bug(PlantedBug::AcknowledgementsDropped)) {
         let acknowledge = link::Acknowledge {
             framework_id: cluster.frameworks[framework].id.clone(),
             task_id,

@@ -63,13 +63,13 @@ pub struct Config {
 #[cfg_attr(not(feature = "planted-bugs"), allow(unreachable_pub))]
 pub enum PlantedBug {
     /// The resources of a rescinded offer are not freed.
-    RescindedStaysInUse,
+    RescindLeaksResources,
     /// Offer numbers restart when no offer is outstanding.
-    OfferNumbersAgain,
+    OfferIdsReused,
     /// Tasks are launched on the other agents, too.
     LaunchedEverywhere,
     /// An agent's tasks are marked lost as soon as it disconnects.
-    WrittenOffAtOnce,
+    TasksLostOnDisconnect,
     /// A new agent gets its id before the admission is committed.
     AdmittedTooEarly,
     /// A framework is removed as soon as it disconnects, regardless of its failover timeout.
@@ -77,17 +77,17 @@ pub enum PlantedBug {
     /// An operation destroys all existing volumes of the agent.
     VolumesDestroyed,
     /// Followers skip the changes that mark a framework as disconnected.
-    FollowersPassOver,
+    FollowersSkipChanges,
     /// Acknowledgements are not forwarded to agents.
-    AcknowledgementsKeptBack,
+    AcknowledgementsDropped,
     /// Quota limits are not enforced.
     LimitsIgnored,
     /// A gang is launched without one of its members.
-    GangsInPart,
+    PartialGangs,
     /// Schedulers that lag behind their event stream still get offers.
     SlowReadersFlooded,
     /// Invalid calls are accepted.
-    NonsenseAccepted,
+    InvalidCallsAccepted,
 }
 
 impl Config {

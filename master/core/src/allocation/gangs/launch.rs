@@ -35,7 +35,7 @@ pub(super) fn launch(allocation: &mut Allocation, step: &mut Step<'_>, number: G
     }
     if let Some(mut infos) = launched
         .first_entry()
-        .filter(|_| step.config.has_planted_bug(PlantedBug::GangsInPart))
+        .filter(|_| step.config.has_planted_bug(PlantedBug::PartialGangs))
     {
         infos.get_mut().pop();
     }

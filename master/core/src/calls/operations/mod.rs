@@ -7,8 +7,9 @@
 //! SetLayout dropped --> DROPPED: nothing has changed
 //! ```
 //!
-//! The registry is the source of truth for reservations and volumes. An agent receives its whole layout rather than a
-//! delta, and brings its disk in line. So an operation is idempotent across master and agent restarts.
+//! An agent's *layout* is the set of its dynamic reservations and persistent volumes, and the registry is its source of
+//! truth. The agent receives its whole layout rather than a delta, and changes its disk to match. So an operation is
+//! idempotent across master and agent restarts.
 
 mod convert;
 mod operator;
@@ -42,7 +43,8 @@ use convert::Requester;
 /// The registry level that added layouts.
 const LEVEL: u32 = 3;
 
-/// A batch of proposed conversions, and the call that waits for it.
+/// A batch of proposed operations, and the call that waits for their commit. `parked` identifies the resources that are
+/// withheld from offers until then.
 #[derive(Debug)]
 pub(crate) enum PendingConversion {
     Accept {
@@ -50,7 +52,7 @@ pub(crate) enum PendingConversion {
         pending_accept: Box<PendingAccept>,
         /// The proposed operations, in call order.
         batch: Vec<Operation>,
-        /// The offered resources that remain after them.
+        /// The offered resources that remain after the proposed operations.
         remaining: Resources,
     },
     Operator {
@@ -76,8 +78,8 @@ impl PendingAccept {
     }
 }
 
-/// Proposes the next conversions of an ACCEPT. Returns the call if there is nothing to propose, so that it can continue
-/// immediately.
+/// Proposes the next consecutive reservation and volume operations of an ACCEPT as one registry change. If there is
+/// nothing to propose, returns the call, so that it can continue immediately.
 pub(crate) fn propose_conversions(
     leader: &mut LeaderState,
     step: &mut Step<'_>,

@@ -1,8 +1,8 @@
 //! Operator calls for roles: quotas, weights and usage.
 //!
 //! An update is validated against the registry and the currently known agents and tasks. It is then proposed as one
-//! change, so it is atomic across the roles that it names. The next update waits for it, and is validated against the
-//! result.
+//! registry change, so it is atomic across the roles that it names. The next update waits until that change is
+//! committed, and is validated against the result.
 
 mod queries;
 mod quota_calls;

@@ -22,7 +22,7 @@ pub(crate) struct QuotaUpdate {
     pub(super) requested: Vec<RequestedQuota>,
     pub(super) force: bool,
     pub(super) dry_run: bool,
-    /// The precondition of the deprecated calls on whether the role has a quota.
+    /// For the deprecated calls: whether the role must already have a quota.
     presence: Option<Presence>,
 }
 

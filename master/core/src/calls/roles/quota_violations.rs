@@ -1,8 +1,8 @@
 //! Validates a quota update against the other quotas and the cluster.
 //!
-//! A guarantee must never exceed its limit, and a role's guarantee must cover the sum of its children's. Unless `force`
-//! is set, guarantees must also fit the cluster's capacity, and a limit must not be lowered below current usage, since
-//! tasks are not killed to enforce it.
+//! A guarantee must never exceed its limit, and a role's guarantee must cover the sum of its children's guarantees.
+//! Unless `force` is set, the guarantees must also fit the cluster's capacity, and a limit must not be lowered below
+//! the current usage, because the master kills no tasks to enforce a limit.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -45,7 +45,8 @@ impl<'a> QuotaPlan<'a> {
         }
     }
 
-    /// Returns all quotas after the update. Changed ones may be empty.
+    /// Returns all quotas as they will be after the update. A quota that the update removes is included, with no
+    /// guarantees or limits.
     fn all(&self) -> impl Iterator<Item = &'a wire::Quota> {
         let unchanged = self.existing.quotas();
         unchanged

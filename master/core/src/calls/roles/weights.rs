@@ -1,4 +1,4 @@
-//! UPDATE_WEIGHTS.
+//! Parsing and validation of the UPDATE_WEIGHTS call.
 
 use std::collections::BTreeSet;
 

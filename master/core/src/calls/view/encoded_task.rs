@@ -1,4 +1,5 @@
-//! Reads fields of an encoded task without decoding it. One response can hold 100,000 tasks.
+//! Access to single fields of a protobuf-encoded task, without decoding the whole task. This matters because one
+//! response can hold 100,000 tasks.
 
 use proffer_proto::v1::Resource;
 use prost::Message as _;
@@ -16,13 +17,13 @@ pub(super) fn role(task: &[u8]) -> Option<String> {
     resources.find_map(|(_, resource)| Some(allocated_to(&Resource::decode(resource).ok()?)?.to_owned()))
 }
 
-/// Returns true if redaction could change the task. Any field that is not listed here counts, so a new field is
-/// redacted by default.
-pub(super) fn has_contents(task: &[u8]) -> bool {
+/// Returns true if the task has a field that must be redacted for callers without the `read` permission. Every field
+/// that is not listed as safe counts, so a new field is redacted by default.
+pub(super) fn needs_redaction(task: &[u8]) -> bool {
     fields(task).any(|(number, value)| match number {
-        // Every field except `data` and `message` is safe.
+        // In a `TaskStatus`, every known field except `data` and `message` is safe to show.
         STATUSES => fields(value).any(|(number, _)| !matches!(number, 1 | 2 | 5..=16 | 1000)),
-        // Every field except `container` and `health_check` is safe.
+        // In a `Task`, every known field except `container` and `health_check` is safe to show.
         number => !matches!(number, 1..=12 | 14 | 16 | 17),
     })
 }
@@ -54,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_task_that_redaction_changes_has_contents() {
+    fn a_task_that_redaction_changes_needs_redaction() {
         let status = |data: Option<&str>, message: Option<&str>| TaskStatus {
             data: data.map(Into::into),
             message: message.map(Into::into),
@@ -69,7 +70,7 @@ mod tests {
             user: Some("nobody".to_owned()),
             ..Task::default()
         };
-        assert!(!has_contents(&plain.encode_to_vec()));
+        assert!(!needs_redaction(&plain.encode_to_vec()));
         assert_eq!(role(&plain.encode_to_vec()).as_deref(), Some("web"));
         let mut tasks = [plain.clone(), plain.clone(), plain];
         tasks[0].statuses.push(status(Some("output"), None));
@@ -84,7 +85,7 @@ mod tests {
         for task in tasks {
             let mut redacted = task.clone();
             redact::task(&mut redacted);
-            assert!(redacted != task && has_contents(&task.encode_to_vec()), "{task:?}");
+            assert!(redacted != task && needs_redaction(&task.encode_to_vec()), "{task:?}");
         }
     }
 }

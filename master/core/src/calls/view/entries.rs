@@ -17,9 +17,10 @@ use crate::state::task_record::TaskRecord;
 /// An upper estimate of a typical entry's encoded size.
 const ENTRY_BYTES: usize = 512;
 
+/// A list in the responses of the operator API.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum List {
-    /// `get_tasks.tasks`
+    /// The list `get_tasks.tasks`: the tasks that are neither completed nor unreachable.
     Tasks,
     CompletedTasks,
     UnreachableTasks,
@@ -41,9 +42,9 @@ enum EntryKind {
     CompletedTask(FrameworkSlot, u64),
     Executor(AgentSlot, u32),
     Framework(FrameworkSlot),
-    Removed(u32),
+    CompletedFramework(u32),
     Agent(AgentSlot),
-    Recovered(AgentSlot),
+    RecoveredAgent(AgentSlot),
 }
 
 impl Entry {
@@ -80,13 +81,15 @@ impl View {
             List::CompletedFrameworks => {
                 let removed = self.registry.completed().zip(0..);
                 let visible = removed.filter(|(removed, _)| self.filter().is_visible(&removed.info));
-                visible.map(|(_, index)| Entry(EntryKind::Removed(index))).collect()
+                visible
+                    .map(|(_, index)| Entry(EntryKind::CompletedFramework(index)))
+                    .collect()
             }
             List::Agents => agents(EntryKind::Agent, |phase| {
                 matches!(phase, Phase::Attached(_) | Phase::Disconnected)
             }),
             List::UnreachableAgents => agents(EntryKind::Agent, |phase| matches!(phase, Phase::Unreachable { .. })),
-            List::RecoveredAgents => agents(EntryKind::Recovered, |phase| *phase == Phase::Recovered),
+            List::RecoveredAgents => agents(EntryKind::RecoveredAgent, |phase| *phase == Phase::Recovered),
         }
     }
 
@@ -112,7 +115,8 @@ impl View {
         self.visibility.lists_all() || self.detail(entry) != Detail::Hidden
     }
 
-    /// Returns how much of a task or executor is visible. Other entries are filtered as messages.
+    /// Returns how much of a task or executor the caller may see. Returns `Full` for frameworks and agents, which are
+    /// filtered when their messages are built.
     fn detail(&self, entry: Entry) -> Detail {
         if self.visibility.is_everything() {
             return Detail::Full;
@@ -137,9 +141,10 @@ impl View {
                 Some(((framework, _), executor)) => filter.detail(framework, &executor.role),
                 None => Detail::Hidden,
             },
-            EntryKind::Framework(_) | EntryKind::Removed(_) | EntryKind::Agent(_) | EntryKind::Recovered(_) => {
-                Detail::Full
-            }
+            EntryKind::Framework(_)
+            | EntryKind::CompletedFramework(_)
+            | EntryKind::Agent(_)
+            | EntryKind::RecoveredAgent(_) => Detail::Full,
         }
     }
 
@@ -156,7 +161,7 @@ impl View {
     /// Returns true if a task needs no redaction, so that its record can be copied without decoding.
     fn is_verbatim(&self, entry: Entry, record: &TaskRecord) -> bool {
         self.visibility.is_everything()
-            || !encoded_task::has_contents(record.stored())
+            || !encoded_task::needs_redaction(record.stored())
             || self.detail(entry) == Detail::Full
     }
 
@@ -204,7 +209,7 @@ impl View {
 
     pub fn agent(&self, entry: Entry) -> Option<Agent<'_>> {
         match entry.0 {
-            EntryKind::Agent(slot) | EntryKind::Recovered(slot) => Some(self.agent_at(slot)),
+            EntryKind::Agent(slot) | EntryKind::RecoveredAgent(slot) => Some(self.agent_at(slot)),
             _ => None,
         }
     }
@@ -218,12 +223,12 @@ impl View {
             },
             EntryKind::Executor(..) => self.executor(entry).map_or(Ok(()), |executor| executor.encode(out)),
             EntryKind::Framework(slot) => self.framework_message(slot).encode(out),
-            EntryKind::Removed(index) => {
+            EntryKind::CompletedFramework(index) => {
                 let removed = self.registry.completed().nth(index as usize);
                 removed.map_or(Ok(()), |removed| self.removed_message(removed).encode(out))
             }
             EntryKind::Agent(slot) => self.agent_message(slot).encode(out),
-            EntryKind::Recovered(_) => self.recovered_agent(entry).map_or(Ok(()), |info| info.encode(out)),
+            EntryKind::RecoveredAgent(_) => self.recovered_agent(entry).map_or(Ok(()), |info| info.encode(out)),
         };
         written.expect("writing to a Vec cannot fail");
     }

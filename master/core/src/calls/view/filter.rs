@@ -13,11 +13,11 @@ use crate::allocation::{Allocation, offer_preferences};
 use crate::calls::authorization::served_roles;
 use crate::state::registry::{Access, RegistrySnapshot};
 
-/// Placeholders in explanations for hidden names.
+/// The placeholders that replace hidden names in the response to EXPLAIN.
 const ANOTHER_ROLE: &str = "another role";
 const ANOTHER_FRAMEWORK: &str = "another framework";
 
-/// A visibility, plus the state needed to find a framework's owner and served roles.
+/// A caller's visibility, together with the cluster state that is needed to look up a framework's owner and roles.
 #[derive(Clone, Copy)]
 pub(crate) struct VisibilityFilter<'a> {
     pub(crate) visibility: &'a Visibility,
@@ -41,15 +41,18 @@ impl<'a> VisibilityFilter<'a> {
         info.is_some_and(|info| self.visibility.owns(info.principal(), role))
     }
 
-    /// Returns the roles that a shared scheduler serves. Empty for other frameworks.
-    fn served(&self, info: &FrameworkInfo) -> Vec<&'a str> {
+    /// For a *shared scheduler*, which runs the workloads of several teams, returns the roles in which it may run them.
+    /// Empty for other frameworks.
+    fn served_roles(&self, info: &FrameworkInfo) -> Vec<&'a str> {
         match is_shared(info) {
             true => served_roles(self.access, info),
             false => Vec::new(),
         }
     }
 
-    /// A framework is visible to its owner, and to callers with a role that it has, still has tasks in, or serves.
+    /// Returns true if the caller may see the framework. It is visible to its owner, and to callers that may list one
+    /// of its roles. Those include former roles that still have tasks, and the roles in which a shared scheduler runs
+    /// workloads.
     pub(crate) fn is_visible(&self, info: &FrameworkInfo) -> bool {
         let visibility = self.visibility;
         let slot = info.id.as_ref().and_then(|id| self.allocation.framework_ids.get(id));
@@ -61,7 +64,7 @@ impl<'a> VisibilityFilter<'a> {
             || visibility.owns_framework(info)
             || used_roles.any(is_visible)
             || offer_preferences::roles_of(info).iter().any(is_visible)
-            || visibility.grants().overlaps(&self.served(info))
+            || visibility.grants().overlaps(&self.served_roles(info))
     }
 
     pub(crate) fn is_id_visible(&self, id: &FrameworkId) -> bool {
@@ -88,7 +91,7 @@ impl<'a> VisibilityFilter<'a> {
         grants.may(right, role) || grants.may_on_workload(right, role) && self.is_id_visible(id)
     }
 
-    pub(crate) fn agent(&self, agent: &mut get_agents::Agent) {
+    pub(crate) fn filter_agent(&self, agent: &mut get_agents::Agent) {
         self.anonymize(&mut agent.agent_info.resources);
         self.anonymize(&mut agent.total_resources);
         self.anonymize(&mut agent.allocated_resources);
@@ -96,11 +99,11 @@ impl<'a> VisibilityFilter<'a> {
         self.anonymize(&mut agent.resources_in_use);
     }
 
-    /// Fills in the roles that a visible framework serves, and removes its hidden roles.
-    pub(crate) fn framework(&self, framework: &mut get_frameworks::Framework) {
+    /// Fills in the `served_roles` of a visible framework, and removes the roles that are hidden from the caller.
+    pub(crate) fn filter_framework(&self, framework: &mut get_frameworks::Framework) {
         let visibility = self.visibility;
-        framework.served_roles = visibility.within(&self.served(&framework.framework_info));
-        self.framework_info(&mut framework.framework_info);
+        framework.served_roles = visibility.within(&self.served_roles(&framework.framework_info));
+        self.filter_framework_info(&mut framework.framework_info);
         if visibility.lists_all() {
             return;
         }
@@ -121,7 +124,7 @@ impl<'a> VisibilityFilter<'a> {
     }
 
     #[allow(deprecated)]
-    pub(crate) fn framework_info(&self, info: &mut FrameworkInfo) {
+    pub(crate) fn filter_framework_info(&self, info: &mut FrameworkInfo) {
         let visibility = self.visibility;
         if visibility.is_everything() || visibility.owns_framework(info) {
             return;
@@ -138,7 +141,7 @@ impl<'a> VisibilityFilter<'a> {
     }
 
     /// Redacts a published workload. Returns false if it is hidden.
-    pub(super) fn subject(&self, published: &mut get_subjects::Published) -> bool {
+    pub(super) fn filter_workload(&self, published: &mut get_subjects::Published) -> bool {
         let (id, workload) = (&published.framework_id, &mut published.subject);
         let may = |right| self.may_on_workload(right, id, workload.role.as_deref().unwrap_or(roles::ANY));
         let (may_list, may_read) = (may(Right::List), may(Right::Read));
@@ -172,7 +175,11 @@ impl<'a> VisibilityFilter<'a> {
             // The event may concern any role of the framework.
             (None, Some(info)) => {
                 let item = offer_preferences::roles_of(info);
-                let mut roles = item.iter().map(String::as_str).chain(self.served(info)).peekable();
+                let mut roles = item
+                    .iter()
+                    .map(String::as_str)
+                    .chain(self.served_roles(info))
+                    .peekable();
                 roles.peek().is_some() && roles.all(|role| self.may_on_workload(right, id, role))
             }
             (None, None) => false,
@@ -204,7 +211,7 @@ impl<'a> VisibilityFilter<'a> {
 
     /// Filters a role, and returns false if it is hidden. With only `run` for the role, a caller sees just its own
     /// frameworks.
-    pub(super) fn role(&self, role: &mut v1::Role) -> bool {
+    pub(super) fn filter_role(&self, role: &mut v1::Role) -> bool {
         if !self.visibility.may_list(&role.name) {
             role.frameworks.retain(|framework| self.owns(framework, &role.name));
         }
@@ -212,14 +219,14 @@ impl<'a> VisibilityFilter<'a> {
     }
 
     #[allow(deprecated)]
-    pub(super) fn quota(&self, quota: &mut response::GetQuota) {
+    pub(super) fn filter_quota(&self, quota: &mut response::GetQuota) {
         let may_list = |role: &str| self.visibility.may_list(role);
         quota.status.infos.retain(|info| may_list(info.role()));
         quota.status.configs.retain(|config| may_list(&config.role));
         quota.status.usage.retain(|usage| may_list(&usage.role));
     }
 
-    pub(super) fn loans(&self, loans: &mut response::GetLoans) {
+    pub(super) fn filter_loans(&self, loans: &mut response::GetLoans) {
         for agent in &mut loans.agents {
             self.anonymize(&mut agent.backing);
             agent
@@ -233,7 +240,7 @@ impl<'a> VisibilityFilter<'a> {
     }
 
     /// Removes hidden roles and frameworks from an explanation.
-    pub(crate) fn explanation(&self, framework_role: &mut explain::Claim) {
+    pub(crate) fn filter_explanation(&self, framework_role: &mut explain::Claim) {
         for reason in &mut framework_role.reasons {
             self.anonymize(&mut reason.largest);
             if let Some(role) = reason.role.as_mut().filter(|role| !self.visibility.knows(role)) {

@@ -47,7 +47,8 @@ pub(super) fn tasks(view: &View) -> GetTasks {
     }
 }
 
-/// Lists the published workloads, each with its role.
+/// Responds to GET_SUBJECTS: lists the services and jobs (*workloads*) that schedulers have published, each with its
+/// role.
 pub(super) fn subjects(view: &View) -> GetSubjects {
     let mut subjects = Vec::new();
     for (_, framework) in view.allocation.frameworks.iter() {
@@ -63,6 +64,6 @@ pub(super) fn subjects(view: &View) -> GetSubjects {
             }
         }));
     }
-    subjects.retain_mut(|published| view.filter().subject(published));
+    subjects.retain_mut(|published| view.filter().filter_workload(published));
     GetSubjects { subjects }
 }

@@ -19,7 +19,7 @@ use crate::state::time::Timestamp;
 impl View {
     pub(super) fn agent_message(&self, slot: AgentSlot) -> get_agents::Agent {
         let mut message = build_agent(&self.allocation, slot, self.task_totals().for_agent(slot).held.clone());
-        self.filter().agent(&mut message);
+        self.filter().filter_agent(&mut message);
         message
     }
 
@@ -32,13 +32,13 @@ impl View {
             )
         });
         let mut message = build_framework(&self.allocation, slot, role_usage::sum_by_role(&self.allocation, held));
-        self.filter().framework(&mut message);
+        self.filter().filter_framework(&mut message);
         message
     }
 
     pub(super) fn removed_message(&self, removed: &wire::Completed) -> get_frameworks::Framework {
         let mut framework_info = removed.info.clone();
-        self.filter().framework_info(&mut framework_info);
+        self.filter().filter_framework_info(&mut framework_info);
         get_frameworks::Framework {
             framework_info,
             unregistered_time: Some(Timestamp::from_millis_i64(removed.removed_ms).to_wire()),
@@ -47,13 +47,13 @@ impl View {
     }
 }
 
-/// Builds an agent's message directly from the live state.
+/// Builds an agent's message from the leader's current state, without a [`View`] or filtering.
 pub(crate) fn live_agent_message(allocation: &Allocation, slot: AgentSlot) -> get_agents::Agent {
     let tasks = allocation.tasks_on(slot);
     build_agent(allocation, slot, role_usage::held_by(allocation, tasks))
 }
 
-/// Builds a framework's message directly from the live state.
+/// Builds a framework's message from the leader's current state, without a [`View`] or filtering.
 pub(crate) fn live_framework_message(allocation: &Allocation, slot: FrameworkSlot) -> get_frameworks::Framework {
     let tasks = allocation.frameworks[slot]
         .tasks

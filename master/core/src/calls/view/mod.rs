@@ -1,10 +1,10 @@
 //! Read-only, point-in-time views of the cluster.
 //!
-//! A view is taken between two steps. It is cheap, because it shares its data with the core, which copies an entry
-//! before changing it while a view exists. So a view can be read slowly, on any thread.
+//! Taking a view is cheap, because the view shares its data with the master's state machine. While a view exists, the
+//! state machine copies an entry before it changes it. So a view can be read slowly, on any thread.
 //!
-//! Every view has a [`Visibility`] that filters its lists, messages and rows, so all callers read through the same
-//! code.
+//! Every view has a [`Visibility`], which hides what the caller may not see. So privileged and unprivileged callers
+//! read through the same code.
 
 mod encoded_task;
 mod entries;
@@ -196,7 +196,7 @@ impl View {
             Type::GetRoles => out.get_roles = Some(response::GetRoles { roles: self.roles() }),
             Type::GetQuota => {
                 let quota = roles::get_quota(allocation, self.registry.roles());
-                filter.quota(out.get_quota.insert(quota));
+                filter.filter_quota(out.get_quota.insert(quota));
             }
             Type::GetWeights => {
                 let mut weights = roles::get_weights(self.registry.roles());
@@ -204,7 +204,7 @@ impl View {
                 infos.retain(|weight| self.visibility.may_list(weight.role()));
                 out.get_weights = Some(weights);
             }
-            Type::GetLoans => filter.loans(out.get_loans.insert(revocable::status(allocation))),
+            Type::GetLoans => filter.filter_loans(out.get_loans.insert(revocable::status(allocation))),
             Type::GetSubjects => out.get_subjects = Some(lists::subjects(self)),
             Type::GetMaintenanceSchedule => {
                 let schedule = self.registry.maintenance().schedule.unwrap_or_default();

@@ -11,7 +11,7 @@ use crate::state::framework::Framework;
 use crate::state::slots::{AgentSlot, FrameworkRoleSlot, FrameworkSlot};
 use crate::state::task::Task;
 
-/// Offered and allocated resources, each with its allocation role.
+/// Offered and allocated resources, each tagged with the role that it is allocated to.
 #[derive(Default)]
 pub(super) struct RoleUsage {
     pub(super) offered: Resources,
@@ -19,7 +19,7 @@ pub(super) struct RoleUsage {
 }
 
 impl RoleUsage {
-    /// `held` is the allocation of the agent's tasks.
+    /// Sums the resources of an agent. `held` is the sum of the resources of its tasks, which the caller has computed.
     pub(super) fn for_agent(allocation: &Allocation, slot: AgentSlot, agent: &Agent, held: Resources) -> Self {
         let usage = &allocation.agent_usage[slot];
         let mut sums = RoleUsage::new(allocation, allocation.offers_on(slot), held);
@@ -39,7 +39,8 @@ impl RoleUsage {
         sums
     }
 
-    /// `held` is the allocation of the framework's tasks.
+    /// Sums the resources of a framework. `held` is the sum of the resources of its tasks, which the caller has
+    /// computed.
     pub(super) fn for_framework(
         allocation: &Allocation,
         slot: FrameworkSlot,
@@ -68,7 +69,8 @@ pub(super) fn held_by<'a>(allocation: &Allocation, tasks: impl Iterator<Item = &
     sum_by_role(allocation, tasks.map(|task| (task.framework_role, &task.resources)))
 }
 
-/// Sums resources by role. The allocation role is set once per sum, because there are many tasks and few roles.
+/// Sums resources, and tags them with their roles. Each role's sum is tagged once, rather than each item, because there
+/// are many tasks and few roles.
 pub(super) fn sum_by_role<'a>(
     allocation: &Allocation,
     all: impl Iterator<Item = (FrameworkRoleSlot, &'a Resources)>,

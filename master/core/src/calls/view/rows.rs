@@ -56,7 +56,7 @@ impl View {
     pub fn roles(&self) -> Vec<v1::Role> {
         let held = |framework_role| &self.task_totals().for_framework_role(framework_role).held;
         let mut roles = crate::calls::roles::list(&self.allocation, self.registry.roles(), held);
-        roles.retain_mut(|role| self.filter().role(role));
+        roles.retain_mut(|role| self.filter().filter_role(role));
         roles
     }
 

@@ -15,16 +15,18 @@ use crate::state::task::Task;
 
 #[derive(Debug, Default)]
 pub(super) struct TaskTotals {
-    /// Indexed by agent slot. The resources have allocation roles.
+    /// The totals by agent slot. Their resources are tagged with the roles that they are allocated to.
     agents: Vec<TaskTotal>,
-    /// The resources have no allocation role.
+    /// The totals of each framework in each of its roles. Their resources are not tagged with a role.
     framework_roles: BTreeMap<FrameworkRoleSlot, TaskTotal>,
 }
 
 /// The totals of one group of tasks.
 #[derive(Debug, Default)]
 pub(super) struct TaskTotal {
+    /// The resources that the tasks hold.
     pub(super) held: Resources,
+    /// The number of non-terminal tasks.
     pub(super) active: u64,
     pub(super) running: u64,
 }

@@ -15,7 +15,8 @@ use crate::state::registry::Access;
 /// share them.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Visibility {
-    /// Only `list`, `read` and `run`, with sorted roles.
+    /// The caller's `list`, `read` and `run` permissions, with sorted roles. Other permissions do not affect
+    /// visibility.
     grants: Grants,
     /// The principal whose frameworks are visible in full.
     owner: Option<String>,
@@ -33,13 +34,14 @@ impl Hash for Visibility {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Detail {
     Hidden,
-    /// Visible with the `list` permission: without contents.
+    /// Visible without sensitive fields, such as the container and status messages. This needs only the `list`
+    /// permission.
     Redacted,
     Full,
 }
 
 impl Visibility {
-    /// The visibility of the administrator, and of every caller with `read` for all roles.
+    /// Returns the visibility of the administrator, and of every caller with the `read` permission for all roles.
     pub fn everything() -> Self {
         Self::new(|_| vec![ALL], None)
     }
@@ -78,7 +80,7 @@ impl Visibility {
         self.grants.may_all(Right::List)
     }
 
-    /// Returns true if the caller may see a role's name, which `run` allows too.
+    /// Returns true if the caller may see a role's name. That requires the `list` or the `run` permission for the role.
     pub fn knows(&self, role: &str) -> bool {
         self.grants.may_on_workload(Right::List, role)
     }
@@ -91,8 +93,8 @@ impl Visibility {
         self.grants.may(Right::List, role)
     }
 
-    /// Returns true if the caller owns a framework's work in a role. A matching name is not enough, because names are
-    /// reused.
+    /// Returns true if the caller is a framework's principal, and has the `run` permission for the role. A matching
+    /// name is not enough, because the name of a removed principal can be reused.
     pub(super) fn owns(&self, principal: &str, role: &str) -> bool {
         self.owner.as_deref() == Some(principal) && self.grants.may(Right::Run, role)
     }
@@ -112,7 +114,7 @@ impl Visibility {
         }
     }
 
-    /// Returns the parts of these role subtrees in which the caller may list or run.
+    /// Returns the parts of these role subtrees for which the caller has the `list` or the `run` permission.
     pub(super) fn within(&self, subtrees: &[&str]) -> Vec<String> {
         let granted = || self.grants.roles(Right::List).chain(self.grants.roles(Right::Run));
         let fully_visible = subtrees.iter().copied().filter(|subtree| self.knows(subtree));

@@ -1,4 +1,5 @@
-//! Sends the access policy for the agent API to agents that have a certificate.
+//! The access policy that the master sends to agents with a certificate, so that they can protect their own API. It
+//! says whether authentication is required (`closed`), and lists the tokens that may read metrics (`figures`).
 
 use proffer_proto::link::Access;
 use proffer_proto::link::master_message::Body as ToAgent;
@@ -7,7 +8,7 @@ use crate::cluster::Cluster;
 use crate::state::slots::AgentSlot;
 use crate::state::step::Step;
 
-/// Sends the policy to an attached agent. `removed` lists the principals that were deleted since the last message.
+/// Sends the policy to a connected agent. `removed` lists the principals that were deleted since the last message.
 pub(crate) fn send(cluster: &Cluster, step: &mut Step<'_>, slot: AgentSlot, removed: &[String]) {
     let agent = &cluster.agents[slot];
     let Some(connection) = agent.connection() else { return };

@@ -1,8 +1,9 @@
 //! Binding of agent certificates to agent ids.
 //!
 //! The registry binds a certificate to the id of the first agent that registers with it. After that, a machine with a
-//! different certificate, or with none, cannot register under this id. A cloned work directory has the same
-//! certificate, and is detected by its boot id while the original is attached.
+//! different certificate, or with none, cannot register under this id. A machine with a cloned work directory has the
+//! same certificate. It is detected by its different boot id, as long as the original agent is connected. In messages,
+//! `credential` is the id of a certificate.
 
 use proffer_proto::v1::AgentId;
 
@@ -41,15 +42,15 @@ pub(super) fn check(
     }
 }
 
-/// Returns the certificate that is bound to the agent. A binding under an earlier cluster key is ignored if the machine
-/// presents a certificate under a different key.
+/// Returns the id of the certificate that is bound to the agent. After a rotation of the cluster key, a binding is
+/// ignored if the presented certificate is signed by a different key than the bound one.
 fn bound_certificate<'a>(step: &Step<'a>, id: &AgentId, presented: Option<&str>) -> Option<&'a String> {
     let bound = step.registry.agents.get(id)?.credential.as_ref()?;
     let has_same_key = presented.is_none_or(|presented| presented.get(..KEY_LENGTH) == bound.get(..KEY_LENGTH));
     has_same_key.then_some(bound)
 }
 
-/// Rejects a registration from a different boot while the agent is still attached.
+/// Rejects a registration with a different boot id while the agent is still connected.
 fn check_boot(cluster: &Cluster, id: &AgentId, registration: &Registration) -> Result<(), String> {
     let agent = cluster.agent_ids.get(id).map(|&slot| &cluster.agents[slot]);
     let attached = agent.filter(|agent| agent.connection().is_some());

@@ -1,5 +1,5 @@
-//! Agent disconnection and health checks. Offers are rescinded immediately; tasks are affected only once the agent is
-//! unreachable.
+//! Agent disconnection and health checks. When an agent disconnects, its offers are rescinded immediately. Its tasks
+//! are affected only when it times out and is marked unreachable.
 
 use proffer_proto::link::master_message::Body as ToAgent;
 use proffer_proto::registry::change::Body;
@@ -43,7 +43,7 @@ pub(super) fn detach(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot
     start_timeout(cluster, step, slot);
     allocation::deactivate_agent(cluster, step, slot);
     pending_accept::abandon_queued(cluster, step, slot);
-    if step.config.has_planted_bug(PlantedBug::WrittenOffAtOnce) {
+    if step.config.has_planted_bug(PlantedBug::TasksLostOnDisconnect) {
         let termination = tasks::Termination {
             state: TaskState::TaskGone,
             reason: Reason::AgentDisconnected,
@@ -67,6 +67,7 @@ pub(crate) fn ping(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) 
         detach(cluster, step, slot);
         registration::close(cluster, step, connection);
         cluster.timers.cancel(Timer::AgentTimeout(slot));
+        // The missed pings already took the whole timeout, so the agent times out now.
         let agent = &mut cluster.agents[slot];
         (agent.disconnected_since, agent.disconnection_recorded) = (step.now.minus(step.config.agent_timeout), true);
         check_timeout(cluster, step, slot);
