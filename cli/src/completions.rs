@@ -16,7 +16,7 @@ use crate::credentials::Contexts;
 use crate::exit::Failure;
 use crate::output;
 
-/// Short, because the shell blocks during completion.
+/// The timeout for fetching names from the cluster. It is short, because the shell blocks during completion.
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// Placeholder for the word at the cursor while the line is parsed.
 const CURSOR: &str = "proffer-cursor";
@@ -82,7 +82,8 @@ pub(crate) async fn run(mut command: clap::Command, args: &CompletionsArgs) -> R
     };
     let names = tokio::time::timeout(TIMEOUT, names(kind, &matches)).await;
     let names = names.ok().flatten().unwrap_or_default();
-    // Bash inserts a name without quotes, and other users choose the ids of tasks.
+    // Offer only names without special characters: bash inserts them without quotes, and other users choose the ids of
+    // tasks.
     let is_word = |name: &str| name.chars().all(|c| c.is_ascii_alphanumeric() || "._@-".contains(c));
     let names = names.into_iter();
     output::lines(names.filter(|name| name.starts_with(prefix) && is_word(name) && !name.starts_with('-')))?;
@@ -91,7 +92,7 @@ pub(crate) async fn run(mut command: clap::Command, args: &CompletionsArgs) -> R
 
 /// Returns the kind of the word that follows `preceding`, and the parsed arguments of its subcommand.
 fn at_cursor(command: clap::Command, preceding: &[String]) -> Option<(NameKind, ArgMatches)> {
-    // Bash splits `--master=n1:5050` into five words.
+    // Bash splits `--master=n1:5050` into five words, so join them again.
     let mut words: Vec<String> = Vec::new();
     for word in preceding.iter().map(String::as_str).chain([CURSOR]) {
         match words.last_mut() {

@@ -1,11 +1,13 @@
-//! The credentials file: a line for each context, with its masters, its token, and the token's expiry in seconds since 1970.
+//! The credentials file. It has one line for each context, which is a named cluster that the user has logged in to. A
+//! line holds the masters' addresses, the token, and the token's expiry in seconds since 1970.
 //!
 //! ```text
 //! 10.0.0.1:5050,10.0.0.2:5050 pfr_principal_… 1798675200 name=prod user=anna members=10.0.0.1:5050,10.0.0.2:5050 current
 //! # 10.1.0.1:5050 - - name=staging
 //! ```
 //!
-//! Older releases write and read only the first three words. A context without a token begins with `#`, so that they skip it.
+//! Older releases write and read only the first three words of a line. The line of a context without a token begins
+//! with `#`, so that older releases skip it.
 
 use std::fmt;
 use std::fs::{self, DirBuilder, File};
@@ -34,8 +36,8 @@ const NAME_BYTES_MAX: usize = 64;
 pub(crate) struct Context {
     pub(crate) name: String,
     pub(crate) addresses: Vec<String>,
-    /// The addresses that the masters reported. Other addresses were entered by the user, and are kept when membership
-    /// changes.
+    /// The subset of `addresses` that the masters reported. The others were entered by the user, and are kept when the
+    /// group of masters changes.
     members: Vec<String>,
     /// Absent after `proffer logout`.
     pub(crate) token: Option<String>,
@@ -84,7 +86,8 @@ impl Context {
 
     /// Updates the addresses from the masters' current membership.
     pub(crate) fn update_masters(&mut self, group: &MastersList) {
-        // From another host, a master's loopback address would lead to the wrong machine.
+        // A client on another host must ignore a master's loopback address, which would lead to the client's own
+        // machine.
         let is_remote = !self.addresses.iter().any(|address| is_loopback(address));
         let members = group.masters.iter().map(|master| master.address.clone());
         let members: Vec<String> = members

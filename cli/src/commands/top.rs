@@ -50,8 +50,8 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &TopArgs) -> Result<(), Fai
 fn render_frame(model: &Model, lines: usize) -> String {
     let findings = findings::evaluate(model, model.at, &[]);
     let mut text = status::format_findings(&findings::headline(model, &findings), &findings);
-    let free = lines.saturating_sub(text.lines().count() + 6);
-    let (capacity, half) = (model.capacity(), free / 2);
+    let free_lines = lines.saturating_sub(text.lines().count() + 6);
+    let (capacity, half) = (model.capacity(), free_lines / 2);
     // Writing to a `String` cannot fail.
     let _ = writeln!(text, "\n{:<24} {:>6}  {:<28} MEMORY", "AGENT", "TASKS", "CPUS");
     let mut agents: Vec<&Agent> = model.agents.iter().collect();
@@ -75,10 +75,10 @@ fn render_frame(model: &Model, lines: usize) -> String {
     let mut frameworks: Vec<&Framework> = model.frameworks.iter().collect();
     frameworks.sort_by_key(|framework| (Reverse(framework.allocated.dominant_share(&capacity)), &framework.name));
     for framework in frameworks.iter().take(half.max(3)) {
-        let part = percent(framework.allocated.dominant_share(&capacity));
+        let share_percent = percent(framework.allocated.dominant_share(&capacity));
         let _ = writeln!(
             text,
-            "{:<24} {:>6}  {part:>5} %  {}",
+            "{:<24} {:>6}  {share_percent:>5} %  {}",
             truncate_name(&framework.name),
             framework.tasks,
             format_amounts(&framework.allocated)

@@ -1,4 +1,7 @@
 //! `proffer why`: explains why a framework, role, service or job is not getting resources.
+//!
+//! The masters answer with one `Claim` for each framework in each of its roles. A claim groups the agents by the reason
+//! that they are not offered.
 
 use std::time::Duration;
 
@@ -34,10 +37,10 @@ struct ReasonRow {
     /// The reason's name in the API.
     reason: &'static str,
     agents: u32,
-    /// The largest free resources on any of these agents.
+    /// The largest free resources on any one of the agents to which the reason applies.
     largest: ResourcesField,
     largest_agent_id: Option<String>,
-    /// Seconds until the first offer filter expires.
+    /// Seconds until the first of the offer filters expires. A filter is the result of a declined offer.
     seconds: Option<f64>,
     /// The reason as a sentence.
     detail: String,
@@ -92,11 +95,12 @@ async fn workload(cluster: &ClusterArgs, output: &OutputArgs, name: &str) -> Res
          `proffer stream ls`"
     );
     let unknown = Failure::not_found(text);
-    // The name becomes part of a path.
+    // No service or job has such a name, and it would not be safe in the path of a URL.
     if name.is_empty() || !name.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c)) {
         return Err(unknown);
     }
-    // If no scheduler knows the name, a scheduler of services that could not be asked is the more useful error.
+    // If the services scheduler could not be asked, and there is no job with this name either, report that error
+    // instead of "not found".
     #[cfg(feature = "services")]
     let unknown = match super::service::why(cluster, output, name).await {
         Err(failure) if failure.kind == FailureKind::NotFound => unknown,

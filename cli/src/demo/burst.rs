@@ -20,7 +20,7 @@ struct Burst {
     launch_us: std::sync::mpsc::Sender<Result<u64, String>>,
 }
 
-/// Runs the tasks, and returns for each the microseconds from ACCEPT to TASK_RUNNING.
+/// Runs the tasks. Returns the latency of each in microseconds, from accepting the offer until the task runs.
 pub(crate) async fn run(masters: Masters, tasks: usize) -> Result<Vec<u64>, Failure> {
     let (launch_us, measured) = std::sync::mpsc::channel();
     let burst = Burst {
@@ -46,10 +46,11 @@ impl Scheduler for Burst {
     type Message = ();
 
     async fn offers(&mut self, context: &mut Context<()>, mut offers: Offers) {
-        // The rest is offered again when a task ends, because the agent then has more than the filter covers.
+        // Decline the unused resources for a minute. They are offered again anyway when a task ends, because the agent
+        // then has more free resources than were declined.
         offers.refuse_for(Duration::from_secs(60));
         let mut matcher = Matcher::new(&offers);
-        // Limit concurrency, so that the launch is measured and not the queue on a small machine.
+        // Limit concurrency. Otherwise, on a small machine, the result would measure queueing and not the launch.
         while self.unlaunched > 0 && self.sent.len() < IN_FLIGHT_MAX {
             let task = Task::command("burst", "exec true").cpus(0.1).mem(32.0);
             let Some(place) = matcher.place(task.shape()) else {

@@ -35,7 +35,7 @@ pub(crate) struct DemoCluster {
 }
 
 /// The live addresses of the web service's instances.
-pub(crate) struct Web {
+pub(crate) struct WebService {
     pub(crate) addresses: watch::Receiver<Vec<String>>,
 }
 
@@ -81,8 +81,8 @@ impl DemoCluster {
         })
     }
 
-    /// Returns the web UI's URL at a follower, because the demo kills the leader.
-    pub(crate) async fn pages(&mut self) -> Result<String, Failure> {
+    /// Returns the URL of the web UI at a master that is not the leader, because the demo kills the leader.
+    pub(crate) async fn ui_url(&mut self) -> Result<String, Failure> {
         let leader = self.cluster.leader(Duration::from_secs(10)).await?;
         Ok(self.cluster.pages((leader + 1) % MASTERS))
     }
@@ -92,7 +92,7 @@ impl DemoCluster {
     }
 
     /// Deploys the web service and waits until all its instances run.
-    pub(crate) async fn deploy_web(&mut self) -> Result<Web, Failure> {
+    pub(crate) async fn deploy_web(&mut self) -> Result<WebService, Failure> {
         let mut config = proffer_services::Config::new(self.masters(), self.directory.join("services"));
         config.program.user = Some(USER.to_owned());
         let handle = proffer_services::run(config)
@@ -115,7 +115,7 @@ impl DemoCluster {
             "service `{SERVICE}`: {INSTANCES} instances at {}",
             catalogue.addresses(SERVICE, "http").join(" ")
         ));
-        Ok(Web {
+        Ok(WebService {
             addresses: follow_addresses(remote.watch()),
         })
     }

@@ -17,17 +17,17 @@ pub(crate) const TRACKED_TASKS: usize = 8;
 
 /// Measurements of a master failover.
 pub(crate) struct FailoverReport {
-    /// From the kill until another master answered a call.
+    /// The time from killing the leader until another master answered a call.
     pub(crate) api_gap_ms: f64,
-    /// Requests that the service answered meanwhile.
+    /// Requests that the web service answered while no master was the leader.
     pub(crate) requests_answered: u64,
-    /// Requests whose response was lost meanwhile.
+    /// Requests to the web service whose response was lost while no master was the leader.
     pub(crate) requests_failed: u64,
     /// Tasks that disappeared or failed during the failover.
     pub(crate) tasks_lost: u64,
     /// Tasks whose terminal status update never arrived.
     pub(crate) updates_lost: u64,
-    /// From the start of the killed master until it served again.
+    /// The time from restarting the killed master until it served again.
     pub(crate) rejoin_ms: f64,
 }
 
@@ -107,7 +107,7 @@ async fn running(operator: &mut OperatorClient, excluded_name: &str) -> Result<B
     Ok(counted.map(|task| task.task_id.value).collect())
 }
 
-/// Counts the tasks that are no longer running, after giving agents time to reregister.
+/// Counts the tasks in `running_before` that are no longer running, after giving the agents time to reregister.
 async fn missing(operator: &mut OperatorClient, running_before: &BTreeSet<String>) -> Result<u64, Failure> {
     let started = Instant::now();
     loop {

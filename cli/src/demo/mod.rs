@@ -66,15 +66,15 @@ pub(crate) async fn run(args: &DemoArgs) -> Result<(), Failure> {
     // From here on, Ctrl-C causes an orderly shutdown.
     let mut interrupts = signal(SignalKind::interrupt())?;
     let mut demo = DemoCluster::start(args.dir.clone()).await?;
-    let pages = demo.pages().await?;
-    announce(format!("watch it in a browser: {pages}"));
+    let ui_url = demo.ui_url().await?;
+    announce(format!("watch it in a browser: {ui_url}"));
     let result = tokio::select! {
         result = run_scenario(&mut demo, args) => result,
         _ = interrupts.recv() => Err(Failure::failed("interrupted".to_owned())),
     };
     if args.keep && result.is_ok() {
         announce(format!(
-            "the cluster and its service keep running: {pages}; Ctrl-C stops them"
+            "the cluster and its service keep running: {ui_url}; Ctrl-C stops them"
         ));
         interrupts.recv().await;
     }

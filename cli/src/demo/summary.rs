@@ -10,7 +10,8 @@ use crate::output::{self, Format, columns};
 pub(crate) struct Summary {
     /// Requests with a complete response.
     pub(crate) requests_answered: u64,
-    /// Requests that reached an instance, including those whose response was lost with the killed instance.
+    /// Requests that reached an instance of the web service, including those whose response was lost when an instance
+    /// was killed.
     pub(crate) requests_sent: u64,
     /// Requests whose response was lost; only some of them reached the killed instance.
     pub(crate) requests_ambiguous: u64,
@@ -37,7 +38,7 @@ pub(crate) struct Summary {
     /// Downtime of the job after a worker was killed.
     pub(crate) worker_gap_ms: u64,
     pub(crate) masters: u64,
-    /// From the kill of the leading master until another one answered a call.
+    /// The time from killing the leading master until another one answered a call.
     pub(crate) leader_gap_ms: f64,
     /// Requests answered during the failover; `gap_requests_failed` counts lost responses.
     pub(crate) gap_requests_answered: u64,
@@ -45,7 +46,7 @@ pub(crate) struct Summary {
     /// Tasks lost in the failover; `gap_updates_lost` counts missing terminal updates.
     pub(crate) gap_tasks_lost: u64,
     pub(crate) gap_updates_lost: u64,
-    /// From the start of the killed master until it served again.
+    /// The time from restarting the killed master until it served again.
     pub(crate) master_back_ms: f64,
     pub(crate) tasks_launched: u64,
     /// Latency from ACCEPT to TASK_RUNNING.

@@ -9,7 +9,7 @@ use proffer_sdk::{Context, Framework, Masters, Offers, Options, RunError, Schedu
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-/// The tasks run about as long as an election takes.
+/// The command of each task. It runs about as long as an election takes.
 const TASK: &str = "exec sleep 0.8";
 
 /// Counts of received status updates.

@@ -18,7 +18,7 @@ use crate::commands::exec::{self, ProgramArgs};
 use crate::commands::logs::LogOptions;
 use crate::commands::session::TargetArgs;
 use crate::commands::workload::client::SchedulerClient;
-use crate::commands::workload::instances::{self, InstanceSelector, MemberArgs};
+use crate::commands::workload::instances::{self, InstanceSelector, SidecarArgs};
 use crate::commands::workload::{SchedulerArgs, logs, percent_encoded};
 use crate::commands::{ClusterArgs, FormatArgs, OutputArgs};
 use crate::exit::Failure;
@@ -88,7 +88,7 @@ pub(crate) enum ServiceCommand {
         #[arg(value_name = "ID[.N]")]
         instance: InstanceSelector,
         #[command(flatten)]
-        member: MemberArgs,
+        sidecar: SidecarArgs,
         #[command(flatten)]
         options: LogOptions,
     },
@@ -100,7 +100,7 @@ pub(crate) enum ServiceCommand {
         #[arg(value_name = "ID.N")]
         instance: InstanceSelector,
         #[command(flatten)]
-        member: MemberArgs,
+        sidecar: SidecarArgs,
         /// File with the agent's token; by default the agent's own token file, which root can read on that machine.
         #[arg(long, env = "PROFFER_TOKEN_FILE", value_name = "FILE")]
         token_file: Option<PathBuf>,
@@ -212,19 +212,19 @@ pub(crate) async fn run(command: ServiceCommand) -> Result<ExitCode, Failure> {
         ServiceCommand::Exec {
             scheduler,
             instance,
-            member,
+            sidecar,
             token_file,
             program,
-        } => return exec_in(&scheduler, &instance, &member, token_file, &program).await,
+        } => return exec_in(&scheduler, &instance, &sidecar, token_file, &program).await,
         ServiceCommand::Update { scheduler, args } => {
             update::run(&SchedulerClient::find(&scheduler).await?, &args).await
         }
         ServiceCommand::Logs {
             scheduler,
             instance,
-            member,
+            sidecar,
             options,
-        } => logs::run(&scheduler, &instance, &member, &options).await,
+        } => logs::run(&scheduler, &instance, &sidecar, &options).await,
         ServiceCommand::Run {
             scheduler,
             file,
@@ -332,11 +332,11 @@ pub(crate) async fn why(cluster: &ClusterArgs, output: &OutputArgs, id: &str) ->
 async fn exec_in(
     scheduler: &SchedulerArgs,
     selector: &InstanceSelector,
-    member: &MemberArgs,
+    sidecar: &SidecarArgs,
     token_file: Option<PathBuf>,
     program: &ProgramArgs,
 ) -> Result<ExitCode, Failure> {
-    let tasks = instances::tasks(scheduler, selector, member).await?;
+    let tasks = instances::tasks(scheduler, selector, sidecar).await?;
     let task = match &tasks.iter().collect::<Vec<_>>()[..] {
         [(_, task)] => *task,
         several => {

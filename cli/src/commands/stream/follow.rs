@@ -13,13 +13,13 @@ use crate::output::printable;
 
 /// Polling interval for a job's status.
 const INTERVAL: Duration = Duration::from_millis(200);
-/// How long the scheduler may be unreachable while a job is followed.
+/// How long the scheduler may be unreachable before the command gives up on following the job.
 const SCHEDULER_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout of a savepoint request.
 pub(super) const SAVEPOINT_TIMEOUT: Duration = Duration::from_secs(65);
 
 /// Prints the version of an accepted change.
-pub(super) fn accepted(name: &str, accepted: &Value) -> Result<(), Failure> {
+pub(super) fn print_version(name: &str, accepted: &Value) -> Result<(), Failure> {
     print(&format!("{name}: version {}\n", accepted["version"]))
 }
 
@@ -40,7 +40,7 @@ async fn show_progress(client: &SchedulerClient, name: &str) -> Result<(), Failu
     loop {
         let status = match status(client, name).await {
             Ok(status) => status,
-            // A standby scheduler may be taking over.
+            // Retry for a while, because a standby scheduler may be taking over.
             Err(failure) if failure.kind != FailureKind::NotFound && last_response.elapsed() < SCHEDULER_TIMEOUT => {
                 tokio::time::sleep(INTERVAL).await;
                 continue;
@@ -67,7 +67,7 @@ pub(super) async fn wait_for_change(
     response: &Value,
     timeout: Option<u64>,
 ) -> Result<(), Failure> {
-    accepted(name, response)?;
+    print_version(name, response)?;
     let Some(timeout) = timeout else { return Ok(()) };
     let deadline = Instant::now() + Duration::from_secs(timeout);
     loop {
@@ -96,7 +96,7 @@ pub(super) async fn wait_for_change(
     }
 }
 
-/// Returns true if the current program version runs with all wanted workers and is not stopping.
+/// Returns true if the job runs its newest program version with all wanted workers, and is not being stopped.
 fn is_settled(status: &JobStatus) -> bool {
     let attempt = status.attempt.as_ref();
     let is_current_version = attempt.is_some_and(|attempt| attempt.program_version == status.versions.program_version);

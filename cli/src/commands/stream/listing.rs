@@ -28,7 +28,7 @@ pub(super) fn read(value: &Value) -> Result<JobStatus, Failure> {
 struct JobRow {
     name: String,
     phase: String,
-    /// The string is `1 of 3` while workers are missing.
+    /// The number of workers. Tables and JSON show a string such as `1 of 3` while some are missing.
     workers: Dual<usize>,
     workers_wanted: usize,
     version: u64,
@@ -96,7 +96,8 @@ fn problems(job: &JobStatus) -> impl Iterator<Item = String> {
     shortfall.into_iter().chain(follow::troubles(job)).chain(failure)
 }
 
-/// Returns the last committed epoch. A job that has read all its input reports `u64::MAX`, which is shown as 0.
+/// Returns the last committed epoch, which is the number of the job's last completed snapshot. A job that has read all
+/// its input reports `u64::MAX`, which is shown as 0.
 fn epoch(job: &JobStatus) -> u64 {
     if job.committed == u64::MAX { 0 } else { job.committed }
 }

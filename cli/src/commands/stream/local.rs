@@ -20,9 +20,10 @@ use crate::exit::{Failure, FailureKind};
 use crate::output::printable;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// How long a problem may block all progress before the run is aborted.
+/// How long a problem, such as an unreachable source, may block all progress before the run is aborted.
 const STALL_TIMEOUT: Duration = Duration::from_secs(7);
-/// A second SIGINT within this time is a duplicate: `timeout` and other wrappers signal both the process and its group.
+/// A second SIGINT within this time is ignored as a duplicate: timeout(1) and other wrappers signal both the process
+/// and its group.
 const DUPLICATE_SIGNAL_WITHIN: Duration = Duration::from_millis(300);
 
 type RunResult = Result<Outcome, LocalError>;
@@ -101,7 +102,7 @@ pub(super) async fn run(args: &TryArgs) -> Result<(), Failure> {
             Some(source) => Err(Failure::failed(format!("{source}: all records were rejected"))),
             None => Ok(()),
         },
-        Ok(_) if monitor.has_all_rows => Ok(()),
+        Ok(_) if monitor.has_reached_limits => Ok(()),
         Ok(_) => Err(monitor.failure()),
         Err(error) => Err(Failure::failed(with_causes(&error))),
     }
@@ -112,30 +113,30 @@ struct RunMonitor<'a> {
     handle: &'a Handle,
     connectors: &'a Connectors,
     /// True if a later run can resume from this one's snapshots.
-    resumes: bool,
-    reported: usize,
-    /// Current problems, by step.
+    is_resumable: bool,
+    reported_count: usize,
+    /// The current problem of each step (source, operator or sink), by the step's name.
     troubles: BTreeMap<String, String>,
     /// The number of rows processed, and when it last changed.
     progress: (u64, Instant),
     interrupted: Option<Instant>,
     fatal_problem: Option<String>,
     /// True once every sink with a row limit has reached it.
-    has_all_rows: bool,
+    has_reached_limits: bool,
 }
 
 impl<'a> RunMonitor<'a> {
-    fn new(handle: &'a Handle, connectors: &'a Connectors, resumes: bool) -> RunMonitor<'a> {
+    fn new(handle: &'a Handle, connectors: &'a Connectors, is_resumable: bool) -> RunMonitor<'a> {
         RunMonitor {
             handle,
             connectors,
-            resumes,
-            reported: 0,
+            is_resumable,
+            reported_count: 0,
             troubles: BTreeMap::new(),
             progress: (0, Instant::now()),
             interrupted: None,
             fatal_problem: None,
-            has_all_rows: false,
+            has_reached_limits: false,
         }
     }
 
@@ -149,7 +150,7 @@ impl<'a> RunMonitor<'a> {
                     return Ok(result.map_err(anyhow::Error::from)?);
                 }
                 _ = interrupts.recv() => match self.interrupted {
-                    None if !self.resumes => self.handle.drain(),
+                    None if !self.is_resumable => self.handle.drain(),
                     Some(first) if first.elapsed() < DUPLICATE_SIGNAL_WITHIN => {}
                     _ => self.handle.stop(),
                 },
@@ -166,7 +167,7 @@ impl<'a> RunMonitor<'a> {
     /// Prints problems that are new or resolved.
     fn report_problems(&mut self) {
         let troubles = self.handle.troubles();
-        for (step, trouble) in &troubles[self.reported..] {
+        for (step, trouble) in &troubles[self.reported_count..] {
             // A stalled watermark is no reason to give up: rows are still read.
             if step.starts_with(STALL_PREFIX) {
                 eprintln!(
@@ -184,7 +185,7 @@ impl<'a> RunMonitor<'a> {
                 eprintln!("{step}: {}", printable(text));
             }
         }
-        self.reported = troubles.len();
+        self.reported_count = troubles.len();
     }
 
     /// Stops the run if all row limits are reached, a problem is permanent, or a problem has blocked progress for too
@@ -199,11 +200,11 @@ impl<'a> RunMonitor<'a> {
             let found = measures.iter().find(|(name, _)| name == sink);
             found.is_some_and(|(_, measures)| measures.rows_in >= *row_limits)
         };
-        if !self.has_all_rows
+        if !self.has_reached_limits
             && self.connectors.row_limits.len() == self.connectors.sinks.len()
             && self.connectors.row_limits.iter().all(written)
         {
-            self.has_all_rows = true;
+            self.has_reached_limits = true;
             self.handle.stop();
         }
         if self.troubles.is_empty() || rows != self.progress.0 {
@@ -216,7 +217,11 @@ impl<'a> RunMonitor<'a> {
         };
         let permanent = self.handle.lasting_trouble();
         // An unbounded source may still recover.
-        let may_recover = || self.troubles.keys().any(|step| self.connectors.endless.contains(step));
+        let may_recover = || {
+            self.troubles
+                .keys()
+                .any(|step| self.connectors.unbounded.contains(step))
+        };
         let stuck = || {
             let is_interrupted = self.interrupted.is_some();
             let is_overdue = self.progress.1.elapsed() >= STALL_TIMEOUT && (is_interrupted || !may_recover());

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use crate::commands::logs::LogOptions;
 use crate::commands::workload::SchedulerArgs;
 use crate::commands::workload::client::SchedulerClient;
-use crate::commands::workload::instances::{InstanceSelector, MemberArgs};
+use crate::commands::workload::instances::{InstanceSelector, SidecarArgs};
 use crate::commands::workload::logs;
 use crate::commands::{ClusterArgs, FormatArgs, OutputArgs};
 use crate::exit::Failure;
@@ -26,7 +26,7 @@ pub(crate) enum StreamCommand {
     /// Run a job, and show its progress until it ends.
     Run {
         #[command(flatten)]
-        jobs: StreamingArgs,
+        target: StreamingArgs,
         #[command(flatten)]
         spec: SpecArgs,
         /// Return as soon as the job is accepted.
@@ -45,14 +45,14 @@ pub(crate) enum StreamCommand {
     /// List jobs.
     Ls {
         #[command(flatten)]
-        jobs: StreamingArgs,
+        target: StreamingArgs,
         #[command(flatten)]
         output: OutputArgs,
     },
     /// Show a job: workers, snapshots, problems and the last failure.
     Show {
         #[command(flatten)]
-        jobs: StreamingArgs,
+        target: StreamingArgs,
         #[command(flatten)]
         output: OutputArgs,
         /// Name of the job.
@@ -61,7 +61,7 @@ pub(crate) enum StreamCommand {
     /// Print the output of one worker or of all workers of a job.
     Logs {
         #[command(flatten)]
-        jobs: StreamingArgs,
+        target: StreamingArgs,
         /// Job (`clicks`) or worker (`clicks.2`).
         #[arg(value_name = "NAME[.N]")]
         worker: InstanceSelector,
@@ -71,7 +71,7 @@ pub(crate) enum StreamCommand {
     /// Show live metrics for each step of a job.
     Top {
         #[command(flatten)]
-        jobs: StreamingArgs,
+        target: StreamingArgs,
         #[command(flatten)]
         output: OutputArgs,
         /// Name of the job; by default all jobs.
@@ -80,7 +80,7 @@ pub(crate) enum StreamCommand {
     /// Change the number of workers. The job continues from a savepoint.
     Rescale {
         #[command(flatten)]
-        jobs: StreamingArgs,
+        target: StreamingArgs,
         /// Name of the job.
         name: String,
         /// Number of workers.
@@ -91,7 +91,7 @@ pub(crate) enum StreamCommand {
     /// Take a savepoint of a job.
     Savepoint {
         #[command(flatten)]
-        jobs: StreamingArgs,
+        target: StreamingArgs,
         #[command(flatten)]
         format: FormatArgs,
         /// Name of the job.
@@ -100,7 +100,7 @@ pub(crate) enum StreamCommand {
     /// List the savepoints of a job.
     Savepoints {
         #[command(flatten)]
-        jobs: StreamingArgs,
+        target: StreamingArgs,
         #[command(flatten)]
         output: OutputArgs,
         /// Name of the job.
@@ -109,7 +109,7 @@ pub(crate) enum StreamCommand {
     /// Restart a job from its latest snapshot, also after it failed or was stopped.
     Restart {
         #[command(flatten)]
-        jobs: StreamingArgs,
+        target: StreamingArgs,
         /// Name of the job.
         name: String,
         /// Start from the savepoint of this epoch instead.
@@ -121,7 +121,7 @@ pub(crate) enum StreamCommand {
     /// Change a job. Steps that do not change keep their state.
     Update {
         #[command(flatten)]
-        jobs: StreamingArgs,
+        target: StreamingArgs,
         #[command(flatten)]
         spec: SpecArgs,
         #[command(flatten)]
@@ -130,7 +130,7 @@ pub(crate) enum StreamCommand {
     /// Process the input that is available now, then finish the job.
     Drain {
         #[command(flatten)]
-        jobs: StreamingArgs,
+        target: StreamingArgs,
         /// Name of the job.
         name: String,
         #[command(flatten)]
@@ -139,7 +139,7 @@ pub(crate) enum StreamCommand {
     /// Take a savepoint and stop a job; `restart` resumes it.
     Stop {
         #[command(flatten)]
-        jobs: StreamingArgs,
+        target: StreamingArgs,
         /// Name of the job.
         name: String,
         #[command(flatten)]
@@ -148,7 +148,7 @@ pub(crate) enum StreamCommand {
     /// Cancel a job immediately. Committed results are kept, and `restart` resumes from them.
     Cancel {
         #[command(flatten)]
-        jobs: StreamingArgs,
+        target: StreamingArgs,
         /// Name of the job.
         name: String,
         /// Also delete the job.
@@ -200,31 +200,33 @@ impl StreamingArgs {
 
 pub(crate) async fn run(command: StreamCommand) -> Result<(), Failure> {
     match command {
-        StreamCommand::Run { jobs, spec, detach } => {
+        StreamCommand::Run { target, spec, detach } => {
             let spec = spec.read()?;
-            let client = jobs.find().await?;
+            let client = target.find().await?;
             let path = format!("{}?new=true", job_path(&spec.name));
             let accepted = client.request("PUT", &path, Some(json!(spec))).await?;
             match detach {
-                true => follow::accepted(&spec.name, &accepted),
+                true => follow::print_version(&spec.name, &accepted),
                 false => follow::wait_for_end(&client, &spec.name).await,
             }
         }
         StreamCommand::Plan(spec) => local::plan(&spec.read_unchecked()?),
         StreamCommand::Peek { file } => local::peek(&file),
         StreamCommand::Try(args) => local::run(&args).await,
-        StreamCommand::Ls { jobs, output } => {
-            let all = jobs.find().await?.request("GET", "/v1/jobs", None).await?;
+        StreamCommand::Ls { target, output } => {
+            let all = target.find().await?.request("GET", "/v1/jobs", None).await?;
             listing::jobs(&output, &all)
         }
-        StreamCommand::Show { jobs, output, name } => listing::job(&output, &jobs.job(&name).await?),
-        StreamCommand::Logs { jobs, worker, options } => {
-            logs::run(&jobs.scheduler(), &worker, &MemberArgs::default(), &options).await
-        }
-        StreamCommand::Top { jobs, output, name } => top::run(&jobs.find().await?, &output, name.as_deref()).await,
-        StreamCommand::Savepoints { jobs, output, name } => listing::savepoints(&output, &jobs.job(&name).await?),
-        StreamCommand::Savepoint { jobs, format, name } => {
-            let client = jobs.find().await?;
+        StreamCommand::Show { target, output, name } => listing::job(&output, &target.job(&name).await?),
+        StreamCommand::Logs {
+            target,
+            worker,
+            options,
+        } => logs::run(&target.scheduler(), &worker, &SidecarArgs::default(), &options).await,
+        StreamCommand::Top { target, output, name } => top::run(&target.find().await?, &output, name.as_deref()).await,
+        StreamCommand::Savepoints { target, output, name } => listing::savepoints(&output, &target.job(&name).await?),
+        StreamCommand::Savepoint { target, format, name } => {
+            let client = target.find().await?;
             let path = format!("{}/savepoint", job_path(&name));
             let savepoint = client
                 .request_with_timeout(follow::SAVEPOINT_TIMEOUT, "POST", &path, None)
@@ -235,31 +237,31 @@ pub(crate) async fn run(command: StreamCommand) -> Result<(), Failure> {
             }
         }
         StreamCommand::Rescale {
-            jobs,
+            target,
             name,
             workers,
             wait,
-        } => change(&jobs, &name, "rescale", Some(json!({ "workers": workers })), &wait).await,
+        } => change(&target, &name, "rescale", Some(json!({ "workers": workers })), &wait).await,
         StreamCommand::Restart {
-            jobs,
+            target,
             name,
             savepoint,
             wait,
         } => {
             let body = savepoint.map(|epoch| json!({ "savepoint": epoch }));
-            change(&jobs, &name, "restart", body, &wait).await
+            change(&target, &name, "restart", body, &wait).await
         }
-        StreamCommand::Update { jobs, spec, wait } => {
+        StreamCommand::Update { target, spec, wait } => {
             let spec = spec.read()?;
-            let client = jobs.find().await?;
+            let client = target.find().await?;
             let path = job_path(&spec.name);
             let accepted = client.request("PUT", &path, Some(json!(spec))).await?;
             follow::wait_for_change(&client, &spec.name, &accepted, wait.wait).await
         }
-        StreamCommand::Drain { jobs, name, wait } => change(&jobs, &name, "drain", None, &wait).await,
-        StreamCommand::Stop { jobs, name, wait } => change(&jobs, &name, "stop", None, &wait).await,
-        StreamCommand::Cancel { jobs, name, forget } => {
-            let client = jobs.find().await?;
+        StreamCommand::Drain { target, name, wait } => change(&target, &name, "drain", None, &wait).await,
+        StreamCommand::Stop { target, name, wait } => change(&target, &name, "stop", None, &wait).await,
+        StreamCommand::Cancel { target, name, forget } => {
+            let client = target.find().await?;
             let path = job_path(&name);
             match forget {
                 true => client.request("DELETE", &path, None).await?,
@@ -272,12 +274,12 @@ pub(crate) async fn run(command: StreamCommand) -> Result<(), Failure> {
 
 /// Shows what a job waits for.
 pub(crate) async fn why(cluster: &ClusterArgs, output: &OutputArgs, name: &str) -> Result<(), Failure> {
-    let jobs = StreamingArgs {
+    let target = StreamingArgs {
         cluster: cluster.clone(),
         framework: proffer_streaming::scheduler::NAME.to_owned(),
         control: std::env::var("PROFFER_STREAMING").ok(),
     };
-    let client = SchedulerClient::find_registered(&jobs.scheduler()).await?;
+    let client = SchedulerClient::find_registered(&target.scheduler()).await?;
     listing::why(output, &client.request("GET", &job_path(name), None).await?)
 }
 
@@ -287,13 +289,13 @@ fn job_path(name: &str) -> String {
 }
 
 async fn change(
-    jobs: &StreamingArgs,
+    target: &StreamingArgs,
     name: &str,
     action: &str,
     body: Option<Value>,
     wait: &WaitArgs,
 ) -> Result<(), Failure> {
-    let client = jobs.find().await?;
+    let client = target.find().await?;
     let accepted = client
         .request("POST", &format!("{}/{action}", job_path(name)), body)
         .await?;

@@ -80,7 +80,8 @@ impl SpecArgs {
         Failure::rejected(format!("{}: {reason}", self.file.display()))
     }
 
-    /// Reads the file and applies the flags, without the cluster's limits: the planner accepts longer scripts.
+    /// Reads the file and applies the flags, without validating the result. `proffer stream plan` uses this, because
+    /// the planner accepts longer scripts than a cluster does.
     pub(super) fn read_unchecked(&self) -> Result<JobSpec, Failure> {
         let text = text(&self.file)?;
         let rejected = |reason: &dyn std::fmt::Display| self.rejected(reason);

@@ -1,4 +1,5 @@
-//! The summary that `proffer stream try` prints: rows read, written and dropped.
+//! The summary that `proffer stream try` prints: the rows that each step (source, operator or sink) has read, written
+//! and dropped.
 
 use std::fmt::Write as _;
 
@@ -11,7 +12,7 @@ use proffer_stream_engine::plan::{Kind, Plan};
 pub(super) struct Connectors {
     pub(super) sources: Vec<String>,
     /// The unbounded sources.
-    pub(super) endless: Vec<String>,
+    pub(super) unbounded: Vec<String>,
     pub(super) sinks: Vec<String>,
     /// The sinks with a row limit, and their limits.
     pub(super) row_limits: Vec<(String, u64)>,
@@ -30,13 +31,14 @@ impl Connectors {
         Connectors {
             row_limits: row_limits.collect(),
             sources: names(|kind| matches!(kind, Kind::Source(_))),
-            endless: names(|kind| matches!(kind, Kind::Source(spec) if !has_end(&spec.options))),
+            unbounded: names(|kind| matches!(kind, Kind::Source(spec) if !has_end(&spec.options))),
             sinks: names(|kind| matches!(kind, Kind::Sink(_))),
         }
     }
 }
 
-/// Returns a line for each source and sink, and one for each reason that rows were dropped.
+/// Returns a line for each source and sink, and one for each reason that rows were dropped. `measures` has the metrics
+/// of each step, and `losses` the dropped rows by step and reason.
 pub(super) fn summary(connectors: &Connectors, measures: &[(String, Measures)], losses: &[Loss]) -> String {
     let mut text = String::new();
     for (step, measures) in measures {
@@ -87,7 +89,7 @@ mod tests {
     fn dropped_rows_follow_their_step_with_the_reason() {
         let connectors = Connectors {
             sources: vec!["orders".to_owned()],
-            endless: Vec::new(),
+            unbounded: Vec::new(),
             sinks: vec!["out".to_owned()],
             row_limits: vec![("out".to_owned(), 1)],
         };

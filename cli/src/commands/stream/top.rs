@@ -1,4 +1,4 @@
-//! `proffer stream top`: live metrics for each step of a job.
+//! `proffer stream top`: live metrics for each step of a job. A step is a vertex of the job's dataflow graph.
 
 use std::io::IsTerminal as _;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Client of a bundled scheduler's control API, reached through the masters or directly at its control port.
+//! A client of the HTTP control API of the services or the streaming scheduler. Requests go through the masters, or
+//! directly to the scheduler's control port.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -23,13 +24,14 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Size limit of a response.
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
 
-/// How long a scheduler may take to find the new leader after an election, or another one to take over.
+/// How long a scheduler may take to find the new leading master after an election, or a standby scheduler to take over.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a scheduler that is starting may take to subscribe.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long a subscribed scheduler may take to announce that it accepts requests through the masters. Older ones never do.
+/// How long a subscribed scheduler may take to announce that it accepts requests through the masters. Schedulers of
+/// older releases never announce that.
 const ANNOUNCEMENT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Polling interval while waiting for a scheduler.
@@ -40,7 +42,8 @@ const INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) struct SchedulerClient {
     args: SchedulerArgs,
     route: Route,
-    /// Set if the scheduler is untrusted and must not get a request with a body.
+    /// If the scheduler belongs to another user, the error to return for a request with a body. A body may hold
+    /// passwords.
     distrust_reason: Option<String>,
 }
 
@@ -98,7 +101,7 @@ impl SchedulerClient {
             Route::Masters(operator, framework) => {
                 let mut operator = operator.lock().await;
                 match request_through_masters(&mut operator, framework, timeout, method, path, body.as_ref()).await {
-                    // Another scheduler may be taking over.
+                    // A standby scheduler may be taking over. A GET request is safe to repeat.
                     Err(CallError::Rejected(_)) if method == "GET" => self.relocate_and_get(timeout, path).await?,
                     response => response.map_err(|error| self.args.cluster.failure(error))?,
                 }

@@ -1,4 +1,5 @@
-//! Finds the tasks of a service's instances or a job's workers at the masters, which also know ended tasks.
+//! Finds the tasks of a service's instances or of a job's workers. It asks the masters and not the scheduler, because
+//! the masters also know tasks that have ended.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -41,7 +42,7 @@ impl FromStr for InstanceSelector {
 
 /// Selects a sidecar of an instance.
 #[derive(Debug, Clone, Default, clap::Args)]
-pub(crate) struct MemberArgs {
+pub(crate) struct SidecarArgs {
     /// Name of a sidecar to use instead of the instance itself.
     #[arg(long, value_name = "NAME")]
     member: Option<String>,
@@ -51,7 +52,7 @@ pub(crate) struct MemberArgs {
 pub(crate) async fn tasks(
     scheduler: &SchedulerArgs,
     selector: &InstanceSelector,
-    member: &MemberArgs,
+    sidecar_args: &SidecarArgs,
 ) -> Result<BTreeMap<u32, Task>, Failure> {
     let cluster = &scheduler.cluster;
     let mut operator = cluster.operator();
@@ -66,13 +67,13 @@ pub(crate) async fn tasks(
     let id = choice.and_then(|choice| choice.framework.framework_info.id.as_ref());
     let existing = all_tasks(operator.get_tasks().await.or_fail(cluster)?);
     let existing = existing.into_iter().filter(|task| id == Some(&task.framework_id));
-    let found = latest(selector, member, existing);
+    let found = latest(selector, sidecar_args, existing);
     if found.is_empty() {
         let description = match selector.index {
             Some(index) => format!("instance {index} of the {} `{}`", scheduler.noun, selector.service),
             None => format!("the {} `{}`", scheduler.noun, selector.service),
         };
-        let description = match &member.member {
+        let description = match &sidecar_args.member {
             Some(name) => format!("the sidecar `{name}` of {description}"),
             None => description,
         };
@@ -85,7 +86,11 @@ pub(crate) async fn tasks(
     Ok(found)
 }
 
-fn latest(selector: &InstanceSelector, member: &MemberArgs, tasks: impl Iterator<Item = Task>) -> BTreeMap<u32, Task> {
+fn latest(
+    selector: &InstanceSelector,
+    sidecar_args: &SidecarArgs,
+    tasks: impl Iterator<Item = Task>,
+) -> BTreeMap<u32, Task> {
     let mut found: BTreeMap<u32, Task> = BTreeMap::new();
     let rank = |task: &Task| {
         let last = task
@@ -101,7 +106,7 @@ fn latest(selector: &InstanceSelector, member: &MemberArgs, tasks: impl Iterator
         };
         if service != selector.service
             || selector.index.is_some_and(|wanted| wanted != index)
-            || sidecar != member.member.as_deref()
+            || sidecar != sidecar_args.member.as_deref()
         {
             continue;
         }
@@ -155,7 +160,7 @@ mod tests {
         ];
         let found_beside = |text: &str, member: Option<&str>| {
             let selector: InstanceSelector = text.parse().unwrap();
-            let member = MemberArgs {
+            let member = SidecarArgs {
                 member: member.map(str::to_owned),
             };
             let found = latest(&selector, &member, tasks.iter().cloned());

@@ -1,4 +1,5 @@
-//! `proffer service logs` and `proffer stream logs`: merged output of one or all instances.
+//! `proffer service logs` and `proffer stream logs`: the merged output of one or all instances of a service, or workers
+//! of a job.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -7,7 +8,7 @@ use proffer_proto::v1::Task;
 use tokio::task::JoinSet;
 
 use super::SchedulerArgs;
-use super::instances::{InstanceSelector, MemberArgs, tasks};
+use super::instances::{InstanceSelector, SidecarArgs, tasks};
 use crate::commands::logs::{CopyError, LogOptions, copy};
 use crate::commands::session::stdio::{Stream, warn};
 use crate::exit::Failure;
@@ -18,20 +19,20 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Longer lines are split, so that an endless line needs bounded memory.
 const LINE_BYTES_MAX: usize = 64 * 1024;
 
-/// Prints the output of the selected instances. With `--follow` it also prints that of their replacements, until it is
-/// interrupted.
+/// Prints the output of the selected instances, or of the sidecar that `sidecar` names in each. With `--follow`, it
+/// also prints the output of tasks that replace them, until it is interrupted.
 pub(crate) async fn run(
     scheduler: &SchedulerArgs,
     selector: &InstanceSelector,
-    member: &MemberArgs,
+    sidecar: &SidecarArgs,
     options: &LogOptions,
 ) -> Result<(), Failure> {
     let mut seen_tasks = BTreeSet::new();
     let mut copies: JoinSet<Result<(), CopyError>> = JoinSet::new();
     let mut options = options.clone();
-    let mut found = tasks(scheduler, selector, member).await?;
+    let mut current_tasks = tasks(scheduler, selector, sidecar).await?;
     loop {
-        for (index, task) in found {
+        for (index, task) in current_tasks {
             if seen_tasks.insert(task.task_id.value.clone()) {
                 // With several instances, each line is prefixed with the instance's name.
                 let name = selector
@@ -54,8 +55,8 @@ pub(crate) async fn run(
                 _ => {}
             }
         }
-        found = match tasks(scheduler, selector, member).await {
-            Ok(found) => found,
+        current_tasks = match tasks(scheduler, selector, sidecar).await {
+            Ok(current_tasks) => current_tasks,
             Err(failure) => {
                 warn(failure);
                 Default::default()
@@ -64,7 +65,7 @@ pub(crate) async fn run(
     }
 }
 
-/// Waits for all copies, and reports each failure.
+/// Waits until the output of every task is copied. Prints each failure but the last, which it returns.
 async fn join_all(copies: &mut JoinSet<Result<(), CopyError>>) -> Result<(), Failure> {
     let mut last = None;
     while let Some(copied) = copies.join_next().await {

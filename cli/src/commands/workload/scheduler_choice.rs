@@ -1,8 +1,8 @@
 //! Selection of a trusted scheduler among frameworks with the same name.
 //!
-//! Any principal with `run` can give a framework any name, and a specification can hold passwords. So a name alone is
-//! not enough to send one. A scheduler is *trusted* if an administrator set it up, or if its owner has all of the
-//! caller's roles.
+//! Anyone who may run frameworks can give a framework any name, and the specification of a service or job can hold
+//! passwords. So a specification is not sent to a scheduler just because its name matches. A scheduler is *trusted* if
+//! an administrator set it up, or if its owner has all roles of the caller. The caller is described by [`Me`].
 
 use proffer_proto::access::{Me, Right};
 use proffer_proto::permissions::{ALL, covers, shell_word};
@@ -14,7 +14,7 @@ use crate::exit::Failure;
 #[derive(Debug)]
 pub(crate) struct SchedulerChoice<'a> {
     pub(crate) framework: &'a Framework,
-    /// Set if the scheduler must not be sent a specification. It may still be queried.
+    /// Why the scheduler must not be sent a specification, if it is not trusted. It may still be queried.
     pub(crate) distrust_reason: Option<String>,
 }
 
@@ -33,8 +33,8 @@ pub(crate) fn may_get_token(framework: &Framework, caller: Option<&Me>) -> bool 
     is_official(framework) || caller.is_some_and(|caller| caller.name() == framework.framework_info.principal())
 }
 
-/// Chooses among the frameworks that `text` names. The result may be disconnected: a trusted scheduler that restarts is not replaced
-/// with another one. `caller` is needed only if [`depends_on_caller`].
+/// Chooses among the frameworks that `text` names. The chosen one may be disconnected, so that a trusted scheduler is
+/// not replaced with another one while it restarts. `caller` is needed only if [`depends_on_caller`] returns true.
 ///
 /// # Errors
 /// Several connected schedulers are equally suitable.
@@ -88,7 +88,8 @@ pub(crate) fn choose<'a>(
     }))
 }
 
-/// The message for a caller whose roles no scheduler of this name serves. `official` is one that could serve them.
+/// Returns the error message for a caller whose roles are not served by any scheduler of this name. `official` is a
+/// scheduler that an administrator has set up, and could extend to these roles.
 pub(crate) fn unserved_roles_message(caller: &Me, name: &str, official: Option<&Framework>) -> String {
     let right = if caller.grants.has(Right::Run) {
         Right::Run
