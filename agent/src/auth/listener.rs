@@ -19,7 +19,7 @@ use crate::auth::access::Access;
 
 /// The timeout for the first byte and the TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The number of established connections that may wait for the server.
+/// The number of connections that have completed their handshake and may wait for the HTTP server to accept them.
 const READY_MAX: usize = 64;
 
 /// A listener that yields connections after their handshake.
@@ -57,7 +57,7 @@ async fn accept(mut listener: TcpListener, access: Access, sender: mpsc::Sender<
             };
             drop(slot);
             match opened {
-                // If the server has stopped, this closes the connection.
+                // If the server has stopped, the send fails and the connection is closed.
                 Ok(Ok(connection)) => drop(sender.send((connection, address)).await),
                 Ok(Err(error)) => tracing::debug!(%error, %address, "a connection broke before the first request"),
                 Err(_) => tracing::debug!(%address, "closed a connection that sent nothing"),
@@ -74,7 +74,7 @@ async fn open(stream: TcpStream, access: &Access) -> io::Result<Connection> {
             let stream = TlsAcceptor::from(settings).accept(stream).await?;
             Ok(Either::Right(Box::new(stream)))
         }
-        // A TLS client gets an HTTP error if there is no certificate.
+        // If the agent has no certificate yet, a TLS client also takes this path and gets an HTTP error.
         _ => Ok(Either::Left(stream)),
     }
 }

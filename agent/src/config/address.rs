@@ -2,14 +2,15 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
-/// Documentation addresses (RFC 5737, RFC 3849), which select the default route.
+/// Addresses that are reserved for documentation (RFC 5737, RFC 3849). No host has a specific route to them, so they
+/// select the default route.
 const DEFAULT_ROUTE_PROBES: [IpAddr; 2] = [
     IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)),
     IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1)),
 ];
 
-/// Returns the first name that is an IP address, or else the listening address. For a wildcard, returns the source
-/// address of the route to the masters, or of the default route.
+/// Returns the host's address: the first of `names` that is an IP address, or else the `listen` address. If `listen` is
+/// a wildcard, returns the source address of the route to the masters, or of the default route.
 pub(super) fn detect_address(names: [Option<&str>; 2], listen: IpAddr, masters: &[String]) -> IpAddr {
     let mut literal = names.into_iter().flatten();
     let literal = literal.find_map(|name| name.trim_matches(['[', ']']).parse().ok());

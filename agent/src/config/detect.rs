@@ -16,7 +16,8 @@ const PORTS: (u64, u64) = (31_000, 31_999);
 /// The timeout for measuring a work directory that has no `disk-of-others` file yet.
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Adds any of cpus, mem, disk and ports that is missing. Returns true if disk was.
+/// Detects and adds whichever of cpus, mem, disk and ports the operator did not specify. Returns true if `disk` was
+/// detected.
 pub(super) fn add_missing(resources: &mut Vec<v1::Resource>, work_dir: &Path) -> Result<bool, Error> {
     let missing = |resources: &[v1::Resource], name: &str| resources.iter().all(|resource| resource.name != name);
     if missing(resources, "cpus") {
@@ -41,8 +42,9 @@ pub(super) fn add_missing(resources: &mut Vec<v1::Resource>, work_dir: &Path) ->
     Ok(is_disk_missing)
 }
 
-/// Returns the space that was free at the agent's first start. The space that others used then is stored, so a
-/// restarted agent offers the same amount whatever its tasks have written.
+/// Returns the disk space to offer: the size of the file system, less the space that other programs used at the agent's
+/// first start, less a reserve. The other programs' usage is stored in a file, so a restarted agent offers the same
+/// amount whatever its tasks have written since.
 fn disk_mebibytes(layout: &Layout) -> io::Result<u64> {
     let status = rustix::fs::statvfs(layout.work_dir())?;
     let mebibytes = |blocks: u64| (blocks * status.f_frsize) >> 20;
@@ -63,7 +65,7 @@ fn disk_mebibytes(layout: &Layout) -> io::Result<u64> {
     Ok(subtract_reserve(size.saturating_sub(used_by_others), 5 * 1024))
 }
 
-/// Subtracts a reserve for the host, but at most half.
+/// Subtracts a reserve for the host from `total`, but at most half of `total`.
 fn subtract_reserve(total: u64, reserve: u64) -> u64 {
     total.saturating_sub(reserve).max(total / 2)
 }

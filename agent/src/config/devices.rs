@@ -9,13 +9,14 @@ use super::{Error, syntax};
 use crate::spec::{DeviceUnit, IoMax};
 
 const GPUS: &str = "gpus";
-/// The nodes that every NVIDIA GPU needs besides its own.
+/// The device nodes that a container needs in addition to `/dev/nvidiaN` to use any NVIDIA GPU.
 const NVIDIA_SHARED: [&str; 4] = ["nvidiactl", "nvidia-uvm", "nvidia-uvm-tools", "nvidia-modeset"];
 /// The resource names that cannot be devices.
 const NON_DEVICE_RESOURCES: [&str; 4] = ["cpus", "mem", "disk", "ports"];
 
-/// Parses `NAME=/dev/node[+/dev/node…]` entries and adds their resources. Detects GPUs if `gpus` are offered and none
-/// is named.
+/// Parses the `NAME=/dev/node[+/dev/node…]` entries of `--devices`. Each is one *unit*: a device that is assigned to
+/// one container at a time. Adds a resource for each name that `resources` lacks. Detects NVIDIA GPUs if `gpus` are
+/// offered and no entry names one.
 pub(super) fn units(specs: &[String], resources: &mut Vec<v1::Resource>, dev: &Path) -> Result<Vec<DeviceUnit>, Error> {
     let mut units = Vec::new();
     for text in specs.iter().filter(|text| !text.is_empty()) {
@@ -31,7 +32,7 @@ pub(super) fn units(specs: &[String], resources: &mut Vec<v1::Resource>, dev: &P
     names.dedup();
     for name in names {
         let count = units.iter().filter(|unit| unit.resource == name).count();
-        // Both unreserved and reserved ones.
+        // Counts both unreserved and reserved resources.
         let offered = resources.iter().filter(|resource| resource.name == name);
         let amounts = offered.map(|offered| offered.scalar.as_ref().map_or(f64::NAN, |scalar| scalar.value));
         let Some(amount) = amounts.reduce(|sum, amount| sum + amount) else {

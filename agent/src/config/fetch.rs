@@ -56,7 +56,7 @@ pub struct FetchArgs {
     pub fetch_parallel: u64,
 }
 
-/// The validated settings.
+/// The validated settings of the fetcher, which downloads the artifacts of tasks.
 #[derive(Debug, Clone)]
 pub struct Fetch {
     pub cache_bytes: u64,

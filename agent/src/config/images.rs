@@ -1,4 +1,4 @@
-//! The flags of container images.
+//! The flags for pulling and storing container images, and for mapping the users of images to unprivileged host IDs.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -52,10 +52,10 @@ pub struct ImageArgs {
     pub image_uids: Uids,
 }
 
-/// The host's ID range for the users of images.
+/// The value of `--image-uids`: the range of host user and group IDs to which the IDs inside images are mapped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Uids {
-    /// The default range of the work directory.
+    /// The range that this work directory's image store already uses, or else [`DEFAULT_IDS`].
     Auto,
     /// This range.
     Range(IdRange),
@@ -63,12 +63,14 @@ pub enum Uids {
     None,
 }
 
-/// Above the subordinate IDs that `useradd` assigns, which end at 600100000 (`SUB_UID_MAX`, login.defs(5)).
+/// The default range. It is above the subordinate IDs that `useradd` assigns, which end at 600100000 (`SUB_UID_MAX`,
+/// login.defs(5)).
 const DEFAULT_IDS: IdRange = IdRange {
     first: 700_000_000,
     count: 65_536,
 };
-/// The default of earlier releases. Their image stores, running containers and files in host volumes have these owners.
+/// The default range of earlier releases. It is kept if an image store for it exists, because the files in that store,
+/// in running containers and in host volumes are owned by these IDs.
 const LEGACY_IDS: IdRange = IdRange {
     first: 500_000,
     count: 65_536,
@@ -90,7 +92,8 @@ impl Uids {
     }
 }
 
-/// Returns the image store of a range. Each range needs its own, because file owners are shifted.
+/// Returns the directory of the image store for an ID range. Each range needs its own store, because the owners of
+/// extracted files are shifted into the range.
 fn store(directory: &Path, ids: Option<IdRange>) -> PathBuf {
     let range = ids.map_or_else(|| "0".into(), |ids| format!("{}-{}", ids.first, ids.count));
     directory.join("1").join(range)

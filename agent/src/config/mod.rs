@@ -33,7 +33,7 @@ pub use fetch::{Fetch, FetchArgs};
 pub use images::{ImageArgs, Images, Uids};
 pub use network::NetworkArgs;
 
-/// The one isolator that is outside the containerizer.
+/// The name of the disk isolator in `--isolation`. Unlike the other isolators, it is not part of the containerizer.
 const DISK: &str = "disk";
 
 /// The flags of the agent.

@@ -1,7 +1,7 @@
 //! The check that offered ports are outside the kernel's ephemeral range.
 //!
-//! A program that binds port 0 or connects gets an ephemeral port, which port isolation cannot deny. It could thus take
-//! a port that is offered to another task.
+//! A program that binds port 0 or opens an outgoing connection gets an ephemeral port from the kernel, and port
+//! isolation cannot deny that. If the ranges overlapped, the program could take a port that is offered to another task.
 
 use std::ops::RangeInclusive;
 
@@ -43,7 +43,7 @@ pub(super) fn check(resources: &[v1::Resource]) -> Result<(), Error> {
     }
 }
 
-/// Returns the first offered port that the kernel may assign.
+/// Returns the first offered port that is ephemeral and not in the kernel's `reserved` list.
 fn first_conflict(
     offered: &[RangeInclusive<u64>],
     ephemeral: &RangeInclusive<u64>,

@@ -8,7 +8,8 @@ use crate::container::images;
 use crate::spec::ContainerSpec;
 
 const SHELL: &str = "/bin/sh";
-/// Bash passes on variables whose names are not shell identifiers; dash and others drop them.
+/// The shell for an environment with variable names that are not shell identifiers. Bash passes such variables on to
+/// programs; dash and other shells drop them.
 const BASH: &str = "/bin/bash";
 
 /// Builds `argv` for an exec in a container. With an image, the image's shell is used.
@@ -22,8 +23,8 @@ pub(crate) fn argv_in(container: &ContainerSpec, command: &v1::CommandInfo) -> R
 /// Builds `argv`: a shell command, or the program `value` with `arguments`, the first of which is its own name.
 ///
 /// # Errors
-/// The command sets a variable that no shell on this host passes on. Such a variable from another source is dropped
-/// silently.
+/// Fails if the command itself sets a variable whose name is not a shell identifier, and the host has no bash to pass
+/// it on. Such a variable from another source is dropped silently.
 pub(crate) fn argv(command: &v1::CommandInfo, environment: &[(String, String)]) -> Result<Vec<String>, String> {
     let value = command.value().to_owned();
     if command.shell() {
@@ -43,7 +44,8 @@ pub(crate) fn argv(command: &v1::CommandInfo, environment: &[(String, String)]) 
         .collect())
 }
 
-/// Runs the command with bash. If `/bin/sh` is not bash, `xpg_echo` makes `echo` behave as in dash.
+/// Builds `argv` to run the command line `value` with bash. `non_shell_name` is a variable of the command that needs
+/// bash. If `/bin/sh` is not bash, the option `xpg_echo` makes `echo` behave as in dash.
 fn bash_argv(non_shell_name: Option<&str>, value: String, shell: &Path, bash: &Path) -> Result<Vec<String>, String> {
     let text = |path: &Path| path.to_string_lossy().into_owned();
     let has_bash = bash.exists();
@@ -63,7 +65,7 @@ fn bash_argv(non_shell_name: Option<&str>, value: String, shell: &Path, bash: &P
     Ok(std::iter::once(text(bash)).chain(arguments).chain([value]).collect())
 }
 
-/// POSIX.1-2017, XBD 3.235.
+/// Returns true for a valid shell identifier (POSIX.1-2017, XBD 3.235).
 fn is_shell_name(name: &str) -> bool {
     let is_letter = |byte: u8| byte == b'_' || byte.is_ascii_alphabetic();
     name.bytes().next().is_some_and(is_letter) && name.bytes().all(|byte| is_letter(byte) || byte.is_ascii_digit())

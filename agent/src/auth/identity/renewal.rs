@@ -1,7 +1,8 @@
 //! Certificate renewal during a rotation of the cluster's key.
 //!
-//! `certificate.next` is used once a master presents the new key. `certificate.earlier` lists the pins of replaced
-//! keys, so that an old join token in the settings is not mistaken for one of a new key.
+//! Two files accompany the agent's certificate. `certificate.next` holds a certificate under the cluster's next key,
+//! which is used as soon as a master presents that key. `certificate.earlier` lists the pins (fingerprints) of the keys
+//! that were replaced, so that an old join token in the agent's settings is not mistaken for a token of a new key.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -13,7 +14,7 @@ use proffer_proto::access::RenewCertificate;
 use proffer_proto::api::keys_client::KeysClient;
 use tonic::transport::Channel;
 
-/// Generous, because all agents renew at once.
+/// The timeout is long because all agents renew at the same time.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 fn next_file(certificate: &Path) -> PathBuf {
@@ -29,7 +30,8 @@ pub(super) fn read_next(certificate: &Path) -> Option<Credential> {
     Credential::from_pem(&fs::read_to_string(next_file(certificate)).ok()?).ok()
 }
 
-/// Removes the next certificate. Anyone who had the key that it was requested with may have its key too.
+/// Removes `certificate.next` after the agent has joined again. That certificate was requested with the old private
+/// key, so anyone who stole the old key may hold it too.
 pub(super) async fn remove_next(certificate: &Path) {
     let _ = tokio::fs::remove_file(next_file(certificate)).await;
 }
@@ -40,7 +42,8 @@ pub(super) fn is_replaced_key(certificate: &Path, pin: Pin) -> bool {
     earlier.lines().any(|line| line.parse() == Ok(pin))
 }
 
-/// Gets a certificate under the key with this pin. If it cannot be stored, it lasts until the agent stops.
+/// Requests a certificate under the cluster key with this pin, and stores it as `certificate.next`. If it cannot be
+/// stored, it is kept in memory until the agent stops.
 pub(super) async fn request_next(channel: Channel, pin: Pin, certificate: &Path) -> Result<Credential, String> {
     let key = MachineKey::generate();
     let public_key = key.public().to_vec();
@@ -60,7 +63,7 @@ pub(super) async fn request_next(channel: Channel, pin: Pin, certificate: &Path)
     Ok(credential)
 }
 
-/// Replaces the certificate by the next one, and records the `earlier` pin.
+/// Replaces the certificate by `next`, and adds `earlier`, the pin of the old key, to `certificate.earlier`.
 pub(super) async fn replace(certificate: &Path, earlier: Pin, next: &Credential) {
     let (certificate, text) = (certificate.to_owned(), next.to_pem());
     write(move || {

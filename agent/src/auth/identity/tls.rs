@@ -13,7 +13,7 @@ use tonic::transport::{Channel, Endpoint};
 #[derive(Debug)]
 pub(super) struct ConnectError {
     pub(super) reason: String,
-    /// True if the peer has a different cluster key.
+    /// True if the master's certificate is under another cluster key than the agent's, as after a key rotation.
     pub(super) is_other_cluster: bool,
 }
 

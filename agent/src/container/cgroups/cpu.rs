@@ -24,8 +24,9 @@ impl Cpu {
         Cpu { hierarchy }
     }
 
-    /// Changes the limits of a running container. cgroup v1 rejects a pod quota below that of a child, even one that
-    /// has exited and is not removed yet.
+    /// Changes the CPU limits of a running container or pod (a group of containers under one parent cgroup). cgroup v1
+    /// rejects a pod quota that is below the quota of one of its children, even a child that has exited and is not
+    /// removed yet. The outcome is then `Partial`.
     pub fn change(&self, container: &ContainerId, resources: &Resources) -> Result<UpdateOutcome, Error> {
         match self.apply(container, resources) {
             Err(Error::File { source, .. })
@@ -62,7 +63,7 @@ impl Controller for Cpu {
     fn stat_files(&self) -> &'static [StatFile] {
         match self.hierarchy.version {
             Version::V1 => &[("cpu.stat", |text, usage| parse_throttling(text, usage))],
-            // `Unified` already reads this file.
+            // On cgroup v2, `Unified` already reads `cpu.stat`.
             Version::V2 => &[],
         }
     }
@@ -90,12 +91,12 @@ fn quota_usec(resources: &Resources) -> Option<u64> {
     Some((thousandths.saturating_mul(PERIOD_USEC) / 1000).clamp(QUOTA_USEC_MIN, 1 << 40))
 }
 
-/// 1024 for one CPU.
+/// Returns the cgroup v1 `cpu.shares`: 1024 for one CPU.
 fn shares(thousandths: u64) -> u64 {
     (thousandths.saturating_mul(1024) / 1000).clamp(2, 262_144)
 }
 
-/// 100, the kernel's default, for one CPU.
+/// Returns the cgroup v2 `cpu.weight`: 100, the kernel's default, for one CPU.
 fn weight(thousandths: u64) -> u64 {
     (thousandths / 10).clamp(1, 10_000)
 }

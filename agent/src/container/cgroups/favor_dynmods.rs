@@ -1,16 +1,17 @@
 //! The `favordynmods` option, which speeds up moving a process into a v1 cgroup.
 //!
-//! By default the kernel's lock favors forks over migrations: after an idle period, the first migration waits for an
-//! RCU grace period, 10 ms or more. `favordynmods` (Linux 6.0, Documentation/admin-guide/cgroup-v2.rst) reverses that
-//! for the whole host while any hierarchy has it. The agent holds a detached hierarchy without controllers, which
-//! disappears with the process, so the host's hierarchies keep their options.
+//! By default, the kernel's cgroup lock makes forks cheap and moves between cgroups expensive: after an idle period,
+//! the first move waits for an RCU grace period, 10 ms or more. The mount option `favordynmods` (Linux 6.0,
+//! Documentation/admin-guide/cgroup-v2.rst) reverses that for the whole host, as long as any hierarchy has the option.
+//! So the agent creates an extra hierarchy with it, without controllers and attached nowhere. That hierarchy disappears
+//! when the agent exits, and the options of the host's own hierarchies stay unchanged.
 
 use std::io;
 use std::os::fd::OwnedFd;
 
 use rustix::mount::{self, FsMountFlags, FsOpenFlags, MountAttrFlags};
 
-/// Shared by all agents of a host.
+/// The name of the extra hierarchy, shared by all agents of a host.
 const NAME: &str = "proffer";
 
 /// Keeps `favordynmods` in effect until dropped.

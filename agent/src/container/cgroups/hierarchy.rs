@@ -1,4 +1,7 @@
-//! File access within the agent's subtree of one cgroup hierarchy.
+//! One mounted cgroup hierarchy: creates, reads, writes and removes the cgroups of containers under the agent's root
+//! cgroup.
+//!
+//! A *pod* is a group of containers whose cgroups are nested in a common parent cgroup.
 
 use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -12,9 +15,11 @@ use super::Error;
 use crate::spec::ContainerId;
 use crate::storage::file_modes::subdirectories;
 
-/// The systemd unit that delegates a cgroup for containers. Its only process keeps it active.
+/// The systemd unit whose cgroup is delegated to the agent for containers. It runs one idle process, so that systemd
+/// keeps the unit active.
 pub(super) const TASKS_UNIT: &str = "proffer-tasks.service";
-/// The name prefix of the cgroups of exec'd programs, which are removed with their container.
+/// The name prefix of the child cgroups of programs that operators exec in a container. They are removed with the
+/// container's cgroup.
 const EXEC_PREFIX: &str = "enter-";
 /// How long a cgroup may stay busy after its last process has exited.
 const REMOVE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -1,4 +1,5 @@
-//! The `io` controller: accounting, weights proportional to CPU (v2 only), and the operator's rate limits.
+//! The `io` cgroup controller: disk I/O accounting, I/O weights proportional to a container's CPUs (cgroup v2 only),
+//! and the rate limits of `--io-max`.
 
 use std::sync::Arc;
 

@@ -10,15 +10,15 @@ use super::stat_reader::{StatFile, lines};
 use super::{Controller, Error, Hierarchy, UpdateOutcome, Version};
 use crate::spec::{ContainerId, Limit, Resources, Usage};
 
-/// Even a shell needs this much.
+/// The lowest memory limit that is set. Even a shell needs this much.
 const LIMIT_BYTES_MIN: u64 = 4 << 20;
 
-/// Version 1.
+/// The cgroup v1 limit on memory plus swap.
 const MEMORY_AND_SWAP: &str = "memory.memsw.limit_in_bytes";
-/// Version 2.
+/// The cgroup v2 limit on swap.
 const SWAP: &str = "memory.swap.max";
-/// A lowered limit stays above current usage by this margin plus an eighth of the usage, because the program keeps
-/// allocating.
+/// When a limit is lowered, it stays above the current usage by this margin plus an eighth of the usage, because the
+/// program keeps allocating.
 const MARGIN_BYTES: u64 = 16 << 20;
 
 #[derive(Debug)]
@@ -49,7 +49,7 @@ impl Memory {
             Version::V1 => ("memory.limit_in_bytes", "memory.usage_in_bytes"),
             Version::V2 => ("memory.max", "memory.current"),
         };
-        // Without a limit, the v2 file contains `max`.
+        // Without a limit, the cgroup v2 file contains `max`, which parses as `None`.
         let read = |file: &str| Ok::<_, Error>(number(self.hierarchy.read(container, file)?.as_bytes()));
         let current = read(limit)?.unwrap_or(u64::MAX);
         let Some(requested) = limit_bytes(resources).filter(|requested| *requested < current) else {

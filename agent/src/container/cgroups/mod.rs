@@ -1,8 +1,9 @@
 //! Control groups: cgroup v1, v2, and the hybrid of both.
 //!
-//! Each [`Controller`] has its own file and supports both versions. [`Cgroups`] finds the hierarchies and creates a
-//! cgroup per container in each. The unified hierarchy is used wherever it exists, even beside v1 controllers, because
-//! it provides `cgroup.kill`, `cpu.stat` and the BPF hooks for ports.
+//! Each [`Controller`] has its own file and supports both cgroup versions. [`Cgroups`] finds the mounted hierarchies
+//! and creates a cgroup for each container in each of them. The unified (v2) hierarchy is used wherever it exists, even
+//! if the controllers are in v1 hierarchies, because it provides `cgroup.kill`, `cpu.stat` and the BPF hooks for port
+//! isolation.
 
 mod cpu;
 mod favor_dynmods;

@@ -10,7 +10,7 @@ use crate::spec::{ContainerId, Usage};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Mounted {
-    /// Version 1: controller and mount point.
+    /// The name and the mount point of each cgroup v1 controller.
     pub v1: Vec<(String, PathBuf)>,
     pub v2: Option<PathBuf>,
 }
@@ -79,7 +79,7 @@ pub struct Cgroups {
     pub io: Option<Arc<Io>>,
     /// The unified hierarchy, if the host has one.
     pub unified: Option<Arc<Unified>>,
-    /// The distinct hierarchies.
+    /// Each hierarchy in use, once, even if it has several controllers.
     all: Vec<Arc<Hierarchy>>,
     stat_files: StatReader,
     _favor_dynmods: Option<FavorDynMods>,

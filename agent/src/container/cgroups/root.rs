@@ -1,8 +1,9 @@
 //! The default cgroup root of an agent's containers.
 //!
-//! Under systemd it is in the cgroup that `proffer-tasks.service` delegates. The agent's own unit cannot hold containers: systemd
-//! starts a service in the top cgroup of its unit, and cgroup v2 refuses a process there while child cgroups have controllers. The
-//! unit would fail to restart, with status 219/CGROUP, for as long as a task runs.
+//! Under systemd, the root is in the cgroup that the separate unit `proffer-tasks.service` delegates. The agent's own
+//! unit cannot hold containers: systemd starts a service's process in the top cgroup of its unit, and cgroup v2 rejects
+//! a process in a cgroup whose children have controllers. The agent's unit would then fail to restart, with status
+//! 219/CGROUP, for as long as a task runs.
 
 use std::path::PathBuf;
 
@@ -10,7 +11,7 @@ use super::hierarchy::TASKS_UNIT;
 use super::parse_mounts;
 use crate::storage::file_modes::subdirectories;
 
-/// The parent of the root on a host without the unit.
+/// The parent cgroup of the root on a host without `proffer-tasks.service`.
 const TOP_LEVEL: &str = "proffer";
 
 /// Returns the cgroup root, relative to each hierarchy, for the agent with this instance name.
@@ -22,8 +23,8 @@ pub(crate) fn default_root(instance: &str) -> String {
     choose(&mounts, &read("/proc/self/cgroup"), instance)
 }
 
-/// Prefers a root that already has containers. They cannot move, because their supervisors and BPF programs refer to
-/// their cgroups.
+/// Chooses the root. An earlier root that still has containers takes precedence over the preferred one: containers
+/// cannot be moved, because their supervisor processes and BPF programs refer to their cgroups.
 fn choose(mounts: &[PathBuf], agent_cgroups: &str, instance: &str) -> String {
     let exists = |cgroup: &String| mounts.iter().any(|mount| mount.join(cgroup).is_dir());
     let unit = tasks_unit(agent_cgroups).filter(exists);

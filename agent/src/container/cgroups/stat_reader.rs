@@ -1,4 +1,5 @@
-//! Fast reading of cgroup statistics: files stay open, and each is read with one system call and parsed in one pass.
+//! Fast reading of the cgroup statistics of containers: the files stay open, and each is read with one system call and
+//! parsed in one pass.
 //!
 //! Opening a file costs several times as much as reading it. If the open file limit is too low for all containers, the
 //! remaining files are reopened on every read.
@@ -27,7 +28,7 @@ const TEXT_BYTES_MAX: usize = 8192;
 pub(super) struct StatReader {
     stat_files: Vec<(Arc<Hierarchy>, StatFile)>,
     open: Mutex<HashMap<ContainerId, Arc<Vec<OpenStatFile>>>>,
-    /// The number of further files that may stay open.
+    /// The number of additional files that may be kept open.
     open_budget: AtomicUsize,
 }
 

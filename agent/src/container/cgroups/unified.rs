@@ -1,4 +1,5 @@
-//! Features of the unified hierarchy that need no controller, and so also work beside cgroup v1.
+//! The features of the unified (v2) cgroup hierarchy that need no controller: `cgroup.kill`, CPU time, process counts
+//! and pressure. They also work on a host whose controllers are in v1 hierarchies.
 
 use std::os::fd::OwnedFd;
 use std::sync::Arc;

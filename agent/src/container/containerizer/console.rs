@@ -1,4 +1,8 @@
-//! Descriptors borrowed from a supervisor: the container's standard input, and the pipe for output acknowledgements.
+//! Access to two descriptors that a container's supervisor process holds: the container's standard input, and the pipe
+//! for output acknowledgements. The agent duplicates them with pidfd_getfd(2).
+//!
+//! An *attached* container is one whose output is subject to backpressure: its supervisor keeps output until a reader
+//! has acknowledged it.
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -32,8 +36,9 @@ impl Console {
 }
 
 impl Containerizer {
-    /// Lets an attached container discard a stream's output before `offset`, and makes it keep the rest for `lease`.
-    /// Does nothing if the container is not attached or has exited.
+    /// Tells the supervisor of an attached container that the reader has received `stdout` or `stderr` up to `offset`.
+    /// The supervisor may then discard that output, and keeps the rest for at least `lease`. Does nothing if the
+    /// container is not attached or has exited.
     pub fn acknowledge_output(
         &self,
         id: &ContainerId,

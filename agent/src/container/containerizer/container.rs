@@ -1,4 +1,7 @@
 //! The handle of a launched container: pidfds of its processes, and its exit status.
+//!
+//! Each container has a *supervisor* (the shim), a process that starts the container's *main process* (the task's
+//! program), waits for it, and outlives the agent.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -20,23 +23,24 @@ use crate::spec::{ContainerId, Exit};
 #[derive(Debug)]
 pub(super) struct Container {
     pub(super) id: ContainerId,
-    /// `None` if it had already exited at recovery.
+    /// `None` if the container had already exited when the agent recovered it.
     processes: Option<Processes>,
     pub(super) exit: OnceCell<Exit>,
     /// Serializes resource updates.
     pub(super) updating: Mutex<()>,
-    /// The stop signal to report if the agent killed the main process in its place. See [`super::stop`].
+    /// The stop signal, if process 1 had no handler for it and the agent sent `SIGKILL` instead. The exit is then
+    /// reported as caused by the stop signal. See [`super::stop`].
     pub(super) reported_stop_signal: OnceLock<i32>,
 }
 
 #[derive(Debug)]
 struct Processes {
     shim: OwnedFd,
-    /// `None` if the main process exited before its pidfd was opened.
+    /// The pidfd of the main process; `None` if that process exited before the pidfd was opened.
     task: Option<OwnedFd>,
     task_pid: u32,
-    /// The supervisor's report pipe; only the launching agent has it. While it is open, the supervisor reports the exit
-    /// through it and leaves durability to the agent.
+    /// The pipe on which the supervisor reports the container's exit. Only the agent process that launched the
+    /// container has it. While the pipe is open, the supervisor relies on the agent to store the exit durably.
     reports: Option<File>,
 }
 
@@ -48,7 +52,7 @@ impl Container {
         reports: Option<File>,
     ) -> io::Result<Option<Self>> {
         let shim = match &reports {
-            // It is our child, so its pid cannot be reused until we reap it.
+            // The supervisor is a child of this process, so its pid cannot be reused until it is reaped.
             Some(_) => open_pidfd(shim)?,
             None => open_verified(shim)?,
         };

@@ -1,8 +1,9 @@
 //! Exec: runs an additional program in a running container.
 //!
-//! The program joins the container's cgroups and namespaces and drops the same privileges. Its descendants are tracked
-//! in a child cgroup of the container's, if the unified hierarchy exists. It is not checkpointed and terminates with
-//! the agent.
+//! The program joins the container's cgroups and namespaces and drops the same privileges as the container's own
+//! program. Like a container, it gets a supervisor process. Its descendants are tracked in a child cgroup of the
+//! container's cgroup, if the unified hierarchy exists. It is not recorded in the journal, and terminates with the
+//! agent.
 
 use std::ffi::CString;
 use std::fs::File;
@@ -42,7 +43,7 @@ pub enum Streams {
 /// An exec'd program. Dropping it kills the program and its descendants.
 #[derive(Debug)]
 pub struct ExecProcess {
-    /// Standard input. Take a stream and drop it to close it.
+    /// The write end of the program's standard input. To close the input, take the descriptor and drop it.
     pub input: Option<OwnedFd>,
     /// Standard output, or both output streams of a terminal.
     pub output: Option<OwnedFd>,

@@ -1,5 +1,9 @@
 //! The start of one container: validate the spec, run the isolators, send the launch plan to the starter, and read the
 //! supervisor's report.
+//!
+//! The *launch plan* is the list of steps (mounts, user switch, seccomp filter and so on) that run before the program
+//! is executed. The *starter* is a resident process that forks one *supervisor* for each container. The supervisor
+//! executes the plan and reports the result on a pipe.
 
 use std::ffi::CString;
 use std::fs::File;
@@ -18,8 +22,8 @@ use crate::container::isolators::{self, LaunchPlan};
 use crate::faults;
 use crate::spec::{ContainerInput, ContainerSpec, ImageRoot, Launched, WindowSize};
 
-/// Launches a container. `ready` is called when all is prepared; if it returns false, the program is not started. A failed launch
-/// leaves no records or cgroups behind.
+/// Launches a container. `ready` is called after all preparation, just before the program would start; if it returns
+/// false, the launch fails. A failed launch leaves no state files or cgroups behind.
 pub(super) fn launch(
     inner: &Arc<Inner>,
     spec: &ContainerSpec,

@@ -7,7 +7,7 @@
 //! launch -> (update, signal, usage)* -> wait returns, by itself or after destroy -> the caller checkpoints the exit -> forget
 //! ```
 //!
-//! After an agent restart, `recover` is called once, before anything else.
+//! After an agent restart, `recover` must be called once, before any other method.
 
 mod console;
 mod container;

@@ -1,4 +1,6 @@
-//! Launch plan steps that join a network namespace, set the hostname and mount the network's `/etc` files.
+//! The steps of a container's launch plan that join a network namespace, set the hostname, and mount the network's
+//! files (such as `hosts` and `resolv.conf`) in `/etc`. The container's supervisor process runs the steps before it
+//! executes the program.
 
 use std::ffi::CString;
 use std::io;
@@ -9,7 +11,8 @@ use proffer_shim::plan::{NETWORK_FILES, NETWORK_SLOT, Step, Steps};
 use super::Inner;
 use crate::spec::ContainerSpec;
 
-/// Joins the network, sets the hostname, and opens the network's files before the mounts change.
+/// Adds the steps that join the network namespace, set the hostname, and open the network's files while the host's
+/// mounts are still visible. Each opened file is kept in a numbered *slot* for [`mount_files`].
 pub(super) fn join(spec: &ContainerSpec, steps: &mut Steps) -> io::Result<()> {
     if let Some(network) = &spec.network {
         steps.push(&Step::JoinNetwork(&c_path(&network.namespace)?));
@@ -31,7 +34,8 @@ pub(super) fn join(spec: &ContainerSpec, steps: &mut Steps) -> io::Result<()> {
     Ok(())
 }
 
-/// Mounts the network's files, and detaches the namespaces of other containers, which a copied mount would keep alive.
+/// Adds the steps that mount the network's files. Also unmounts the container's copies of the bind mounts that pin
+/// network namespaces, because the copies would keep the namespaces of other containers alive.
 pub(super) fn mount_files(inner: &Inner, spec: &ContainerSpec, steps: &mut Steps) -> io::Result<()> {
     for (slot, file) in files(spec) {
         steps.push(&Step::AttachBeneath {

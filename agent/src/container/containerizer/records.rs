@@ -1,4 +1,5 @@
-//! The runtime directory, with the state and exit files of each container.
+//! The runtime directory, in which each container's supervisor process stores a state file and an exit file. A
+//! restarted agent recovers containers from them.
 //!
 //! ```text
 //! <runtime_dir>/               0700
@@ -20,9 +21,11 @@ use proffer_shim::record::{EXIT_FILE, Exit, STATE_FILE, State};
 use crate::spec::ContainerId;
 use crate::storage::file_lock;
 
-/// Older agents kept used directories under this prefix. Container IDs never start with a dot.
+/// Older agents kept directories with this name prefix for reuse. They are removed at startup. Container IDs never
+/// start with a dot.
 const SPARE_PREFIX: &str = ".spare-";
-/// Enough to outlast a live supervisor, which writes each of its two files once, under two names.
+/// The number of attempts to remove a directory. A live supervisor can add at most four entries meanwhile: its two
+/// files, each under a temporary and a final name.
 const REMOVE_ATTEMPTS_MAX: usize = 8;
 
 #[derive(Debug)]
@@ -97,8 +100,9 @@ impl StateFiles {
         Ok(self.read(id, STATE_FILE)?.and_then(|text| State::parse(&text)))
     }
 
-    /// Prevents a container without a state file from ever starting, by creating an empty one that a late supervisor
-    /// cannot replace. Returns false if the file exists.
+    /// Prevents a container that has no state file from ever starting. It creates an empty state file, which a
+    /// supervisor that is still starting cannot replace, so that supervisor gives up. Returns false if the state file
+    /// already exists.
     pub(super) fn prevent_start(&self, id: &ContainerId) -> io::Result<bool> {
         let path = self.directory(id).join(STATE_FILE);
         match OpenOptions::new().write(true).create_new(true).open(path) {

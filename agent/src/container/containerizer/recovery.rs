@@ -1,4 +1,5 @@
-//! Container recovery after an agent restart, and the destruction of orphans.
+//! Container recovery after an agent restart, and the destruction of *orphans*: containers that have state files or
+//! cgroups, but are not in the agent's journal.
 
 use std::io;
 
@@ -9,7 +10,7 @@ use crate::spec::{ContainerId, Exit, Recovered};
 /// How long a killed orphan may take to exit.
 const EXIT_TIMEOUT_SECS: i64 = 10;
 
-/// Returns the state of each known container, and destroys all others.
+/// Returns the state of each `known` container (those in the journal), and destroys all other containers.
 pub(super) fn recover(inner: &Inner, known: &[ContainerId]) -> Result<Vec<(ContainerId, Recovered)>, Error> {
     let mut found = inner
         .records
@@ -20,7 +21,7 @@ pub(super) fn recover(inner: &Inner, known: &[ContainerId]) -> Result<Vec<(Conta
     found.sort();
     found.dedup();
     let has_known_child = |pod: &ContainerId| known.iter().any(|id| id.pod().as_ref() == Some(pod));
-    // Nested containers go before their pods.
+    // In reverse order, the containers of a pod are destroyed before the pod.
     for orphan in found
         .iter()
         .rev()
@@ -46,8 +47,8 @@ fn recover_one(inner: &Inner, id: &ContainerId) -> Result<Recovered, Error> {
         FoundContainer::Exited(exit) => Recovered::Exited(exit),
         FoundContainer::Unknown => Recovered::Unknown,
     };
-    // An unknown container must leave nothing behind. An exited one can have leftover processes if its supervisor was
-    // killed and it had no pid namespace.
+    // Kills any remaining processes. A container in an unknown state must leave none behind. An exited one can have
+    // some if its supervisor was killed and it had no pid namespace.
     inner.kill_remaining(id)?;
     match &recovered {
         Recovered::Exited(exit) => inner.insert(Container::exited(id, exit.clone())),
@@ -79,7 +80,7 @@ fn find(inner: &Inner, id: &ContainerId) -> io::Result<FoundContainer> {
             return Ok(FoundContainer::Running(container));
         }
     }
-    // Read again: it may have exited in between.
+    // Reads the exit file again, because the container may have exited since the first read.
     Ok(match inner.records.exit(id)? {
         Some(exit) if exit.failed.is_some() => FoundContainer::Unknown,
         Some(exit) => FoundContainer::Exited(exit.into()),

@@ -1,4 +1,5 @@
-//! The shim binary, embedded in the agent and unpacked at startup.
+//! The shim, the program that supervises each container. Its binary is embedded in the agent and written to disk at
+//! startup.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
@@ -17,7 +18,7 @@ const _: () = assert!(
      again"
 );
 
-/// Returns true if the hexadecimal `digits` equal `format`.
+/// Returns true if the hexadecimal `digits`, the launch plan format of the embedded shim, equal the agent's `format`.
 const fn matches_plan_format(digits: &[u8], format: u64) -> bool {
     let (mut index, mut number) = (0, 0);
     while index < digits.len() {

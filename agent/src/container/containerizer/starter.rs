@@ -1,6 +1,9 @@
-//! The starter: a resident shim process that forks the supervisor of every container, and exits with the agent.
+//! The starter: a resident process that forks the supervisor process of every container, and exits with the agent.
 //!
-//! One supervisor is forked in advance, so that a launch need not wait for it.
+//! The agent sends the starter a request with a *launch plan* (the steps that set up a container) and a pipe, on which
+//! the new supervisor reports its result.
+//!
+//! One *standby* supervisor is forked in advance, so that a launch need not wait for the fork.
 
 use std::fs::File;
 use std::io::{self, IoSlice, Read};
@@ -26,14 +29,14 @@ pub(super) struct StarterSettings {
     pub(super) program: PathBuf,
     /// The capability bounding set shared by all containers.
     pub(super) capabilities: Option<u64>,
-    /// The mount that launch plans may attach copies of.
+    /// A detached mount (the shared `/dev`) that the starter inherits. Launch plans may attach copies of it.
     pub(super) shared_mount: Option<OwnedFd>,
 }
 
 /// Sends requests to the starter process, and respawns it if it was killed.
 #[derive(Debug)]
 pub(super) struct Starter {
-    /// Dropped first, because the starter may still be forking it.
+    /// Declared first so that it is dropped before the starter process, which may still be forking it.
     standby: Mutex<Option<StandbySupervisor>>,
     settings: StarterSettings,
     process: Mutex<StarterProcess>,

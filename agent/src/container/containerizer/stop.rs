@@ -1,11 +1,12 @@
 //! Delivery of the stop signal.
 //!
-//! A main process that is process 1 of its pid namespace and handles the signal gets it alone, and stops its own workers. In every
-//! other case the process group gets it.
+//! If the container's main process is process 1 of its pid namespace and handles the signal, only that process gets the
+//! signal, and it stops its own workers. In every other case the whole process group gets the signal.
 //!
-//! The kernel drops a signal that process 1 does not handle (pid_namespaces(7)). The agent applies the default action instead, so that
-//! such a program does not wait out its grace period. It cannot kill process 1 at once, since that kills the whole namespace. So it
-//! suspends process 1, and kills it when the rest of the group has exited.
+//! The kernel drops a signal that process 1 does not handle (pid_namespaces(7)). The agent then emulates the signal's
+//! default action, so that such a program does not run on until its grace period ends. It cannot kill process 1 at
+//! once, because that would kill every process in the namespace. So it suspends process 1, signals the group, and kills
+//! process 1 when the rest of the group has exited.
 
 use std::io;
 use std::sync::Arc;

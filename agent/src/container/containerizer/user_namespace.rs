@@ -1,7 +1,7 @@
 //! The user namespace of containers with images, whose root is an unprivileged user on the host.
 //!
-//! It is created when the first container needs it. Joining it takes microseconds. It exists while the agent holds it
-//! or a container is in it.
+//! The namespace is created when the first container needs it, and all such containers share it. Joining it takes
+//! microseconds. It exists while the agent holds a descriptor of it or a container is in it.
 
 use std::ffi::CString;
 use std::fs::File;
@@ -29,7 +29,8 @@ impl UserNamespaces {
         }
     }
 
-    /// Returns the path through which the shim opens the namespace: one of the agent's descriptors in `/proc`.
+    /// Returns the path from which a container's supervisor can open the namespace: the agent's descriptor of it, under
+    /// `/proc`.
     pub(super) fn path(&self, ids: IdRange) -> io::Result<CString> {
         let mut namespaces = self.namespaces.lock();
         let number = match namespaces.iter().find(|(cached_ids, _)| *cached_ids == ids) {
@@ -60,7 +61,8 @@ impl UserNamespaces {
     }
 }
 
-/// user_namespaces(7), "User and group ID mappings".
+/// Writes the ID mappings of the child's new user namespace, and opens that namespace. See user_namespaces(7), "User
+/// and group ID mappings".
 fn map(child: &mut std::process::Child, ids: IdRange) -> io::Result<File> {
     let mut errno = [0; 4];
     let stdout = child.stdout.as_mut().ok_or(io::ErrorKind::BrokenPipe)?;

@@ -1,4 +1,5 @@
-//! The command line of a container with an image, merged from the task's command and the image's entry point. Pure.
+//! The command line of a container with an image, merged from the task's command and the image's entry point. Does no
+//! I/O.
 
 use proffer_images::Config;
 use proffer_proto::v1;
@@ -15,7 +16,7 @@ const SHELL: &str = "/bin/sh";
 /// | neither, and no entry point | the image's program with `arguments`, or else with its own |
 ///
 /// # Errors
-/// Neither the task nor the image names a program.
+/// Fails if neither the task nor the image names a program.
 pub(super) fn argv(command: &v1::CommandInfo, config: &Config) -> Result<Vec<String>, String> {
     if let Some(argv) = task_argv(command) {
         return Ok(argv);

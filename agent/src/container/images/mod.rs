@@ -44,7 +44,7 @@ pub(crate) struct ImageSettings {
     /// The digest that the name resolved to.
     pub(crate) digest: String,
     image: String,
-    /// The IDs as the host sees them.
+    /// The container's user and groups, as host IDs.
     uid: u32,
     gid: u32,
     groups: Vec<u32>,

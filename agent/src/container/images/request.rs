@@ -1,4 +1,4 @@
-//! Parsing of the image request in a `ContainerInfo`. Pure.
+//! Parsing of the image request in a `ContainerInfo`. Does no I/O.
 
 use proffer_images::{ImageRequest, Source};
 use proffer_proto::v1::container_info::{DockerInfo, Type};

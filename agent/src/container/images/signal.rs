@@ -1,4 +1,4 @@
-//! The syntax of `STOPSIGNAL`: a name with or without `SIG`, or a number. Pure.
+//! Parsing of an image's `STOPSIGNAL`: a signal name with or without `SIG`, or a number.
 
 /// Signals 1 to 31, as x86, arm64 and RISC-V number them (signal(7)).
 pub(crate) const NAMES: [&str; 31] = [

@@ -1,12 +1,12 @@
-//! Resolution of a user in an image's `/etc/passwd` and `/etc/group`. Pure.
+//! Resolution of a user from the contents of an image's `/etc/passwd` and `/etc/group`.
 
 /// A user, with the IDs used inside the image.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct ImageUser {
     pub(super) uid: u32,
     pub(super) gid: u32,
-    /// Includes the primary group if a user is named. Otherwise a program could drop a group that a file denies access
-    /// to.
+    /// The supplementary groups. If a user is named, they include the primary group. Otherwise a program could escape a
+    /// file's group restrictions by switching its primary group.
     pub(super) groups: Vec<u32>,
     pub(super) name: String,
     pub(super) home: String,
@@ -16,7 +16,7 @@ pub(super) struct ImageUser {
 /// own groups apply.
 ///
 /// # Errors
-/// The image has no such user or group.
+/// Fails if the image has no such user or group.
 pub(super) fn find(requested: &str, passwd: &str, group: &str) -> Result<ImageUser, String> {
     let (user, explicit_group) = match requested.split_once(':') {
         Some((user, group)) => (user, Some(group).filter(|group| !group.is_empty())),

@@ -1,9 +1,10 @@
 //! The `devices` isolator: allows the standard devices, and assigns whole devices such as GPUs exclusively to
 //! containers.
 //!
-//! A BPF program on the container's cgroup checks every `open` and `mknod` of a device node, wherever the node is. It
-//! lives as long as the cgroup, and is replaced atomically when the assignment changes. Nodes of assigned devices are
-//! created in the container's own `/dev`. See Linux, Documentation/admin-guide/cgroup-v2.rst, "Device controller".
+//! A BPF program on the container's cgroup checks every `open` and `mknod` of a device node, wherever the node is. The
+//! program lives as long as the cgroup, and is replaced atomically when the container's devices change. Nodes of
+//! assigned devices are created in the container's own `/dev`. A *unit* is one assignable device with all its nodes.
+//! See Linux, Documentation/admin-guide/cgroup-v2.rst, "Device controller".
 
 mod assignments;
 
@@ -29,7 +30,8 @@ const CHARACTER: i32 = 2;
 
 /// An allow-list entry: the device type, a range of majors, and one minor or any.
 type Allowed = (i32, std::ops::RangeInclusive<u32>, Option<u32>);
-/// null, zero, full, random, urandom, tty, ptmx, and the terminals of `/dev/pts`.
+/// The devices that every container may use: null, zero, full, random, urandom, tty, ptmx, and the terminals of
+/// `/dev/pts`.
 const ALWAYS_ALLOWED: [Allowed; 8] = [
     (CHARACTER, 1..=1, Some(3)),
     (CHARACTER, 1..=1, Some(5)),

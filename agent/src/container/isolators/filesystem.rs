@@ -1,7 +1,8 @@
 //! The `filesystem` isolator: a mount namespace with a private `/tmp`, `/dev` and `/proc`, read-only kernel control
 //! files, and no sandboxes of other tasks.
 //!
-//! A container with an image gets the image as its root instead of the host's files: see [`image`].
+//! A container with an image gets the image as its root file system; see [`image`]. Other containers see the host's
+//! files.
 //!
 //! `/tmp` is the sandbox's `.tmp` directory, so it counts as disk, not memory, and is removed with the sandbox.
 
@@ -23,7 +24,7 @@ use super::{Config, DeviceNode, Error, Isolator, LaunchPlan, c_string, kernel_ve
 use crate::spec::{ContainerSpec, EnforcementNote};
 
 const SYS: &str = "/sys";
-/// Directories that cannot contain a sandbox.
+/// The directories that each container replaces with its own mounts. A sandbox cannot be under them.
 const REPLACED_DIRS: [&str; 3] = ["/dev", "/proc", "/sys"];
 /// The name of the sandbox's directory that serves as `/tmp`.
 const TMP_NAME: &str = ".tmp";
@@ -44,9 +45,10 @@ pub(super) struct FilesystemIsolator {
     sensitive_proc_paths: Vec<&'static CStr>,
     /// `/sys`, and the cgroup mounts outside it.
     read_only: Vec<PathBuf>,
-    /// The agent's binary, if the container's `/tmp` would hide it.
+    /// The path of the agent's binary relative to `/tmp`, if it is there. The container's own `/tmp` would hide it.
     program: Option<PathBuf>,
-    /// The parent of all sandboxes, if it is to be hidden and the container's `/tmp` does not cover it.
+    /// The parent directory of all sandboxes, if it must be hidden explicitly. `None` if sandboxes are shared, or if it
+    /// is under `/tmp`, which is replaced anyway.
     sandboxes: Option<PathBuf>,
 }
 

@@ -15,11 +15,11 @@ use crate::spec::{ContainerSpec, EnforcementNote};
 /// `LANDLOCK_ACCESS_FS_*`.
 const WRITE_FILE: u64 = 1 << 1;
 const REMOVE: u64 = 0b11 << 4;
-/// Directories, files, sockets, fifos, links; not devices.
+/// The rights to create directories, files, sockets, FIFOs and symlinks, but not devices.
 const CREATE: u64 = 1 << 7 | 1 << 8 | 1 << 9 | 1 << 10 | 1 << 12;
 const CREATE_DEVICES: u64 = 1 << 6 | 1 << 11;
-/// Renames and links across directories. Without this right (before Linux 5.19) they always fail, which breaks
-/// programs.
+/// The right to rename and link across directories. Before Linux 5.19 it cannot be granted, so these operations always
+/// fail, which breaks programs.
 const REFER: u64 = 1 << 13;
 const TRUNCATE: u64 = 1 << 14;
 const IOCTL_DEVICE: u64 = 1 << 15;

@@ -1,5 +1,6 @@
-//! Isolators. Each enforces one aspect of isolation, has its own file, and is independent of the others. Each adds its
-//! steps to the right phase of the [`LaunchPlan`].
+//! Isolators. Each enforces one aspect of a container's isolation, has its own file, and is independent of the others.
+//! An isolator sets cgroup limits, or adds steps to the [`LaunchPlan`]: the list of system calls that run in the new
+//! process before it executes the task's program.
 
 mod capabilities;
 mod config;

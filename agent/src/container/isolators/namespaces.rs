@@ -1,7 +1,7 @@
 //! The `namespaces` isolator: private pid and IPC namespaces, so a task cannot see or signal other processes.
 //!
-//! The supervisor is process 1 of the container's pid namespace. The program of an image gets a second one inside it, in which it is
-//! process 1 itself.
+//! The container's supervisor is process 1 of the container's pid namespace. In a container with an image, the program
+//! gets a second pid namespace inside that one, in which the program itself is process 1.
 
 use super::{Error, Isolator, LaunchPlan};
 use crate::spec::{ContainerSpec, EnforcementNote};

@@ -17,7 +17,7 @@ use crate::container::cgroups::{Cgroups, Unified};
 use crate::spec::{ContainerId, ContainerSpec, EnforcementNote, Usage};
 
 const PROGRAM_NAME: &str = "proffer_network";
-/// Each hook, with the index of its two counters.
+/// Each BPF hook, with the index of its byte counter. The packet counter has the next index.
 const HOOKS: [(Hook, i16); 2] = [(Hook::Ingress, 0), (Hook::Egress, 2)];
 
 #[derive(Debug)]

@@ -25,7 +25,7 @@ const HOOKS: [Hook; 2] = [Hook::Inet4Bind, Hook::Inet6Bind];
 const PROGRAM_NAME: &str = "proffer_ports";
 /// A program may have 4096 instructions on every kernel; a range takes four.
 const RANGES_MAX: usize = 1000;
-/// The verdict that allows the bind without `CAP_NET_BIND_SERVICE` (Linux 5.12).
+/// The BPF return value that allows the bind even without `CAP_NET_BIND_SERVICE` (Linux 5.12).
 const ALLOW_PRIVILEGED: i32 = 3;
 const ALLOW: i32 = 1;
 
@@ -33,14 +33,14 @@ const ALLOW: i32 = 1;
 #[derive(Debug)]
 pub(super) struct PortsIsolator {
     unified: Arc<Unified>,
-    /// The verdict for an allocated port: [`ALLOW_PRIVILEGED`] if the kernel supports it.
+    /// The BPF return value for an allocated port: [`ALLOW_PRIVILEGED`] if the kernel supports it, or else [`ALLOW`].
     allow: i32,
     /// The cookie of the host's network namespace, if the kernel reports it.
     host_cookie: Option<u64>,
     /// See [`socket_matching_warning`].
     warning: Option<&'static str>,
-    /// The programs shared by containers without ports. Sharing matters because every process spawn copies and closes
-    /// all of the agent's descriptors.
+    /// The BPF programs that all containers without ports share. Sharing keeps the number of the agent's descriptors
+    /// low, which matters because every process spawn copies and closes them all.
     default_program: Arc<Programs>,
     attached: Mutex<HashMap<ContainerId, Arc<Programs>>>,
 }

@@ -1,8 +1,8 @@
-//! The `rlimits` isolator: applies a task's `setrlimit(2)` limits. The others are those that the agent was started
-//! with.
+//! The `rlimits` isolator: applies the `setrlimit(2)` limits that a task requests. For all other resources, the task
+//! inherits the limits that the agent was started with.
 //!
-//! The agent raises its own open file limit, because it holds several descriptors per container. Tasks do not inherit
-//! that: a high limit hurts programs that close every possible descriptor or use select(2).
+//! The agent raises its own open file limit, because it holds several descriptors per container. Tasks get the original
+//! limit, because a high one hurts programs that close every possible descriptor or use select(2).
 
 use std::sync::OnceLock;
 

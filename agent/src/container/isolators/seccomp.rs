@@ -35,12 +35,14 @@ const READ_SEARCH: u64 = 1 << 2;
 const PERFMON: u64 = 1 << 38;
 const BPF: u64 = 1 << 39;
 
-/// The libc crate lacks this number for arm64 with musl. Other architectures use that of `asm-generic/unistd.h`.
+/// The number of `kexec_file_load`, which the libc crate lacks for arm64 with musl. Architectures other than x86-64 use
+/// the number in `asm-generic/unistd.h`.
 const KEXEC_FILE_LOAD: c_long = if cfg!(target_arch = "x86_64") { 320 } else { 294 };
 
 /// The denied system calls, each with the capabilities that allow it.
 ///
-/// `adjtimex` and `clock_adjtime` are not listed: programs read the clock's state with them, and the kernel guards changes.
+/// `adjtimex` and `clock_adjtime` are not listed: programs use them to read the clock's state, and the kernel already
+/// requires a capability to change it.
 const DENIED: &[(c_long, u64)] = &[
     (libc::SYS_acct, SYS_PACCT),
     (libc::SYS_add_key, NONE),

@@ -1,7 +1,8 @@
 //! The `volumes` isolator: mounts host paths, sandbox directories, persistent volumes and secrets into a container.
 //!
-//! Sources are opened before any mount changes, and attached after all other mounts. Secrets are files in the runtime
-//! directory, which only root can enter, and are removed with the container.
+//! A volume's source is opened before the container's mounts change, and is mounted after all other mounts. In between,
+//! it is kept in a numbered *slot* of the launch plan. A secret is written to a file in the runtime directory, which
+//! only root can enter, and is removed with the container.
 
 use std::ffi::CString;
 use std::fs::File;
@@ -80,7 +81,8 @@ impl VolumesIsolator {
                 io::Write::write_all(&mut file, secret.bytes())?;
                 fchown(&file, Some(spec.user.uid), Some(spec.user.gid))?;
                 if spec.is_image_root() {
-                    // For the user that the entry point switches to.
+                    // The image's entry point may switch from root to another user, who must be able to read the secret
+                    // too.
                     rustix::fs::fchmod(&file, Mode::from_raw_mode(0o444))?;
                 }
                 (directory, name, CONFINED)

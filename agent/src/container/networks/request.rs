@@ -9,7 +9,8 @@ use serde_json::{Value, json};
 
 const NETWORKS_MAX: usize = 8;
 const MAPPINGS_MAX: usize = 64;
-/// The maximum number of ports that are mapped implicitly.
+/// The maximum number of ports that are mapped implicitly. If a task in the default network lists no port mappings,
+/// each of its allocated ports is mapped to the same port in the container.
 const PORTS_MAX: usize = 1000;
 /// The maximum length of a DNS label.
 const HOSTNAME_BYTES_MAX: usize = 63;
@@ -66,8 +67,8 @@ pub(crate) fn group_request(
     }))
 }
 
-/// Returns the port mappings for an executor whose tasks have these resources: all their ports, unless it has explicit
-/// mappings.
+/// Returns the port mappings for an executor whose tasks have these resources: each port mapped to itself. Returns none
+/// if the executor's network already maps a port to a different number, because its mappings are then explicit.
 pub(crate) fn task_port_mappings(network: &Network, resources: &[&[v1::Resource]]) -> Vec<PortMapping> {
     let mut mappings = network.joined.iter().flat_map(|joined| &joined.ports);
     match mappings.all(|port| port.host == port.container) {

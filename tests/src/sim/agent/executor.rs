@@ -142,7 +142,7 @@ impl Agent {
                 executor
                     .lose_stream()
                     .filter(|_| rng.one_in(2))
-                    .map(AgentInput::ExecutorDetached),
+                    .map(AgentInput::ExecutorDisconnected),
             );
         }
         let updates = executor.work(now, rng, actions);

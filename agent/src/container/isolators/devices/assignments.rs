@@ -1,5 +1,5 @@
-//! The assignment of devices to containers, kept in memory and in one file per container. It must survive an agent
-//! restart, but not a reboot.
+//! The assignment of devices, such as GPUs, to containers. It is kept in memory and in one file per container, because
+//! it must survive an agent restart, though not a reboot. A *unit* is one assignable device with all its nodes.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs;
@@ -12,7 +12,8 @@ use parking_lot::{Condvar, Mutex};
 use crate::container::isolators::{Error, system_error};
 use crate::spec::{ContainerId, DeviceUnit};
 
-/// How long a launch waits for the devices of an exited container. An exit is reported before its devices are released.
+/// How long a launch waits for devices to become free. A container's exit is reported before its devices are released,
+/// so the next task for them may arrive early.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]

@@ -1,6 +1,7 @@
 //! Keeps the agent's binary visible to tasks when it is under `/tmp`, which containers replace.
 //!
-//! Streaming workers and the examples run this binary, and a trial build may be anywhere.
+//! The workers of streaming jobs and the example frameworks run the agent's own binary as their task, and a binary that
+//! was built for a quick test may be in `/tmp`.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -19,9 +20,10 @@ pub(super) fn path_under_tmp() -> Option<PathBuf> {
     program.strip_prefix("/tmp").ok().map(Path::to_owned)
 }
 
-/// Mounts the binary into the container's `/tmp`, which an earlier step has mounted.
+/// Adds the steps that mount the binary at its usual path. An earlier step must have mounted the container's own
+/// `/tmp`.
 pub(super) fn mount_into(program: &Path, container: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), Error> {
-    // It may have been deleted, or be in the middle of a rebuild.
+    // The binary may have been deleted, or be in the middle of a rebuild.
     if !Path::new("/tmp").join(program).is_file() {
         return Ok(());
     }

@@ -3,8 +3,9 @@
 //! A container with an image, with devices, or running as root gets its own tmpfs, in which root can create files such
 //! as `/dev/log`.
 //!
-//! Other containers cannot write to `/dev` anyway. They get a read-only copy of one detached mount, which costs two system calls
-//! instead of fifteen and a file system. Before Linux 6.15, which cannot copy a detached mount, they get their own tmpfs too.
+//! Other containers cannot write to `/dev` anyway. They get a read-only copy of one shared mount, which costs two
+//! system calls instead of fifteen and a new file system. Before Linux 6.15, which cannot copy a detached mount, they
+//! get their own tmpfs too.
 
 use std::ffi::{CStr, CString, OsStr};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -62,7 +63,7 @@ impl Dev {
         }
     }
 
-    /// Returns the shared `/dev` mount, which the starter inherits.
+    /// Returns the shared `/dev` mount. The process that forks the containers' supervisors inherits it.
     pub(super) fn shared(&self) -> Option<BorrowedFd<'_>> {
         self.shared.as_ref().map(AsFd::as_fd)
     }

@@ -1,8 +1,9 @@
 //! The root file system of a container with an image: an overlay of the image's layers and a writable layer in the
 //! sandbox.
 //!
-//! `/sys`, the host's name resolution files (both read-only) and the sandbox are opened before the root changes and
-//! attached afterwards. Their mount points are resolved within the image, so its symlinks cannot escape.
+//! `/sys`, the host's name resolution files (both read-only) and the sandbox are opened before the root changes, and
+//! mounted afterwards. In between, each is kept in a numbered *slot* of the launch plan. Their mount points are
+//! resolved within the image, so the image's symlinks cannot point outside it.
 
 use std::ffi::CStr;
 use std::path::Path;

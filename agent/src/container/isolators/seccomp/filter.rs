@@ -1,22 +1,22 @@
 //! The compiler from a list of system call rules to a classic BPF seccomp filter.
 //!
-//! The filter is a binary search tree on the call number. On installation, the kernel runs it for every number and
-//! caches those that are always allowed, which then cost nothing. See Linux,
+//! The filter is a binary search tree on the system call number. On installation, the kernel runs the filter for every
+//! number and caches the calls that are always allowed, which then cost nothing. See Linux,
 //! Documentation/userspace-api/seccomp_filter.rst.
 
 /// The filter's action for a system call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Action {
     Allow,
-    /// `EPERM`.
+    /// Fail with `EPERM`.
     Denied,
-    /// `ENOSYS`.
+    /// Fail with `ENOSYS`.
     NotImplemented,
-    /// `EPERM` when its flags, the first argument, ask for a new namespace.
+    /// Fail with `EPERM` if the flags (the first argument) request a new namespace.
     NoNamespaces,
-    /// `EPERM` when its command, the second argument, would take files out of the sandbox's disk limit.
+    /// Fail with `EPERM` if the `ioctl` command (the second argument) would take files out of the sandbox's disk quota.
     Ioctl,
-    /// `EPERM` for an unusual family (the first argument) or for SCTP (the third).
+    /// Fail with `EPERM` for an unusual address family (the first argument) or for the SCTP protocol (the third).
     Socket,
 }
 
