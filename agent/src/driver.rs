@@ -1,8 +1,10 @@
-//! The event loop around the core: receive an event, step the core, execute the effects.
+//! The driver: the event loop around the core, the agent's state machine. It receives an event, steps the core, and
+//! executes the resulting effects.
 //!
-//! A step's effects wait until its checkpoints are on disk, and so do those of all later steps: one queue keeps them in
-//! order. Only launches start at once, and stop just before the program would be executed. If the checkpoint never
-//! reaches the disk, recovery removes what they created.
+//! A step's journal records are appended as one batch with a sequence number, its *ticket*. The step's other effects
+//! wait until that batch is on disk, and so do the effects of all later steps: one queue keeps them in order. Only
+//! launches start at once. Each waits at a *gate* (a oneshot channel) just before its program would be executed, until
+//! its batch is on disk. If the batch never reaches the disk, recovery removes what the launch created.
 
 mod full_disk;
 
@@ -42,7 +44,8 @@ struct Executors {
     streams: HashMap<u64, mpsc::Sender<v1::executor::Event>>,
     resizes_started: u64,
     resizes_completed: u64,
-    /// Events that wait for earlier resizes, so that a new task finds its ports and memory ready.
+    /// Events for executors, each with the number of container resizes that must complete before it is sent. An
+    /// executor thus receives a new task only after its container has the task's ports and memory.
     deferred: VecDeque<(u64, Effect)>,
 }
 
@@ -52,7 +55,7 @@ pub(crate) struct Driver {
     checkpoint: Checkpoint,
     events: mpsc::Sender<Event>,
     stream: Option<Stream>,
-    /// Effects that wait for their journal ticket, oldest first.
+    /// Effects that wait for a journal batch to reach the disk, each with that batch's ticket, oldest first.
     waiting: VecDeque<(u64, Vec<Effect>)>,
     next_ticket: u64,
     sandboxes: HashMap<ContainerId, Sandbox>,

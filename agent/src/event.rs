@@ -1,4 +1,4 @@
-//! The events that other components send to the driver.
+//! The events that other components send to the driver, the event loop that runs the agent's state machine (the core).
 
 use proffer_proto::link::AgentMessage;
 use proffer_proto::v1;
@@ -11,20 +11,20 @@ use crate::spec::ContainerId;
 pub(crate) enum Event {
     Input(Input),
     Connected(Stream),
-    /// A call from an executor. `events` is the stream of a SUBSCRIBE.
+    /// A call from an executor. For SUBSCRIBE, `events` is the channel for the executor's event stream.
     Executor {
         token: String,
-        /// The caller's container, if it is needed and known.
+        /// The container in which the caller runs, if it was looked up and found.
         container: Option<ContainerId>,
         call: Box<v1::executor::Call>,
         reply: oneshot::Sender<Result<(), Rejection>>,
         events: Option<mpsc::Sender<v1::executor::Event>>,
     },
-    /// The oldest pending resize has completed.
+    /// The oldest pending change of an executor container's resource limits has completed.
     Resized,
-    /// Runs a function on the core, between two steps.
+    /// Runs a function that reads the core's state, between two steps.
     Inspect(Box<dyn FnOnce(&Core) + Send>),
-    /// Stop and leave the tasks to the next agent process.
+    /// Stop the agent and leave the tasks running for the next agent process.
     Stop,
 }
 
@@ -33,6 +33,6 @@ pub(crate) enum Event {
 pub(crate) struct Stream {
     pub(crate) session: u64,
     pub(crate) outbound: mpsc::Sender<AgentMessage>,
-    /// Dropping this ends the stream immediately.
+    /// The connection task closes the stream as soon as this sender is dropped.
     pub(crate) open: oneshot::Sender<()>,
 }

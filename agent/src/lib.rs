@@ -1,7 +1,8 @@
 //! The agent runs the tasks of frameworks in containers, reports to the leading master, and recovers its tasks after a restart.
 //!
-//! [`core`] is a state machine without I/O, and `driver` executes its effects. `link` is the connection to the master. The other
-//! modules are grouped by subject. `agent/ARCHITECTURE.md` explains how they work together.
+//! [`core`] is a state machine without I/O, and `driver` is the event loop that executes its effects. `link` is the
+//! connection to the master. The other modules are grouped by subject. `agent/ARCHITECTURE.md` explains how they work
+//! together.
 
 mod agent;
 mod api;

@@ -23,11 +23,12 @@ use crate::event::{Event, Stream};
 
 /// The idle time before a keep-alive ping.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(3);
-/// Generous, because a new leader has thousands of agents to respond to.
+/// The timeout of a keep-alive ping. It is long because a new leader has thousands of agents to respond to.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout for the response to `Register`.
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(15);
-/// The capacity of the send queue. Messages that do not fit are dropped, and important ones are retried.
+/// The capacity of the send queue. Messages that do not fit are dropped; the agent resends those that must arrive, such
+/// as status updates.
 const OUTBOUND_MAX: usize = 4096;
 
 /// The reason why a stream ended.
@@ -36,7 +37,8 @@ struct Disconnect {
     reason: String,
 }
 
-/// Reconnects until the driver stops. The agent sends its cluster ID, so masters of another cluster reject it.
+/// Connects to the leading master, and reconnects until the agent's event loop stops. Each connection attempt has a new
+/// `session` number. The agent sends its cluster ID, so masters of another cluster reject it.
 pub(crate) async fn run(
     masters: Vec<String>,
     mut identity: Identity,
@@ -44,7 +46,7 @@ pub(crate) async fn run(
     events: mpsc::Sender<Event>,
 ) {
     let mut search = LeaderSearch::new(masters, SearchPolicy::LOW_LOAD);
-    // The connection is reused while the master knows no leader.
+    // The connection to a master that is not the leader is reused while that master knows no leader.
     let mut cached_channel: Option<(String, Channel)> = None;
     // The last logged failure of each master.
     let mut logged: BTreeMap<String, String> = BTreeMap::new();

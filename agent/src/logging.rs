@@ -29,7 +29,8 @@ struct Log {
 #[derive(Clone, Copy, Default)]
 struct Level {
     current: u32,
-    /// The number of changes. Only the latest change's timer resets the level.
+    /// The number of level changes so far. Each change starts a timer that resets the level, and only the timer of the
+    /// latest change may do so.
     changes: u64,
 }
 

@@ -11,8 +11,9 @@ use proffer_images::{IdRange, WritableLayer};
 use proffer_proto::v1::capability_info::Capability;
 use serde::{Deserialize, Serialize};
 
-/// A container ID: 1 to 128 characters of `[A-Za-z0-9._-]`, without leading, trailing or consecutive dots. It names
-/// directories and cgroups. A dot marks nesting: `pod.task` is in the pod `pod`.
+/// A container ID: 1 to 128 characters of `[A-Za-z0-9._-]`, without leading, trailing or consecutive dots. It is used
+/// as the name of directories and cgroups. A dot marks nesting: the container `pod.task` belongs to `pod`, a group of
+/// containers with common limits.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ContainerId(pub String);

@@ -1,8 +1,8 @@
 //! Startup check that the agent's resources cover its running tasks and executors.
 //!
-//! An agent may restart with different resources. An increase is offered once it has registered. A decrease is accepted
-//! if everything that runs still fits. Otherwise the agent does not start, because the master would account tasks
-//! against resources that do not exist.
+//! An agent may restart with different resources. An increase is offered once the agent has registered. A decrease is
+//! accepted if everything that runs still fits. Otherwise the agent does not start, because the master would account
+//! tasks against resources that do not exist.
 
 use proffer_proto::resources::Resources;
 use proffer_proto::v1;
@@ -23,7 +23,7 @@ pub struct InsufficientResources {
 /// Checks that the configured resources cover the resources in use.
 ///
 /// # Errors
-/// They do not.
+/// Fails if the running tasks and executors use more than the configured resources.
 pub fn check(core: &Core) -> Result<(), InsufficientResources> {
     let tasks = core.tasks.values().filter(|task| task.is_alive());
     let tasks = tasks.map(|task| &task.info.resources);
@@ -67,8 +67,8 @@ pub fn raise_disk(core: &mut Core) {
     }
 }
 
-/// Drops revocable resources, reservations and allocations, and turns volumes into plain disk. Invalid resources were
-/// rejected earlier.
+/// Reduces resources to comparable amounts: drops revocable resources, removes reservations and allocations, and turns
+/// volumes into plain disk. Invalid resources were rejected earlier.
 fn normalize(resources: &[v1::Resource]) -> Resources {
     let resources = Resources::from_wire(resources).unwrap_or_default();
     resources.non_revocable().unallocate().to_plain_disk().to_unreserved()

@@ -1,4 +1,5 @@
-//! Container events of a task: launch progress, launch result and exit.
+//! Handling of the events of a task's container: the progress and result of its launch, and its exit. Each handler
+//! changes the task's phase and queues a status update for the framework.
 
 use proffer_proto::v1;
 use proffer_proto::v1::task_status::Reason;
@@ -86,7 +87,8 @@ pub(super) fn exited(
     finish(core, now, name, container, with_output(draft, exit), effects);
 }
 
-/// Adds the output's byte counts to the status, because a full disk could not store them.
+/// Adds labels to the status with the number of output bytes that were stored and lost. The status carries them because
+/// a full disk could not hold them in the sandbox.
 fn with_output(mut draft: StatusDraft, exit: &Exit) -> StatusDraft {
     if let Some(loss) = exit.output_lost_bytes.map(output_labels::describe_loss) {
         draft.message = Some(match draft.message {

@@ -1,10 +1,11 @@
 //! The agent's state machine for tasks, executors, status updates and registration.
 //!
-//! [`Core::step`] takes the time and one input, and appends effects. It does no I/O, reads no clock and draws no random
-//! numbers.
+//! [`Core::step`] takes the time and one [`Input`], and appends [`Effect`]s for the *driver*, the agent's event loop,
+//! to execute. The core does no I/O, reads no clock and draws no random numbers.
 //!
-//! *Durable before visible*: the driver executes a step's effects only when its checkpoints, and those of all earlier
-//! steps, are on disk. `TASK_RUNNING` is written but not synced, because no task survives a reboot.
+//! State is durable before it is visible: the driver executes a step's effects only when the journal records of that
+//! step, and of all earlier steps, are on disk. The record of `TASK_RUNNING` is written but not synced, because no task
+//! survives a reboot anyway.
 //!
 //! | module | subject |
 //! |---|---|
@@ -17,8 +18,9 @@
 //! | `recover` | recovery after a restart |
 //! | `executors` | custom executors and pods |
 //!
-//! `TASK_STARTING` is sent only when an image pull takes seconds. Otherwise a framework has nothing to act on before
-//! the program runs, and each unacknowledged update delays the next by a round trip.
+//! `TASK_STARTING` is sent only when an image pull takes several seconds. Otherwise it would only slow the launch down:
+//! a framework has nothing to act on before the program runs, and each update must be acknowledged before the next is
+//! sent.
 
 pub mod capacity;
 pub mod checks;

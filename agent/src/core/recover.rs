@@ -1,7 +1,7 @@
 //! Recovery of tasks and executors after an agent restart.
 //!
-//! A journaled task without a container was never started. Recovery does not start it either, so a crash can never
-//! launch a task twice.
+//! A task that is in the journal but has no container was never started. Recovery reports it as dropped or lost and
+//! does not start it, so a crash can never launch a task twice.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

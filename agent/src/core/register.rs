@@ -1,4 +1,8 @@
-//! Registration with the master. Every new stream starts with the agent's full state.
+//! Registration with the master. Each new connection to a master is a numbered *session*, and starts with a `Register`
+//! message that carries the agent's full state.
+//!
+//! A *muted* task is one whose status updates are dropped, because its framework was removed or the master has marked
+//! this agent as gone.
 
 mod size_limit;
 
@@ -26,7 +30,8 @@ pub(super) fn connected(core: &mut Core, now: Timestamp, session: u64, effects: 
     status_updates::remove_all_muted(core, now, effects);
     let has_terminating_tasks = !core.executors.is_empty() || core.tasks.values().any(|task| task.muted);
     if core.id.is_none() && has_terminating_tasks {
-        // Tasks from the previous agent ID are still terminating, so their resources are not free yet.
+        // The master has marked the previous agent ID as gone, and tasks from that time are still terminating. Their
+        // resources are not free yet, so the agent must not register under a new ID.
         effects.push(Effect::Close(session));
         return;
     }
@@ -46,7 +51,8 @@ pub(super) fn connected(core: &mut Core, now: Timestamp, session: u64, effects: 
             .map(|(name, task)| {
                 let mut wire = task.to_wire(name, user(core, &name.framework, &task.info));
                 if wire.statuses.is_empty() {
-                    // The check results were already acknowledged, so a new master learns them only here.
+                    // The update with the check results was already acknowledged, so a new master can learn them only
+                    // from this message.
                     wire.statuses.extend(core.checks.latest(name, &wire));
                 }
                 wire
@@ -72,7 +78,8 @@ pub(super) fn disconnected(core: &mut Core, now: Timestamp, session: u64, effect
 
 /// Registers again if the attributes have changed, because only `Register` carries them.
 pub(super) fn attributes(core: &mut Core, attributes: Vec<v1::Attribute>, effects: &mut Vec<Effect>) {
-    // An agent that awaits its first ID would be admitted twice. This input is repeated periodically.
+    // While a registration is in progress, a second one could admit the agent twice. Skipping the change is safe,
+    // because the attributes are checked again periodically.
     if core.settings.agent.attributes == attributes || matches!(core.session, Session::Registering(_)) {
         return;
     }

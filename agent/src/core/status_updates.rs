@@ -1,4 +1,7 @@
 //! Reliable delivery of status updates: in order, at least once, one in flight per task, retried with backoff.
+//!
+//! A *muted* task is one whose updates are dropped, because its framework was removed or the master has marked this
+//! agent as gone.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -74,7 +77,8 @@ pub(super) fn push(core: &mut Core, now: Timestamp, name: &TaskName, draft: Stat
     push_status(core, now, name, status, effects);
 }
 
-/// Reports that a task's resources are free. This need not wait for the journal.
+/// Tells the master that a task's resources are free, ahead of its terminal update. Unlike that update, the message
+/// need not wait for the journal.
 pub(super) fn report_resources_freed(core: &Core, name: &TaskName, effects: &mut Vec<Effect>) {
     let Session::Registered(session) = core.session else {
         return;

@@ -1,4 +1,4 @@
-//! The state of one task: its container, phase and queue of status updates.
+//! The state of one task: its container, its phase in the life cycle, and its queue of status updates.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -30,7 +30,8 @@ pub struct Task {
     pub group: Option<String>,
     /// The UUIDs of its executor's recently acknowledged updates, for deduplication.
     pub(super) acknowledged_uuids: Vec<Vec<u8>>,
-    /// True if no framework receives its updates. They are dropped, and the task is removed when it terminates.
+    /// True if its framework was removed or the master has marked this agent as gone. Its updates are then dropped, and
+    /// the task is removed when it terminates.
     pub muted: bool,
     pub(super) delivery: Delivery,
     pub(super) timer: Option<Timestamp>,

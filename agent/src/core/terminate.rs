@@ -1,4 +1,6 @@
 //! Task termination: kills, deadlines, framework removal and agent shutdown.
+//!
+//! To *mute* a task is to kill it and drop its status updates, because no framework is left to receive them.
 
 use std::time::Duration;
 
@@ -12,7 +14,7 @@ use super::task::Termination;
 use super::{Core, Effect, Phase, Session, TaskName, Timestamp, cause_status, send, to_duration};
 use crate::storage::checkpoint::record::{self, Cause, RecordBody};
 
-/// Handles a kill from the framework, an operator or a drain.
+/// Handles a kill request from the master, which comes from the framework, an operator, or the draining of this agent.
 pub(super) fn kill(core: &mut Core, now: Timestamp, kill: Kill, effects: &mut Vec<Effect>) {
     let name = TaskName::new(kill.framework_id.value, kill.task_id.value);
     let Some(task) = core.tasks.get(&name) else {

@@ -1,6 +1,7 @@
 //! Detection of a full disk under the work directory, and the launches that wait for free space.
 //!
-//! The journal cannot detect this, because it writes to preallocated space.
+//! A failed journal write cannot reveal a full disk in time, because the journal writes to preallocated space. So the
+//! free space is polled.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -12,17 +13,18 @@ use crate::core::LaunchRequest;
 use crate::spec::ContainerId;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// A disk with less free space, or fewer free inodes, is full. It stays so until it has twice as much.
+/// A disk with less free space than this, or fewer free inodes, counts as full. It counts as full until twice as much
+/// is free.
 const FREE_BYTES_MIN: u64 = 1 << 20;
 const FREE_INODES_MIN: u64 = 32;
 
-/// A launch request and its gate.
+/// A launch request, and the channel that fires when the launch is in the journal.
 pub(super) type Launch = (Box<LaunchRequest>, oneshot::Receiver<()>);
 
-/// The driver's view of the disk.
+/// The state of the disk, and the launches that wait for free space.
 #[derive(Default)]
 pub(super) struct FullDisk {
-    /// None until it has been full.
+    /// `None` if the disk has never been full.
     is_full: Option<bool>,
     waiting: Vec<Launch>,
 }

@@ -1,7 +1,7 @@
 //! The launch of one container: resolve the image, fetch the artifacts, build the container spec, start the program.
 //!
-//! A launch runs on one thread from start to finish, because every handoff between threads waits for a CPU. Each [`Stage`] has its
-//! own concurrency limit.
+//! A launch runs on one thread from start to finish, because every handoff between threads would wait for a free CPU.
+//! Each [`Stage`] has its own concurrency limit: a launch holds a semaphore permit of its current stage.
 
 mod container_spec;
 mod fetch;
@@ -46,7 +46,7 @@ pub(crate) struct Launcher {
     pub(crate) layout: Layout,
     pub(crate) containerizer: Containerizer,
     pub(crate) disk: Disk,
-    /// Serializes the creation of pod directories.
+    /// Serializes the creation of the directories of pods (groups of containers).
     pub(crate) pod_lock: Mutex<()>,
     pub(crate) persistent: PersistentVolumes,
     pub(crate) networks: Networks,

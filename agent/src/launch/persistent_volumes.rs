@@ -1,7 +1,9 @@
 //! Persistent volumes on disk: creation, resizing, mounting and removal.
 //!
-//! A volume's path includes the layout version that created it, so a recreated volume can never get the data of an
-//! earlier one, even after state was lost. Unknown volumes are logged at startup and left alone.
+//! A *layout* is the master's versioned list of the volumes that should exist on this agent. (The type `Layout` is
+//! unrelated: it builds the paths of the work directory.) A volume's path includes the version that created it, so a
+//! recreated volume can never get the data of an earlier one, even after state was lost. Volume directories that are
+//! not in the journal are logged at startup and left alone.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -22,9 +24,9 @@ use crate::storage::checkpoint::layout::Layout;
 use crate::storage::checkpoint::record::{Volume, VolumeFailure, Volumes};
 use crate::storage::disk::{Choice, Disk};
 
-/// The mode of a volume that is given to a task without an image.
+/// The mode of a volume that is mounted by a task without an image.
 const MODE: u32 = 0o750;
-/// The mode of a new volume, and of a parent that keeps host users out.
+/// The mode of a new volume before its first use, and of a volume's parent directory once an image has used the volume.
 const ROOT_ONLY: u32 = 0o700;
 
 #[derive(Debug)]
@@ -69,7 +71,7 @@ impl PersistentVolumes {
         created.and_then(|()| self.disk.ensure(path, bytes))
     }
 
-    /// Preallocates the volumes that an older agent or a full disk left sparse.
+    /// Preallocates the disk images of volumes that an older agent or a full disk left sparse.
     pub(crate) fn reserve_all(&self, layout: &Layout) {
         let _guard = self.change_lock.lock();
         for path in list_volumes(&layout.volumes()).unwrap_or_default() {

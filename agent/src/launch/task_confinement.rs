@@ -1,4 +1,5 @@
-//! Conversion of a task's `linux_info` and `rlimit_info` to a [`Confinement`]. Pure.
+//! Conversion of a task's `linux_info` and `rlimit_info` to a [`Confinement`]: the capabilities, seccomp setting and
+//! resource limits of its container. Does no I/O.
 
 use proffer_proto::v1;
 use proffer_proto::v1::linux_info::IpcMode;

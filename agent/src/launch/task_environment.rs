@@ -13,7 +13,7 @@ const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 /// The maximum number of ports that get their own variable.
 const PORT_VARIABLES_MAX: usize = 64;
 
-/// The agent's inputs to a container spec, besides the task.
+/// The information, besides the task itself, that the agent needs to build a container's spec and environment.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct HostContext<'a> {
     pub hostname: &'a str,
@@ -33,7 +33,8 @@ pub(crate) struct HostContext<'a> {
     pub devices: &'a [DeviceUnit],
     /// The executor's ID; `None` for a command task.
     pub executor_id: Option<&'a str>,
-    /// The resources of an executor's container, which replace the task's.
+    /// For a custom executor's container: the total resources of the executor and its tasks, which are used instead of
+    /// the resources in the `TaskInfo`.
     pub executor_resources: Option<&'a Resources>,
     /// The additional variables of an executor; empty for a task.
     pub executor_variables: &'a [(&'static str, String)],
@@ -41,7 +42,7 @@ pub(crate) struct HostContext<'a> {
     pub image: Option<&'a ContainerImage>,
 }
 
-/// Returns all variables. The task's own override the others.
+/// Returns all environment variables of a task. Those that the task sets itself override the agent's and the image's.
 pub(crate) fn variables(
     id: &ContainerId,
     framework_id: &str,

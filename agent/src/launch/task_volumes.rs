@@ -1,4 +1,4 @@
-//! Validation of a task's volumes against the operator's policy, and their conversion to mounts. Pure.
+//! Validation of a task's volumes against the operator's policy, and their conversion to mounts. Does no I/O.
 
 use std::path::{Component, Path, PathBuf};
 
@@ -11,10 +11,11 @@ use crate::launch::failure::{invalid, unauthorized};
 use crate::spec::{Policy, SecretBytes, Volume, VolumeSource};
 
 const COUNT_MAX: usize = 32;
-/// Directories that a volume must not cover.
+/// The directories in which a volume must not be mounted.
 const PROTECTED_DIRS: [&str; 3] = ["/proc", "/sys", "/dev"];
 
-/// Returns the mounts that a task requests.
+/// Returns the mounts that a task requests. `in_pod` is true for a task of a task group, which may mount directories
+/// that the group shares.
 pub(crate) fn from_task(task: &v1::TaskInfo, policy: &Policy, in_pod: bool) -> Result<Vec<Volume>, LaunchFailure> {
     let requested = task.container.as_ref().map_or(&[][..], |container| &container.volumes);
     if requested.len() > COUNT_MAX {

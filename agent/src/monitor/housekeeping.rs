@@ -19,13 +19,13 @@ use crate::storage::disk::du::{self, INTERVAL};
 use crate::storage::sandbox::gc;
 
 const GC_INTERVAL: Duration = Duration::from_secs(60);
-/// Scans take at most this fraction (one in N) of the time.
+/// The pause after a disk scan is this many times the scan's duration, which bounds the share of time spent scanning.
 const SCAN_DUTY_DIVISOR: u32 = 10;
 
-/// Removes the sandboxes of finished containers: periodically, and when a pull needs their space.
+/// Removes the sandboxes of finished containers: periodically, and when an image pull needs their space.
 #[derive(Debug, Clone)]
 struct SandboxCollector {
-    /// Weak, because the launcher's image store holds this.
+    /// A weak reference, because the launcher's image store holds this collector.
     launcher: Weak<Launcher>,
     events: mpsc::WeakSender<Event>,
     /// Serializes removals.
@@ -33,7 +33,8 @@ struct SandboxCollector {
 }
 
 impl SandboxCollector {
-    /// Removes the sandboxes that are too old for a disk with this `used` fraction, until `is_enough`. Blocks.
+    /// Removes the sandboxes that are too old for a disk of which the fraction `used` is full, and stops early when
+    /// `is_enough` returns true. Returns their number, or `None` if the agent is stopping. Blocks.
     fn remove(&self, used: f64, is_enough: &dyn Fn() -> bool) -> Option<u64> {
         let _guard = self.removal_lock.lock();
         let (reply, response) = oneshot::channel();

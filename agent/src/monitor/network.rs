@@ -1,4 +1,5 @@
-//! The periodic repair and inspection of the host's network.
+//! The periodic repair of the host's network configuration for containers, and the check of which networks are
+//! available.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +13,8 @@ use crate::launch::launcher::Launcher;
 
 const INTERVAL: Duration = Duration::from_secs(15);
 
-/// Repairs what containers need and keeps the agent's attributes current, for as long as the agent runs.
+/// Periodically restores the parts of the host's network configuration that containers need, and updates the agent
+/// attributes that list the available networks.
 pub(crate) async fn run(launcher: Arc<Launcher>, events: mpsc::Sender<Event>) {
     loop {
         tokio::time::sleep(INTERVAL).await;

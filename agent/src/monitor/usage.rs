@@ -1,4 +1,5 @@
-//! Usage sampling: the totals that pongs report to the master, and 30 minutes of history per container.
+//! Sampling of resource usage: the totals that the agent reports to the master in its reply to each ping, and 30
+//! minutes of history per container.
 
 mod history;
 
@@ -23,7 +24,7 @@ pub(crate) use history::History;
 #[derive(Clone, Debug)]
 pub(crate) struct Sandbox {
     pub(crate) path: PathBuf,
-    /// Empty if unknown.
+    /// The role to which the container's resources are allocated; empty if unknown.
     role: String,
 }
 
@@ -40,7 +41,7 @@ pub(crate) fn allocation_role<'a>(resources: impl IntoIterator<Item = &'a v1::Re
     resources.find_map(|resource| resource.allocation_info.as_ref()?.role.as_deref())
 }
 
-/// Samples usage off the driver's thread. Each request returns the sample that the previous one triggered.
+/// Samples usage on a background thread. Each poll returns the sample that the previous poll started.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct UsageSampler(Arc<Mutex<State>>);
 
@@ -119,7 +120,9 @@ impl UsageSampler {
         };
         let counters = sandboxes.iter().map(count).collect();
         let at_ms = unix_time::now().as_millis();
-        self.0.lock().record_sample(Instant::now(), at_ms as u64, counters, read_host_pressure());
+        self.0
+            .lock()
+            .record_sample(Instant::now(), at_ms as u64, counters, read_host_pressure());
     }
 }
 
@@ -127,7 +130,9 @@ impl State {
     fn record_sample(&mut self, now: Instant, at_ms: u64, counters: Counters, host_pressure: Option<HostPressure>) {
         self.is_measuring = false;
         let history = &mut self.history;
-        history.containers.retain(|container, _| counters.contains_key(container));
+        history
+            .containers
+            .retain(|container, _| counters.contains_key(container));
         if let Some(host_pressure) = host_pressure {
             history.pressure.push(at_ms, host_pressure);
         }

@@ -1,4 +1,5 @@
-//! Labels about the output of a task: the request for backpressure, and the byte counts in the task's last status.
+//! Labels about the output of a task. An *attached* task has output backpressure: its output is kept until a reader has
+//! acknowledged it. The task's terminal status reports how many bytes were stored and lost.
 
 use proffer_proto::v1;
 

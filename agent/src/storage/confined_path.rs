@@ -1,7 +1,8 @@
 //! File access confined to a directory. The kernel resolves every path (`openat2`, `RESOLVE_BENEATH`), so concurrent
 //! changes cannot cause a path traversal.
 //!
-//! Created files belong to the task's user. Symlinks are followed only within the directory.
+//! Created files and directories belong to the task's user. Symlinks are followed only if they stay within the
+//! directory.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -18,7 +19,7 @@ use crate::spec::User;
 /// The maximum depth of created directories.
 const DEPTH_MAX: usize = 128;
 
-/// A directory in which to create files safely.
+/// A directory, such as a sandbox, in which the agent creates files on behalf of a task's user.
 #[derive(Debug)]
 pub(crate) struct ConfinedDirectory {
     root: OwnedFd,

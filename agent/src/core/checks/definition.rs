@@ -1,4 +1,5 @@
-//! Parsed and validated check definitions.
+//! The definitions of a task's health check and general check, parsed and validated. A failing health check kills the
+//! task; a general check only reports its result.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
@@ -9,9 +10,9 @@ use proffer_proto::v1::{check_info, health_check};
 
 use super::ProbeOutcome;
 
-/// Keeps a check from running in a busy loop.
+/// The minimum interval between runs, which keeps a check from running in a busy loop.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
-/// Also applies to checks without a timeout.
+/// The maximum timeout of a run. It also applies to checks that specify no timeout.
 const TIMEOUT_MAX: Duration = Duration::from_secs(3600);
 
 #[derive(Debug, Clone, PartialEq)]

@@ -1,12 +1,13 @@
 //! Scheduling of health checks and general checks, and the handling of their results.
 //!
-//! A task has at most one health check, which kills it after repeated failures, and one general check, which only
-//! reports. The driver runs them ([`super::Effect::Check`]). Runs never overlap: the next is due one interval after the
-//! result. Until its first success, a task counts as starting and is checked more often. Checks stop when the task is
+//! A task has at most one health check, which kills the task after repeated failures, and one general check, which only
+//! reports its result. This module decides when a check is due; the agent's event loop runs it
+//! ([`super::Effect::Check`]). Runs of a check never overlap: the next is due one interval after the previous result.
+//! Until a check first succeeds, the task counts as starting and is checked more often. Checks stop when the task is
 //! being killed.
 //!
-//! Changes reach the framework as `TASK_RUNNING` updates. The journal holds the last result and the task's start time,
-//! so a restarted agent neither withdraws a result nor repeats the grace period.
+//! Changed results reach the framework as `TASK_RUNNING` updates. The journal holds the last result and the task's
+//! start time, so a restarted agent still reports that result and does not start the grace period again.
 
 mod definition;
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! The executor protocol: calls from executors and events to them.
+//! The executor protocol: calls from custom executors to the agent, and events from the agent to them. A custom
+//! executor is a framework's own program that runs tasks inside its container.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -19,14 +20,15 @@ use crate::spec::ContainerId;
 use crate::storage::checkpoint::record::Cause;
 
 const UUID_BYTES: usize = 16;
-/// The limit for one task's unacknowledged updates. Small and terminal updates are exempt.
+/// The limit on the total size of one task's status updates that its scheduler has not acknowledged. Small and terminal
+/// updates are exempt.
 const PENDING_BYTES_MAX: usize = 16 << 20;
 
 #[derive(Debug, Clone)]
 pub struct ExecutorCall {
-    /// The request ID, for the response.
+    /// The ID that the event loop gave this call, to match the response to it.
     pub request: u64,
-    /// The event stream that a SUBSCRIBE opens.
+    /// For SUBSCRIBE, the ID of the event stream that the call opens.
     pub stream: Option<u64>,
     /// The caller's bearer token; empty if it sent none.
     pub token: String,
@@ -60,7 +62,7 @@ pub(in crate::core) fn call(core: &mut Core, now: Timestamp, incoming: ExecutorC
     }
 }
 
-/// Emits the response on success. The caller emits the response to an error.
+/// Handles a call. On success it also emits the response; on an error, [`call`] does.
 fn dispatch(
     core: &mut Core,
     now: Timestamp,

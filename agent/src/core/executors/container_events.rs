@@ -1,4 +1,5 @@
-//! Container events of a custom executor: launch, recovery and exit.
+//! Handling of the events of a custom executor's container: the result of its launch, its recovery after an agent
+//! restart, and its exit. When the container is gone, the executor's remaining tasks get a terminal status.
 
 use proffer_proto::v1;
 use proffer_proto::v1::task_status::Reason;
@@ -73,7 +74,8 @@ pub(in crate::core) fn recovered(
                 executor.phase = Phase::Terminating(Termination { pid, ..termination });
                 effects.push(Effect::Terminate(executor.container.clone()));
             }
-            // The previous agent process may have stopped before it applied a resize.
+            // The previous agent process may have stopped before it adjusted the container's limits to the executor's
+            // current tasks.
             terminate::resize(core, name, effects);
             core.set_executor_timer(name);
         }

@@ -1,4 +1,7 @@
 //! Launch of tasks on an executor: validation, start of a new executor, and delivery of the tasks.
+//!
+//! A custom executor is a framework's program, to which the agent sends the tasks. The default executor has no process:
+//! the agent runs each of its tasks in a separate container, and these containers form a *pod*.
 
 use proffer_proto::v1::task_status::Reason;
 use proffer_proto::{link, v1};
@@ -47,7 +50,7 @@ pub(in crate::core) fn launch(
     }
     let mut accepted = Vec::new();
     for (mut task, rejection) in tasks.into_iter().zip(rejections) {
-        // Lets any holder of the `TaskInfo` find the task's pod.
+        // Stores the executor in the `TaskInfo`, so that later steps can find the task's pod from the `TaskInfo` alone.
         task.executor.get_or_insert_with(|| info.clone());
         let container = match pod {
             true => format!("{container}.{}", core.ids.container()),

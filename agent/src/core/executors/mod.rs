@@ -1,9 +1,11 @@
 //! Custom executors and pods.
 //!
 //! A *custom executor* is a framework's program in its own container. It subscribes to the agent, receives tasks and
-//! reports their states. The agent acknowledges an update once it is in the journal. The *default executor* is built
-//! into the agent: each task of a group has its own container in one *pod*, which exists as long as they do. If one
-//! task fails or is killed, the rest of its group is killed.
+//! reports their states. The agent acknowledges each update once the update is in the journal.
+//!
+//! The *default executor* is built into the agent and has no process. Each task of a task group gets its own container,
+//! and these containers form a *pod*, which exists as long as any of them does. If one task fails or is killed, the
+//! rest of its group is killed.
 //!
 //! ```text
 //! custom:   Launching --started--> Running --SHUTDOWN, deadline--> Terminating --container exited--> (removed)
@@ -11,7 +13,7 @@
 //! default:  Pod --last task terminated--> (removed)
 //! ```
 //!
-//! Subscriptions are independent of these phases: a stream may close and reopen at any time.
+//! An executor's subscription is independent of these phases: its event stream may close and reopen at any time.
 
 mod call;
 mod container_events;

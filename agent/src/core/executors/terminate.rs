@@ -1,4 +1,7 @@
 //! Executor shutdown, and the termination of tasks that depend on an executor or a task group.
+//!
+//! A custom executor is a framework's program; the tasks that it runs are called *delegated*. A *pod* is the set of
+//! containers of the built-in default executor, which has no process to shut down.
 
 use std::time::Duration;
 
@@ -14,7 +17,8 @@ use super::{Membership, Phase, call, task_name};
 use crate::core::to_duration;
 use crate::storage::checkpoint::record::{Cause, ExecutorTermination, RecordBody};
 
-/// Handles a shutdown request from the framework. For a command task, it kills the task.
+/// Handles a framework's request to shut down an executor. A command task counts as its own executor, so such a task is
+/// killed.
 pub(in crate::core) fn shutdown(
     core: &mut Core,
     now: Timestamp,

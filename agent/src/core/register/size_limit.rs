@@ -1,15 +1,16 @@
 //! Size limit of the `Register` message.
 //!
-//! The master limits large tasks at launch, but statuses, many small tasks, or tasks from an older version can still
-//! add up. The largest entries are then abridged. Every task and executor is still listed with its state and resources,
-//! and pending updates are sent in full afterwards.
+//! The master rejects oversized tasks at launch, but statuses, many small tasks, or tasks from an older version can
+//! still exceed the message limit together. The largest entries are then *abridged*: stripped of their bulky metadata.
+//! Every task and executor is still listed with its state and resources, and pending updates are sent in full
+//! afterwards.
 
 use proffer_proto::limits::{INTERNAL_DECODED_BYTES_MAX, LINK_MESSAGE_BYTES_MAX};
 use proffer_proto::link::Register;
 use proffer_proto::{abridge, expansion};
 use prost::Message as _;
 
-/// Room for the enclosing message.
+/// The space left for the message that encloses `Register`.
 const MARGIN_BYTES: usize = 1 << 10;
 /// Entries above each of these sizes are abridged in turn, until the registration fits.
 const THRESHOLDS: [usize; 4] = [1 << 20, 64 << 10, 4 << 10, 0];
@@ -20,7 +21,7 @@ pub(super) fn fit(register: &mut Register) {
         return;
     }
     let (bytes, tasks) = (register.encoded_len(), register.tasks.len());
-    // Masters know frameworks from their registry.
+    // The frameworks can be omitted, because masters also have them in their replicated registry.
     register.frameworks.clear();
     for threshold in THRESHOLDS {
         let large_tasks = register.tasks.iter_mut().filter(|task| task.encoded_len() > threshold);

@@ -1,4 +1,5 @@
-//! The builder of a [`ContainerSpec`]. It has no side effects, so checks and exec sessions use it for running containers too.
+//! The builder of a [`ContainerSpec`] from a task. It has no side effects, so health checks and exec sessions also use
+//! it to rebuild the spec of a running container.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -15,7 +16,7 @@ use crate::launch::{task_confinement, task_environment, task_spec, task_volumes}
 use crate::spec::{ContainerId, ContainerSpec, JoinedNetwork};
 use crate::storage::checkpoint::layout::{InvalidId, Layout, SHARED};
 
-/// The agent's addresses for executors.
+/// The addresses at which executors reach the agent.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Endpoint {
     /// `ip:port`.
@@ -25,7 +26,7 @@ pub(crate) struct Endpoint {
 }
 
 impl Endpoint {
-    /// Returns the address for a container outside the host network.
+    /// Returns the agent's address as seen from a container that has its own network.
     fn within_network(&self, network: &Network, host: IpAddr) -> String {
         let port = self.address.rsplit_once(':').map_or("", |(_, port)| port);
         let mut names = network.joined.iter().map(|joined| joined.name.as_str());

@@ -20,14 +20,16 @@ pub(super) fn uris(request: &LaunchRequest) -> &[Uri] {
     request.task.command.as_ref().map_or(&[], |command| &command.uris)
 }
 
-/// Hands a sandbox that [`Launcher::pull_image`] created over to the image's user.
+/// Changes the owner of a sandbox that [`Launcher::pull_image`] created to the image's user, who is known only after
+/// the pull.
 pub(super) fn chown_sandbox(spec: &ContainerSpec) -> Result<(), LaunchFailure> {
-    sandbox::change_owner(&spec.sandbox, Path::new(fetcher::LOG_FILE), &spec.user).map_err(|error| failed(error.to_string()))
+    sandbox::change_owner(&spec.sandbox, Path::new(fetcher::LOG_FILE), &spec.user)
+        .map_err(|error| failed(error.to_string()))
 }
 
 impl Launcher {
-    /// Pulls the task's image and returns the fetch log. The log shows the progress, so the sandbox is created first, from a
-    /// provisional spec.
+    /// Pulls the task's image and returns the open `fetch.log`, to which it writes the progress. That file is in the
+    /// sandbox, so the sandbox is created first, from a spec with a placeholder for the image.
     pub(super) fn pull_image(&self, launch: &Launch) -> Result<Option<File>, LaunchFailure> {
         let request = &*launch.request;
         let provisional = self.container_spec(request.into())?;

@@ -9,7 +9,7 @@ use proffer_http::metrics::Histogram;
 
 use crate::spec::ContainerId;
 
-/// In seconds. A launch takes a few milliseconds if nothing is fetched.
+/// The histogram's bucket bounds, in seconds. A launch takes a few milliseconds if nothing is fetched.
 const DURATION_BUCKETS: &[f64] = &[0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 5.0, 30.0, 300.0];
 
 #[derive(Debug)]

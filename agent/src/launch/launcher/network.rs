@@ -1,4 +1,5 @@
-//! The network step of a launch: connects the container, or its pod.
+//! The network step of a launch: connects the container, or its pod (the group of containers that it shares a network
+//! with), to the requested networks.
 
 use proffer_errors::with_causes;
 use proffer_network::{DEFAULT, Network, Request};
@@ -29,7 +30,7 @@ fn requests<'a>(launch: &'a LaunchRequest, images: &Images) -> Result<Vec<(&'a C
             let last_part = container.as_str().rsplit('.').next();
             request.hostname = last_part.unwrap_or_default().to_owned();
         }
-        // A pod has no process to keep its namespace alive.
+        // A pod has no process that would keep its network namespace alive, so the namespace must be pinned.
         request.is_pinned = **container != launch.container;
     }
     Ok(all_requests)

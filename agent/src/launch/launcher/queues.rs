@@ -1,5 +1,5 @@
-//! Background queues of the driver: executor resizes, container cleanup and volume changes. Each runs in order on its
-//! own thread.
+//! The background queues of the agent's event loop: resizing the containers of executors, cleaning up exited
+//! containers, and changing persistent volumes. Each queue runs in order on its own thread.
 
 use std::path::PathBuf;
 use std::sync::{Arc, mpsc as sync_mpsc};
@@ -15,7 +15,8 @@ use crate::storage::checkpoint::layout::SHARED;
 use crate::storage::checkpoint::record::{VolumeFailure, Volumes};
 use crate::storage::sandbox::gc;
 
-/// The first and the maximum delay of the exponential backoff after a partial resize.
+/// The first and the maximum delay between retries of a resize that was only partially applied, because the container
+/// still uses more than its new limits.
 const RESIZE_BACKOFF: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(300));
 
 /// Resizes the containers of executors.
@@ -62,7 +63,7 @@ impl ResizeQueue {
 #[derive(Debug)]
 pub(crate) enum Cleanup {
     Container(ContainerId),
-    /// Must be queued after its containers.
+    /// A pod, the parent of a group of containers. It must be queued after its containers.
     Pod(ContainerId),
 }
 

@@ -1,4 +1,5 @@
-//! The command probe, which runs in the task's container. Its processes are killed when the check ends.
+//! The command probe of a health check: runs a command in the task's container. The command's processes are killed when
+//! the check finishes or times out.
 
 use std::os::fd::OwnedFd;
 

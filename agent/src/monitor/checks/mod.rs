@@ -24,18 +24,20 @@ use crate::core::checks::{CheckRequest, CheckResult, Probe, ProbeOutcome};
 use crate::event::Event;
 use crate::launch::launcher::Launcher;
 
-/// Limits concurrent command probes, which would otherwise delay each other and launches. Waiting does not count
-/// towards the timeout.
+/// Limits the number of concurrent command probes, which would otherwise delay each other and task launches. The wait
+/// for a permit does not count towards a check's timeout.
 static COMMAND_PROBES: Semaphore = Semaphore::const_new(16);
 /// Limits concurrent network probes.
 static NETWORK_PROBES: Semaphore = Semaphore::const_new(256);
 /// The size limit of a check's message, and of its output.
 const MESSAGE_BYTES_MAX: usize = 1024;
 
-/// The outcome, and a message that contains none of the task's output.
+/// The result of a probe: its outcome and a message, or an error message. The messages never contain the task's output,
+/// which needs a separate permission to read.
 type Result = std::result::Result<(ProbeOutcome, String), String>;
 
-/// The start of a check's output, or of a server's error text. It survives a timeout.
+/// The first bytes of a command probe's output, or of a server's error text. The buffer is kept outside the probe, so
+/// it is still available after a timeout.
 #[derive(Debug, Default)]
 struct Output(Mutex<Vec<u8>>);
 
@@ -98,8 +100,8 @@ async fn run_probe(launcher: &Launcher, request: &CheckRequest, output: &Output)
     }
 }
 
-/// Runs a probe with a timeout that includes connecting, and cancels it afterwards. A pause of the agent does not fail
-/// the check.
+/// Runs a probe, and cancels it after `limit`, which includes connecting. Time in which the agent itself was suspended
+/// does not make the check fail.
 async fn with_timeout(limit: Duration, probe: impl Future<Output = Result>) -> (ProbeOutcome, String) {
     match proffer_http::timeout(limit, probe).await {
         Ok(Ok(outcome)) => outcome,

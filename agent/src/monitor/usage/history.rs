@@ -5,7 +5,8 @@ use std::collections::VecDeque;
 use serde::Serialize;
 
 const RETENTION_MS: u64 = 30 * 60_000;
-/// Samples arrive with pings, about every 15 seconds.
+/// The minimum time between retained points. Samples arrive with the master's pings, about every 15 seconds, so every
+/// second sample is retained.
 const SPACING_MS: u64 = 25_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]

@@ -4,16 +4,19 @@
 //! file    = magic (8 bytes), initial_len u64, crc32c u32, frame*, zeros to the end of the preallocated space
 //! frame   = length u32, crc32c u32, durable u64, record (length bytes)      little endian
 //! ```
-//! A frame's checksum covers `durable` and the record. `durable` is the journal length known to be on disk when the
-//! frame was written, and `initial_len` is the length when the file was renamed into place. They distinguish a torn tail from
-//! corruption, because a crash can damage only data that was not durable yet. A damaged frame is truncated with all
-//! that follows, unless it lies before `initial_len` or a later valid frame marks it as durable. In that case synced data was
-//! destroyed, and the journal is rejected.
+//! `initial_len` is the length of the journal when the file was created and renamed into place. Each frame stores in
+//! `durable` the journal length that was known to be on disk when the frame was written; the frame's checksum covers
+//! `durable` and the record.
+//!
+//! These two lengths distinguish a torn tail from corruption, because a crash can damage only data that was not durable
+//! yet. A damaged frame is normally truncated, with all that follows it. But if it lies before `initial_len`, or a
+//! later valid frame marks it as durable, then synced data was destroyed, and the journal is rejected.
 //!
 //! A full disk is not fatal: the failed append can be retried when there is space. A journal that cannot be compacted
 //! for lack of space is used as it is.
 //!
-//! Space is preallocated, so that a sync need not write file metadata: on ext4, 0.2 ms per group instead of 3.5 ms.
+//! Space is preallocated, so that a sync need not write file metadata. On ext4, a sync then takes 0.2 ms instead of 3.5
+//! ms.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read};

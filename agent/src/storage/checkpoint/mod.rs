@@ -1,10 +1,12 @@
 //! Checkpointing: state is durable before the agent acts on it.
 //!
-//! [`Checkpoint`] owns the journal and its writer thread. Batches that arrive during a sync share the next one (group
-//! commit), so hundreds of launches per second need a few dozen syncs.
+//! [`Checkpoint`] owns the journal and its writer thread. The caller appends records in batches, each with a sequence
+//! number, its *ticket*. The ticket is sent back when the batch is as durable as requested. Batches that arrive during
+//! a sync share the next sync (group commit), so hundreds of launches per second need only a few dozen syncs.
 //!
-//! Some records must survive an agent crash but not a reboot. If the thread has no backlog, the caller writes them
-//! directly, which is cheaper than waking the thread. They are synced with the next batch, or shortly after.
+//! Some records must survive an agent crash but not a reboot, so they need no sync. If the writer thread has no
+//! backlog, the caller writes them directly, which is cheaper than waking the thread. They are synced with the next
+//! batch, or shortly after.
 //!
 //! While the disk is full, the thread retries, and everything that needs the journal waits. No task starts and no
 //! update is sent, but nothing is lost, and the agent resumes by itself.
@@ -57,15 +59,16 @@ pub enum Error {
 /// The durability that a batch needs before its ticket is returned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Durability {
-    /// None: it may be lost.
+    /// The batch may be lost.
     Nothing,
-    /// It survives a crash of the agent.
+    /// The batch is written to the file, and so survives a crash of the agent.
     Written,
-    /// It is synced to disk.
+    /// The batch is synced to disk, and so survives a power loss.
     Durable,
 }
 
-/// Fires as soon as its batch has the required durability.
+/// A channel that fires as soon as its batch has the required durability. A launch waits for it before it starts its
+/// program.
 pub type Gate = oneshot::Sender<()>;
 
 /// The channel for completed tickets, or for the fatal error of the journal.

@@ -1,4 +1,4 @@
-//! The records of the journal.
+//! The records of the journal, the agent's write-ahead log.
 //!
 //! They are encoded as protobuf. The tags are the on-disk format and never change their meaning.
 
@@ -35,7 +35,8 @@ pub enum RecordBody {
     /// The task is being terminated.
     #[prost(message, tag = "7")]
     Terminating(Termination),
-    /// The task's updates are dropped from now on.
+    /// The task's status updates are dropped from now on, because its framework was removed or the master has marked
+    /// this agent as gone.
     #[prost(message, tag = "8")]
     Muted(TaskName),
     /// The task was removed.
@@ -68,7 +69,8 @@ pub struct Agent {
     pub cluster: Option<String>,
 }
 
-/// The persistent volumes of a layout.
+/// The persistent volumes of the agent, as of one version of the *layout*: the master's list of the volumes that should
+/// exist.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Volumes {
     /// Identifies the master's admission of this agent (`lineage` on the wire). Versions are comparable only within one.

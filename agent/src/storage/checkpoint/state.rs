@@ -1,4 +1,5 @@
-//! The state that the journal's records add up to. The agent recovers from it, and compaction writes it.
+//! The state that results from replaying the journal's records. The agent recovers from this state, and compaction
+//! writes it back as a new journal.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -9,7 +10,8 @@ use super::record::{
     TaskName, Termination, Update, Volumes,
 };
 
-/// The number of acknowledged update UUIDs kept per executor task, for deduplication.
+/// The number of acknowledged update UUIDs that are kept for each task of a custom executor, to detect updates that the
+/// executor resends.
 pub const ACKNOWLEDGED_UUIDS_MAX: usize = 64;
 
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -40,7 +42,7 @@ pub struct SavedTask {
     pub updates: VecDeque<v1::TaskStatus>,
     /// The kill deadline and the cause, if it is being terminated.
     pub termination: Option<(u64, Cause)>,
-    /// True if its updates are dropped.
+    /// True if the task's status updates are dropped, because no framework is left to receive them.
     pub muted: bool,
     /// Its latest check results; `None` before it runs, or without checks.
     pub checked: Option<Checked>,

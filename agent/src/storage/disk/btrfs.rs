@@ -1,7 +1,8 @@
 //! The btrfs back end: a subvolume with a quota group limit for each sandbox. Writes beyond it fail with `EDQUOT`, even
 //! for root.
 //!
-//! The agent does not enable quotas, because they slow down all users of the file system.
+//! The agent does not enable btrfs quotas itself, because they slow down all users of the file system. The operator
+//! must enable them.
 
 use std::ffi::CString;
 use std::io;

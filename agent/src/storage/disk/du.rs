@@ -1,4 +1,5 @@
-//! The `du` fallback: scans sandboxes and volumes periodically, so that a task beyond its limit can be killed.
+//! The `du` back end for disk limits, used where the kernel can enforce none: scans sandboxes and volumes periodically,
+//! so that a task beyond its limit can be killed.
 
 use std::collections::HashSet;
 use std::io;
@@ -18,7 +19,7 @@ pub(super) const NAME: &str = "du";
 const BLOCK_BYTES: u64 = 512;
 /// The scan interval, unless scans are too slow for it.
 pub(crate) const INTERVAL: Duration = Duration::from_secs(5);
-/// A deeper tree counts as exceeding every limit.
+/// A directory tree that is deeper than this counts as exceeding every limit.
 const DEPTH_MAX: u32 = 256;
 
 #[derive(Debug)]

@@ -4,10 +4,10 @@
 //! The image is sparse and returns freed space to the host (`discard`). The file system is larger than the limit to
 //! hold its metadata, and the surplus is reserved (`reserved_clusters`), so the limit is exact.
 //!
-//! It is mounted while its container runs, and afterwards read-only on demand. The most recently read ones stay
-//! mounted.
+//! An image is mounted while its container runs. Afterwards it is mounted read-only when someone reads the sandbox's
+//! files, and the most recently read images stay mounted.
 //!
-//! An image is named after its sandbox only when it is complete. Until then it belongs to the [`pool`].
+//! Images are created ahead of time in a [`pool`]. An image gets its sandbox's name only when it is complete.
 
 pub(super) mod loop_mount;
 mod pool;

@@ -1,8 +1,9 @@
 //! Disk quotas: limit a sandbox or a persistent volume to its `disk` resource.
 //!
-//! Each back end has its own file. At startup they are tried in this order: `xfs`, `ext4`, `btrfs`, `image`, `du`. The
-//! first usable one creates the sandboxes of tasks that request `disk`; other tasks have no limit. Each back end
-//! recognizes its own sandboxes, so a change of settings does not affect existing ones.
+//! Each *back end*, a mechanism that enforces limits, has its own file. At startup they are tried in this order: `xfs`,
+//! `ext4`, `btrfs`, `image`, `du`. The first usable one creates the sandboxes of tasks that request `disk`; other tasks
+//! have no limit. Each back end recognizes the sandboxes that it created, so a change of settings does not affect
+//! existing ones.
 //!
 //! The life cycle of a limited sandbox: `create` -> its container runs -> `container_exited` -> (`mount_for_reading`)* -> `remove`.
 
@@ -26,7 +27,8 @@ use rustix::mount::UnmountFlags;
 /// Names of the back ends, in the order in which they are tried.
 pub const BACK_ENDS: [&str; 5] = ["xfs", "ext4", "btrfs", "image", "du"];
 
-/// The reason why a back end is unusable, for the operator.
+/// The reason why a back end is unusable, with advice for the operator. It is empty if the back end is for another kind
+/// of file system.
 type Unusable = String;
 
 /// One mechanism for disk quotas. Methods block.

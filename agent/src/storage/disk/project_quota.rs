@@ -1,7 +1,7 @@
 //! The XFS and ext4 back ends: a project quota for each sandbox.
 //!
-//! A sandbox's project ID is a hash of its path, incremented while it is taken, because other agents and programs may
-//! use projects on the same file system.
+//! A sandbox's project ID is a hash of its path. If that ID is in use, the next free one is taken, because other agents
+//! and programs may use projects on the same file system.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -9,7 +9,7 @@ use std::path::Path;
 
 use proffer_shim::quota;
 
-use super::{BackEnd, Limit, Unusable, file_system, create_plain, open_directory};
+use super::{BackEnd, Limit, Unusable, create_plain, file_system, open_directory};
 
 /// The agent's range of project IDs.
 const PROJECT_ID_FIRST: u32 = 0x5000_0000;
@@ -49,7 +49,9 @@ impl ProjectQuota {
             return None;
         }
         let project = quota::project(open_directory(sandbox).ok()?.as_fd()).ok()?;
-        (PROJECT_ID_FIRST..PROJECT_ID_FIRST + PROJECT_ID_COUNT).contains(&project).then_some(project)
+        (PROJECT_ID_FIRST..PROJECT_ID_FIRST + PROJECT_ID_COUNT)
+            .contains(&project)
+            .then_some(project)
     }
 }
 

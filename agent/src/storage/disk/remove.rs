@@ -11,7 +11,7 @@ use rustix::io::Errno;
 
 use crate::storage::confined_path::resolve;
 
-/// Deeper directories are moved up before they are emptied.
+/// The maximum recursion depth. A deeper directory is moved to the top of the tree and emptied in a later pass.
 const DEPTH_MAX: usize = 32;
 
 /// Removes a directory tree. Mount points in it, and their ancestors, remain.

@@ -1,7 +1,8 @@
 //! Shared mount propagation, so that the agent's unmounts also take effect in containers.
 //!
-//! A container starts with a copy of all mounts, and each copy keeps its device busy. An unmount propagates to copies
-//! only under a shared mount (mount_namespaces(7)). With systemd all mounts are shared; elsewhere none are.
+//! A container starts with a copy of all the host's mounts, and each copy keeps its device busy. An unmount propagates
+//! to the copies only if the parent mount is *shared* (mount_namespaces(7)). With systemd all mounts are shared; on
+//! other hosts none are.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -20,7 +21,7 @@ pub(super) fn ensure(directory: &Path) -> io::Result<()> {
     Ok(mount_change(&directory, MountPropagationFlags::SHARED)?)
 }
 
-/// Removes the directory's own bind mount, unless something is mounted in it.
+/// Undoes [`ensure`]: removes the directory's bind mount, unless something is still mounted inside it.
 pub(super) fn release(directory: &Path) {
     let Ok(directory) = directory.canonicalize() else {
         return;

@@ -2,15 +2,16 @@
 //! `ENOSPC`, even for root.
 //!
 //! The file system is larger than the limit to hold its metadata, and the surplus is reserved (`reserved_clusters`), so
-//! the limit is exact. It has a journal and stays mounted. The image grows and shrinks offline, while no container uses
-//! it; small or impossible reductions only raise the reservation. An image is removed only with its volume.
+//! the limit is exact. Unlike a sandbox's file system, it has a journal and stays mounted. The image grows and shrinks
+//! only while no container uses it. If a reduction is small or cannot be made, the image keeps its size and more of it
+//! is reserved. An image is removed only with its volume.
 //!
 //! The image is preallocated (fallocate(2)), because writes to a loop device succeed in the page cache and would be
 //! lost silently on a full host disk. Sparse images of older agents are preallocated as soon as there is space.
 //!
-//! An image gets its final name only when it is complete. A container may hold its loop device in a mount namespace
-//! that the agent cannot see, so an existing device is reused and the file is never attached twice. Unrelated
-//! containers do not hold it: see [`shared_mount`].
+//! An image gets its final name only when it is complete. A container may keep an image's loop device attached, in a
+//! mount namespace that the agent cannot see. The agent therefore reuses an existing device, and never attaches a file
+//! twice. [`shared_mount`] ensures that containers which do not use the volume do not keep its device attached.
 
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::io;

@@ -1,4 +1,5 @@
-//! Parsing and validation of a command's URIs. Pure, so an invalid one is rejected before any fetch.
+//! Parsing and validation of the URIs that a task's command asks to fetch. It does no I/O, so an invalid URI is
+//! rejected before any fetch.
 
 use std::fmt;
 use std::path::{Component, Path, PathBuf};
@@ -60,7 +61,7 @@ const ARCHIVE_SUFFIXES: [(&str, Format); 9] = [
     (".zip", Format::Zip),
     (".gz", Format::Gz),
 ];
-/// Archives that Mesos extracts but Proffer does not.
+/// The suffixes of archives that Mesos extracts but Proffer does not. Such a URI is rejected unless `extract` is false.
 const UNSUPPORTED_SUFFIXES: [&str; 3] = [".tar.bz2", ".tbz2", ".bz2"];
 
 impl Artifact {

@@ -48,7 +48,8 @@ struct CacheEntry {
     used: SystemTime,
 }
 
-/// The result of a download in progress, for its waiters. `None` if its initiator was cancelled.
+/// The result of a download in progress, for other fetches that wait for the same URI. The inner `None` means that the
+/// fetch which started the download was cancelled, so a waiter must start it again.
 #[derive(Debug, Default)]
 struct SharedDownload(OnceLock<Option<Result<Arc<Content>, String>>>);
 

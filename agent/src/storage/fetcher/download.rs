@@ -15,7 +15,8 @@ use super::progress::Progress;
 
 /// The maximum number of attempts without progress.
 const ATTEMPTS_MAX: u32 = 5;
-/// The maximum if a cached version exists and the server has not started to send a newer one.
+/// The maximum number of attempts if a cached version exists to fall back on, and the server has not started to send a
+/// newer one.
 const CACHED_ATTEMPTS_MAX: u32 = 2;
 
 /// The HTTP cache validators of a file.
@@ -36,7 +37,7 @@ pub(super) struct DownloadRequest<'a> {
     pub(super) url: &'a Uri,
     pub(super) file: &'a mut File,
     pub(super) bytes_max: u64,
-    /// The cached version.
+    /// The validators of the cached copy, if there is one, for a conditional request.
     pub(super) cached_version: Option<&'a Version>,
     /// True to follow redirects to plain HTTP.
     pub(super) allow_http_redirects: bool,

@@ -1,7 +1,8 @@
 //! Artifacts from the agent's host.
 //!
-//! The agent runs as root, so it checks that the mode bits of the file and of all its ancestors let the task's user
-//! read it. Files of other tasks are always denied, and so is `/proc`, which exposes their environments.
+//! The agent runs as root, so it checks on behalf of the task's user that the mode bits of the file and of all its
+//! ancestors allow reading. Files of other tasks are always denied, and so is `/proc`, which exposes their
+//! environments.
 
 use std::fs::{File, Metadata};
 use std::io;

@@ -1,7 +1,8 @@
 //! The fetcher, which copies or downloads a task's artifacts into its sandbox before it starts.
 //!
-//! The agent writes each file as its own, verifies the checksum, and only then extracts it or hands it to the task's
-//! user. Each fetch has its own thread, so a slow server delays only the tasks that use it.
+//! Each file belongs to the agent while it is written. The agent verifies the checksum, and only then extracts the file
+//! or makes the task's user its owner. Each fetch has its own thread, so a slow server delays only the tasks that use
+//! it.
 
 mod artifact;
 mod cache;

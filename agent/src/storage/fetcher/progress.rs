@@ -1,4 +1,4 @@
-//! The fetch log in the sandbox.
+//! `fetch.log`, the file in a task's sandbox that shows the progress of its image pull and downloads.
 
 use std::fs::File;
 use std::io::Write;
@@ -30,7 +30,7 @@ impl Progress {
         }
     }
 
-    /// Sets the subject of the following lines.
+    /// Sets the prefix of the following lines: the URI or image that is being fetched.
     pub(crate) fn set_subject(&mut self, subject: &str) {
         self.subject = subject.to_owned();
         self.last_logged = Instant::now();

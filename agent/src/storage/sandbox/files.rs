@@ -3,9 +3,9 @@
 //! A virtual path is `/frameworks/<framework>/executors/<task>/runs/<container or latest>/<path in the sandbox>`. For a
 //! pod, the executor ID replaces `<task>`, and each task's sandbox is `tasks/<task>` within it.
 //!
-//! The task's user controls a sandbox and may put symlinks, FIFOs and devices there. So the kernel resolves every path
-//! within the sandbox, and only regular files are read. The rotated files of `stdout` and `stderr` are each read as one
-//! stream.
+//! The task's user controls a sandbox and may put symlinks, FIFOs and devices in it. So every path is resolved by the
+//! kernel within the sandbox, and only regular files are read. The rotated files of `stdout` are read as one stream,
+//! and so are those of `stderr`.
 
 use std::fs::File;
 use std::io;

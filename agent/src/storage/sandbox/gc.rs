@@ -21,8 +21,9 @@ pub(crate) fn mark_finished(sandbox: &Path) {
 /// Sandboxes are kept this long even on a full disk, so that failures can be inspected.
 const AGE_MIN: Duration = Duration::from_secs(300);
 
-/// Returns the maximum age of a sandbox: it falls from about `delay` on an empty disk to [`AGE_MIN`] when only the
-/// headroom is free.
+/// Returns the age at which a sandbox is removed. `used` is the fraction of the disk that is full, and `headroom` the
+/// fraction to keep free. The age falls from about `delay` on an empty disk to [`AGE_MIN`] when only the headroom is
+/// free.
 pub(crate) fn age_max(delay: Duration, headroom: f64, used: f64) -> Duration {
     delay
         .mul_f64((1.0 - headroom - used).clamp(0.0, 1.0))

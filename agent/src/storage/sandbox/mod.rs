@@ -31,12 +31,12 @@ fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error 
     move |source| Error { action, path, source }
 }
 
-/// Access to the parent directory of a sandbox.
+/// Who may enter the parent directory of a sandbox.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Parent {
-    /// Only the agent. The container reaches the sandbox through a mount.
+    /// Only the agent. The container reaches its sandbox through a mount.
     Private,
-    /// The task's user too.
+    /// The agent and the task's user.
     Open,
 }
 
@@ -57,15 +57,17 @@ pub(crate) fn create(
     chown_to(&directory, user).map_err(failed("set the owner of", sandbox))
 }
 
-/// Opens a sandbox to every user in its container, but not to other host users. Only for a container with an image,
-/// which reaches its sandbox through a mount.
+/// Lets every user inside a container enter its sandbox, while keeping the host's other users out. Only for a container
+/// with an image, which reaches its sandbox through a mount, so the parent directory can be closed.
 pub(crate) fn share(spec: &ContainerSpec) -> io::Result<()> {
     let chmod = |path: &Path, mode| rustix::fs::chmod(path, Mode::from_raw_mode(mode));
     let Some(pod) = spec.shared.as_deref().and_then(Path::parent) else {
         chmod(spec.sandbox.parent().ok_or(io::ErrorKind::NotFound)?, 0o700)?;
         return Ok(chmod(&spec.sandbox, 0o755)?);
     };
-    // The other tasks of a pod need the path. It admits only the pod's group, so that group is denied.
+    // In a pod, the parent must stay open, because the pod's other tasks reach their sandboxes through it. Only the
+    // pod's group can enter the pod's directory. If that is not this task's group, the mode denies that group and
+    // admits all other users.
     let group = std::fs::metadata(pod)?.gid();
     if group == spec.user.gid {
         return Ok(chmod(&spec.sandbox, 0o755)?);
@@ -75,7 +77,8 @@ pub(crate) fn share(spec: &ContainerSpec) -> io::Result<()> {
     Ok(chmod(&spec.sandbox, 0o705)?)
 }
 
-/// Closes the parent, or admits the group of the task's user if it was closed for an earlier task of the same id.
+/// For `Private`, closes the sandbox's parent directory to other users. For `Open`, admits the group of the task's user
+/// if the parent was closed for an earlier task with the same ID.
 fn set_parent(sandbox: &Path, access: Parent, user: &User) -> io::Result<()> {
     let parent = sandbox.parent().ok_or(io::ErrorKind::NotFound)?;
     if access == Parent::Private {

@@ -1,7 +1,8 @@
 //! Reading of a task's rotated log files (`stdout.2`, `stdout.1`, `stdout`) as one stream.
 //!
-//! Offsets count from the first byte that the task wrote. Each file stores its start offset in an extended attribute,
-//! so rotation never moves data to another offset. Removed output reads as zeros, like a hole in a file.
+//! Offsets count from the first byte that the task wrote. Each file stores the offset of its first byte in an extended
+//! attribute, so rotation never changes the offset of any data. Output that rotation has removed reads as zeros, like a
+//! hole in a sparse file.
 
 use std::fs::File;
 use std::os::unix::fs::{FileExt, MetadataExt};
@@ -16,7 +17,7 @@ pub(super) const NAMES: [&str; 2] = ["stdout", "stderr"];
 /// The maximum number of files to open.
 const FILES_MAX: u32 = 1000;
 
-/// The maximum number of rescans after concurrent rotations.
+/// The maximum number of times that the files are listed again because they were rotated during the listing.
 const SCANS_MAX: u32 = 32;
 
 struct LogFile {
@@ -43,7 +44,8 @@ pub(super) fn read<E>(
     let oldest_offset = if length == 0 { u64::MAX } else { offset };
     let parts = open_files(name, oldest_offset, &open)?;
     let size = parts[0].end();
-    // The file with the offset, or the first one after it: the task may have truncated or removed one in the middle.
+    // Finds the file that contains the offset, or else the first later one: the task may have truncated or removed a
+    // file in the middle.
     let next = parts.iter().rev().find(|part| offset < part.end()).unwrap_or(&parts[0]);
     let requested = length.min(size.saturating_sub(offset));
     if requested > 0 && offset < next.start {

@@ -1,11 +1,12 @@
-//! A pool of formatted, detached sandbox images. Creating one takes about 15 ms, mostly waiting in the kernel; taking
-//! one takes 0.1 ms.
+//! A pool of sandbox disk images that are formatted and mounted, but not yet attached to any directory. Creating an
+//! image takes about 15 ms, mostly waiting in the kernel; taking one from the pool takes 0.1 ms.
 //!
-//! Each recently requested size has a bucket, which a thread refills. The pool does not outlive the agent: the kernel
-//! releases detached mounts, and the files are removed at the next start at the latest.
+//! The pool has one *bucket* of ready images for each recently requested size, and a thread refills the buckets. The
+//! pool does not outlive the agent: the kernel releases unattached mounts, and the files are removed at the next start
+//! at the latest.
 //!
-//! The kernel serializes file creation and removal per directory, at a millisecond each in a large one. The pool thus
-//! has its own directory, and a launch waits for it only if its bucket is empty.
+//! The kernel serializes the creation and removal of files in a directory, and each takes about a millisecond in a
+//! large one. The pool therefore has its own directory, and a launch uses that directory only if its bucket is empty.
 
 use std::fs::OpenOptions;
 use std::io;
@@ -28,7 +29,7 @@ use super::{loop_mount, sizing};
 
 /// The number of most recently used sizes that have a bucket.
 const BUCKETS_MAX: usize = 4;
-/// A bucket holds as many images as were requested, up to this number.
+/// A bucket holds one ready image for each request so far, up to this number.
 const READY_MAX: usize = 8;
 /// The delay before a taken image is replaced.
 const REFILL_DELAY: Duration = Duration::from_millis(10);

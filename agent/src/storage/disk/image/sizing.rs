@@ -1,4 +1,5 @@
-//! The sizing and formatting of a sandbox image, and the reservation that makes its limit exact.
+//! The sizing and formatting of a sandbox's ext4 image. The file system is larger than the sandbox's limit, to hold its
+//! own metadata. The surplus is reserved through ext4's `reserved_clusters`, which makes the limit exact.
 
 use std::fs::File;
 use std::io;
@@ -13,7 +14,7 @@ const INODES_MAX: u64 = 16 << 20;
 /// The size of an empty root directory.
 const ROOT_BYTES: u64 = BLOCK_BYTES;
 
-/// The size class of an image.
+/// The limit that an image is created for. Images with the same limit are interchangeable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ImageSize(pub(super) Limit);
 

@@ -50,7 +50,7 @@ pub(super) fn unpack(
     }
 }
 
-/// The remaining byte and entry limits of a fetch, and its cancellation check.
+/// The limits of one task's fetch: the bytes and archive entries that it may still write, and a check for cancellation.
 pub(super) struct Budget<'a> {
     bytes_left: u64,
     entries_left: u64,
