@@ -279,10 +279,13 @@ fn check_layouts(master: &Master, leader: &LeaderState) -> Result<(), String> {
             return Err(format!("the layout of agent {} differs from the registry", agent.id));
         }
         let mut volumes = BTreeSet::new();
-        for entry in &agent.converted {
+        for entry in &agent.layout_resources {
             let role = entry.key().reservation_role();
             if entry.key().volume_id().is_some_and(|id| !volumes.insert((role, id))) {
-                return Err(format!("agent {} has a volume twice: {}", agent.id, agent.converted));
+                return Err(format!(
+                    "agent {} has a volume twice: {}",
+                    agent.id, agent.layout_resources
+                ));
             }
         }
         if !matches!(agent.phase, Phase::Attached(_)) {

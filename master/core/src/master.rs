@@ -306,7 +306,7 @@ fn handle(leader: &mut LeaderState, step: &mut Step<'_>, input: Input) {
             address,
             credential,
         } => {
-            let from = agents::Origin { address, credential };
+            let from = agents::Peer { address, credential };
             agents::register(leader, step, connection, *register, from);
         }
         Input::AgentMessage { connection, message } => agent_messages::handle(leader, step, connection, *message),

@@ -65,7 +65,7 @@ pub(crate) fn unpark(allocation: &mut Allocation, number: ParkedNumber) -> Optio
 }
 
 /// Detaches a removed framework from its parked resources, which stay parked.
-pub(crate) fn disown(allocation: &mut Allocation, framework: FrameworkSlot) {
+pub(crate) fn detach_framework(allocation: &mut Allocation, framework: FrameworkSlot) {
     for parked in allocation.parked.values_mut() {
         if let Some((_, framework_role)) = parked.owner.filter(|(owner, _)| *owner == framework) {
             allocation.allocator.credit(framework_role, &parked.resources);

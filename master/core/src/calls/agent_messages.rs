@@ -18,7 +18,7 @@ pub(crate) fn handle(
     let slot = leader.connections.get(&connection).copied();
     let body = match (message.body, slot) {
         (Some(agent_message::Body::Register(register)), _) => {
-            return agents::register(leader, step, connection, register, agents::Origin::default());
+            return agents::register(leader, step, connection, register, agents::Peer::default());
         }
         (Some(body), Some(Some(slot))) => (body, slot),
         _ => return,

@@ -24,10 +24,11 @@ pub(crate) enum Deferred {
     Continue(Continuation),
 }
 
-/// Deferred work that the calls layer resumes.
+/// A deferred call. The `calls` module resumes it, because this module may not depend on that one.
 #[derive(Debug)]
 pub(crate) enum Continuation {
-    /// The rest of an ACCEPT, whose resources are parked.
+    /// The remaining operations of an ACCEPT. Its offered resources are withheld from other offers (*parked*)
+    /// meanwhile.
     Accept(ParkedNumber, Box<PendingAccept>),
     Convert(Box<OperatorOperation>),
 }

@@ -1,8 +1,8 @@
 //! Draining and deactivation of agents.
 //!
 //! Deactivation stops an agent's offers. Draining also kills its tasks, so that the machine can be taken out of
-//! service. Both are stored in the registry, so they survive failovers and disconnections. Reactivation ends either at
-//! any time.
+//! service. Both states are stored in the registry (as `Standing`), so they survive failovers and disconnections. An
+//! operator can reactivate the agent at any time.
 //!
 //! ```text
 //! (offered) --DRAIN_AGENT--> draining --tasks and then executors ended, updates acknowledged--> drained [--mark_gone--> gone]
@@ -21,7 +21,7 @@ use proffer_proto::{Rejection, registry as wire};
 
 use crate::allocation;
 use crate::cluster::deferred::Deferred;
-use crate::cluster::proposals::{Proposal, RETRY, propose};
+use crate::cluster::proposals::{Proposal, RETRY_DELAY, propose};
 use crate::cluster::{Cluster, agents};
 use crate::state::effect::Answer;
 use crate::state::input::{ConnectionId, RequestId};
@@ -106,7 +106,7 @@ pub(crate) fn handle_request(
 pub(crate) struct Draining {
     /// True once the executors were asked to shut down.
     shutdown_sent: bool,
-    /// True while a dropped proposal waits for its retry.
+    /// True if the last proposal for this agent failed to commit, and waits for its retry.
     retry_pending: bool,
 }
 
@@ -155,7 +155,7 @@ pub(crate) fn on_committed(cluster: &mut Cluster, step: &mut Step<'_>, slot: Age
 pub(crate) fn on_dropped(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
     if let Some(draining) = cluster.draining.get_mut(&slot) {
         draining.retry_pending = true;
-        cluster.timers.set(Timer::Drain(slot), step.now.plus(RETRY));
+        cluster.timers.set(Timer::Drain(slot), step.now.plus(RETRY_DELAY));
     }
 }
 

@@ -1,8 +1,8 @@
 //! Accounting for executors. An executor's own resources count once, however many tasks it runs.
 //!
-//! An executor is tracked from its first task, or from an agent's report, until the agent reports its exit. As on the
-//! agent, it can outlive its framework. Its resources then stay in use, charged to no framework, until its container is
-//! gone.
+//! An executor is tracked from the launch of its first task, or from an agent's report, until the agent reports its
+//! exit. It can outlive its framework. Its resources then stay in use on the agent until its container is gone, but
+//! count towards no framework's allocation.
 
 use std::collections::BTreeSet;
 
@@ -65,7 +65,8 @@ pub(crate) fn on_exited(cluster: &mut Cluster, step: &mut Step<'_>, agent: Agent
     }
 }
 
-/// Replaces an agent's executors with those that it reported. Returns the ids of unknown frameworks among them.
+/// Replaces the master's list of an agent's executors with the list that the agent reported. Returns the ids of the
+/// frameworks that have an executor in the list but are not registered.
 pub(crate) fn reconcile_reported(
     cluster: &mut Cluster,
     agent: AgentSlot,

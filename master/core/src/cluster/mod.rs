@@ -35,7 +35,7 @@ use proposals::Proposal;
 use update_replay::UpdateReplay;
 
 /// The time that a live agent or scheduler needs to find a leader again.
-const RECONNECT: Duration = Duration::from_secs(10);
+const RECONNECT_GRACE: Duration = Duration::from_secs(10);
 
 /// The life cycle state of agents and frameworks, with their pending registry changes. It contains the [`Allocation`]
 /// and dereferences to it.
@@ -48,7 +48,8 @@ pub(crate) struct Cluster {
     pub(crate) proposals: BTreeMap<ProposalId, Proposal>,
     /// Work that waits for an agent's pending change.
     pub(crate) agent_queues: Queues<AgentSlot, Deferred>,
-    /// Deferred work that the calls layer must resume now.
+    /// Deferred calls whose agent no longer has a pending change. The `calls` module resumes them at the end of the
+    /// step.
     pub(crate) ready_continuations: VecDeque<(v1::AgentId, Continuation)>,
     /// Work that waits for a framework's pending change.
     framework_queues: Queues<FrameworkSlot, frameworks::Deferred>,
@@ -58,7 +59,8 @@ pub(crate) struct Cluster {
     draining: BTreeMap<AgentSlot, Draining>,
     maintenance: Maintenance,
     reregistration: ReregistrationCount,
-    /// No agent or framework times out before this time, because the master itself was paused.
+    /// No agent or framework times out before this time. It is set after the master process itself was paused, so that
+    /// they have time to reconnect.
     timeouts_resume_at: Timestamp,
 }
 
@@ -74,6 +76,6 @@ impl Cluster {
 
     /// Suspends timeouts after the master was paused and so could not be reached.
     pub(crate) fn suspend_timeouts(&mut self, now: Timestamp) {
-        self.timeouts_resume_at = now.plus(RECONNECT);
+        self.timeouts_resume_at = now.plus(RECONNECT_GRACE);
     }
 }

@@ -1,9 +1,10 @@
 //! Operation feedback: status updates for operations, their acknowledgement and reconciliation.
 //!
-//! A committed operation with an id is PENDING until its agent has applied the resulting layout. It is then FINISHED,
-//! or FAILED if the agent could not apply it. That final status has a uuid and is resent until it is acknowledged. An
-//! operation that was rejected (ERROR) or lost before the commit (DROPPED) changed nothing. Its status is sent once,
-//! without a uuid, and reconciliation later returns UNKNOWN.
+//! An *operation* changes an agent's reservations or persistent volumes, which together are its *layout*. A committed
+//! operation with an id is PENDING until its agent has applied the new layout. It is then FINISHED, or FAILED if the
+//! agent could not apply the layout. That final status has a uuid and is resent until it is acknowledged. An operation
+//! that was rejected (ERROR) or lost before the commit (DROPPED) changed nothing. Its status is sent once, without a
+//! uuid, and reconciliation later returns UNKNOWN.
 
 use proffer_proto::v1::offer::Operation;
 use proffer_proto::v1::scheduler::call::{AcknowledgeOperationStatus, ReconcileOperations};
@@ -112,7 +113,7 @@ fn status(agent: &Agent, operation: &wire::Operation) -> OperationStatus {
 }
 
 fn is_final(agent: &Agent, operation: &wire::Operation) -> bool {
-    operation.version <= agent.applied
+    operation.version <= agent.applied_layout_version
 }
 
 /// Returns the role and id of each volume in an operation.
@@ -137,8 +138,8 @@ pub(crate) fn on_layout_applied(
     if applied.lineage != agent.layout_epoch || applied.version > agent.layout.version {
         return;
     }
-    let previous = agent.applied;
-    agent.applied = applied.version.max(previous);
+    let previous = agent.applied_layout_version;
+    agent.applied_layout_version = applied.version.max(previous);
     agent.failures = applied.failures;
     let agent = &cluster.agents[slot];
     for operation in &agent.layout.operations {

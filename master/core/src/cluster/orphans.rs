@@ -1,8 +1,10 @@
-//! Orphaned tasks: tasks that still use an agent's resources but belong to no framework there.
+//! Orphaned tasks: tasks that still use an agent's resources, but that the master does not track as tasks of a
+//! framework.
 //!
 //! When a framework is removed, its tasks are killed, but they keep their ports and memory until their containers are
-//! gone. Meanwhile the resources are in use and charged to no framework. The same applies to a task that a
-//! reregistering agent reports although it is known on another agent, or was launched under the agent's former id.
+//! gone. Meanwhile their resources are in use, but count towards no framework's allocation. A task in a reregistering
+//! agent's report also becomes an orphan if the master knows it on another agent, or if it was launched under the
+//! agent's former id.
 //!
 //! An orphan is removed by its terminal update, by the agent's next reregistration, or with the agent.
 
@@ -18,7 +20,7 @@ use crate::state::step::Step;
 use crate::state::task::{Orphan, Task};
 
 /// Turns a task of a removed framework into an orphan.
-pub(crate) fn adopt(cluster: &mut Cluster, task: Task) {
+pub(crate) fn add_from_task(cluster: &mut Cluster, task: Task) {
     if !task.holds_resources {
         return;
     }
@@ -55,8 +57,8 @@ pub(crate) fn remove_all(cluster: &mut Cluster, agent: AgentSlot) {
     }
 }
 
-/// Consumes a status update if it belongs to an orphan, and otherwise returns it. The master acknowledges it itself,
-/// except that the agent expects no acknowledgement for a removed framework.
+/// Handles a status update if it belongs to an orphan, and otherwise returns it. The master itself acknowledges an
+/// orphan's update, unless the orphan's framework was removed, in which case the agent expects no acknowledgement.
 pub(crate) fn consume_update(
     cluster: &mut Cluster,
     step: &mut Step<'_>,

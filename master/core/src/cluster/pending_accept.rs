@@ -1,4 +1,5 @@
-//! ACCEPT calls in progress, which wait for an operation to be committed.
+//! ACCEPT calls in progress. Such a call waits until one of its reservation or volume operations is committed to the
+//! registry.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -24,8 +25,8 @@ pub(crate) struct PendingAccept {
     pub(crate) filter_duration: Duration,
     /// The remaining operations, with their indices in the call.
     pub(crate) operations: VecDeque<(usize, Operation)>,
-    /// The original offer, if operations convert it. Converted resources are not filtered, because the scheduler is
-    /// waiting for them.
+    /// The offered resources, if the call has reservation or volume operations. Only unused resources among these get
+    /// an offer filter. New reservations and volumes get none, because the scheduler is waiting for their offer.
     pub(crate) offered: Option<Resources>,
 }
 
@@ -113,8 +114,8 @@ pub(crate) fn drop_tasks(
     }
 }
 
-/// Frees the parked resources of an ACCEPT, and removes the tasks that were killed meanwhile. Returns false if the
-/// framework was removed.
+/// Frees the resources that were withheld while the ACCEPT waited, and removes the tasks that were killed meanwhile.
+/// Returns false if the framework was removed.
 pub(crate) fn release(cluster: &mut Cluster, parked: ParkedNumber, pending_accept: &mut PendingAccept) -> bool {
     let Some(parked) = parked_resources::unpark(cluster, parked) else {
         return false;

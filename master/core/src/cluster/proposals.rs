@@ -1,7 +1,7 @@
-//! Pending registry proposals, and their handling on commit or drop.
+//! Proposed registry changes, and what happens when each is committed or *dropped*, that is, fails to commit.
 //!
-//! Each agent and each framework has at most one pending change (two if one follows from the other). Further requests
-//! wait in its queue, so a handler never sees a registry entry that is about to change.
+//! Each agent and each framework has at most one pending change, or two if one follows from the other. Further requests
+//! wait in a queue for that agent or framework, so a handler never sees a registry entry that is about to change.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use crate::state::slots::{AgentSlot, FrameworkSlot};
 use crate::state::step::Step;
 
 /// The delay before a dropped proposal is retried.
-pub(crate) const RETRY: Duration = Duration::from_secs(1);
+pub(crate) const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The purpose of a pending proposal.
 #[derive(Debug)]
@@ -27,7 +27,7 @@ pub(crate) enum Proposal {
     Admit(Box<Registration>, v1::AgentInfo),
     /// A reregistering agent that was unreachable or has changed.
     Reregister(AgentSlot, Box<Registration>),
-    /// An attached agent's total has changed.
+    /// A connected agent reported new total resources.
     Resize(AgentSlot),
     MarkUnreachable(AgentSlot),
     MarkGone(AgentSlot, Option<RequestId>),
@@ -71,7 +71,7 @@ pub(crate) fn propose(cluster: &mut Cluster, step: &mut Step<'_>, body: Body, pr
     cluster.proposals.insert(id, proposal);
 }
 
-/// Proposes an event without a registry change.
+/// Records an event in the replicated history, by proposing an empty registry change that carries it.
 pub(crate) fn record_event(cluster: &mut Cluster, step: &mut Step<'_>, event: wire::Event) {
     let empty_change = Body::ForgetCompleted(wire::ForgetCompleted::default());
     let id = step.propose(empty_change, Some(Box::new(event)));

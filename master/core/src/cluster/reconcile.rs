@@ -1,19 +1,19 @@
 //! Task reconciliation (RECONCILE): reports the master's view of a framework's tasks.
 //!
-//! | task | agent | response |
+//! | the task is | the agent in the call is | response |
 //! |---|---|---|
 //! | known | | its latest state |
 //! | waiting for an operation | | TASK_STAGING |
 //! | waiting in a gang | | TASK_STAGING |
 //! | unknown | not reregistered since the election | none: the framework retries |
-//! | unknown | not named, and some agent has not reregistered | none |
+//! | unknown | omitted, and some agent has not reregistered | none |
 //! | unknown | registered | TASK_GONE |
 //! | unknown | unreachable | TASK_UNREACHABLE |
 //! | unknown | gone | TASK_GONE_BY_OPERATOR |
-//! | unknown | unknown, or not named | TASK_UNKNOWN |
+//! | unknown | unknown or omitted | TASK_UNKNOWN |
 //!
-//! A framework that is not PARTITION_AWARE gets TASK_LOST for the last four. [`crate::cluster::update_replay`] paces
-//! the responses.
+//! A framework that is not PARTITION_AWARE gets TASK_LOST in the last four cases. [`crate::cluster::update_replay`]
+//! sends the responses in batches.
 
 use proffer_proto::v1::scheduler::call::Reconcile;
 use proffer_proto::v1::task_status::Reason;

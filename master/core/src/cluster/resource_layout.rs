@@ -1,8 +1,8 @@
 //! An agent's resource layout: its dynamic reservations and persistent volumes.
 //!
-//! The registry stores the whole layout, and the agent declares its other resources. So an agent that reregisters with
-//! different resources does not change the layout. Any part that no longer fits is unavailable until the agent has
-//! enough again.
+//! The registry stores the layout. The agent itself reports only its *declared* resources, which have no dynamic
+//! reservations or volumes. So an agent that reregisters with different declared resources does not change the layout.
+//! Any part of the layout that no longer fits into them is unavailable until the agent has enough resources again.
 
 use proffer_proto::link::master_message::Body as ToAgent;
 use proffer_proto::link::{self};
@@ -17,7 +17,8 @@ use crate::state::config::PlantedBug;
 use crate::state::slots::AgentSlot;
 use crate::state::step::Step;
 
-/// Returns an agent's total: its declared resources with the layout applied.
+/// Returns an agent's total resources: `declared`, with the matching parts replaced by `converted`, the reservations
+/// and volumes of the layout.
 pub(crate) fn compute_total(declared: &Resources, converted: &Resources) -> Resources {
     if let Some(rest) = declared.checked_sub(&converted.clone().to_declared()) {
         return rest + converted;
@@ -45,12 +46,13 @@ pub(crate) fn compute_total(declared: &Resources, converted: &Resources) -> Reso
     rest + applied
 }
 
-/// Returns the agent's layout after these conversions.
+/// Returns the agent's layout after these operations. Returns `None` if an operation consumes a reservation or volume
+/// that the layout lacks.
 pub(crate) fn apply_conversions(agent: &Agent, step: &Step<'_>, conversions: &[&Conversion]) -> Option<wire::Layout> {
-    let mut converted = agent.converted.clone();
+    let mut converted = agent.layout_resources.clone();
     let version = agent.layout.version + 1;
     let mut destroyed: Vec<_> = agent.layout.destroyed.clone();
-    destroyed.retain(|destroyed| destroyed.version > agent.applied);
+    destroyed.retain(|destroyed| destroyed.version > agent.applied_layout_version);
     if step.config.has_planted_bug(PlantedBug::VolumesDestroyed) {
         let all = converted
             .to_wire()
@@ -103,14 +105,14 @@ pub(crate) fn load_committed(cluster: &mut Cluster, step: &mut Step<'_>, slot: A
 impl Agent {
     pub(crate) fn set_layout(&mut self, layout: Option<&wire::Layout>) {
         self.layout = layout.cloned().unwrap_or_default();
-        self.converted = Resources::from_wire(&self.layout.resources).unwrap_or_default();
+        self.layout_resources = Resources::from_wire(&self.layout.resources).unwrap_or_default();
         self.recompute_total();
     }
 
     /// Recomputes the total from the declared resources and the layout.
     pub(crate) fn recompute_total(&mut self) {
         let declared = Resources::from_wire(&self.info.resources).unwrap_or_default();
-        self.total = compute_total(&declared.unallocate(), &self.converted);
+        self.total = compute_total(&declared.unallocate(), &self.layout_resources);
     }
 
     /// Returns true if the agent can create volumes and report the result.

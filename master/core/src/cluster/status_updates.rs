@@ -1,8 +1,9 @@
 //! Task status updates and their acknowledgements.
 //!
-//! An agent's update has a uuid and is retried until it is acknowledged. The master forwards both, but answers a retry
-//! itself if the scheduler has already acknowledged it. Updates that the master generates have no uuid and are sent
-//! once; a scheduler that misses one must reconcile.
+//! An agent's update has a uuid, and the agent retries it until it is acknowledged. The master forwards updates to the
+//! scheduler, and acknowledgements to the agent. If the agent retries an update that the scheduler has already
+//! acknowledged, the master acknowledges it itself. Updates that the master generates have no uuid and are sent once; a
+//! scheduler that misses one must reconcile.
 
 use proffer_proto::Rejection;
 use proffer_proto::link::master_message::Body as ToAgent;
@@ -24,13 +25,14 @@ use crate::state::{scheduler_events, send};
 
 const UUID_BYTES: usize = 16;
 
-/// Handles a status update, which is the head of the task's queue on the agent.
+/// Handles a status update. It is the task's oldest unacknowledged update on the agent, and also carries the task's
+/// latest state.
 pub(crate) fn status_update(cluster: &mut Cluster, step: &mut Step<'_>, agent: AgentSlot, update: link::StatusUpdate) {
     let Some(update) = orphans::consume_update(cluster, step, agent, update) else {
         return;
     };
     let Some(&framework) = cluster.framework_ids.get(&update.framework_id) else {
-        // The framework was removed or never existed, and the agent has missed that.
+        // The framework was removed or never existed, and the agent does not know that yet.
         return send::shut_down_framework(cluster, step, agent, &update.framework_id);
     };
     let latest = update.latest_state();
@@ -52,7 +54,8 @@ pub(crate) fn status_update(cluster: &mut Cluster, step: &mut Step<'_>, agent: A
     // Always forward a terminal update: only its acknowledgement completes the task.
     let non_terminal_uuid = status.uuid.as_ref().filter(|_| !status.state().is_terminal());
     let should_forward = match non_terminal_uuid.filter(|uuid| task.is_acknowledged(uuid)) {
-        // The acknowledgement is in flight to the agent, or was lost.
+        // The scheduler has already acknowledged this update. Its acknowledgement is in flight to the agent, or was
+        // lost.
         Some(uuid) => {
             if task.record.unacknowledged() == Some(uuid) {
                 task.record.acknowledge();

@@ -49,9 +49,9 @@ pub(crate) struct Agent {
     /// The reservations and volumes, as in the registry.
     pub(crate) layout: wire::Layout,
     /// The resources of the layout.
-    pub(crate) converted: Resources,
+    pub(crate) layout_resources: Resources,
     /// The layout version that the agent has applied. `failures` lists the volumes that failed.
-    pub(crate) applied: u64,
+    pub(crate) applied_layout_version: u64,
     pub(crate) failures: Vec<link::VolumeFailure>,
     /// The container usage from the agent's last pong.
     pub(crate) usage: Option<link::Usage>,

@@ -9,7 +9,7 @@ use proffer_proto::{link, registry as wire};
 
 use super::{registration, timeout};
 use crate::allocation;
-use crate::cluster::proposals::{Proposal, RETRY, propose};
+use crate::cluster::proposals::{Proposal, RETRY_DELAY, propose};
 use crate::cluster::{Cluster, executors, orphans, pending_accept, tasks};
 use crate::state::agent::{Agent, Phase};
 use crate::state::change_tracking::TrackedChange;
@@ -101,7 +101,9 @@ pub(crate) fn check_timeout(cluster: &mut Cluster, step: &mut Step<'_>, slot: Ag
     }
     let agent = &mut cluster.agents[slot];
     if agent.change_pending {
-        cluster.timers.set(Timer::AgentTimeout(slot), step.now.plus(RETRY));
+        cluster
+            .timers
+            .set(Timer::AgentTimeout(slot), step.now.plus(RETRY_DELAY));
         return;
     }
     agent.change_pending = true;

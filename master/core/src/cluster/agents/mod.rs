@@ -7,7 +7,8 @@
 //! any --MarkGone or RemoveAgent committed--> (removed)
 //! ```
 //!
-//! The task list in an agent's registration is authoritative.
+//! An agent is *attached* while it has an open stream to this master. *Recovered* means that a new leader knows the
+//! agent only from the registry. When an agent registers, its list of tasks overrides the master's.
 
 mod access_policy;
 mod certificates;
@@ -21,7 +22,7 @@ use proffer_proto::{Rejection, registry as wire, v1};
 
 use crate::allocation::{self, agent_usage, offers, quota};
 use crate::cluster::deferred::Deferred;
-use crate::cluster::proposals::{Proposal, RETRY, propose};
+use crate::cluster::proposals::{Proposal, RETRY_DELAY, propose};
 use crate::cluster::{Cluster, drain, operation_status};
 use crate::state::agent::{Agent, Phase};
 use crate::state::agent_info::SharedAgentInfo;
@@ -33,7 +34,7 @@ use crate::state::timers::Timer;
 
 pub(crate) use access_policy::send as send_access_policy;
 pub(crate) use disconnection::{check_timeout, on_disconnected, on_marked_unreachable, ping, reset_missed_pings};
-pub(crate) use registration::{Origin, Registration, close, on_admitted, register, resume_reregistration};
+pub(crate) use registration::{Peer, Registration, close, on_admitted, register, resume_reregistration};
 pub(crate) use removal::{mark_gone, on_marked_gone, on_unregistered, unregister};
 pub(crate) use timeout::ReregistrationCount;
 
@@ -62,7 +63,8 @@ pub(crate) fn recover(cluster: &mut Cluster, step: &mut Step<'_>) {
         agent.set_layout(stored.layout.as_ref());
         let slot = allocation::add_agent(cluster, agent);
         if is_recovered {
-            // Count the agent in the cluster total now, so that shares do not change with every reregistration.
+            // Count the agent in the cluster's total resources now, so that the fair shares of roles do not change with
+            // every reregistration.
             allocation::sync_agent(cluster, slot);
             agent_usage::refresh(cluster, slot);
             timeout::start_after_election(cluster, step, slot, recorded.get(id).copied());
@@ -85,7 +87,7 @@ pub(crate) fn set_disk_full(cluster: &mut Cluster, step: &mut Step<'_>, slot: Ag
     }
 }
 
-/// Handles a change of an attached agent's total resources.
+/// Handles a connected agent that reports new total resources.
 pub(crate) fn resize(
     cluster: &mut Cluster,
     step: &mut Step<'_>,
@@ -118,7 +120,8 @@ pub(crate) fn resize(
     propose(cluster, step, Body::UpdateAgent(change), Proposal::Resize(slot));
 }
 
-/// Applies a committed total. If the agent shrank, its offers are rescinded, because they may exceed it.
+/// Applies an agent's new total resources once they are committed. If the agent shrank, its offers are rescinded,
+/// because they may exceed the new total.
 pub(crate) fn on_resized(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
     let agent = &mut cluster.agents[slot];
     let old_total = agent.total.clone();
@@ -143,7 +146,9 @@ pub(crate) fn on_proposal_dropped(cluster: &mut Cluster, step: &mut Step<'_>, sl
     match cluster.agents[slot].phase {
         Phase::Attached(_) => allocation::reactivate_agent(cluster, slot),
         Phase::Recovered | Phase::Disconnected => {
-            cluster.timers.set(Timer::AgentTimeout(slot), step.now.plus(RETRY));
+            cluster
+                .timers
+                .set(Timer::AgentTimeout(slot), step.now.plus(RETRY_DELAY));
         }
         Phase::Unreachable { .. } => {}
     }

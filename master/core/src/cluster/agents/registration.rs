@@ -24,7 +24,7 @@ const PROTOCOL: u32 = 1;
 
 /// The remote end of an agent's stream.
 #[derive(Debug, Default)]
-pub(crate) struct Origin {
+pub(crate) struct Peer {
     /// The address as `ip:port`, for display.
     pub(crate) address: String,
     /// The id of the client certificate.
@@ -35,16 +35,16 @@ pub(crate) struct Origin {
 pub(crate) struct Registration {
     pub(crate) connection: ConnectionId,
     pub(super) register: link::Register,
-    pub(super) from: Origin,
+    pub(super) from: Peer,
 }
 
-/// Handles the first message of a link stream.
+/// Handles `Register`, the first message on an agent's stream.
 pub(crate) fn register(
     cluster: &mut Cluster,
     step: &mut Step<'_>,
     connection: ConnectionId,
     mut register: link::Register,
-    from: Origin,
+    from: Peer,
 ) {
     if let Some(stored) = cluster.connections.get(&connection) {
         // A second Register on one stream violates the protocol, so the stream is closed.
@@ -98,6 +98,8 @@ pub(super) fn check_declared_resources(resources: &[v1::Resource]) -> Result<(),
     Err(Rejection::new("", problem, accepted))
 }
 
+/// Rejects a registration and closes the stream. `gone` tells the agent that its id is no longer valid, so it must kill
+/// its tasks.
 pub(super) fn reject(
     cluster: &mut Cluster,
     step: &mut Step<'_>,
@@ -113,14 +115,14 @@ pub(super) fn reject(
     close(cluster, step, connection);
 }
 
-/// Closes a stream that has no attached agent.
+/// Closes an agent's stream. The caller must already have detached the agent, if the stream had one.
 pub(crate) fn close(cluster: &mut Cluster, step: &mut Step<'_>, connection: ConnectionId) {
     if cluster.connections.remove(&connection).is_some() {
         step.effects.push(Effect::CloseAgent { connection });
     }
 }
 
-/// Handles a registration as a new, known or gone agent.
+/// Continues a valid registration, depending on whether the agent is new, known, or marked gone.
 pub(super) fn dispatch(cluster: &mut Cluster, step: &mut Step<'_>, mut registration: Box<Registration>) {
     let connection = registration.connection;
     if !cluster.connections.contains_key(&connection) {

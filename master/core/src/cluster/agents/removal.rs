@@ -19,7 +19,8 @@ use crate::state::step::Step;
 use crate::state::timers::Timer;
 use crate::state::{scheduler_events, send};
 
-/// Proposes to mark an agent gone, for MARK_AGENT_GONE or at the end of a drain with `mark_gone`.
+/// Proposes to mark an agent gone. `request` is the operator's MARK_AGENT_GONE call. It is `None` at the end of a drain
+/// with `mark_gone`, and for maintenance.
 pub(crate) fn mark_gone(cluster: &mut Cluster, step: &mut Step<'_>, id: &v1::AgentId, request: Option<RequestId>) {
     let slot = match super::find(cluster, id) {
         Ok(slot) => slot,
@@ -68,7 +69,7 @@ pub(crate) fn on_marked_gone(cluster: &mut Cluster, step: &mut Step<'_>, slot: A
     proposals::evict_excess(cluster, step);
 }
 
-/// Handles an attached agent's graceful shutdown.
+/// Handles a connected agent that announces its graceful shutdown.
 pub(crate) fn unregister(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, connection: ConnectionId) {
     if cluster.agents[slot].change_pending {
         cluster.agent_queues.push(slot, Deferred::Unregister(connection));

@@ -1,20 +1,20 @@
-//! Agent timeouts: when a disconnected agent is marked unreachable.
+//! Agent timeouts, after which a disconnected agent is marked unreachable.
 //!
 //! | situation | timeout |
 //! |---|---|
 //! | The agent disconnected from this leader | `agent_timeout` |
-//! | It is missing since the election, and half of the agents are back | `agent_timeout`, from when they were back |
-//! | It is missing since the election, like most agents | `agent_reregister_timeout`, since a network fault is likelier |
+//! | The agent is missing since the election, and at least half of the agents have reregistered | `agent_timeout`, counted from the time when half had reregistered |
+//! | The agent is missing since the election, and so are most agents | the longer `agent_reregister_timeout`, because a network fault is the likely cause |
 //!
-//! A disconnection is recorded as an `agent-away` event. Events are replicated, so the next leader can deduct the
-//! elapsed time.
+//! A disconnection is recorded as an `agent-away` event. Events are replicated, so the next leader can subtract the
+//! time that has already passed from the timeout.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use proffer_proto::v1::AgentId;
 
-use crate::cluster::{Cluster, RECONNECT, event_recording, proposals};
+use crate::cluster::{Cluster, RECONNECT_GRACE, event_recording, proposals};
 use crate::state::agent::{Agent, Phase};
 use crate::state::slots::AgentSlot;
 use crate::state::step::Step;
@@ -28,12 +28,13 @@ pub(crate) struct ReregistrationCount {
     expected: usize,
     attached: usize,
     /// The time since which at least half of the expected agents are attached.
-    half_since: Option<Timestamp>,
+    half_attached_since: Option<Timestamp>,
 }
 
-/// The shortest disconnection that gets an event. Also the minimum time that an agent has after an election.
+/// Returns how long an agent must be disconnected before an `agent-away` event is recorded. After an election, an agent
+/// also gets at least this long to reregister.
 fn min_absence(step: &Step<'_>) -> Duration {
-    step.config.ping_interval.min(RECONNECT)
+    step.config.ping_interval.min(RECONNECT_GRACE)
 }
 
 /// Returns the agents that disconnected under earlier leaders, and when.
@@ -58,7 +59,8 @@ pub(super) fn start_after_election(
     recorded: Option<Timestamp>,
 ) {
     cluster.reregistration.expected += 1;
-    // An older record predates an outage of the masters, or comes from a wrong clock.
+    // Ignore a disconnection that is older than the timeout. Either the masters were down meanwhile, or the time came
+    // from a wrong clock.
     let since = recorded.filter(|since| step.now.since(*since) < step.config.agent_reregister_timeout);
     let agent = &mut cluster.agents[slot];
     agent.disconnected_since = since.map_or(step.now, |since| since.min(step.now));
@@ -80,8 +82,8 @@ pub(super) fn on_attached(cluster: &mut Cluster, step: &mut Step<'_>, slot: Agen
     }
     let reregistration = &mut cluster.reregistration;
     reregistration.attached += 1;
-    if reregistration.half_since.is_none() && reregistration.attached * 2 >= reregistration.expected {
-        reregistration.half_since = Some(step.now);
+    if reregistration.half_attached_since.is_none() && reregistration.attached * 2 >= reregistration.expected {
+        reregistration.half_attached_since = Some(step.now);
         for slot in cluster.agents.keys_where(|agent| agent.phase == Phase::Recovered) {
             schedule(cluster, step, slot);
         }
@@ -93,7 +95,7 @@ pub(super) fn on_detached(cluster: &mut Cluster) {
     let reregistration = &mut cluster.reregistration;
     reregistration.attached -= 1;
     if reregistration.attached * 2 < reregistration.expected {
-        reregistration.half_since = None;
+        reregistration.half_attached_since = None;
     }
 }
 
@@ -116,7 +118,7 @@ pub(super) fn expire(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot
     }
     if !agent.disconnection_recorded && (is_expired || agent.disconnected_since.plus(min_absence(step)) <= step.now) {
         cluster.agents[slot].disconnection_recorded = true;
-        // Otherwise the event `agent-unreachable` follows in this step.
+        // If the agent has already timed out, skip this event: `agent-unreachable` is recorded instead.
         if !is_expired {
             let event = event_recording::agent_event(cluster, step, slot, "agent-away", "");
             proposals::record_event(cluster, step, event);
@@ -132,8 +134,8 @@ fn deadline(cluster: &Cluster, step: &Step<'_>, agent: &Agent) -> Timestamp {
         let elapsed = cluster.elected.since(agent.disconnected_since);
         let remaining = |timeout: Duration| timeout.saturating_sub(elapsed).max(timeout.min(min_absence(step)));
         let latest = cluster.elected.plus(remaining(config.agent_reregister_timeout));
-        let half_since = cluster.reregistration.half_since;
-        half_since.map_or(latest, |since| latest.min(since.plus(remaining(config.agent_timeout))))
+        let half_attached_since = cluster.reregistration.half_attached_since;
+        half_attached_since.map_or(latest, |since| latest.min(since.plus(remaining(config.agent_timeout))))
     } else {
         agent.disconnected_since.plus(config.agent_timeout)
     };

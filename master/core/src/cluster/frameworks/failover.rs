@@ -1,12 +1,13 @@
-//! Framework failover: disconnection, and the replicated deadline for resubscribing.
+//! Framework failover: when a scheduler disconnects, the framework gets a deadline for subscribing again. The deadline
+//! is stored in the registry, and the framework is removed when it passes.
 
 use proffer_proto::registry as wire;
 use proffer_proto::registry::change::Body;
 
 use super::{StreamState, removal};
 use crate::allocation::{self, framework_roles};
-use crate::cluster::proposals::{Proposal, RETRY, Removal, propose};
-use crate::cluster::{Cluster, RECONNECT};
+use crate::cluster::proposals::{Proposal, RETRY_DELAY, Removal, propose};
+use crate::cluster::{Cluster, RECONNECT_GRACE};
 use crate::state::change_tracking::TrackedChange;
 use crate::state::config::PlantedBug;
 use crate::state::framework::Phase;
@@ -52,16 +53,16 @@ pub(super) fn start_timeout(cluster: &mut Cluster, step: &mut Step<'_>, slot: Fr
     }
 }
 
-/// Starts a recovered framework's failover timeout after an election. A framework that was already disconnected keeps
-/// its deadline.
+/// Starts a framework's failover timeout after an election. A framework that was already disconnected before the
+/// election keeps its deadline.
 pub(super) fn start_after_election(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot) {
     let resubscribe = step.config.framework_resubscribe_timeout;
     let latest = step
         .now
         .plus(cluster.frameworks[slot].failover_timeout().max(resubscribe));
-    // A past deadline fell into an outage of the masters, or comes from a wrong clock.
+    // Ignore a deadline that has passed. Either it passed while the masters were down, or it came from a wrong clock.
     let previous = stored_deadline(cluster, step, slot).filter(|deadline| *deadline > step.now);
-    let earliest = step.now.plus(resubscribe.min(RECONNECT));
+    let earliest = step.now.plus(resubscribe.min(RECONNECT_GRACE));
     let deadline = previous.map_or(latest, |deadline| deadline.clamp(earliest, latest));
     propose_deadline(cluster, step, slot, deadline);
 }
@@ -103,13 +104,15 @@ pub(crate) fn check_timeout(cluster: &mut Cluster, step: &mut Step<'_>, slot: Fr
         return;
     }
     if framework.change_pending {
-        cluster.timers.set(Timer::FrameworkTimeout(slot), step.now.plus(RETRY));
+        cluster
+            .timers
+            .set(Timer::FrameworkTimeout(slot), step.now.plus(RETRY_DELAY));
         return;
     }
     let recovered = framework.phase == Phase::Disconnected { recovered: true };
     let deadline = stored_deadline(cluster, step, slot);
     if recovered && deadline.is_none_or(|deadline| deadline < cluster.elected) {
-        // The deadline proposed at the election was dropped.
+        // The deadline that was proposed after the election failed to commit, so propose it again.
         return start_after_election(cluster, step, slot);
     }
     match deadline.map(|deadline| deadline.max(cluster.timeouts_resume_at)) {

@@ -12,10 +12,10 @@ use crate::state::framework::has_capability;
 
 /// The size limit of an encoded `FrameworkInfo`. The registry stores it, and every launch sends it to an agent.
 const INFO_BYTES_MAX: usize = 512 << 10;
-/// `LOGIN_NAME_MAX` of Linux. Every task's record repeats the user.
+/// The limit for the user name, `LOGIN_NAME_MAX` of Linux. The master stores a copy of the name with every task.
 const USER_BYTES_MAX: usize = 256;
-/// The limit for regular expressions in the offer constraints of all roles. Each may compile to thousands of times its
-/// length.
+/// The maximum number of regular expressions in the offer constraints of all roles. Each may compile to thousands of
+/// times its length.
 const REGEXES_MAX: usize = 256;
 const REGEX_BYTES_MAX: usize = 8 << 10;
 
@@ -111,8 +111,9 @@ fn check_info(info: &v1::FrameworkInfo) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// Keeps the immutable fields from the first subscription. Rejecting a scheduler that sends other values would lock the
-/// framework out and eventually kill its tasks.
+/// Overwrites the immutable fields in `new` with those of the first subscription. The master does this instead of
+/// rejecting a scheduler that sends other values, because a rejection would lock the framework out and eventually kill
+/// its tasks.
 pub(super) fn keep_immutable_fields(old: &v1::FrameworkInfo, new: &mut v1::FrameworkInfo) {
     new.user.clone_from(&old.user);
     new.checkpoint = old.checkpoint;

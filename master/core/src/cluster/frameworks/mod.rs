@@ -5,8 +5,6 @@
 //! Connected --stream ends, FrameworkDisconnected committed--> Disconnected --deadline, RemoveFramework committed--> (completed)
 //! any --teardown, RemoveFramework committed--> (completed)
 //! ```
-//!
-//! The allocator has one framework role for each role of a framework.
 
 mod failover;
 mod framework_info;
@@ -19,7 +17,7 @@ use proffer_proto::{Rejection, v1};
 use crate::allocation::offer_preferences::SubscriptionOptions;
 use crate::allocation::{self, framework_roles};
 use crate::cluster::Cluster;
-use crate::cluster::proposals::{RETRY, Removal};
+use crate::cluster::proposals::{RETRY_DELAY, Removal};
 use crate::state::framework::Framework;
 use crate::state::input::{RequestId, StreamId};
 use crate::state::slots::FrameworkSlot;
@@ -33,11 +31,11 @@ pub(crate) use removal::{on_removed, remove};
 pub(crate) use subscription::{Subscription, on_registered, on_resubscribed, subscribe};
 pub(crate) use update::{Update, on_updated, update};
 
-const ID_ACCEPTED: &str = "the id of a framework that has not been removed; subscribe without an id to get a new one";
+const VALID_ID_HINT: &str = "the id of a framework that has not been removed; subscribe without an id to get a new one";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StreamState {
-    /// SUBSCRIBE has no response yet. `ended` is true if the stream has already closed.
+    /// The SUBSCRIBE has no response yet. `ended` is true if the scheduler has already closed the stream.
     Opening {
         ended: bool,
     },
@@ -85,13 +83,13 @@ pub(crate) fn find(cluster: &Cluster, step: &Step<'_>, id: &v1::FrameworkId) -> 
         return Err(unknown_framework(id));
     }
     let problem = format!("is {:?}: Framework has been removed", id.value);
-    Err(Rejection::new("framework_id", problem, ID_ACCEPTED))
+    Err(Rejection::new("framework_id", problem, VALID_ID_HINT))
 }
 
 /// Returns the rejection for an id that is unknown, or hidden from the caller.
 pub(crate) fn unknown_framework(id: &v1::FrameworkId) -> Rejection {
     let problem = format!("is {:?}, which is not a framework of this cluster", id.value);
-    Rejection::new("framework_id", problem, ID_ACCEPTED)
+    Rejection::new("framework_id", problem, VALID_ID_HINT)
 }
 
 /// Backpressure: pauses or resumes the offers of a scheduler that lags behind its stream, since new launches would add
@@ -141,7 +139,9 @@ fn run_queue(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot) {
 pub(crate) fn on_proposal_dropped(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot) {
     cluster.frameworks[slot].removing = false;
     if cluster.frameworks[slot].stream().is_none() {
-        cluster.timers.set(Timer::FrameworkTimeout(slot), step.now.plus(RETRY));
+        cluster
+            .timers
+            .set(Timer::FrameworkTimeout(slot), step.now.plus(RETRY_DELAY));
     }
     framework_roles::update_active(cluster, slot);
     run_queue(cluster, step, slot);

@@ -59,7 +59,7 @@ pub(crate) fn on_removed(cluster: &mut Cluster, step: &mut Step<'_>, slot: Frame
     for agent in agents {
         send::shut_down_framework(cluster, step, agent, &cluster.frameworks[slot].id.clone());
     }
-    parked_resources::disown(cluster, slot);
+    parked_resources::detach_framework(cluster, slot);
     gangs::forget_framework(cluster, slot);
     tasks::orphan_all(cluster, slot);
     executors::detach_framework(cluster, slot);

@@ -110,7 +110,8 @@ pub(super) fn dispatch(cluster: &mut Cluster, step: &mut Step<'_>, mut subscript
             return step.effects.answer(subscription.request, Answer::Removed(rejection));
         }
         Err(unknown) if subscription.dialect == Dialect::Mesos => {
-            // The id comes from another cluster, or from the framework's configuration.
+            // A Mesos scheduler may subscribe with an id that this cluster does not know, from another cluster or from
+            // its configuration. Register it under that id.
             return match ids::check_chosen(&id.value, "framework_id.value") {
                 Ok(()) if is_claimed_by_another(cluster, &subscription.info) => {
                     reject(cluster, step, &subscription, unknown)
