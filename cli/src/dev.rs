@@ -18,7 +18,7 @@ use crate::local::{AgentOptions, ClusterOptions, LocalCluster, program_for_all};
 use crate::preflight;
 use schedulers::Schedulers;
 
-/// Directory that tasks may write to besides their sandboxes, because sinks of streaming jobs are often there.
+/// A directory that tasks may write to besides their sandboxes, because streaming jobs often write their results there.
 const WRITABLE: &str = "/var/tmp";
 /// Default user of the schedulers' tasks, because agents reject root tasks.
 const TASK_USER: &str = "nobody";
@@ -106,7 +106,7 @@ pub(crate) async fn run(args: &DevArgs) -> Result<(), Failure> {
         eprintln!("  token   {} (for curl and other programs)", token.display());
     }
     let masters = cluster.masters().to_string();
-    // Without the variable, commands would go to the cluster of the current context.
+    // If the user has logged in to another cluster, commands would go there unless they name this one.
     let has_context = Contexts::load().is_ok_and(|all| all.current().is_some_and(|current| current.name != LOCAL));
     let mut flag = String::new();
     if masters != DEFAULT_MASTER || has_context {

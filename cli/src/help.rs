@@ -27,7 +27,7 @@ pub(crate) fn grouped(command: Command) -> Command {
     for (title, names) in GROUPS {
         template += &format!("\n{header}{title}:{header:#}\n");
         for name in names.split(' ') {
-            // A build without a feature lacks its commands.
+            // A command does not exist if its cargo feature is off.
             let Some(about) = command.find_subcommand(name).and_then(Command::get_about) else {
                 continue;
             };

@@ -62,7 +62,8 @@ pub(crate) fn yes_or_no(value: bool) -> &'static str {
     if value { "yes" } else { "no" }
 }
 
-/// A field that is a string in `-o json`, for compatibility, and typed in `jsonl` and `yaml`. New fields do not need it.
+/// An output field with two forms: a string for tables and `-o json`, and a typed value for `jsonl` and `yaml`. The
+/// string keeps `-o json` compatible with earlier releases, so new fields do not need this type.
 ///
 /// It is an enum so that it serializes with a tag, which [`resolve`] looks for.
 #[derive(Debug, Clone, Serialize)]
@@ -77,7 +78,7 @@ impl<T> Dual<T> {
     }
 }
 
-/// An absent value is null when typed, and otherwise the empty string.
+/// An absent value is null in the typed form, and empty in the string form.
 impl<T: fmt::Display> From<Option<T>> for Dual<Option<T>> {
     fn from(value: Option<T>) -> Self {
         let text = value.as_ref().map(T::to_string).unwrap_or_default();
@@ -106,7 +107,8 @@ pub(crate) fn print<R: Row>(format: Format, rows: &[R]) -> io::Result<()> {
     }
 }
 
-/// Prints one value. `jsonl` has a line for each item of a list; `table` is JSON, as the value has no table.
+/// Prints one value. In `jsonl`, each item of a list gets a line. The format `table` prints JSON, because an arbitrary
+/// value has no columns.
 pub(crate) fn document(format: Format, value: &impl Serialize) -> io::Result<()> {
     text(&encode(format, value)?)
 }

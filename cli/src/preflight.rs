@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 /// An unmet requirement.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnmetRequirement {
-    pub what: String,
+    pub description: String,
     pub remedy: String,
 }
 
-/// The controllers without which an agent cannot isolate.
+/// The cgroup controllers that an agent needs to isolate containers.
 const CONTROLLERS: [&str; 3] = ["cpu", "memory", "pids"];
 
 /// Checks the user id and the cgroup mounts.
@@ -17,7 +17,7 @@ pub fn check() -> Vec<UnmetRequirement> {
     let mut missing = Vec::new();
     if !rustix::process::geteuid().is_root() {
         missing.push(UnmetRequirement {
-            what: format!(
+            description: format!(
                 "root: this process runs as user id {}",
                 rustix::process::geteuid().as_raw()
             ),
@@ -49,7 +49,7 @@ fn check_cgroups(mounts: &str, controllers_of: impl Fn(&Path) -> String) -> Vec<
     let mut missing = Vec::new();
     match unified {
         None => missing.push(UnmetRequirement {
-            what: "the cgroup v2 tree is not mounted".to_owned(),
+            description: "the cgroup v2 tree is not mounted".to_owned(),
             remedy: "mount it: mkdir -p /sys/fs/cgroup/unified && mount -t cgroup2 none /sys/fs/cgroup/unified \
                      (in a Docker container: run with --privileged --cgroupns=host)"
                 .to_owned(),
@@ -59,7 +59,7 @@ fn check_cgroups(mounts: &str, controllers_of: impl Fn(&Path) -> String) -> Vec<
     for controller in CONTROLLERS {
         if !found.iter().any(|name| name == controller) {
             missing.push(UnmetRequirement {
-                what: format!("the cgroup controller `{controller}` is neither in a v1 hierarchy nor in the v2 tree"),
+                description: format!("the cgroup controller `{controller}` is neither in a v1 hierarchy nor in the v2 tree"),
                 remedy: format!(
                     "boot with the controller enabled (for memory on some boards: cgroup_enable=memory), or delegate it: \
                      echo +{controller} > cgroup.subtree_control of the parent"
@@ -74,7 +74,7 @@ fn check_cgroups(mounts: &str, controllers_of: impl Fn(&Path) -> String) -> Vec<
 pub fn describe(missing: &[UnmetRequirement]) -> String {
     missing
         .iter()
-        .map(|item| format!("\n  missing: {}\n  how to get it: {}", item.what, item.remedy))
+        .map(|item| format!("\n  missing: {}\n  how to get it: {}", item.description, item.remedy))
         .collect()
 }
 
@@ -105,7 +105,7 @@ mod tests {
     fn unmet_requirements_are_reported_with_remedies() {
         let missing = check_cgroups("cgroup2 /sys/fs/cgroup cgroup2 rw 0 0\n", |_| "cpu pids".to_owned());
         assert_eq!(missing.len(), 1);
-        assert!(missing[0].what.contains("`memory`"), "{missing:?}");
+        assert!(missing[0].description.contains("`memory`"), "{missing:?}");
         assert_eq!(check_cgroups("", |_| String::new()).len(), 4);
     }
 }

@@ -1,5 +1,5 @@
-//! Rewrites commands that messages suggest, so that they reach the same cluster and scheduler as the command that was
-//! run.
+//! Messages often suggest a command to run next. This module adds the user's own `--master`, `--context` and scheduler
+//! flags to such a command, so that it reaches the same cluster and scheduler.
 
 use std::sync::OnceLock;
 
@@ -9,10 +9,12 @@ use proffer_proto::permissions::shell_word;
 
 use crate::cluster_selection::GLOBAL_CONTEXT;
 
-/// Precedes a command that is meant for an administrator. Released masters and agents send this wording in their rejections.
+/// In a message, this text precedes a command that is meant for an administrator. Masters and agents of earlier
+/// releases send this wording too.
 const FOR_ADMINISTRATOR: &str = "administrator can run ";
 
-/// The flags of this process. Variables need no repeating, because the shell still has them.
+/// The flags of this process. Environment variables need not be added to a suggestion, because the user's shell still
+/// has them.
 static FLAGS: OnceLock<Flags> = OnceLock::new();
 
 #[derive(Debug)]
@@ -108,7 +110,8 @@ impl Flags {
             let Some((line, after)) = quoted.split_once(&before[start..]) else {
                 break;
             };
-            // A command for an administrator stays unchanged, because an administrator has other contexts.
+            // A command for an administrator stays unchanged, because the user's flags, such as a context name, would
+            // not work for someone else.
             let is_for_administrator = before[..start].ends_with(FOR_ADMINISTRATOR);
             adapted += before;
             adapted += &if is_for_administrator {

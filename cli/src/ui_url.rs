@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-/// Returns the URL of a master's web UI. With a code, opening it logs the browser in.
+/// Returns the URL of a master's web UI. With a login code, opening the URL also logs the browser in.
 pub(crate) fn address(master: &str, code: Option<&str>) -> String {
     let Some(code) = code else {
         return format!("http://{master}/ui/");

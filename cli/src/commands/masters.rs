@@ -94,7 +94,7 @@ struct MasterRow {
     role: &'static str,
     leads: bool,
     version: String,
-    /// The highest feature level of the replicated state that the master supports.
+    /// The format level of the registry (the replicated state) that the master supports.
     level: u32,
     /// This field and the next two are the replication status. They are `None` unless the leader answered.
     reachable: Option<bool>,

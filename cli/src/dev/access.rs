@@ -10,9 +10,9 @@ use crate::exit::Failure;
 const ALL: &str = "all";
 const ROOT: &str = "root";
 
-/// Creates a principal for each name and returns the tokens. Their tasks run as `user` by default; with `None` they may
-/// also run as root. The tokens are empty if the cluster does not require authentication, such as one created by an
-/// older version.
+/// Creates a principal for each scheduler name, and returns the tokens. The schedulers' tasks run as `user` by default;
+/// with `None` they may also run as root. The tokens are empty if the cluster does not require authentication (it is
+/// not `closed`), as in one created by an older version.
 pub(super) async fn tokens(masters: &Masters, names: &[&str], user: Option<&str>) -> Result<Vec<String>, Failure> {
     let failed = |error| Failure::failed(format!("cannot issue tokens for the schedulers: {error}"));
     let mut access = AccessClient::new(masters.clone());
@@ -38,7 +38,7 @@ fn grants(user: Option<&str>) -> Grants {
             right: Right::Run.into(),
             roles: all(),
         }],
-        // The first is the default.
+        // The first user in the list is the default.
         users: vec![user.unwrap_or(ROOT).to_owned(), ALL.to_owned()],
         namespaces: all(),
     }

@@ -21,7 +21,7 @@ const READY_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a process may take to shut down before it is killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 /// The variable that passes the browser login code to the masters.
-const PAGE_CODE: &str = "PROFFER_MASTER_PAGE_CODE";
+const LOGIN_CODE_VARIABLE: &str = "PROFFER_MASTER_PAGE_CODE";
 
 #[derive(Debug, Clone)]
 pub struct ClusterOptions {
@@ -38,7 +38,7 @@ pub struct ClusterOptions {
     pub agents: Vec<AgentOptions>,
     /// Environment variables of all processes.
     pub environment: Vec<(String, String)>,
-    /// If true, several masters get a shared cluster key. Older versions need none.
+    /// If true, a group of several masters is given a shared cluster key. Masters of older releases need none.
     pub has_key: bool,
     /// If true, each process has its own process group, so that Ctrl-C reaches only this process, which then stops them
     /// in order.
@@ -67,8 +67,8 @@ pub struct LocalCluster {
     masters: Vec<LocalProcess>,
     /// The agents' join token; `None` for older masters, which have no cluster key.
     join_token: Option<String>,
-    /// The code that logs a browser in.
-    page_code: String,
+    /// The random code that a URL of the web UI carries to log a browser in.
+    login_code: String,
     /// Held for the cluster's lifetime, so that a restarted master or agent finds its port free.
     ports: Vec<ReservedPort>,
     master_addresses: Vec<String>,
@@ -87,18 +87,19 @@ impl LocalCluster {
         let ports = ReservedPort::consecutive(&options.master_listen, options.masters)?;
         let master_addresses: Vec<String> = ports.iter().map(|port| port.address.to_string()).collect();
         share_key(&options)?;
-        let page_code: String = random::<16>().iter().map(|byte| format!("{byte:02x}")).collect();
+        let login_code: String = random::<16>().iter().map(|byte| format!("{byte:02x}")).collect();
         let mut masters = Vec::new();
         for index in 0..options.masters {
             let mut spec = master_spec(&options, index, &master_addresses);
-            spec.environment.push((PAGE_CODE.to_owned(), page_code.clone()));
+            spec.environment
+                .push((LOGIN_CODE_VARIABLE.to_owned(), login_code.clone()));
             masters.push(options.start(spec)?);
         }
         let mut cluster = LocalCluster {
             options,
             masters,
             join_token: None,
-            page_code,
+            login_code,
             ports,
             master_addresses,
             agents: Vec::new(),
@@ -137,7 +138,7 @@ impl LocalCluster {
 
     /// Returns a URL that opens a master's web UI and logs the browser in. It is valid while that master runs.
     pub fn pages(&self, index: usize) -> String {
-        ui_url::address(&self.master_addresses[index], Some(&self.page_code))
+        ui_url::address(&self.master_addresses[index], Some(&self.login_code))
     }
 
     /// Returns the address list for clients.

@@ -60,7 +60,8 @@ pub fn pack(program: &Path, layout: &Path) -> io::Result<u64> {
 
 /// Returns a program's shared libraries and loader; none for a static program.
 fn libraries(program: &Path) -> io::Result<BTreeSet<PathBuf>> {
-    // The loader lists them without running the program. A static program just prints its version.
+    // With this variable, the dynamic loader lists the libraries and does not run the program. A static program ignores
+    // it, and only prints its version.
     let output = Command::new(program)
         .arg("--version")
         .env("LD_TRACE_LOADED_OBJECTS", "1")

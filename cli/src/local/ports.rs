@@ -9,8 +9,8 @@ use super::process::LocalError;
 
 /// A port that is bound but not listened on.
 ///
-/// With SO_REUSEADDR, which the standard library's listeners set, Linux lets another socket bind and listen on it, but
-/// never assigns it as an ephemeral port. So it stays reserved while the listening process restarts.
+/// The socket sets SO_REUSEADDR, as the standard library's listeners do. Linux then lets another process bind the port
+/// and listen on it, but never assigns it as an ephemeral port. So the port stays reserved while that process restarts.
 #[derive(Debug)]
 pub(crate) struct ReservedPort {
     pub(super) address: SocketAddr,

@@ -77,7 +77,8 @@ pub struct ProcessSpec {
     /// The process's name in the cluster, for example `agent-1`.
     pub name: String,
     pub program: PathBuf,
-    /// Its arguments, without the address file.
+    /// The arguments, without `--address-file`, which is added at each start. The process writes its address to that
+    /// file once it serves.
     pub args: Vec<String>,
     pub environment: Vec<(String, String)>,
     /// The directory for its state, log and address file.
@@ -105,7 +106,7 @@ impl LocalProcess {
     }
 
     pub(super) fn start_in(spec: ProcessSpec, own_process_group: bool) -> Result<Self, LocalError> {
-        // Tasks pass through it to their sandboxes.
+        // The directory must be public, because the sandboxes of tasks are below it.
         modes::create_directory(&spec.directory, modes::PUBLIC_DIRECTORY)
             .map_err(LocalError::file("create", &spec.directory))?;
         let mut process = LocalProcess {

@@ -1,6 +1,7 @@
 //! A YAML emitter whose output means the same in YAML 1.1 and 1.2.
 //!
-//! `serde_yaml_ng` quotes by the rules of 1.2, so PyYAML would read its `no` as false and its `12:30` as 750.
+//! `serde_yaml_ng` quotes strings by the rules of YAML 1.2. A YAML 1.1 parser such as PyYAML would then read the
+//! unquoted string `no` as false, and `12:30` as 750.
 
 use serde_yaml_ng::Value;
 
@@ -51,7 +52,8 @@ fn scalar(value: &Value) -> String {
         Value::Number(number) => match number.as_f64().filter(|_| number.is_f64()) {
             None => number.to_string(),
             Some(float) if !float.is_finite() => "null".to_owned(),
-            // A float of YAML 1.1 has a dot. Rust prints no exponent.
+            // YAML 1.1 reads a number as a float only if it has a dot. Rust never prints an exponent, so appending `.0`
+            // is safe.
             Some(float) if float.fract() == 0.0 => format!("{float}.0"),
             Some(float) => float.to_string(),
         },

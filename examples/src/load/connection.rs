@@ -1,6 +1,8 @@
-//! The keep-alive connections of one load driver, one for each endpoint.
+//! The keep-alive connections of one driver, which is a task of the load generator that sends one request at a time. A
+//! driver has at most one connection to each endpoint.
 //!
-//! A pooling client would not do: it resends requests, and does not report whether a failed one was written.
+//! The pooling client of `proffer_http` does not fit: it resends requests, and does not report whether a failed request
+//! was written.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -14,7 +16,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use super::Target;
+use super::RequestKind;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -59,17 +61,23 @@ impl Connections {
     }
 
     /// Sends one request to the next endpoint.
-    pub(super) async fn send(&mut self, target: &Target, number: u64, id: &str, limit: Duration) -> Outcome {
-        let Some(endpoint) = self.pick() else {
+    pub(super) async fn send(
+        &mut self,
+        kind: &RequestKind,
+        number: u64,
+        id: &str,
+        response_timeout: Duration,
+    ) -> Outcome {
+        let Some(endpoint) = self.next_endpoint() else {
             return Outcome::NotSent;
         };
-        let Ok(request) = target.request(number, id, &endpoint) else {
+        let Ok(request) = kind.request(number, id, &endpoint) else {
             return Outcome::NotSent;
         };
-        let Some(mut connection) = self.connected(&endpoint).await else {
+        let Some(mut connection) = self.take_connection(&endpoint).await else {
             return Outcome::NotSent;
         };
-        match timeout(limit, exchange(&mut connection.requests, request)).await {
+        match timeout(response_timeout, exchange(&mut connection.requests, request)).await {
             Ok(outcome) => {
                 if let Outcome::Answered(_) = outcome {
                     self.open.insert(endpoint, connection);
@@ -80,7 +88,7 @@ impl Connections {
         }
     }
 
-    fn pick(&mut self) -> Option<String> {
+    fn next_endpoint(&mut self) -> Option<String> {
         let endpoints = self.endpoints.borrow_and_update();
         self.open.retain(|endpoint, _| endpoints.contains(endpoint));
         self.cursor = self.cursor.wrapping_add(1);
@@ -88,7 +96,7 @@ impl Connections {
     }
 
     /// Takes the open connection to an endpoint, or opens one.
-    async fn connected(&mut self, endpoint: &str) -> Option<Connection> {
+    async fn take_connection(&mut self, endpoint: &str) -> Option<Connection> {
         if let Some(mut connection) = self.open.remove(endpoint)
             && connection.requests.ready().await.is_ok()
         {

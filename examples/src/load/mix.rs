@@ -6,14 +6,14 @@ use hyper::{Method, Request, header};
 
 /// One kind of request.
 #[derive(Clone, Copy, Debug)]
-pub struct Target {
+pub struct RequestKind {
     /// The pattern under which the web server logs it.
     pub route: &'static str,
     /// Builds the request from its sequence number.
     build: fn(u64) -> (Method, String, Bytes),
 }
 
-impl Target {
+impl RequestKind {
     /// `GET /`.
     pub const HOME: Self = Self {
         route: "/",
@@ -58,7 +58,12 @@ impl Target {
 }
 
 /// Returns a mix of mostly item requests, some orders, and a few slow requests.
-pub fn default_mix() -> Vec<Target> {
-    let (home, item, order, slow) = (Target::HOME, Target::ITEM, Target::ORDER, Target::SLOW);
+pub fn default_mix() -> Vec<RequestKind> {
+    let (home, item, order, slow) = (
+        RequestKind::HOME,
+        RequestKind::ITEM,
+        RequestKind::ORDER,
+        RequestKind::SLOW,
+    );
     vec![item, item, order, item, home, item, item, order, item, slow]
 }

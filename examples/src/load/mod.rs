@@ -1,9 +1,10 @@
-//! A bounded HTTP load driver over keep-alive connections and a changing set of endpoints.
+//! An HTTP load generator. A load is one run of it, in which several drivers send requests concurrently, over
+//! keep-alive connections to a changing set of endpoints.
 //!
-//! Every request carries an `x-request-id` of its own, `<prefix>-<number>`. A request ends in one of two ways:
-//! *answered*, when its whole response arrived, or *ambiguous*, when the connection died after the request had been
-//! handed to it: the server may or may not have seen it. [`Report::compare`] settles the ambiguous ones against the ids
-//! found in the servers' access logs, so that counts can be compared for equality even when servers are killed.
+//! Every request has a unique `x-request-id`, `<prefix>-<number>`. A request is *answered* if its whole response
+//! arrived. It is *ambiguous* if the connection failed after the request was sent, so that the server may or may not
+//! have received it. [`Report::compare`] resolves the ambiguous requests with the ids in the servers' access logs, so
+//! that counts can be compared exactly even when servers are killed.
 
 mod connection;
 mod mix;
@@ -18,7 +19,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-pub use mix::{Target, default_mix};
+pub use mix::{RequestKind, default_mix};
 pub use report::{Comparison, Report};
 
 use connection::{Connections, Outcome};
@@ -46,7 +47,7 @@ pub struct Config {
     /// How long a response may take before its request is ambiguous.
     pub timeout: Duration,
     /// The requests to send, in round-robin order.
-    pub mix: Vec<Target>,
+    pub mix: Vec<RequestKind>,
     /// Ends the load when no request was answered for this long.
     pub give_up_after: Duration,
 }
@@ -211,7 +212,7 @@ async fn drive(shared: Arc<Shared>, mut connections: Connections) -> Report {
 
 /// Sends one request, trying the endpoints in turn until one accepts it. Returns true if it was answered.
 async fn request(shared: &Shared, connections: &mut Connections, number: u64, report: &mut Report) -> bool {
-    let Some(target) = usize::try_from(number)
+    let Some(kind) = usize::try_from(number)
         .ok()
         .and_then(|n| shared.config.mix.get(n % shared.config.mix.len().max(1)))
     else {
@@ -221,7 +222,7 @@ async fn request(shared: &Shared, connections: &mut Connections, number: u64, re
     let id = format!("{}-{number}", shared.config.prefix);
     while !shared.should_stop() {
         let started = Instant::now();
-        match connections.send(target, number, &id, shared.config.timeout).await {
+        match connections.send(kind, number, &id, shared.config.timeout).await {
             Outcome::NotSent => tokio::time::sleep(RETRY_DELAY).await,
             Outcome::Ambiguous => {
                 shared.sent.fetch_add(1, Relaxed);
@@ -233,7 +234,7 @@ async fn request(shared: &Shared, connections: &mut Connections, number: u64, re
                 shared.sent.fetch_add(1, Relaxed);
                 shared.answered.fetch_add(1, Relaxed);
                 shared.answered_at_ms.fetch_max(shared.elapsed_ms(), Relaxed);
-                report.answered(number, target.route, status, started.elapsed());
+                report.answered(number, kind.route, status, started.elapsed());
                 return true;
             }
         }

@@ -1,4 +1,5 @@
-//! The results of a load, and their comparison with the servers' access logs.
+//! The results of a load (one run of the load generator), and their comparison with the servers' access logs. A request
+//! is *answered* if its whole response arrived, and *ambiguous* if the connection failed after it was sent.
 
 use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
@@ -23,7 +24,7 @@ pub struct Report {
     pub ambiguous: Vec<String>,
     /// How long the load took.
     pub elapsed: Duration,
-    numbers: Vec<u64>,
+    answered_numbers: Vec<u64>,
     latencies_us: Histogram<u64>,
 }
 
@@ -58,14 +59,14 @@ impl Report {
             routes: BTreeMap::new(),
             ambiguous: Vec::new(),
             elapsed: Duration::ZERO,
-            numbers: Vec::new(),
+            answered_numbers: Vec::new(),
             latencies_us: Histogram::new_with_max(LATENCY_US_MAX, 3).expect("the bounds are valid"),
         }
     }
 
     pub(super) fn answered(&mut self, number: u64, route: &'static str, status: u16, latency: Duration) {
         self.answered += 1;
-        self.numbers.push(number);
+        self.answered_numbers.push(number);
         *self.statuses.entry(status).or_default() += 1;
         *self.routes.entry(route).or_default() += 1;
         self.latencies_us
@@ -75,7 +76,7 @@ impl Report {
     pub(super) fn merge(&mut self, part: Self) {
         self.answered += part.answered;
         self.ambiguous.extend(part.ambiguous);
-        self.numbers.extend(part.numbers);
+        self.answered_numbers.extend(part.answered_numbers);
         for (status, count) in part.statuses {
             *self.statuses.entry(status).or_default() += count;
         }
@@ -94,7 +95,9 @@ impl Report {
 
     /// Ids of the requests with a complete response.
     pub fn answered_ids(&self) -> impl Iterator<Item = String> {
-        self.numbers.iter().map(|number| format!("{}-{number}", self.prefix))
+        self.answered_numbers
+            .iter()
+            .map(|number| format!("{}-{number}", self.prefix))
     }
 
     /// Compares the requests with the ids that the servers logged. Ids of other loads are ignored.

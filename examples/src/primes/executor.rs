@@ -24,7 +24,7 @@ impl Executor for Counter {
     type Message = CountResult;
 
     async fn launch(&mut self, context: &mut Context<CountResult>, task: TaskInfo) {
-        let Some(range) = super::read(task.data()) else {
+        let Some(range) = super::decode_range(task.data()) else {
             return context.failed(&task.task_id, "the task's data is not a range FROM..TO");
         };
         context.running(&task.task_id);

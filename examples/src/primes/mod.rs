@@ -70,11 +70,11 @@ fn parts(below: u64, count: u64) -> Vec<Range<u64>> {
 }
 
 /// Encodes a range as task data.
-fn write(part: &Range<u64>) -> String {
-    format!("{}..{}", part.start, part.end)
+fn encode_range(range: &Range<u64>) -> String {
+    format!("{}..{}", range.start, range.end)
 }
 
-fn read(data: &[u8]) -> Option<Range<u64>> {
+fn decode_range(data: &[u8]) -> Option<Range<u64>> {
     let (start, end) = std::str::from_utf8(data).ok()?.split_once("..")?;
     Some(start.parse().ok()?..end.parse().ok()?)
 }
@@ -93,9 +93,9 @@ mod tests {
             assert!(
                 parts
                     .iter()
-                    .all(|part| read(write(part).as_bytes()).as_ref() == Some(part))
+                    .all(|range| decode_range(encode_range(range).as_bytes()).as_ref() == Some(range))
             );
         }
-        assert_eq!(read(b"1.2"), None);
+        assert_eq!(decode_range(b"1.2"), None);
     }
 }

@@ -22,7 +22,7 @@ impl Scheduler for Primes {
     async fn offers(&mut self, context: &mut Context<()>, offers: Offers) {
         let mut matcher = Matcher::new(&offers);
         while let Some(range) = self.waiting.pop() {
-            let task = Task::on_executor("part", self.executor.clone(), super::write(&range))
+            let task = Task::on_executor("part", self.executor.clone(), super::encode_range(&range))
                 .cpus(0.1)
                 .mem(16.0);
             let Some(place) = matcher.place(task.shape()) else {
@@ -57,7 +57,7 @@ impl Scheduler for Primes {
     }
 }
 
-/// Runs until every part is counted.
+/// Runs the framework until all ranges are counted, and returns the number of primes.
 pub(super) async fn run(masters: Masters, ranges: Vec<Range<u64>>, command: String) -> anyhow::Result<u64> {
     if ranges.is_empty() {
         return Ok(0);

@@ -35,7 +35,7 @@ pub struct Entry<'a> {
     pub route: &'a str,
     pub method: &'a str,
     pub status: u16,
-    /// Time that it took, in microseconds.
+    /// The time taken to handle the request, in microseconds.
     pub latency_us: u64,
     /// The request's `x-request-id`, or empty.
     pub id: &'a str,

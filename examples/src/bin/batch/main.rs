@@ -95,7 +95,7 @@ impl Scheduler for Batch {
                 tracing::warn!(number, why = status.message(), "command failed");
                 Stage::Done
             }
-            // Its agent was lost, or the launch never reached it.
+            // The task's agent was lost, or the launch never reached the agent, so run the command again.
             state if is_over(state) => Stage::Waiting,
             _ => Stage::Running,
         };
