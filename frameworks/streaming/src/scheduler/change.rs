@@ -1,4 +1,6 @@
-//! Job changes from users. Each is stored before it takes effect.
+//! Job changes from users. Each change is stored before it takes effect.
+//!
+//! A job's *planner version* is the version of the SQL planner that determines the layout of its state.
 
 use proffer_sdk::Context;
 use proffer_sdk::proto::Rejection;
@@ -110,8 +112,8 @@ impl Streaming {
                 record.former_planners = previous.former_planners;
             }
             Change::Update(spec) => {
-                // The job may have failed because its snapshot has another planner version than its record. The workers
-                // check that.
+                // A failed job's record may name the wrong planner version for its snapshot, so the script is not
+                // checked against that version. The workers check it against the snapshot.
                 let has_failed = matches!(record.outcome, Some(Outcome::Failed(_)));
                 script::check_for(&spec, Some(record.versions.planner_version).filter(|_| !has_failed))?;
                 record.workers = record.workers.clamp(spec.least(), spec.most());

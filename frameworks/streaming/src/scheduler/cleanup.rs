@@ -1,8 +1,10 @@
-//! Cleanup tasks for jobs whose workers were killed and have no successor: cancelled and failed jobs, and stops that timed out.
+//! Cleanup tasks, which end the open Kafka transactions of jobs whose workers were killed and are not restarted:
+//! cancelled jobs, failed jobs, and jobs whose stop timed out.
 //!
 //! An open Kafka transaction blocks all `read_committed` consumers of its partitions. Only a task of the job has the
-//! credentials to end it. The cleanup takes the next attempt number, so the old workers cannot commit another snapshot.
-//! It is idempotent and needs nothing more from the masters, so the job may be restarted or removed meanwhile.
+//! credentials to end it. The cleanup takes the job's next attempt (execution) number, which keeps the old workers from
+//! committing another snapshot. It is idempotent and needs nothing more from the masters, so the job may be restarted
+//! or removed meanwhile.
 //!
 //! Cleanups are not stored. A new scheduler repeats them for jobs that ended within [`CLEANUP_TIMEOUT`].
 
@@ -58,15 +60,16 @@ impl Streaming {
             return;
         }
         let last = record.attempt.as_ref().map_or(0, |attempt| attempt.number);
-        let next = |current: &CommitEntry| {
-            // A Rust program is opaque. One that has never committed a snapshot is assumed to be broken.
-            let has_committed = record.spec().sql.is_some() || current.manifest.is_some();
-            (current.ended.is_none() && has_committed).then(|| CommitEntry {
-                attempt: current.attempt.max(last).saturating_add(1),
-                ..current.clone()
+        let next = |commit_entry: &CommitEntry| {
+            // The scheduler cannot see whether a Rust program uses transactions. A program that has never committed a
+            // snapshot is assumed to be broken, and gets no cleanup.
+            let may_have_transactions = record.spec().sql.is_some() || commit_entry.manifest.is_some();
+            (commit_entry.ended.is_none() && may_have_transactions).then(|| CommitEntry {
+                attempt: commit_entry.attempt.max(last).saturating_add(1),
+                ..commit_entry.clone()
             })
         };
-        let (current, version) = match self
+        let (commit_entry, version) = match self
             .store
             .begin(name, self.commit_entries.get(name).cloned(), next)
             .await
@@ -78,10 +81,11 @@ impl Streaming {
                 return;
             }
         };
-        self.commit_entries.insert(name.to_owned(), (current.clone(), version));
+        self.commit_entries
+            .insert(name.to_owned(), (commit_entry.clone(), version));
         let workers = record.attempt.iter().flat_map(|attempt| &attempt.workers);
         self.cleanups.push(Cleanup {
-            assignment: self.assignment(&record, None, current, version),
+            assignment: self.assignment(&record, None, commit_entry, version),
             workers: workers.map(|worker| worker.task_id.as_str().into()).collect(),
             spec: record.versions.spec,
             since: now,
@@ -122,7 +126,7 @@ impl Streaming {
         let offers = self
             .held_offers
             .iter()
-            .filter(|offer| !self.silent_agents.is_out(now, &offer.agent_id.value));
+            .filter(|offer| !self.silent_agents.is_excluded(now, &offer.agent_id.value));
         let placement = Matcher::new(offers).place(&worker::shape(spec, role))?;
         let unique = &uuid::Uuid::new_v4().simple().to_string()[..8];
         let id = format!("{}.cleanup.{}-{unique}", spec.name, assignment.attempt);

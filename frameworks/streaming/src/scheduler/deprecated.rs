@@ -1,18 +1,19 @@
-//! Deprecated names of released methods.
+//! Deprecated aliases of released methods that were renamed. Each only forwards to the new name.
 
 use proffer_sdk::offers::Placement;
 
 use super::failures::{Failure, Failures};
-use super::job::{Effect, Job, ProbeResult};
-use super::record::Millis;
+use super::job::{Effect, Job, NextAttempt, ProbeResult};
+use super::record::{Attempt, Millis, Record};
+use super::silence::SilentAgents;
 use crate::assignment::CommitEntry;
 use crate::report::{Status, WorkerError};
 
 impl Job {
     /// The former name of [`Self::on_commit`].
     #[deprecated(note = "renamed to `on_commit`")]
-    pub fn counts(&mut self, now: Millis, current: CommitEntry, effects: &mut Vec<Effect>) {
-        self.on_commit(now, current, effects);
+    pub fn counts(&mut self, now: Millis, commit_entry: CommitEntry, effects: &mut Vec<Effect>) {
+        self.on_commit(now, commit_entry, effects);
     }
 
     /// The former name of [`Self::on_status`].
@@ -56,6 +57,42 @@ impl Job {
     pub fn is_doubtful(&self, now: Millis) -> bool {
         self.needs_probes(now)
     }
+
+    /// The former name of [`Self::next_attempt`].
+    #[deprecated(note = "renamed to `next_attempt`")]
+    pub fn outlook(&self, commit_entry: &CommitEntry) -> NextAttempt {
+        self.next_attempt(commit_entry)
+    }
+
+    /// The former name of [`Self::on_already_finished`].
+    #[deprecated(note = "renamed to `on_already_finished`")]
+    pub fn had_ended(&mut self, now: Millis, commit_entry: CommitEntry, effects: &mut Vec<Effect>) {
+        self.on_already_finished(now, commit_entry, effects);
+    }
+
+    /// The former name of [`Self::record_with_attempt`].
+    #[deprecated(note = "renamed to `record_with_attempt`")]
+    pub fn with(&self, attempt: Attempt) -> Record {
+        self.record_with_attempt(attempt)
+    }
+
+    /// The former name of [`Self::accepts_excluded_agents`].
+    #[deprecated(note = "renamed to `accepts_excluded_agents`")]
+    pub fn takes_silent_agents(&self, now: Millis) -> bool {
+        self.accepts_excluded_agents(now)
+    }
+
+    /// The former name of [`Self::postpone`].
+    #[deprecated(note = "renamed to `postpone`")]
+    pub fn postponed(&mut self, until: Millis) {
+        self.postpone(until);
+    }
+
+    /// The former name of [`Self::on_launch_rejected`].
+    #[deprecated(note = "renamed to `on_launch_rejected`")]
+    pub fn refused(&mut self, reason: &str, effects: &mut Vec<Effect>) {
+        self.on_launch_rejected(reason, effects);
+    }
 }
 
 impl Failure {
@@ -71,5 +108,25 @@ impl Failures {
     #[deprecated(note = "renamed to `failed_starts`")]
     pub fn vain(&self) -> u32 {
         self.failed_starts()
+    }
+}
+
+impl SilentAgents {
+    /// The former name of [`Self::exclude`].
+    #[deprecated(note = "renamed to `exclude`")]
+    pub fn notice(&mut self, now: Millis, agent_id: &str) {
+        self.exclude(now, agent_id);
+    }
+
+    /// The former name of [`Self::clear`].
+    #[deprecated(note = "renamed to `clear`")]
+    pub fn hear(&mut self, agent_id: &str) {
+        self.clear(agent_id);
+    }
+
+    /// The former name of [`Self::is_excluded`].
+    #[deprecated(note = "renamed to `is_excluded`")]
+    pub fn is_out(&self, now: Millis, agent_id: &str) -> bool {
+        self.is_excluded(now, agent_id)
     }
 }

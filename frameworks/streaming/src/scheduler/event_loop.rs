@@ -1,4 +1,7 @@
 //! The event loop: feeds cluster events and user requests to the job state machines, and carries out their effects.
+//!
+//! An *attempt* is one execution of a job, and worker 0 is its coordinator. A job's *commit entry*, in the masters'
+//! state, names its latest attempt and its latest committed snapshot.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -50,7 +53,7 @@ pub enum Message {
     /// A job's commit entry has changed.
     Committed {
         id: String,
-        current: CommitEntry,
+        commit_entry: CommitEntry,
         version: u64,
     },
     /// A worker has reported a fatal error.
@@ -64,7 +67,7 @@ pub enum Message {
         worker: usize,
         probe: ProbeResult,
     },
-    /// An attempt's snapshots are not visible on the scheduler's host.
+    /// An attempt's snapshots are not visible in the directory `place` on the scheduler's host.
     SnapshotNotVisible { name: String, attempt: u64, place: String },
     /// Runs a placement pass.
     Place,
@@ -88,15 +91,15 @@ pub struct Streaming {
     /// Offers held for placement.
     pub(super) held_offers: Vec<Offer>,
     pub(super) offers_held_since: Instant,
-    /// Offers set aside for jobs that are stopping in order to move to them.
+    /// By job: the offers that are set aside for its next attempt while it stops for a rescale or a move.
     pub(super) reserved_offers: HashMap<String, Vec<OfferId>>,
-    /// The role that is not suppressed.
+    /// The role that currently gets offers. All other roles are suppressed.
     pub(super) offered_role: Option<String>,
     pub(super) rotation: RoleRotation,
     pub(super) is_placing: bool,
-    /// Agents that are temporarily excluded.
+    /// Unresponsive agents that are temporarily excluded from placement.
     pub(super) silent_agents: SilentAgents,
-    /// Why jobs cannot be placed.
+    /// The reason why each waiting job cannot be placed.
     pub(super) shortfalls: HashMap<String, Shortfall>,
     /// Draining agents, with their unanswered inverse offers.
     draining: BTreeMap<String, Vec<OfferId>>,
@@ -215,7 +218,7 @@ impl Streaming {
                             agent_id,
                             "agent is unresponsive; placing jobs elsewhere for a while"
                         );
-                        self.silent_agents.notice(now, &agent_id);
+                        self.silent_agents.exclude(now, &agent_id);
                     }
                 }
                 Effect::Stop(mode) => {
@@ -461,7 +464,7 @@ impl Scheduler for Streaming {
             "worker"
         );
         if let Some(agent_id) = status.agent_id.as_ref().filter(|_| is_from_agent(&status)) {
-            self.silent_agents.hear(&agent_id.value);
+            self.silent_agents.clear(&agent_id.value);
         }
         if self.update_cleanup(context, &status) {
             return;
@@ -507,16 +510,23 @@ impl Scheduler for Streaming {
                 let _ = reply.send(changed);
             }
             Message::Contact(name, reply) => drop(reply.send(self.contact(&name))),
-            Message::Committed { id, current, version } => {
+            Message::Committed {
+                id,
+                commit_entry,
+                version,
+            } => {
                 let Some(name) = self.name_of(&id) else { return };
                 let cached_version = self.commit_entries.get(&name).map_or(0, |(_, version)| *version);
                 if version <= cached_version {
                     return;
                 }
-                self.store.cache_commit_entry(&name, &current, version);
-                self.commit_entries.insert(name.clone(), (current.clone(), version));
-                self.step(context, &name, |job, now, effects| job.on_commit(now, current, effects))
-                    .await;
+                self.store.cache_commit_entry(&name, &commit_entry, version);
+                self.commit_entries
+                    .insert(name.clone(), (commit_entry.clone(), version));
+                self.step(context, &name, |job, now, effects| {
+                    job.on_commit(now, commit_entry, effects)
+                })
+                .await;
             }
             Message::WorkerError { id, error } => {
                 let Some(name) = self.name_of(&id) else { return };
@@ -581,7 +591,7 @@ impl Scheduler for Streaming {
         let Some((name, _)) = gang.and_then(|gang| gang.id.split_once('.')) else {
             return;
         };
-        self.step(context, name, |job, _, effects| job.refused(reason, effects))
+        self.step(context, name, |job, _, effects| job.on_launch_rejected(reason, effects))
             .await;
     }
 

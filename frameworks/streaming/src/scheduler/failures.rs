@@ -1,4 +1,4 @@
-//! Classification of failed attempts, and the restart backoff.
+//! Classification of failed attempts (executions of a job), and the restart backoff.
 
 use proffer_sdk::restart_backoff::delay_ms;
 
@@ -15,11 +15,11 @@ const TEXT_CHARS_MAX: usize = 8_192;
 /// The cause of a failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
-    /// The job itself, permanently: every retry would fail in the same way.
+    /// A permanent error in the job itself, such as invalid SQL: every retry would fail in the same way.
     Hopeless,
-    /// The job itself.
+    /// An error in the job itself, which a retry may avoid.
     Own,
-    /// Another worker failed, or a worker was killed.
+    /// An external cause: a peer of the worker failed, or the worker was killed.
     Others,
     /// An agent was lost or drained.
     Agent,

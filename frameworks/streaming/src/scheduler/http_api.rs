@@ -104,7 +104,8 @@ impl Jobs {
 
     async fn change(&self, name: &str, change: Change) -> Response {
         if self.caller.name().is_some() {
-            // The check of the Unix user needs the framework, which a scheduler that has just started does not have yet.
+            // Wait for the subscription. To check the Unix user, the scheduler asks the masters about its framework,
+            // which a scheduler that has just started has not registered yet.
             let subscribed = self.api.remote.wait_for(|catalogue| catalogue.connected);
             let _ = tokio::time::timeout(SUBSCRIPTION_TIMEOUT, subscribed).await;
         }

@@ -8,6 +8,9 @@
 //!      `------ stopped with a savepoint -------------------'
 //! ```
 //!
+//! An *attempt* is one execution of the job, and worker 0 is its coordinator. The *commit entry*, in the masters'
+//! state, names the latest attempt and its latest committed snapshot.
+//!
 //! The tasks of a finished attempt are killed at once, and nothing waits for them, because only the latest attempt can
 //! commit. The next attempt reuses the same placements if it can, and gets them as soon as the old tasks terminate.
 //!
@@ -44,11 +47,11 @@ pub enum Effect {
 /// The resources that a job needs now.
 #[derive(Debug, Clone, PartialEq)]
 pub enum PlacementNeed {
-    /// None.
+    /// The job needs no resources.
     Nothing,
-    /// A new attempt on known placements.
+    /// The job needs a new attempt on these known placements.
     These(Vec<Placement>),
-    /// A new attempt with as many workers as fit.
+    /// The job needs a new attempt, with as many workers as fit on the offers.
     Places {
         /// The minimum number of workers.
         least: usize,
@@ -67,9 +70,9 @@ pub enum PlacementNeed {
 /// The decision on whether a job gets another attempt.
 #[derive(Debug, Clone, PartialEq)]
 pub enum NextAttempt {
-    /// It continues with this commit entry.
+    /// The job continues, and its next attempt starts from this commit entry.
     GoesOn(CommitEntry),
-    /// It has already read all its input.
+    /// The job gets no further attempt, because it has already read all its input.
     HasEnded,
 }
 
@@ -108,13 +111,13 @@ pub struct Job {
     /// Agents that are being drained.
     draining: BTreeSet<String>,
     scaler: Scaler,
-    /// The longest time so far from a launch until all tasks ran.
+    /// The longest time that any attempt has taken from its launch until all its tasks were running.
     slowest_launch: Millis,
-    /// The longest time so far from then until the workers had connected.
+    /// The longest time that any attempt's workers have taken to connect to each other, once all were running.
     slowest_start: Millis,
     /// The latest status report.
     status: Option<Box<Status>>,
-    current: CommitEntry,
+    commit_entry: CommitEntry,
     /// The epoch of a savepoint that was taken only for a rescale or move, and can be dropped.
     temporary_savepoint: Option<u64>,
 }
@@ -203,7 +206,7 @@ impl Job {
             slowest_launch: 0,
             slowest_start: 0,
             status: None,
-            current: CommitEntry::default(),
+            commit_entry: CommitEntry::default(),
             temporary_savepoint: None,
         }
     }
@@ -240,13 +243,13 @@ impl Job {
         let placements = &self.active()?.placements;
         let is_one_host = placements.windows(2).all(|pair| pair[0].hostname == pair[1].hostname);
         let directory = format!("/attempt-{}/", self.attempt()?.number);
-        let manifest = self.current.manifest.as_deref();
+        let manifest = self.commit_entry.manifest.as_deref();
         manifest.filter(|manifest| is_one_host && manifest.contains(&directory))
     }
 
     /// Its commit entry.
     pub fn current(&self) -> &CommitEntry {
-        &self.current
+        &self.commit_entry
     }
 
     /// Returns true if the job has ended.

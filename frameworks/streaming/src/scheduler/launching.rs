@@ -1,7 +1,10 @@
-//! Placement of workers, and gang launch of attempts.
+//! Placement of workers, and the launch of all workers of an *attempt* (one execution of a job) as a gang.
 //!
-//! An attempt is stored before its launch: first in the commit entry, which fences out older attempts, then in the
-//! job's record, so that the next scheduler knows every task.
+//! An attempt is stored before its launch. Its number goes first into the job's commit entry in the masters' state,
+//! which keeps older attempts from committing snapshots. Then the attempt goes into the job's record, so that the next
+//! scheduler knows every task.
+//!
+//! A *shortfall* is the reason why a job cannot be placed.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -23,8 +26,9 @@ use crate::report::worker_error_key;
 /// The time for which offers are held while a job waits for more. Masters penalize a framework that holds an offer for
 /// a second while another wants it.
 const OFFER_HOLD: Duration = Duration::from_millis(600);
-/// The offer filter after that. It is shorter than [`OFFER_HOLD`], so declined offers return while later ones are still held.
-/// Otherwise two agents could alternate forever, and a job that needs both would never start.
+/// The filter with which offers are declined after [`OFFER_HOLD`]. It is shorter than the hold, so declined offers
+/// return while later ones are still held. Otherwise two agents could alternate forever, and a job that needs both
+/// would never start.
 const OFFER_FILTER: Duration = Duration::from_millis(400);
 /// The time that an attempt waits for its predecessor's tasks to free their resources.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -118,8 +122,8 @@ impl Streaming {
     }
 
     /// Finds placements for up to `most` workers. It prefers agents without scheduled maintenance, and uses recently
-    /// unresponsive ones last. An offer that contains one of the `kept` placements is skipped: that worker is gone, and
-    /// its update is on the way.
+    /// unresponsive ones last. An offer that contains the port of a `kept` placement is skipped: the worker on that
+    /// placement has terminated, although its status update has not arrived yet.
     fn find_placements(&self, name: &str, (least, most): (usize, usize), kept: &[Placement]) -> Vec<Placement> {
         let Some(job) = self.jobs.get(name) else {
             return Vec::new();
@@ -132,7 +136,7 @@ impl Streaming {
                 .iter()
                 .filter(|offer| !kept.iter().any(|placement| contains_port(offer, placement)))
         };
-        let responsive = || held().filter(move |offer| !self.silent_agents.is_out(now, &offer.agent_id.value));
+        let responsive = || held().filter(move |offer| !self.silent_agents.is_excluded(now, &offer.agent_id.value));
         let preferred = responsive().filter(|offer| offer.unavailability.is_none());
         let place_with = |mut matcher: Matcher| -> Vec<Placement> {
             let placements = (0..most).map_while(|_| matcher.place(&shape));
@@ -142,7 +146,7 @@ impl Streaming {
         if placements.len() < most {
             placements = place_with(Matcher::new(responsive()));
         }
-        if placements.len() < least && job.takes_silent_agents(now) {
+        if placements.len() < least && job.accepts_excluded_agents(now) {
             placements = place_with(Matcher::new(held()));
         }
         placements
@@ -164,7 +168,7 @@ impl Streaming {
             return;
         }
         let previous = self.shortfalls.remove(name);
-        let is_silent = |agent_id: &str| self.silent_agents.is_out(now, agent_id);
+        let is_silent = |agent_id: &str| self.silent_agents.is_excluded(now, agent_id);
         let shortfall = Shortfall::now(now, previous, &search, self.held_offers.iter(), is_silent);
         self.shortfalls.insert(name.to_owned(), shortfall);
         self.publish(name);
@@ -214,24 +218,27 @@ impl Streaming {
         let Some(job) = self.jobs.get(name) else { return };
         let entry = self
             .store
-            .begin(name, self.commit_entries.get(name).cloned(), |current| {
-                match job.outlook(current) {
+            .begin(name, self.commit_entries.get(name).cloned(), |commit_entry| {
+                match job.next_attempt(commit_entry) {
                     NextAttempt::GoesOn(next) => Some(next),
                     NextAttempt::HasEnded => None,
                 }
             });
-        let (current, version) = match entry.await {
+        let (commit_entry, version) = match entry.await {
             Ok(Ok(entry)) => entry,
             // The last attempt had already finished.
             Ok(Err(ended)) => {
                 decline(context, offers, Duration::ZERO);
                 return self
-                    .step(context, name, |job, now, effects| job.had_ended(now, ended, effects))
+                    .step(context, name, |job, now, effects| {
+                        job.on_already_finished(now, ended, effects)
+                    })
                     .await;
             }
             Err(error) => return self.postpone(context, name, offers, Err(error)),
         };
-        self.commit_entries.insert(name.to_owned(), (current.clone(), version));
+        self.commit_entries
+            .insert(name.to_owned(), (commit_entry.clone(), version));
         let (masters, framework_id) = (self.config.masters.clone(), context.framework_id().cloned());
         let id = self.store.id(name).to_owned();
         let credential = match scoped_token(masters, framework_id, &self.config.namespace(), &id).await {
@@ -240,12 +247,12 @@ impl Streaming {
         };
         let attempt = new_attempt(
             name,
-            current.attempt,
+            commit_entry.attempt,
             job.record().versions.program_version,
             self.now(),
             &placements,
         );
-        let mut record = job.with(attempt.clone());
+        let mut record = job.record_with_attempt(attempt.clone());
         // The first attempt of a new id discards no state. Any commit record that it finds is newer than a restored
         // backup.
         if job.record().begin.is_some() && job.record().attempt.is_some() {
@@ -255,7 +262,7 @@ impl Streaming {
             return self.postpone(context, name, offers, Err(error));
         }
         let spec = record.spec();
-        let mut assignment = self.assignment(&record, Some(&attempt), current.clone(), version);
+        let mut assignment = self.assignment(&record, Some(&attempt), commit_entry.clone(), version);
         let role = spec.role_or(&self.config.role);
         let mut gang = Gang::new(format!("{name}.{}", attempt.number))
             .role(role)
@@ -273,12 +280,12 @@ impl Streaming {
             job = name,
             attempt = attempt.number,
             workers = assignment.peers.join(","),
-            epoch = current.epoch,
+            epoch = commit_entry.epoch,
             "launching attempt"
         );
         context.launch_gang(offers, gang);
         self.step(context, name, |job, now, _| {
-            job.launched(now, record, current, placements)
+            job.launched(now, record, commit_entry, placements)
         })
         .await;
     }
@@ -321,7 +328,7 @@ impl Streaming {
         self.check_write(context, kept, "failed to store an attempt; postponing its launch");
         let until = self.now() + STORE_RETRY_MS;
         if let Some(job) = self.jobs.get_mut(name) {
-            job.postponed(until);
+            job.postpone(until);
         }
     }
 }

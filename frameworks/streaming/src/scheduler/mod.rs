@@ -80,7 +80,7 @@ pub struct Config {
     pub role: String,
     /// The default Unix user for workers; this process's user if `None`.
     pub user: Option<String>,
-    /// How long workers keep running without a scheduler.
+    /// The time for which workers keep running without a scheduler.
     pub failover_timeout: Duration,
     /// The address of the control port.
     pub control: SocketAddr,

@@ -1,5 +1,5 @@
-//! Background monitors: watches on the workers' keys in the masters' state, status polling of worker 0, and TCP probes
-//! of hosts.
+//! Background monitors: watches on the keys that workers write in the masters' state, status polling of each job's
+//! coordinator (worker 0), and TCP probes of the workers' hosts.
 
 use std::io::ErrorKind;
 use std::time::{Duration, Instant};
@@ -17,7 +17,8 @@ use super::worker::Contact;
 use crate::assignment::SNAPSHOT_PREFIX;
 use crate::report::Phase;
 
-/// The keys that workers write: commit entries and fatal errors.
+/// The prefixes of the keys that workers write: the entry that names a job's committed snapshot, and its last fatal
+/// error.
 const PREFIXES: [&str; 2] = [SNAPSHOT_PREFIX, "last-words/"];
 /// The poll interval right after a launch, and the number of such polls.
 const FAST_POLL: (Duration, u32) = (Duration::from_millis(5), 400);
@@ -76,7 +77,7 @@ fn to_message(prefix: &str, entry: &Entry) -> Option<Message> {
     match prefix == PREFIXES[0] {
         true => Some(Message::Committed {
             id,
-            current: parse(entry).ok()?,
+            commit_entry: parse(entry).ok()?,
             version: entry.version,
         }),
         false => Some(Message::WorkerError {
@@ -93,7 +94,8 @@ pub(super) fn poll_status(name: String, contact: Contact, sender: Sender<Message
         let mut is_running = false;
         loop {
             if let Ok(mut status) = contact.status().await {
-                // Older workers report the job's id, and no worker may label another job's metrics.
+                // Overwrite the reported job name. Older workers report the job's id instead, and no worker may publish
+                // metrics under another job's name.
                 status.job.clone_from(&name);
                 is_running |= status.phase != Phase::Starting;
                 let (name, status) = (name.clone(), Box::new(status));

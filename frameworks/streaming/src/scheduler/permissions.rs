@@ -1,7 +1,7 @@
 //! Authorization of changes: the caller's permissions, and those of the scheduler's own credential.
 //!
-//! The masters check tasks against the scheduler's credential only. So the scheduler checks each job against its caller, after the
-//! role and the Unix user are filled in.
+//! The masters check tasks only against the scheduler's credential. So the scheduler itself checks that the caller may
+//! use the job's role and Unix user, after it has filled in their defaults.
 
 use proffer_errors::with_causes;
 use proffer_sdk::proto::access::Right;
@@ -91,7 +91,8 @@ fn fill_in_role_and_user(
         (None, None) => spec.role = Some(caller.default_role(default_role).to_owned()),
     }
     let role = spec.role_or(default_role).to_owned();
-    // The users of an image are not those of the host.
+    // Keep the existing user only if the job neither gains nor loses an image, because an image has other users than
+    // the host.
     match existing.filter(|existing| existing.image.is_some() == spec.image.is_some()) {
         Some(existing) => {
             spec.user = spec.user.take().or_else(|| existing.user.clone());

@@ -1,4 +1,4 @@
-//! The persistent record of a job, from which the next scheduler resumes.
+//! The persistent record of a job, from which the next scheduler resumes. An *attempt* is one execution of the job.
 
 use proffer_stream_engine::sql::PlannerVersion;
 use proffer_stream_engine::state::manifest::attempt_of;
@@ -13,7 +13,7 @@ pub type Millis = u64;
 /// The maximum length of a job's history.
 const HISTORY_MAX: usize = 10;
 
-/// The persistent record of a job. Its commit entry is stored separately, by its workers.
+/// The persistent record of a job. The job's latest committed snapshot is stored separately, by its workers.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Record {
     /// The specification and its history.
@@ -47,11 +47,12 @@ pub struct Record {
     /// When it ended.
     #[serde(default)]
     pub ended_ms: Option<Millis>,
-    /// Earlier planner versions, oldest first, each with the last attempt that used it. Savepoints outlive a change of
-    /// the version.
+    /// Earlier planner versions, oldest first, as (last attempt that used it, planner version). A restart from an old
+    /// savepoint needs the version that wrote it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub former_planners: Vec<(u64, u32)>,
-    /// The value of [`RESET_VARIABLE`](crate::assignment::RESET_VARIABLE) for its workers.
+    /// The version of the job's commit entry when a user last reset the job's state. Workers get it as
+    /// [`RESET_VARIABLE`](crate::assignment::RESET_VARIABLE).
     #[serde(default)]
     pub reset_version: u64,
 }
@@ -69,7 +70,8 @@ pub struct Versions {
     /// their program is changed.
     #[serde(default)]
     pub updates: bool,
-    /// The [planner version](PlannerVersion) of its state. An update keeps it.
+    /// The [version of the SQL planner](PlannerVersion) that determines the layout of the job's state. An update keeps
+    /// it.
     #[serde(default = "first_planner")]
     pub planner_version: u32,
     /// The specification.

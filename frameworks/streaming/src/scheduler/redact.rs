@@ -1,4 +1,4 @@
-//! Redaction of a job's status, for callers with `list` but without `read`.
+//! Redaction of a job's status, for callers who have the `list` permission but not `read`.
 //!
 //! A worker's error can quote a URL with its password, a statement or a row, so its text is replaced entirely. The web
 //! UI, events and the scheduler's log get only redacted texts.
@@ -21,24 +21,25 @@ pub(crate) fn job(job: &JobStatus) -> JobStatus {
         _ => None,
     };
     for text in job.last_failure.iter_mut().chain(reason) {
-        *text = failure(name, text, last.as_deref().zip(summary.as_deref()));
+        *text = redact_failure(name, text, last.as_deref().zip(summary.as_deref()));
     }
     savepoints(&mut job.savepoints);
     job.report.iter_mut().for_each(report);
     job
 }
 
-/// Returns a text of a job's record without the error that it may quote.
+/// Redacts a failure text of the job, which may quote a worker's error.
 pub(crate) fn failure_of(record: &Record, text: &str) -> String {
-    failure(
+    redact_failure(
         record.name(),
         text,
         record.last_failure.as_deref().zip(record.failure_summary.as_deref()),
     )
 }
 
-/// Replaces the last failure, at the end of a text, with its summary. Any other text is replaced entirely.
-fn failure(name: &str, text: &str, last: Option<(&str, &str)>) -> String {
+/// Redacts a failure text. `last` has the job's last failure and its harmless summary. If the text ends with that
+/// failure, the summary replaces it. Any other text is replaced entirely by a hint.
+fn redact_failure(name: &str, text: &str, last: Option<(&str, &str)>) -> String {
     match last.and_then(|(last, summary)| Some((text.strip_suffix(last)?, last, summary))) {
         _ if text.is_empty() => String::new(),
         Some((_, last, summary)) if last == summary => text.to_owned(),
@@ -67,14 +68,14 @@ mod tests {
         let hint = hint("clicks");
         let error = "worker 12: TASK_FAILED: cannot post to http://anna:MARKER@host";
         let last = Some((error, "worker 12"));
-        assert_eq!(failure("clicks", error, last), format!("worker 12: {hint}"));
-        let repeated = failure("clicks", &format!("5 attempts failed; the last: {error}"), last);
+        assert_eq!(redact_failure("clicks", error, last), format!("worker 12: {hint}"));
+        let repeated = redact_failure("clicks", &format!("5 attempts failed; the last: {error}"), last);
         assert_eq!(repeated, format!("5 attempts failed; the last: worker 12: {hint}"));
         let public = "worker 0: TASK_FAILED: out of memory";
-        assert_eq!(failure("clicks", public, Some((public, public))), public);
+        assert_eq!(redact_failure("clicks", public, Some((public, public))), public);
         // An earlier failure, and one that an earlier release stored.
-        assert_eq!(failure("clicks", error, Some((public, public))), hint);
-        assert_eq!(failure("clicks", error, None), hint);
+        assert_eq!(redact_failure("clicks", error, Some((public, public))), hint);
+        assert_eq!(redact_failure("clicks", error, None), hint);
     }
 
     #[test]

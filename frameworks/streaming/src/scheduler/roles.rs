@@ -13,7 +13,7 @@ const TIME_SLICE_MS: Millis = 1_500;
 const PAUSE_MS: Millis = 400;
 
 impl Streaming {
-    /// The roles of the jobs that have not ended, and of cleanups.
+    /// The roles of the jobs that have not ended, and of the tasks that clean up after ended jobs.
     fn roles_in_use(&self) -> BTreeSet<String> {
         let running = self.jobs.values().filter(|job| !job.has_ended());
         let cleanups = self.cleanups.iter().map(|cleanup| &cleanup.spec);
@@ -33,7 +33,8 @@ impl Streaming {
         self.update_framework_info(context, description);
     }
 
-    /// Subscribes to the granted roles in use, and drops the others.
+    /// Subscribes to the roles that are in use and that the scheduler's credential permits, and unsubscribes from all
+    /// others.
     pub(super) async fn update_roles(&mut self, context: &mut Context<Message>) {
         let in_use = self.roles_in_use();
         if let Some(description) = self.roles.update(context, in_use).await {
@@ -41,7 +42,7 @@ impl Streaming {
         }
     }
 
-    /// All roles are suppressed until a job asks for offers.
+    /// Sends the new description to the master. All roles are then suppressed until a job asks for offers.
     fn update_framework_info(&mut self, context: &mut Context<Message>, description: Framework) {
         context.update_framework(description);
         context.suppress();

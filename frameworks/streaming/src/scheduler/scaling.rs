@@ -12,7 +12,7 @@ const HIGH_UTILIZATION: f64 = 0.8;
 const TARGET_UTILIZATION: f64 = 0.6;
 /// A job scales down if one worker fewer would stay below this utilization.
 const LOW_UTILIZATION: f64 = 0.5;
-/// The time for which each condition must hold.
+/// The time for which the utilization must stay high before a scale-up, or low before a scale-down.
 const SCALE_UP_DELAY_MS: Millis = 5_000;
 const SCALE_DOWN_DELAY_MS: Millis = 60_000;
 /// The cooldown after the start of an attempt.
@@ -48,7 +48,7 @@ impl Scaler {
         if least == most || now - self.started_at < COOLDOWN_MS {
             return None;
         }
-        // The fractions of the vertices add up to the workers' utilization.
+        // Each vertex (operator) reports its fraction of the workers' time, so the sum is the workers' utilization.
         let busy: f64 = status.vertices.iter().map(|vertex| vertex.busy).sum::<f64>().min(1.0);
         let lags = status.vertices.iter().filter_map(|vertex| vertex.lag_ms);
         let is_behind = lags.max().is_some_and(|lag| lag > LAG_MAX_MS);

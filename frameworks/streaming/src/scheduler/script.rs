@@ -1,4 +1,7 @@
-//! Validation of a job's SQL script before a launch, and its planner version.
+//! Validation of a job's SQL script before a launch.
+//!
+//! A job's *planner version* is the version of the SQL planner that determines the layout of its state. The job keeps
+//! it as long as it keeps its state.
 
 use proffer_sdk::proto::Rejection;
 use proffer_stream_engine::plan::{Kind, Node};
@@ -23,8 +26,9 @@ pub fn check(spec: &JobSpec) -> Result<(), Rejection> {
     check_for(spec, None).map(drop)
 }
 
-/// Like [`check`], for a job whose state has this planner version. Returns the version that the job gets.
-pub(super) fn check_for(spec: &JobSpec, state: Option<u32>) -> Result<u32, Rejection> {
+/// Like [`check`], for a job whose state has the planner version `state_version`, or has no state. Returns the planner
+/// version that the job gets.
+pub(super) fn check_for(spec: &JobSpec, state_version: Option<u32>) -> Result<u32, Rejection> {
     let accepted = "a SQL script that passes `proffer stream plan`";
     let rejected =
         |error: &dyn std::fmt::Display| Rejection::new("sql", format!("cannot be planned: {error}"), accepted);
@@ -33,17 +37,18 @@ pub(super) fn check_for(spec: &JobSpec, state: Option<u32>) -> Result<u32, Rejec
         let plan = sql::plan(script).map_err(|error| rejected(&error))?;
         plan.graph().map(drop).map_err(|error| rejected(&error))
     };
-    if state.is_some_and(|state| state != PlannerVersion::CURRENT.number()) {
-        // An earlier version lacks the checks for clauses that it ignores.
+    if state_version.is_some_and(|version| version != PlannerVersion::CURRENT.number()) {
+        // Also check with the current planner, because an earlier one silently ignores clauses that the current one
+        // rejects.
         check()?;
     }
-    let checked = sql::for_state(state.and_then(PlannerVersion::from_number), check);
+    let checked = sql::for_state(state_version.and_then(PlannerVersion::from_number), check);
     let (checked, version) = checked.map_err(|mismatch| rejected(&mismatch))?;
     checked.map(|()| version.number())
 }
 
-/// The program for the workers of a job. A script of planner version 1 is not pinned, so that workers of older releases
-/// can run it. They reject all others.
+/// The program for the workers of a job. The planner version is written into ("pinned" in) the script, except for
+/// version 1: workers of older releases can run only scripts without such a pin.
 pub(super) fn program(versions: &Versions) -> Program {
     let Some(script) = &versions.spec.sql else {
         return Program::Own;

@@ -11,7 +11,7 @@ use super::spec::JobSpec;
 
 /// The time for which a reason stays valid after the last offer.
 const REASON_TTL_MS: Millis = 15_000;
-/// After this long without any offer, that becomes the reason.
+/// If no offer arrives for this long, the lack of offers is reported as the reason.
 const NO_OFFERS_AFTER_MS: Millis = 2_000;
 
 /// A failed search for placements.
@@ -57,7 +57,7 @@ impl Shortfall {
             return Self { text, at: now };
         }
         let Self { text, at } = previous.unwrap_or(Self { text: None, at: now });
-        // Declined offers return shortly.
+        // There are no offers now. Keep the previous reason for a while, because declined offers return shortly.
         let valid_ms = if text.is_some() {
             REASON_TTL_MS
         } else {

@@ -28,7 +28,7 @@ struct Exclusion {
 
 impl SilentAgents {
     /// Excludes an agent after a timeout.
-    pub fn notice(&mut self, now: Millis, agent_id: &str) {
+    pub fn exclude(&mut self, now: Millis, agent_id: &str) {
         self.0
             .retain(|_, exclusion| now.saturating_sub(exclusion.until) < RETENTION_MS);
         let previous = self.0.get(agent_id);
@@ -47,12 +47,12 @@ impl SilentAgents {
     }
 
     /// Ends an agent's exclusion after a sign of life.
-    pub fn hear(&mut self, agent_id: &str) {
+    pub fn clear(&mut self, agent_id: &str) {
         self.0.remove(agent_id);
     }
 
     /// Returns true if the agent is excluded.
-    pub fn is_out(&self, now: Millis, agent_id: &str) -> bool {
+    pub fn is_excluded(&self, now: Millis, agent_id: &str) -> bool {
         self.0.get(agent_id).is_some_and(|exclusion| now < exclusion.until)
     }
 }
@@ -66,16 +66,16 @@ mod tests {
         let mut silent = SilentAgents::default();
         let mut now = 0;
         for duration_ms in [30_000, 60_000, 120_000, 240_000, 480_000, 600_000, 600_000] {
-            silent.notice(now, "a");
-            silent.notice(now + 10, "a");
-            assert!(silent.is_out(now + duration_ms - 1, "a") && !silent.is_out(now + duration_ms, "a"));
-            assert!(!silent.is_out(now, "b"));
+            silent.exclude(now, "a");
+            silent.exclude(now + 10, "a");
+            assert!(silent.is_excluded(now + duration_ms - 1, "a") && !silent.is_excluded(now + duration_ms, "a"));
+            assert!(!silent.is_excluded(now, "b"));
             now += duration_ms;
         }
-        silent.notice(now, "a");
-        silent.hear("a");
-        assert!(!silent.is_out(now, "a"));
-        silent.notice(now, "a");
-        assert!(!silent.is_out(now + 30_000, "a"), "it begins anew");
+        silent.exclude(now, "a");
+        silent.clear("a");
+        assert!(!silent.is_excluded(now, "a"));
+        silent.exclude(now, "a");
+        assert!(!silent.is_excluded(now + 30_000, "a"), "it begins anew");
     }
 }

@@ -42,8 +42,8 @@ pub struct JobSpec {
     /// A Rust job's executable and arguments.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub program: Vec<String>,
-    /// The container image of its workers. It must have their program at the same path as on the hosts. Without `sql`
-    /// and `program`, they run the image's command.
+    /// The container image of the workers. The image must have the workers' program at the same path as the hosts do.
+    /// Without `sql` and `program`, the workers run the image's command.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image: Option<String>,
     /// Host directories that are mounted at the same paths. With an image, the snapshot directory is always mounted.

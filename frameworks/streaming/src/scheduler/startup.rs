@@ -27,7 +27,8 @@ pub type Handle = program::Handle<StreamingProgram>;
 #[derive(Debug)]
 pub struct StreamingProgram {
     config: Config,
-    /// The writes of earlier leadership terms, for repair after a restore.
+    /// The values that this process wrote while it was active before. They repair the masters' state after a restore
+    /// from a backup.
     cache: WriteCache,
 }
 
@@ -71,7 +72,7 @@ impl Program for StreamingProgram {
         let mut options = Options::new(term.masters().clone(), streaming.description())
             .framework_id(framework_id.map(Into::into))
             .known_tasks(known_tasks)
-            // Attempts are stored first, so there are no unknown tasks to wait for.
+            // Every task is stored before its launch, so reconciliation need not wait for unknown tasks.
             .reconcile_timeout(Duration::ZERO)
             .tick(TICK);
         // Roles are revived when a job needs a placement.

@@ -9,13 +9,16 @@
 //! snapshot/<name>       a guard, if the id differs from the name
 //! ```
 //!
-//! The token of a job's workers covers the two keys with its id, so it is useless for a later job of the same name.
+//! Each job has a unique id besides its name. The token of a job's workers covers only the two keys with that id, so it
+//! is useless for a later job of the same name.
 //!
-//! An older scheduler knows no ids. It would find no snapshot under the job's name, and start the job without state. It cannot parse
-//! the guard, so it launches nothing instead. It also drops the id from a record that it writes, so the guard has a copy.
+//! Schedulers of older releases know no job ids. Such a scheduler would find no snapshot under the job's name, and
+//! start the job without state. The *guard* prevents that: it is a value under `snapshot/<name>` that the older
+//! scheduler cannot parse, so it launches nothing. An older scheduler also drops the id from a record that it writes,
+//! so the guard holds a copy of the id.
 //!
-//! An active scheduler claims the jobs before it reads anything else, so that a slow predecessor can no longer write
-//! them, and stops.
+//! A scheduler that becomes active first *claims* the jobs: it rewrites their keys unchanged. The next compare-and-set
+//! of a slow predecessor then fails, and the predecessor stops.
 
 use std::collections::HashMap;
 

@@ -1,4 +1,5 @@
-//! Starts and stops the monitors of each job's attempt: status polling, host probes and the snapshot visibility check.
+//! Starts and stops the monitors of each job's current attempt (execution): status polling, TCP probes of the workers'
+//! hosts, and the check that its snapshots are visible on the scheduler's host.
 
 use proffer_sdk::Context;
 use proffer_sdk::proto::v1::TaskState;
@@ -72,8 +73,8 @@ impl Streaming {
         })
     }
 
-    /// Called when an attempt did not fit. Excludes, for a while, the agents on which tasks of an earlier attempt have
-    /// not terminated.
+    /// Called when the resources for an attempt did not become free. Temporarily excludes the agents on which tasks of
+    /// an earlier attempt have not terminated.
     pub(super) fn exclude_stuck_agents(&mut self, context: &Context<Message>, name: &str) {
         let now = self.now();
         let Some(attempt) = self.jobs.get(name).and_then(Job::attempt) else {
@@ -95,7 +96,7 @@ impl Streaming {
                 agent_id,
                 "agent is not terminating tasks; placing jobs elsewhere for a while"
             );
-            self.silent_agents.notice(now, agent_id);
+            self.silent_agents.exclude(now, agent_id);
         }
     }
 }

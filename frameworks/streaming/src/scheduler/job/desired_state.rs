@@ -1,4 +1,7 @@
 //! Reconciliation of a job with its desired state: stop, drain, update, rescale and moves off draining agents.
+//!
+//! An *attempt* is one execution of the job. In the job's record, `wish` is the desired state and `begin` is a
+//! requested start point. A worker's *shape* is its resources and role.
 
 use proffer_sdk::offers::Placement;
 
@@ -17,11 +20,11 @@ impl Job {
     /// Applies a changed record, which is already stored.
     pub fn changed(&mut self, now: Millis, record: Record, effects: &mut Vec<Effect>) {
         let has_new_start_point = record.begin.is_some() && record.begin != self.record.begin;
-        let reshaped = !self.record.spec().same_shape(record.spec());
+        let shape_changed = !self.record.spec().same_shape(record.spec());
         self.record = record;
         match &mut self.stage {
-            Stage::Active(active) => active.shape_changed |= reshaped,
-            Stage::Waiting(waiting) if reshaped => waiting.placements = None,
+            Stage::Active(active) => active.shape_changed |= shape_changed,
+            Stage::Waiting(waiting) if shape_changed => waiting.placements = None,
             Stage::Waiting(_) | Stage::Ended => {}
         }
         match &mut self.stage {
@@ -30,14 +33,14 @@ impl Job {
                 self.enter_waiting(now, now, None);
             }
             Stage::Active(active) if has_new_start_point => {
-                // Further work of this attempt would be discarded.
+                // Kill the attempt without a savepoint, because the new start point discards its work anyway.
                 let placements = (!active.shape_changed).then(|| active.placements.clone());
                 self.kill(effects);
                 self.interrupted_at.get_or_insert(now);
                 self.enter_waiting(now, now, placements);
             }
             Stage::Waiting(waiting) => {
-                // The change may have fixed the cause, so retry at once.
+                // The change may have fixed the cause of the last failure, so retry at once.
                 waiting.not_before = now;
                 self.failures = Failures::default();
                 if self.record.wish == DesiredState::Stop {
@@ -94,7 +97,7 @@ impl Job {
     }
 
     /// Returns true if it has waited long enough to accept recently unresponsive agents.
-    pub fn takes_silent_agents(&self, now: Millis) -> bool {
+    pub fn accepts_excluded_agents(&self, now: Millis) -> bool {
         match &self.stage {
             Stage::Waiting(waiting) => now.saturating_sub(waiting.since) >= SUSPECT_AGENT_DELAY_MS,
             Stage::Active(_) | Stage::Ended => false,

@@ -1,4 +1,8 @@
 //! A job's reactions to task updates, worker reports and commits.
+//!
+//! An *attempt* is one execution of the job. The *commit entry*, in the masters' state, names the latest attempt and
+//! its latest committed snapshot. In the job's record, `wish` is the desired state and `begin` is a requested start
+//! point.
 
 use proffer_sdk::offers::Placement;
 
@@ -10,18 +14,18 @@ use crate::scheduler::record::{Attempt, DesiredState, Millis, Outcome, Record, S
 
 impl Job {
     /// Computes the commit entry of the next attempt from the current one.
-    pub fn outlook(&self, current: &CommitEntry) -> NextAttempt {
+    pub fn next_attempt(&self, commit_entry: &CommitEntry) -> NextAttempt {
         let last = self.record.attempt.as_ref().map_or(0, |attempt| attempt.number);
         let (epoch, manifest) = match &self.record.begin {
-            None if current.ended == Some(Ended::Finished) => return NextAttempt::HasEnded,
-            None => (current.epoch, current.manifest.clone()),
+            None if commit_entry.ended == Some(Ended::Finished) => return NextAttempt::HasEnded,
+            None => (commit_entry.epoch, commit_entry.manifest.clone()),
             Some(StartPoint::Anew) => (0, None),
             Some(StartPoint::Savepoint(savepoint)) => (savepoint.epoch, Some(savepoint.manifest.clone())),
         };
-        let kept = current.savepoints.iter();
+        let kept = commit_entry.savepoints.iter();
         let kept = kept.filter(|savepoint| Some(savepoint.epoch) != self.temporary_savepoint);
         NextAttempt::GoesOn(CommitEntry {
-            attempt: current.attempt.max(last).saturating_add(1),
+            attempt: commit_entry.attempt.max(last).saturating_add(1),
             epoch,
             manifest,
             savepoints: kept.cloned().collect(),
@@ -31,13 +35,13 @@ impl Job {
     }
 
     /// Ends the job, because a restart found that it had already read all its input.
-    pub fn had_ended(&mut self, now: Millis, current: CommitEntry, effects: &mut Vec<Effect>) {
-        self.current = current;
+    pub fn on_already_finished(&mut self, now: Millis, commit_entry: CommitEntry, effects: &mut Vec<Effect>) {
+        self.commit_entry = commit_entry;
         self.finish(now, Outcome::Finished, effects);
     }
 
     /// A copy of the record with a new attempt.
-    pub fn with(&self, attempt: Attempt) -> Record {
+    pub fn record_with_attempt(&self, attempt: Attempt) -> Record {
         Record {
             attempt: Some(attempt),
             begin: None,
@@ -46,16 +50,16 @@ impl Job {
     }
 
     /// Records that a new attempt was stored and is being launched on `placements`.
-    pub fn launched(&mut self, now: Millis, record: Record, current: CommitEntry, placements: Vec<Placement>) {
+    pub fn launched(&mut self, now: Millis, record: Record, commit_entry: CommitEntry, placements: Vec<Placement>) {
         self.record = record;
-        self.current = current;
+        self.commit_entry = commit_entry;
         self.temporary_savepoint = None;
         self.status = None;
         self.stage = Stage::Active(Box::new(Active::new(placements, now)));
     }
 
     /// Records that the master rejected the launch. Task updates then report the dropped tasks.
-    pub fn refused(&mut self, reason: &str, effects: &mut Vec<Effect>) {
+    pub fn on_launch_rejected(&mut self, reason: &str, effects: &mut Vec<Effect>) {
         let summary = "the master rejected the launch";
         self.record.last_failure = Some(format!("{summary}: {reason}"));
         self.record.failure_summary = Some(summary.to_owned());
@@ -63,21 +67,21 @@ impl Job {
     }
 
     /// Postpones the next launch.
-    pub fn postponed(&mut self, until: Millis) {
+    pub fn postpone(&mut self, until: Millis) {
         if let Stage::Waiting(waiting) = &mut self.stage {
             waiting.not_before = until;
         }
     }
 
     /// Handles a change of the commit entry.
-    pub fn on_commit(&mut self, now: Millis, current: CommitEntry, effects: &mut Vec<Effect>) {
+    pub fn on_commit(&mut self, now: Millis, commit_entry: CommitEntry, effects: &mut Vec<Effect>) {
         let attempt = self.record.attempt.as_ref().map_or(0, |attempt| attempt.number);
-        let is_current_attempt = current.attempt == attempt;
-        let newest = current.savepoints.last().map(|savepoint| savepoint.epoch);
-        let previous = self.current.savepoints.iter().map(|savepoint| savepoint.epoch);
+        let is_current_attempt = commit_entry.attempt == attempt;
+        let newest = commit_entry.savepoints.last().map(|savepoint| savepoint.epoch);
+        let previous = self.commit_entry.savepoints.iter().map(|savepoint| savepoint.epoch);
         let new_savepoint = newest.filter(|newest| previous.max() < Some(*newest));
-        let has_advanced = current.epoch > self.current.epoch;
-        self.current = current;
+        let has_advanced = commit_entry.epoch > self.commit_entry.epoch;
+        self.commit_entry = commit_entry;
         let Stage::Active(active) = &mut self.stage else { return };
         if !is_current_attempt {
             return;
@@ -88,7 +92,7 @@ impl Job {
             active.connected = true;
             self.mark_running(now, effects);
         }
-        match self.current.ended {
+        match self.commit_entry.ended {
             None => {}
             Some(Ended::Finished) => {
                 self.merge_totals();
@@ -147,7 +151,7 @@ impl Job {
 
     /// Merges the final counters into the last status report.
     fn merge_totals(&mut self) {
-        let attempt = self.current.attempt;
+        let attempt = self.commit_entry.attempt;
         let status = self.status.get_or_insert_with(|| {
             Box::new(Status {
                 job: self.record.name().to_owned(),
@@ -156,17 +160,17 @@ impl Job {
                 phase: Phase::Finished,
                 workers: self.record.workers,
                 alive: 0,
-                epoch: self.current.epoch,
-                committed: self.current.epoch,
+                epoch: self.commit_entry.epoch,
+                committed: self.commit_entry.epoch,
                 committed_age_ms: 0,
                 snapshot: None,
-                savepoints: self.current.savepoints.clone(),
+                savepoints: self.commit_entry.savepoints.clone(),
                 vertices: Vec::new(),
                 troubles: Vec::new(),
                 memory_bytes: 0,
             })
         });
-        for total in &self.current.totals {
+        for total in &self.commit_entry.totals {
             let previous = status.vertices.iter().position(|vertex| vertex.name == total.name);
             let index = previous.unwrap_or_else(|| {
                 let name = total.name.clone();

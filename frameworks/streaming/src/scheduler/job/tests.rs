@@ -184,7 +184,7 @@ impl Script {
         };
         let agents: Vec<&str> = places.iter().map(|place| place.agent_id.value.as_str()).collect();
         let _ = write!(self.told, " launch({})", agents.join(" "));
-        let record = self.job.with(attempt);
+        let record = self.job.record_with_attempt(attempt);
         let current = CommitEntry {
             attempt: number,
             ..CommitEntry::default()
@@ -447,7 +447,7 @@ fn an_attempt_starts_from_the_requested_point() {
     };
     let mut begins = |begin: Option<StartPoint>| {
         script.job.record.begin = begin;
-        match script.job.outlook(&current) {
+        match script.job.next_attempt(&current) {
             NextAttempt::GoesOn(next) => (
                 next.attempt,
                 next.epoch,

@@ -4,10 +4,14 @@
 //! launched ---- all tasks run ----> runs ---- the workers connect to each other ----> connected
 //!    `-- timeout: a task not running    `-- timeout: not connected                       `-- timeout: worker 0 is silent
 //! ```
-//! Each of the three timeouts starts at the job's `silence_ms`. A merely slow start must not be killed repeatedly, so
-//! an attempt that never started processing doubles the timeout of the next, and a start always gets twice the longest
-//! one so far. For the same reason the timeout is longer if the host answers probes. That also applies to a silent
-//! worker 0, which is more often overloaded than hung.
+//! An *attempt* is one execution of a job, and worker 0 is its coordinator. Each of the three timeouts is initially the
+//! job's `silence_ms`.
+//!
+//! A start that is merely slow must not be killed again and again. So each attempt that never started processing
+//! doubles the timeout of the next one, and a start may always take twice as long as the slowest start so far.
+//!
+//! The timeouts are also longer while the workers' hosts answer TCP probes, because a silent worker on a live host is
+//! more often overloaded than hung.
 
 use super::{Active, Effect, Job, ProbeResult, Stage, Task};
 use crate::report::Stop;
@@ -41,8 +45,8 @@ impl Job {
     /// Returns true if a timer may have expired.
     pub fn is_due(&self, now: Millis) -> bool {
         self.active().is_some_and(|active| {
-            let quiet = now.saturating_sub(active.last_heard_at) < PROBE_AFTER_MS;
-            !quiet
+            let was_heard_recently = now.saturating_sub(active.last_heard_at) < PROBE_AFTER_MS;
+            !was_heard_recently
                 || !active.connected
                 || !active.has_responded
                 || active.first_exit_at.is_some()
