@@ -10,7 +10,8 @@ use crate::v1::{ExecutorInfo, Task, TaskStatus};
 /// The largest status that is listed without truncation.
 pub const STATUS_BYTES_MAX: usize = 16 << 10;
 
-/// Removes `data` and shortens `message`. If the status is still too large, it also loses its labels and its container's status.
+/// Truncates a task status: removes `data` and shortens `message`. If the status is still too large, its labels are
+/// removed, and then its container status and limitation.
 pub fn status(status: &mut TaskStatus) {
     status.data = None;
     status.message = status.message.take().map(shorten);

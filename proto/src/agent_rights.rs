@@ -1,5 +1,5 @@
-//! The permission that each call of the agent's operator API requires. The SDK requests a scoped token with it, and the
-//! agent checks the token for it.
+//! The permission (`Right`) that each call of the agent's operator API requires. The SDK asks the masters for a
+//! short-lived token with that permission, and the agent checks that the token grants it.
 
 use crate::access::Right;
 use crate::v1::agent::call::Type;

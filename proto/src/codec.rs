@@ -35,7 +35,8 @@ macro_rules! marker_impls {
     };
 }
 
-/// The codec of [`Compiled`] messages.
+/// The gRPC codec for [`Compiled`] messages, whose encoding and decoding code is instantiated once in this crate. It
+/// sends `T` and receives `U`.
 pub struct CompiledCodec<T, U>(PhantomData<(T, U)>);
 
 marker_impls!(CompiledCodec);

@@ -6,7 +6,8 @@ use prost::{DecodeError, Message, Name};
 use crate::required::{self, Required};
 use crate::{Rejection, json};
 
-/// A message of the gRPC services, of the registry, or of a long list of the operator API.
+/// A message whose encoding and decoding code is compiled into this crate. These are the messages of the gRPC services
+/// and of the registry, and the elements of the operator API's long lists.
 pub trait Compiled: Message + Name + Default {
     /// See [`Message::encode_to_vec`].
     fn encoded(&self) -> Vec<u8>;

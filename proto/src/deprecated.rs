@@ -1,4 +1,4 @@
-//! Released paths of items that have moved to other crates.
+//! Deprecated aliases for items that earlier releases exported from this crate, and that have moved to other crates.
 
 /// Defines deprecated functions that call their successors.
 macro_rules! forward {

@@ -1,8 +1,9 @@
 //! Bounds on the memory that a request takes once it is decoded.
 //!
-//! Two bytes of protobuf can decode to a struct of a kilobyte, so a limit on bytes alone bounds little. The wire format is scanned
-//! without allocating, and a generated table gives the size of what each field would allocate. The sum is an estimate: a list may have
-//! up to twice the capacity that is counted, but that memory is not written to.
+//! Two bytes of protobuf can decode to a struct of a kilobyte, so a limit on the encoded size does not bound memory.
+//! This module scans the encoded bytes without allocating, and adds up what each field would allocate according to a
+//! generated table. The sum is an estimate: a list may reserve up to twice the counted capacity, but the spare memory
+//! is never written to.
 //!
 //! Every decoder of this crate that returns a [`Rejection`] or a gRPC status calls [`check`]. Responses are not limited.
 
@@ -13,7 +14,8 @@ use crate::wire_format::{DEPTH_MAX, malformed, next_field, occurrences};
 
 /// The memory that one decoded request may take.
 pub const DECODED_BYTES_MAX: usize = 64 << 20;
-/// The same for a message of an agent or of another master. A registration lists all tasks of an agent.
+/// The memory that one decoded message from an agent or from another master may take. It is larger, because an agent's
+/// registration lists all of its tasks.
 pub const INTERNAL_DECODED_BYTES_MAX: usize = 512 << 20;
 /// Shorter messages cannot reach the limit, and are not scanned.
 const UNSCANNED_BYTES_MAX: usize = 16 << 10;
@@ -21,7 +23,8 @@ const UNSCANNED_BYTES_MAX: usize = 16 << 10;
 const ALLOCATION_BYTES: usize = 16;
 /// The initial capacity of a `Vec`.
 const INITIAL_CAPACITY: usize = 4;
-/// The cost of another occurrence of a singular field. The check of required fields keeps a list of these.
+/// The memory cost of each repeated occurrence of a singular field. The check of required fields keeps a list of such
+/// occurrences in order to merge them.
 const MERGE_BYTES: usize = 128;
 
 /// The fields of a message that allocate memory.

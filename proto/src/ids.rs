@@ -7,7 +7,7 @@ use std::fmt;
 use crate::Rejection;
 use crate::v1::{AgentId, ContainerId, ExecutorId, FrameworkId, OfferId, OperationId, TaskId};
 
-/// Maximum length in bytes of an id that a framework chooses, which is that of a file name.
+/// The maximum length in bytes of an id that a framework chooses. It equals the maximum length of a file name.
 pub const CHOSEN_ID_BYTES_MAX: usize = 255;
 
 macro_rules! id {

@@ -9,8 +9,8 @@ use crate::{Rejection, expansion};
 pub const LINK_MESSAGE_BYTES_MAX: usize = 64 << 20;
 /// The largest encoded task, executor or status.
 pub const DESCRIPTION_BYTES_MAX: usize = 4 << 20;
-/// A task or executor with at most this much metadata is exempt from its agent's total limit, and is not truncated when
-/// it ends.
+/// A task or executor with at most this much metadata does not count towards the limit on the total metadata of its
+/// agent, and is not truncated when it terminates.
 pub const SMALL_METADATA_BYTES_MAX: usize = 64 << 10;
 
 /// The paths of the gRPC methods whose request is a stream. Their bodies have no timeout.
@@ -23,10 +23,11 @@ pub const REQUEST_STREAMS: [&str; 6] = [
     "/proffer.api.v1.State/SubmitMany",
 ];
 
-/// Returns the encoded size of a description, which may be at most `bytes_max`. `what` names it, such as `a task`.
+/// Checks that a task, executor or status (`description`) encodes to at most `bytes_max` bytes, and returns its size.
+/// `what` names the description in the error, such as `a task`.
 ///
 /// # Errors
-/// It is larger. The rejection names its largest field.
+/// The description is too large. The rejection names its largest field.
 pub fn check_size<M: Message + Name>(description: &M, what: &str, bytes_max: usize) -> Result<usize, Rejection> {
     let bytes = description.encoded_len();
     if bytes <= bytes_max {

@@ -6,8 +6,8 @@ use crate::v1::Attribute;
 pub const ATTRIBUTE: &str = "networks";
 /// The attribute that says why an agent has no default network.
 pub const NO_DEFAULT_ATTRIBUTE: &str = "no-default-network";
-/// Set together with [`NO_DEFAULT_ATTRIBUTE`] if tasks have used the default network, which makes its absence a failure
-/// rather than a missing feature.
+/// The attribute that is set together with [`NO_DEFAULT_ATTRIBUTE`] if tasks on the agent have used the default network
+/// before. The missing network is then a failure rather than a feature that the agent never had.
 pub const DEFAULT_FAILED_ATTRIBUTE: &str = "default-network-failed";
 /// A label of a task's `NetworkInfo`: the task stays in the host's network unless its image exposes a port.
 pub const IF_EXPOSED_LABEL: &str = "proffer.if-exposed";

@@ -1,7 +1,11 @@
 //! Permission rules that masters and schedulers share.
 //!
-//! A scheduler runs tasks under its own credential, so the masters cannot authorize a service or job against the user
-//! who submits it. The scheduler does that, with the same functions that the masters use for frameworks.
+//! A `Right` is one kind of permission, such as `list`, `read` or `run`. `Grants` holds a principal's rights, each for
+//! a set of roles, and the Unix users that its tasks may run as.
+//!
+//! A scheduler runs tasks under its own credential, so the masters cannot check a service or job against the
+//! permissions of the user who submits it. The scheduler makes that check, with the same functions that the masters use
+//! for frameworks.
 
 mod requests;
 
@@ -12,14 +16,15 @@ use crate::roles;
 use crate::v1::scheduler::event::{Ask, ask};
 use crate::v1::{FrameworkInfo, Label};
 
-/// The wildcard in a grant: every role, every namespace, or every user but root.
+/// The wildcard in a grant: every role, every namespace, or every Unix user except root.
 pub const ALL: &str = "all";
-/// The Unix user that must be granted by name.
+/// The Unix user root, which [`ALL`] does not include. It must be granted by name.
 pub const ROOT: &str = "root";
 /// The Unix user of a principal without a granted user.
 pub const DEFAULT_USER: &str = "nobody";
-/// The label of a shared scheduler's framework. Such a scheduler authorizes each request by the role of its workload, so the masters
-/// forward requests from callers of any role that it serves.
+/// The framework label that marks a *shared* scheduler, which runs workloads for several roles. Such a scheduler
+/// authorizes each request itself, by the role of the affected workload. The masters therefore forward to it the
+/// requests of callers from any role that it serves.
 pub const SHARED_LABEL: &str = "proffer.shared";
 
 /// Returns true if a granted role or namespace includes `name`: it is equal, an ancestor, or [`ALL`].
@@ -78,7 +83,8 @@ impl Grants {
         self.roles(right).any(|granted| granted == ALL)
     }
 
-    /// The one role for which `run` is granted. `None` if there are several or none, or if it is granted for [`ALL`].
+    /// Returns the only role in which the principal may run workloads. `None` if there are several or none, or if the
+    /// permission `run` is granted for [`ALL`].
     pub fn only_role(&self) -> Option<&str> {
         let mut roles = self.roles(Right::Run);
         roles.next().filter(|role| *role != ALL && roles.next().is_none())

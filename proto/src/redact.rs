@@ -1,6 +1,8 @@
-//! Redaction for logs, messages and callers that have only the permission `list`.
+//! Redaction of sensitive data from URIs, tasks and statuses. It is applied to logs, to error messages, and to
+//! responses for callers whose only permission is `list`, which shows status but no contents.
 //!
-//! The patterns name every field, so that a new field does not compile until it is classified here.
+//! The functions destructure each message without `..`, so a new field causes a compile error until it is either kept
+//! or redacted in this file.
 
 use std::net::SocketAddr;
 
@@ -19,7 +21,8 @@ pub fn uri(uri: &str) -> String {
     format!("{scheme}{}", prefix_before(rest, &['?', '#']))
 }
 
-/// The length of `user:password@` at the start. Passwords often have `/`, `?` or `@` without an escape.
+/// Returns the length of the `user:password@` prefix of `text`, or 0. It tolerates unescaped `/`, `?` and `@`, which
+/// passwords often contain.
 fn user_info_length(text: &str) -> usize {
     let authority = prefix_before(text, &['/', '?', '#']);
     let port = authority.split_once(':').filter(|_| !authority.starts_with('['));
@@ -51,7 +54,8 @@ pub fn text(text: &str) -> String {
     result
 }
 
-/// Reduces a status to what `list` shows: no `data`, which has the output of checks, and no credentials in URIs.
+/// Redacts a status for callers that may only list tasks. Removes `data`, which holds the output of checks, and
+/// credentials in URIs.
 pub fn status(status: &mut v1::TaskStatus) {
     let (reason, is_running) = (status.reason(), status.state() == v1::TaskState::TaskRunning);
     let v1::TaskStatus {
@@ -82,14 +86,14 @@ pub fn status(status: &mut v1::TaskStatus) {
         _ => None,
     };
     *message = match passed {
-        // From an older agent, the message is the check's output.
+        // Older agents put the output of a passed check into the message.
         Some(true) => None,
         Some(false) => message.as_deref().map(without_output).map(text),
         None => message.as_deref().map(text),
     };
 }
 
-/// Older agents append the output of a failed command or gRPC check to the message.
+/// Strips the output of a failed command or gRPC check, which older agents append to the status message.
 fn without_output(message: &str) -> &str {
     let Some((head, rest)) = message.split_once(": ") else {
         return message;
@@ -103,7 +107,7 @@ fn without_output(message: &str) -> &str {
     }
 }
 
-/// Reduces a task to what `list` shows.
+/// Redacts a task for callers that may only list tasks.
 pub fn task(task: &mut v1::Task) {
     secrets::hide_in_task(task);
     let v1::Task {

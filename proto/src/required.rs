@@ -17,13 +17,13 @@ use crate::{Rejection, expansion};
 pub(crate) struct MessageRule {
     pub(crate) name: &'static str,
     pub(crate) fields: &'static [FieldRule],
-    /// A bit for each of `fields` that is required.
+    /// A bit mask over `fields`, in which the bits of the required fields are set.
     pub(crate) required: u64,
     /// For each low field number, its index in `fields` plus one, or 0 if it needs no check.
     pub(crate) index_by_number: [u8; DIRECT_NUMBERS],
 }
 
-/// Field numbers below this, which is most, are looked up directly.
+/// Fields with a number below this limit, which most have, are looked up in an array instead of by a search.
 const DIRECT_NUMBERS: usize = 32;
 
 impl MessageRule {

@@ -1,8 +1,9 @@
 //! Exact arithmetic on resources.
 //!
-//! [`Resources`] is a multiset of quantities by [`Key`]: fixed-point amounts, ranges of numbers, and sets of strings.
-//! It is normalised (one non-empty entry per key, sorted), so equal resources compare equal. An indivisible disk is
-//! counted in whole copies.
+//! [`Resources`] holds a quantity for each [`Key`], which is a resource's name and properties. A quantity is a
+//! fixed-point amount, ranges of numbers, or a set of strings. The entries are normalised (one non-empty entry per key,
+//! sorted), so equal resources compare equal. A disk that cannot be split, such as a persistent volume, is counted in
+//! whole copies.
 
 mod key;
 mod ranges;
@@ -59,7 +60,8 @@ impl Quantity {
         }
     }
 
-    // Quantities of different types never meet: the type is part of the key.
+    // `other` always has the same type, because only quantities with equal keys are combined, and the key includes the
+    // type.
 
     fn add(&mut self, other: &Self) {
         match (self, other) {

@@ -1,7 +1,8 @@
 //! Secrets in task descriptions: references, values, and redaction.
 //!
-//! A task refers to a stored secret by [`reference`]. Values under [`NAMESPACE`] are encrypted by the master that
-//! receives them, and decrypted by the master that sends the task to an agent.
+//! A task refers to a stored secret by name, with a [`reference`]. The secrets are stored in the masters' replicated
+//! state, under [`NAMESPACE`]. A master encrypts a value when it receives it, and decrypts it when it sends a task that
+//! uses it to an agent.
 
 use crate::v1;
 use crate::v1::secret::Type;
@@ -13,7 +14,8 @@ pub const SEALED: &[u8] = b"sealed\x01";
 /// The size limit of a value.
 pub const BYTES_MAX: usize = 64 << 10;
 
-/// Returns the role in a secret's name. Tasks of that role and its children may use the secret; `environment` means every role.
+/// Returns the `ROLE` part of a secret's name, `ROLE/NAME`. Tasks of that role and of its descendants may use the
+/// secret. The special value `environment` allows every role.
 pub fn role_of(name: &str) -> Option<&str> {
     let (role, name) = name.rsplit_once('/')?;
     (!role.is_empty() && !name.is_empty()).then_some(role)
@@ -46,7 +48,8 @@ pub fn is_reference(variable: &v1::environment::Variable) -> bool {
 /// Returns a secret's value.
 ///
 /// # Errors
-/// The problem, to be appended to the path of the secret's field.
+/// The secret has no inline value. The error text continues the path of the secret's field, as in `.value: must be
+/// set`.
 pub fn value(secret: &v1::Secret) -> Result<&[u8], String> {
     match secret.r#type() {
         Type::Value => match &secret.value {
@@ -64,7 +67,8 @@ pub fn value(secret: &v1::Secret) -> Result<&[u8], String> {
 /// Returns the value of an environment variable, which may come from its secret.
 ///
 /// # Errors
-/// The problem, to be appended to the path of the variable's field.
+/// The value is missing or invalid. The error text continues the path of the variable's field, as in `.secret: must be
+/// set …`.
 pub fn variable(variable: &v1::environment::Variable) -> Result<&str, String> {
     use v1::environment::variable::Type as Kind;
     let text = match (variable.r#type(), &variable.secret) {

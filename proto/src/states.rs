@@ -26,7 +26,7 @@ impl TaskState {
         }
     }
 
-    /// The position in the life cycle. A transition to an earlier stage is illegal.
+    /// Returns the state's position in the life cycle. A transition to an earlier stage is illegal.
     const fn stage(self) -> Stage {
         match self {
             Self::TaskStaging => Stage::Staging,
@@ -51,7 +51,7 @@ impl TaskState {
         }
     }
 
-    /// Returns true if the state means that contact with the task was lost, rather than an observed exit.
+    /// Returns true if the state means that contact with the task was lost, and that no exit was observed.
     const fn is_presumed_lost(self) -> bool {
         matches!(self, Self::TaskLost | Self::TaskGone)
     }

@@ -1,4 +1,8 @@
-//! btrfs subvolumes and their quota groups: `linux/btrfs.h`, `linux/btrfs_tree.h`.
+//! Creation, deletion and size limits of btrfs subvolumes, through the ioctls of `linux/btrfs.h` and
+//! `linux/btrfs_tree.h`.
+//!
+//! A quota group (qgroup) counts and limits the bytes of a subvolume. Both have the same id, which this module calls
+//! `number`.
 
 use std::ffi::CStr;
 use std::io;
@@ -13,7 +17,7 @@ const QGROUP_CREATE: libc::Ioctl = 0x4010_942a_u32 as libc::Ioctl;
 const QGROUP_LIMIT: libc::Ioctl = 0x8030_942b_u32 as libc::Ioctl;
 /// `BTRFS_QGROUP_LIMIT_MAX_RFER`
 const LIMIT_REFERENCED: u64 = 1;
-/// `BTRFS_FIRST_FREE_OBJECTID`, which is also the number of a subvolume's root directory.
+/// `BTRFS_FIRST_FREE_OBJECTID`, which is also the inode number of a subvolume's root directory.
 pub const ROOT_NUMBER: u64 = 256;
 /// `BTRFS_QUOTA_TREE_OBJECTID`
 const QUOTA_TREE: u64 = 8;

@@ -1,8 +1,11 @@
-//! The container's child process: executes the steps of the plan, and then calls `execve`.
+//! The container's child process, which sets up the container and then executes the task's program.
 //!
-//! The supervisor is suspended until the child has called `execve` or exited (`CLONE_VFORK`). It then reads the outcome
-//! from a shared page. With cgroup v2 the child is created inside its cgroup (`CLONE_INTO_CGROUP`), which is much
-//! cheaper than moving it there.
+//! The *supervisor* is the shim process that watches one container. It forks this child. The *plan* is the agent's list
+//! of setup steps, such as mounts and a change of user. The child runs the steps in order, and then calls `execve`.
+//!
+//! The supervisor is suspended until the child has called `execve` or exited (`CLONE_VFORK`). The supervisor then reads
+//! the outcome from a page of shared memory. With cgroup v2 the child is created inside its cgroup
+//! (`CLONE_INTO_CGROUP`), which is much cheaper than moving the child into the cgroup later.
 
 use std::ffi::CStr;
 use std::ptr;
@@ -18,7 +21,8 @@ use crate::volumes;
 const PATH_BYTES: usize = 4096;
 const PATH_DEFAULT: &[u8] = b"/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// The mount that all containers share, if there is one. The program's standard error later replaces this descriptor.
+/// The descriptor of the mount that containers share as their `/dev`, if the agent has prepared one. The program's
+/// standard error later replaces this descriptor.
 const SHARED_MOUNT: Descriptor = Descriptor(2);
 
 /// The child's progress, in shared memory. The child writes it while the supervisor is suspended.
@@ -30,10 +34,10 @@ struct Outcome {
     start_time: AtomicU64,
 }
 
-/// The descriptors that steps use. An absent one is -1.
+/// The file descriptors that the child inherits for its setup steps. An absent descriptor is -1.
 #[derive(Clone, Copy)]
 pub(crate) struct InheritedDescriptors {
-    /// A pidfd of the main process of the container to enter.
+    /// For an exec session: a pidfd of the main process of the running container that the child enters.
     pub(crate) container: Descriptor,
     pub(crate) streams: [Descriptor; 3],
     /// The socket over which the terminal's master side is sent to the supervisor.
@@ -48,10 +52,11 @@ impl InheritedDescriptors {
     };
 }
 
-/// The input of the child.
+/// Everything that the child needs to set up the container and execute the program.
 pub(crate) struct ChildLaunch<'a> {
     plan: &'a Plan<'static>,
-    /// The directory for the `state` record. `None` for a process that enters a container, which has no record.
+    /// The directory in which the child writes the `state` file with the container's pids. `None` for an exec session,
+    /// which writes no such file.
     state_dir: Option<Descriptor>,
     inherited: InheritedDescriptors,
     shim: Process,
@@ -72,7 +77,7 @@ impl<'a> ChildLaunch<'a> {
         let (arguments, variables) = (plan.argv.count as usize, plan.environment.count as usize);
         let pointers = syscalls::pointers(arguments + variables + 2)?;
         let (argv, environment) = pointers.split_at_mut(arguments + 1);
-        // The last pointer of each stays null.
+        // The last pointer of each array stays null, as `execve` requires.
         argv.iter_mut()
             .zip(plan.argv.iter())
             .for_each(|(to, text)| *to = text.as_ptr());
@@ -97,7 +102,7 @@ impl<'a> ChildLaunch<'a> {
         })
     }
 
-    /// Returns the main process, with its pid in the agent's namespace.
+    /// Returns the task's main process, with its pid in the agent's pid namespace.
     pub(crate) fn process(&self) -> Process {
         Process {
             pid: self.outcome.pid.load(Relaxed),
@@ -110,7 +115,7 @@ impl<'a> ChildLaunch<'a> {
     }
 }
 
-/// Creates the child, and returns after its `execve`. The pid is in the supervisor's namespace.
+/// Creates the child, and returns its pid after it has called `execve`. The pid is in the supervisor's pid namespace.
 pub(crate) fn start(task: &ChildLaunch<'_>) -> Result<i32, (Stage, Errno)> {
     task.stage(Stage::Clone);
     task.inherited.streams.into_iter().for_each(share_pipe);

@@ -1,7 +1,8 @@
-//! Standard input and terminals of containers. The supervisor holds them open, so that a restarted agent can attach.
+//! Standard input and terminals of containers.
 //!
-//! A task outlives the agent, so the supervisor owns the terminal's master side, and copies its output to the stdout
-//! file. An agent duplicates the descriptor with `pidfd_getfd` to send input.
+//! A task outlives the agent. Therefore the *supervisor*, the shim process that watches the container, holds the stdin
+//! pipe or the terminal's master side open. It also copies the terminal's output to the stdout file. To send input, an
+//! agent duplicates the supervisor's descriptor with `pidfd_getfd`, even after a restart.
 
 use proffer_shim::plan::{CONSOLE, INPUT_PIPE, INPUT_TERMINAL, Plan};
 
@@ -12,9 +13,10 @@ use crate::syscalls::{self, Descriptor, Errno};
 /// Enough reads to drain a full terminal buffer.
 const READS_MAX: u32 = 32;
 
-/// The stdin pipe or terminal socket, from before the fork until `execve`.
+/// The channel that connects the supervisor to the child until `execve`: either the stdin pipe, or a socket over which
+/// the child sends its new terminal.
 pub(crate) struct StdinSetup {
-    /// The child's end, and the supervisor's.
+    /// The child's end of the channel, and then the supervisor's end. `None` if standard input is a file.
     ends: Option<[Descriptor; 2]>,
     terminal: bool,
 }
@@ -52,7 +54,8 @@ impl StdinSetup {
         }
     }
 
-    /// After `execve`, moves the supervisor's end to the descriptor number that agents expect.
+    /// Moves the stdin pipe or the terminal to descriptor number `CONSOLE`, where agents look for it. Called after the
+    /// child's `execve`. Returns a `Console` only for a terminal.
     pub(crate) fn into_console(self) -> Option<Console> {
         let [child_end, supervisor_end] = self.ends?;
         syscalls::close(child_end);

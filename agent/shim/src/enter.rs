@@ -1,9 +1,11 @@
-//! The supervisor of an exec session: a program that enters a running container.
+//! The supervisor of an exec session, which runs an additional program inside a running container.
 //!
-//! It runs in the container's pid namespace, so that it adopts the program's orphans. Otherwise it stays outside: in
-//! the host's other namespaces and the agent's cgroup. Its child joins the container's cgroups and namespaces. It
-//! writes no record. It kills all its descendants and exits when the program exits, when the agent requests it or dies,
-//! or when the container terminates.
+//! This supervisor runs in the container's pid namespace, so that it adopts the program's orphans. It stays in the
+//! host's other namespaces and in the agent's cgroup. Only its child, which executes the program, joins the container's
+//! cgroups and namespaces.
+//!
+//! The supervisor writes no state or exit file. It kills all its descendants and exits when the program exits, when the
+//! agent requests it or dies, or when the container terminates.
 
 use std::ffi::CStr;
 
@@ -15,8 +17,11 @@ use crate::startup::{read_plan, stage_report};
 use crate::supervise::{self, supervise};
 use crate::syscalls::{self, Descriptor, Errno};
 
-/// Forks into the pid namespace of the container, and then returns the caller to its own. The new pid is reported
-/// before the child continues: the agent must always reap it, or the container's pid namespace cannot terminate.
+/// Forks the supervisor into the container's pid namespace. The calling process (the starter) then switches back to
+/// `own_pid_namespace`.
+///
+/// The supervisor's pid is reported to the agent before the supervisor continues. The agent must always reap the
+/// supervisor, or the container's pid namespace cannot terminate.
 pub(crate) fn fork(
     container: Descriptor,
     own_pid_namespace: Descriptor,
@@ -42,7 +47,8 @@ pub(crate) fn fork(
     syscalls::close(barrier_read);
     syscalls::close(barrier_write);
     if joined.is_ok() && syscalls::join(own_pid_namespace, libc::CLONE_NEWPID).is_err() {
-        // Later forks would land in that container. Exit, and the agent starts a new starter.
+        // The starter is stuck in the container's pid namespace, where all its later forks would land. Exit, so that
+        // the agent launches a new starter.
         syscalls::exit(1);
     }
     forked
@@ -88,7 +94,8 @@ pub(crate) fn run(plan: Descriptor, report_pipe: Descriptor, inherited: Inherite
     syscalls::exit(0)
 }
 
-/// Kills the session through its cgroup, or without one by killing the supervisor's children.
+/// Kills all processes of the exec session: through its cgroup if it has one, and otherwise by killing each child of
+/// the supervisor.
 fn kill_all(plan: &Plan<'_>) {
     if !plan.cgroup_kill().is_empty() && syscalls::write_file(plan.cgroup_kill(), b"1").is_ok() {
         return;

@@ -1,5 +1,6 @@
-//! The interface between the agent and the shim: the launch plan, the records that the shim writes, and safe wrappers
-//! for system calls that no other crate offers.
+//! The interface between the agent and the shim, the program that starts and supervises a container. It consists of the
+//! launch plan that the agent sends, the status files that the shim writes, and safe wrappers for system calls that no
+//! other crate offers.
 //!
 //! This is the only crate with `unsafe`. The code that the shim uses does not allocate.
 

@@ -1,12 +1,15 @@
-//! Log rotation: the supervisor drains the container's stdout and stderr pipes into rotating files.
+//! Log rotation. The supervisor, the shim process that watches a container, copies the container's stdout and stderr
+//! pipes into rotating files.
 //!
-//! A full file becomes `stdout.1`, the one before it `stdout.2`, and so on; the last is removed. Rotation happens at the end of a line,
-//! so only lines longer than [`MARGIN_BYTES`] are cut. The files belong to the task's user, who may change them: the supervisor opens
-//! only files that it creates, and follows no links.
+//! A full `stdout` is renamed to `stdout.1`, the previous `stdout.1` to `stdout.2`, and so on. The oldest file is
+//! removed. Rotation happens at the end of a line, so only lines longer than [`MARGIN_BYTES`] are split. The files
+//! belong to the task's user, who may tamper with them. The supervisor therefore opens only files that it creates, and
+//! follows no links.
 //!
-//! The output of an *attached* container has backpressure. Its reader acknowledges offsets, and unacknowledged output is never removed:
-//! the supervisor stops reading the pipe instead, so the task blocks in `write`. Each acknowledgement renews a lease. Without a valid
-//! lease the files rotate like those of any other container.
+//! A container is *attached* if a client streams its output and must not miss any. The client acknowledges the offsets
+//! that it has read, and unacknowledged output is never removed. The supervisor stops reading the pipe instead, so the
+//! task blocks in `write`. Each acknowledgement renews the client's lease. Once the lease expires, the files rotate
+//! like those of any other container.
 
 use std::ffi::CStr;
 use std::ops::Range;
@@ -30,38 +33,39 @@ const TEMPORARY_NAME: &CStr = c".output.tmp";
 /// Bytes of all streams that could not be stored.
 static LOST_BYTES: AtomicU64 = AtomicU64::new(0);
 
-/// Both streams of a container.
+/// The stdout and stderr logs of a container.
 pub(crate) struct Logs {
     streams: [Log; 2],
-    /// The write ends, until the task has started.
+    /// The write ends of both pipes, which the task inherits. The supervisor closes its copies once the task has
+    /// started.
     task: [Descriptor; 2],
     /// [`BUFFER_BYTES`] for each stream.
     buffers: &'static mut [u8],
-    /// The pipe from the agent. Only an attached container has it.
+    /// The pipe over which the agent relays the client's acknowledgements. Only an attached container has it.
     acknowledgements: Option<Descriptor>,
 }
 
 struct Log {
-    /// `None` after end of file.
+    /// The read end of the stream's pipe, or `None` after end of file.
     pipe: Option<Descriptor>,
     /// The part of the buffer that was read and not yet written.
     pending: Range<usize>,
     directory: Descriptor,
     name: &'static CStr,
-    /// `None` if the file could not be created.
+    /// The current log file, or `None` if it could not be created.
     file: Option<Descriptor>,
     size: u64,
-    /// The offset of this file in the whole stream.
+    /// The offset in the whole stream at which the current file starts.
     start: u64,
     /// The file is due for rotation.
     is_full: bool,
     limits: Limits,
     reader: Option<Reader>,
-    /// Lost bytes that no line in the file reports yet.
+    /// The number of lost bytes that have not yet been reported by a notice in the log file.
     unreported_loss: u64,
 }
 
-/// The attached reader of a stream.
+/// The client that streams an attached container's output.
 #[derive(Clone, Copy)]
 struct Reader {
     acknowledged: u64,

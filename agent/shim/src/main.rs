@@ -1,15 +1,18 @@
-//! The shim, which starts and supervises containers: `proffer-shim [--capabilities=HEX] <&orders`.
+//! The shim, the program that starts and supervises containers for the agent.
 //!
-//! The program is static and single-threaded, and does not allocate. It executes launch plans with raw system calls. It
-//! has three kinds of processes:
+//! Usage: `proffer-shim [--capabilities=HEX]`, with a socket to the agent as standard input.
 //!
-//! 1. The agent spawns the *starter* once. The starter reads orders from a socket and forks a supervisor for each, as
-//!    its own sibling (`CLONE_PARENT`, so a child of the agent). A container therefore needs no `execve` of the shim
-//!    and no fork of the agent. One pre-forked supervisor always waits for the next plan. The starter exits with the
-//!    agent.
+//! The program is static and single-threaded, and does not allocate. It executes *launch plans*, the agent's lists of
+//! setup steps for a container, with raw system calls. It has three kinds of processes:
+//!
+//! 1. The agent spawns the *starter* once. The starter reads launch requests from the socket, and forks a supervisor
+//!    for each. It uses `CLONE_PARENT`, so each supervisor is a child of the agent. Starting a container therefore
+//!    needs neither a fork of the agent nor an `execve` of the shim. One pre-forked supervisor always waits for the
+//!    next plan. The starter exits with the agent.
 //! 2. The *supervisor* is pid 1 of the container's pid namespace. It stays in the host's other namespaces, and outside
-//!    the container's cgroups. It reaps processes, kills the rest when the main process exits or memory runs out, and
-//!    writes the exit record. It needs no agent. If it is killed, the kernel kills the container with it.
+//!    the container's cgroups. It reaps processes. When the main process exits or memory runs out, it kills the
+//!    remaining processes and writes the exit status to a file. It keeps working while the agent is down. If it is
+//!    killed, the kernel kills the container with it.
 //! 3. The *child* (`CLONE_VFORK`) executes the steps of the plan, and then the task's program.
 //!
 //! A program that enters a running container has a special supervisor ([`enter`]) inside the container's pid namespace.
@@ -41,7 +44,7 @@ use syscalls::Descriptor;
 /// The supervisor's standard output, which is the report pipe to the agent.
 const REPORT: Descriptor = Descriptor(1);
 
-/// Checked by the agent's build script.
+/// The plan format version, embedded in the binary. The agent's build script checks that it matches the agent's.
 static MARK: [u8; FORMAT_MARK.len()] = FORMAT_MARK;
 
 /// The entry point, called by the C runtime.
@@ -50,7 +53,7 @@ static MARK: [u8; FORMAT_MARK.len()] = FORMAT_MARK;
 /// `arguments` are `count` C strings that live as long as the process.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn main(count: libc::c_int, arguments: *const *const libc::c_char) -> libc::c_int {
-    // Keeps the linker from removing it.
+    // Keeps the linker from removing the version marker.
     std::hint::black_box(&MARK);
     // The shim takes at most one argument.
     let argument = (count > 1).then(|| {
@@ -69,6 +72,6 @@ fn capabilities(argument: &CStr) -> Option<u64> {
 }
 
 fn report(report: Report) {
-    // If the agent has died, its successor reads the records instead.
+    // If the agent has died, the restarted agent reads the `state` and `exit` files instead.
     let _ = syscalls::write(REPORT, &report.to_bytes());
 }

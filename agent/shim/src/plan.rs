@@ -1,6 +1,10 @@
 //! The launch plan: the agent's instructions for one container, in a flat format that the shim reads without
 //! allocating.
 //!
+//! The shim's resident process, the *starter*, receives requests from the agent, which are called *orders* (`ORDER_*`).
+//! For each it forks a *supervisor*, the process that launches and watches one container. The supervisor tells the
+//! agent the outcome through the *report pipe*.
+//!
 //! Integers are little-endian. A string is its length (u32), its bytes, and a NUL that the length does not count. The
 //! agent writes a plan with [`encode`] and [`Steps`]. The shim reads it with [`Plan::parse`], which checks every length
 //! before anything is used.
@@ -33,15 +37,16 @@ pub const FORMAT: u64 = hash_all(&[
 /// The marker by which the shim binary declares its [`FORMAT`].
 pub const FORMAT_MARK: [u8; FORMAT_MARK_PREFIX.len() + 8] = mark();
 const FORMAT_MARK_PREFIX: &[u8; 24] = b"proffer-shim plan-format";
-/// The request to the starter to start a container in its own pid namespace.
+/// The order to start a container in its own pid namespace.
 pub const ORDER_OWN_PIDS: u8 = 1;
 /// The order to start a container in the host's pid namespace.
 pub const ORDER_HOST_PIDS: u8 = 0;
-/// The order to enter a running container. It carries the plan, the report pipe, a pidfd of the container's main
-/// process, and the three standard streams. The first report has the stage `Supervisor` and the supervisor's pid.
+/// The order to run an additional program inside a running container. Its descriptors are the plan, the report pipe, a
+/// pidfd of the container's main process, and the three standard streams. The first message on the report pipe has the
+/// stage `Supervisor` and the supervisor's pid.
 pub const ORDER_ENTER: u8 = 2;
-/// The order to pre-fork a supervisor in its own pid namespace. It carries a socket over which the plan will arrive,
-/// and the report pipe. The first report is the same as for [`ORDER_ENTER`].
+/// The order to pre-fork a supervisor in its own pid namespace. Its descriptors are a socket over which the plan will
+/// arrive, and the report pipe. The first message on the report pipe is the same as for [`ORDER_ENTER`].
 pub const ORDER_WAIT: u8 = 3;
 /// Standard input is a file.
 pub const INPUT_NONE: u32 = 0;
@@ -50,7 +55,8 @@ pub const INPUT_PIPE: u32 = 1;
 /// The standard streams are a terminal. The supervisor holds the master side as [`CONSOLE`], and copies its output to
 /// the stdout file.
 pub const INPUT_TERMINAL: u32 = 2;
-/// The supervisor's descriptor that an agent duplicates to attach.
+/// The descriptor number at which the supervisor holds the task's stdin pipe or terminal. An agent duplicates it to
+/// send input.
 pub const CONSOLE: i32 = 100;
 /// The shim's argument for the hexadecimal mask of capabilities that any plan may keep.
 pub const CAPABILITIES_ARGUMENT: &str = "--capabilities=";
@@ -66,14 +72,14 @@ const STRING_SETTINGS: usize = 12;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Settings<'a> {
-    /// The supervisor is pid 1 of a new pid namespace. Must match the order.
+    /// True if the supervisor is pid 1 of a new pid namespace. Must agree with the `ORDER_*` that carries the plan.
     pub pid_namespace: bool,
     /// Additional `CLONE_NEW*` flags for the task only.
     pub clone_flags: u64,
     /// The kind of standard input: one of `INPUT_*`.
     pub input: u32,
     pub boot_id: &'a [u8],
-    /// The absolute path of the record directory.
+    /// The absolute path of the directory for the `state` and `exit` files.
     pub state_dir: &'a [u8],
     /// The cgroup v2 directory in which the task is created, or empty.
     pub cgroup: &'a [u8],
@@ -83,7 +89,7 @@ pub struct Settings<'a> {
     pub cgroup_procs: &'a [u8],
     /// cgroup v1 `memory.oom_control`, or empty.
     pub oom_control: &'a [u8],
-    /// cgroup v1 `cgroup.event_control` beside it, or empty.
+    /// cgroup v1 `cgroup.event_control` in the same directory as `memory.oom_control`, or empty.
     pub oom_event_control: &'a [u8],
     /// cgroup v2 `memory.events`, or empty.
     pub oom_events: &'a [u8],

@@ -1,8 +1,9 @@
-//! The shim's output: the launch report to its own agent, and the `state` and `exit` records that any later agent can
-//! read.
+//! The shim's output to the agent. The launch report goes through a pipe to the agent that requested the launch. The
+//! *records*, two files named `state` and `exit`, can also be read by a restarted agent.
 //!
-//! `state` is created before `execve`, by a rename that never replaces. `exit` is created when every process of the
-//! container has exited. Both are a few lines of text that finish with `end`, so a torn file is detectable.
+//! `state` is created before `execve`, by a rename that never replaces an existing file. `exit` is created when every
+//! process of the container has exited. Both are a few lines of text that finish with the line `end`, so a partly
+//! written file is detectable.
 
 use std::time::Duration;
 
@@ -82,9 +83,9 @@ pub struct Report {
     pub errno: i32,
     /// The last stage that the launch reached.
     pub stage: Stage,
-    /// The supervisor.
+    /// The supervisor, the shim process that watches the container.
     pub shim: Process,
-    /// The main process.
+    /// The task's main process.
     pub task: Process,
 }
 

@@ -1,4 +1,4 @@
-//! Sandboxing steps of the child: capabilities, Landlock and seccomp.
+//! The steps that restrict a container's first process before `execve`: capabilities, Landlock and seccomp.
 
 use std::ffi::CStr;
 
@@ -43,7 +43,8 @@ pub(crate) fn bound_capabilities(mask: u64) -> Result<(), Errno> {
     Ok(())
 }
 
-/// Sets the capabilities, including the ambient set. Without that, a non-root user would lose them at `execve`.
+/// Keeps only the capabilities in `mask`, and adds them to the ambient set. A non-root user would otherwise lose them
+/// at `execve`.
 pub(crate) fn keep_capabilities(mask: u64) -> Result<(), Errno> {
     let mut header = CapabilityHeader {
         version: CAPABILITY_VERSION,
@@ -54,7 +55,7 @@ pub(crate) fn keep_capabilities(mask: u64) -> Result<(), Errno> {
         permitted: half,
         inheritable: half,
     });
-    // SAFETY: as above.
+    // SAFETY: the header and the two data structures have the kernel's layout for this version and outlive the calls.
     unsafe {
         check(libc::syscall(libc::SYS_capset, &mut header, data.as_ptr()))?;
         for capability in (0..64).filter(|capability| mask >> capability & 1 == 1) {

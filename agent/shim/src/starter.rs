@@ -1,9 +1,16 @@
-//! The starter: the shim's resident process, which forks a supervisor for each order from the agent.
+//! The starter: the shim's resident process. For each request from the agent it forks a *supervisor*, the process that
+//! launches and watches one container.
 //!
-//! An order is the agent's request: one message with a byte for its kind, and descriptors. A launch order carries the
-//! plan and the report pipe. Another kind enters a running container, whose pid namespace the starter joins for the
-//! fork ([`crate::enter`]). A last kind pre-forks a supervisor before there is a plan. Orders that are in flight when
-//! the agent dies are still executed; the `state` record decides whether their programs run.
+//! A request is called an *order*. It is one socket message, with a byte for its kind and with file descriptors. There
+//! are three kinds:
+//!
+//! - Launch a container. The descriptors are the launch plan and the pipe for the report to the agent.
+//! - Run a program in a running container. The starter joins that container's pid namespace for the fork
+//!   ([`crate::enter`]).
+//! - Pre-fork a supervisor, which receives its plan later.
+//!
+//! Orders that are in flight when the agent dies are still executed. The container's program then runs only if its
+//! `state` file can still be created.
 
 use proffer_shim::plan::{ORDER_ENTER, ORDER_HOST_PIDS, ORDER_WAIT, Plan};
 use proffer_shim::record::{Process, Stage};
@@ -16,10 +23,10 @@ use crate::{REPORT, enter, supervise};
 /// Serves orders until the agent closes the socket. If `capabilities` is given, the bounding set is reduced to it once,
 /// instead of in every child. The bounding set limits executed programs, not the starter itself.
 pub(crate) fn run(capabilities: Option<u64>) -> ! {
-    // All descendants inherit this, so signals to the agent's process group do not affect them.
+    // All descendants inherit the blocked signals, so signals to the agent's process group do not affect them.
     syscalls::reset_signals();
     syscalls::close_from(3);
-    // Do not keep any mount busy.
+    // The working directory must not keep any mount busy.
     let _ = syscalls::change_directory(c"/");
     if let Some(mask) = capabilities {
         // On failure each child tries again, and reports the error.

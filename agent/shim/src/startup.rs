@@ -1,4 +1,5 @@
-//! The first steps of every supervisor: it installs its descriptors, reads its plan, and reports a failure to the agent.
+//! The first steps of every supervisor, the shim process that launches and watches one container. It moves its launch
+//! plan and its report pipe to fixed descriptors, and parses the plan.
 
 use proffer_shim::plan::{PLAN_BYTES_MAX, Plan};
 use proffer_shim::record::{Process, Report, Stage};
@@ -6,16 +7,18 @@ use proffer_shim::record::{Process, Report, Stage};
 use crate::REPORT;
 use crate::syscalls::{self, Descriptor, Errno};
 
-/// The starter's order socket. In a supervisor this becomes the plan, or the socket over which the plan arrives.
+/// Standard input. In the shim's resident process it is the socket with the agent's requests. In a supervisor it is the
+/// plan, or the socket over which the plan arrives.
 pub(crate) const INPUT: Descriptor = Descriptor(0);
 
-/// Installs the plan and the report pipe, and parses the plan.
+/// Moves the plan and the report pipe to their fixed descriptors, and parses the plan.
 pub(crate) fn read_plan(plan: Descriptor, report_pipe: Descriptor) -> Result<Plan<'static>, Errno> {
     install_descriptors(plan, report_pipe)?;
     map_plan()
 }
 
-/// Installs the report pipe first, so that later failures can be reported.
+/// Makes the report pipe standard output, and `input` standard input. The report pipe comes first, so that later
+/// failures can be reported.
 pub(crate) fn install_descriptors(input: Descriptor, report_pipe: Descriptor) -> Result<(), Errno> {
     syscalls::duplicate(report_pipe, REPORT)?;
     syscalls::duplicate(input, INPUT)

@@ -1,8 +1,8 @@
 //! The supervisor: starts the task, waits for the container to terminate, and writes the exit record.
 //!
-//! When the main process exits, the remaining processes are killed. The exception is a graceful stop, which the agent
-//! announces with SIGUSR2: the whole process group then gets the grace period. The main process may be a shell that
-//! exits immediately, while the server behind it still shuts down.
+//! When the task's main process exits, the remaining processes are killed. The exception is a graceful stop, which the
+//! agent announces with SIGUSR2: the whole process group then gets the grace period. The reason is that the main
+//! process may be a shell that exits immediately, while the server that it started is still shutting down.
 
 use std::ffi::CStr;
 
@@ -22,7 +22,8 @@ pub(crate) struct Watch {
     signals: Descriptor,
     /// An eventfd for OOM notifications from cgroup v1.
     oom: Option<Descriptor>,
-    /// The pipe to the agent. When it closes, all processes are killed. `None` if the container outlives the agent.
+    /// For an exec session, the pipe to the agent: when it closes, all processes are killed. `None` for a container,
+    /// which outlives the agent.
     pub(crate) agent: Option<Descriptor>,
 }
 
@@ -76,8 +77,8 @@ pub(crate) fn run(plan: &Plan<'static>, state_dir: Descriptor, signals: Descript
         logs.finish();
     }
     let text = exit_record(plan, status, oom_seen || is_out_of_memory(&watch), logs.as_ref());
-    // If the agent that started this container is alive, it receives the exit and makes it durable itself, so a second
-    // sync is unnecessary. The record is for later agents.
+    // If the agent that started this container is alive, it receives the exit status through the pipe and persists it.
+    // The `exit` file is then needed only by a restarted agent, and is written without fsync.
     let durable = syscalls::write(crate::REPORT, text.as_bytes()).is_err();
     let _ = syscalls::write_record(state_dir, (c"exit.tmp", c"exit"), text.as_bytes(), (durable, true));
     syscalls::exit(0)
@@ -99,8 +100,8 @@ fn fail(state_dir: Descriptor, mut report: Report, errno: Errno) -> ! {
     syscalls::exit(1)
 }
 
-/// Holds the task's mount namespace open. It is then torn down when the supervisor exits, instead of delaying the
-/// task's exit.
+/// Holds the task's mount namespace open. The kernel then destroys the namespace when the supervisor exits, and does
+/// not delay the task's exit with that work.
 fn open_mount_namespace(task: Process) -> Option<Descriptor> {
     let mut path = Text::<64>::default();
     path.push(b"/proc/").number(task.pid.into()).push(b"/ns/mnt\0");

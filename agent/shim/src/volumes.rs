@@ -1,5 +1,8 @@
-//! Volume mounts: cloned from a source and attached at a target. The kernel resolves both paths beneath a directory
-//! that only the operator or the agent can replace, so a task's symbolic links cannot redirect them.
+//! Volume mounts, which are cloned from a source and later attached at a target. In between, each mount is held in a
+//! numbered *slot*.
+//!
+//! The kernel resolves both paths beneath a root directory that only the operator or the agent can replace, so a task's
+//! symbolic links cannot redirect a mount.
 
 use std::ffi::CStr;
 
@@ -52,7 +55,8 @@ pub(crate) fn attach(
                 0
             },
         attr_clr: 0,
-        // The clone is a peer of the host's mount. Without this, mounts inside it would propagate to the host.
+        // The clone is in the same peer group as the host's mount. Without `MS_SLAVE`, mounts inside the clone would
+        // propagate to the host.
         propagation: libc::MS_SLAVE,
         userns_fd: user_namespace.map_or(0, |user_namespace| user_namespace.0 as u64),
     };

@@ -1,4 +1,5 @@
-//! Generates the list of messages whose protobuf code is instantiated once, in `proffer-proto`.
+//! Generates the list of messages that implement `Compiled`. Their encoding and decoding code is instantiated once, in
+//! `proffer-proto`, instead of in every crate that uses them.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -38,7 +39,7 @@ pub(crate) fn types(descriptors: &FileDescriptorSet) -> String {
         .collect();
     let mut text = String::from("compiled! {\n");
     for name in names {
-        // The services' package is compiled only with this feature.
+        // The package of the gRPC services is compiled only with the feature `grpc`.
         if name.starts_with(".proffer.api.") {
             text.push_str("    #[cfg(feature = \"grpc\")]\n");
         }

@@ -1,4 +1,5 @@
-//! Generates the table of memory costs that limits requests before they are decoded (`src/expansion.rs`).
+//! Generates the table of how much memory each protobuf field allocates when it is decoded. `proto/src/expansion.rs`
+//! uses the table to reject oversized requests before decoding them.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -11,7 +12,8 @@ use crate::{BOXED, required};
 
 type Messages<'a> = [(String, &'a DescriptorProto)];
 
-/// Returns the layout of every message that a request can contain, with the fields that allocate memory.
+/// Returns the Rust source of the table. It has an entry for every message that a request can contain, listing the
+/// fields that allocate memory.
 pub(crate) fn table(descriptors: &FileDescriptorSet) -> String {
     let services = descriptors.file.iter().flat_map(|file| &file.service);
     let methods = services.flat_map(|service| &service.method);
@@ -75,7 +77,7 @@ fn field_row(owner: &str, field: &FieldDescriptorProto, messages: &Messages<'_>)
     ))
 }
 
-/// An expression for the size of one value.
+/// Returns a Rust expression for the size in memory of one value of the field.
 fn size_expression(field: &FieldDescriptorProto, messages: &Messages<'_>) -> String {
     match field.r#type() {
         Type::Message => {

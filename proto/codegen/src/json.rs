@@ -31,7 +31,7 @@ pub(crate) fn attributes(descriptors: &FileDescriptorSet, config: &mut tonic_pro
     }
 }
 
-/// Returns the tables of messages and enums.
+/// Returns the Rust source of the tables that describe all messages and enums.
 pub(crate) fn table(descriptors: &FileDescriptorSet) -> String {
     let messages = json_messages(descriptors);
     let enums = enums(descriptors);

@@ -6,7 +6,8 @@ use std::fmt::Write as _;
 use prost_types::field_descriptor_proto::{Label, Type};
 use prost_types::{DescriptorProto, FileDescriptorSet};
 
-/// Returns a rule for every message: its required fields, and the fields that contain required ones.
+/// Returns the Rust source of the table. It has a rule for every message, which lists the required fields and the
+/// fields whose messages contain required fields.
 pub(crate) fn table(descriptors: &FileDescriptorSet) -> String {
     let messages = messages(descriptors);
     let has_required = has_required(&messages);

@@ -7,8 +7,8 @@
 //! field that has a default and is not deprecated is written with its default. The names of Mesos 0.x, such as `slave_id`, are
 //! read as their successors.
 //!
-//! One reader and the writers serve all messages. They transcode between JSON and protobuf with a table that is
-//! generated from the .proto files, which avoids code for each type.
+//! All messages share the same reading and writing code. That code transcodes between JSON and protobuf with a table
+//! that is generated from the .proto files, so no code is generated for each type.
 
 #![allow(
     deprecated,

@@ -29,7 +29,7 @@ pub(super) enum Escape {
 /// Number of slots in the cache of recently written fields.
 const CACHE_SLOTS: usize = 64;
 
-/// Appends messages that prost has encoded, with commas between them.
+/// Appends the JSON of protobuf-encoded messages of one type to `out`, with commas between them.
 pub(super) fn write(message: &'static Message, values: &[&[u8]], escape: Escape, out: &mut Vec<u8>) {
     let cache = [None; CACHE_SLOTS];
     let mut writer = Writer { out, escape, cache };
@@ -44,7 +44,8 @@ pub(super) fn write(message: &'static Message, values: &[&[u8]], escape: Escape,
 struct Writer<'a> {
     out: &'a mut Vec<u8>,
     escape: Escape,
-    /// The most recent output of message fields, hashed by the field's address in the table.
+    /// The JSON that was most recently written for message-typed fields. The slot is chosen by the field's address in
+    /// the schema table.
     cache: [Option<CachedField<'a>>; CACHE_SLOTS],
 }
 

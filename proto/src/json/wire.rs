@@ -23,7 +23,7 @@ pub(super) fn fields<'a>(
         if next != Some(field.number) {
             let content = match &field.label {
                 Label::Default(value) => FieldContent::Default(value),
-                // prost writes all required fields, but omits a map value that has only zeros.
+                // prost writes all required fields, except for a map value whose fields are all zero.
                 Label::Required => FieldContent::Singular(Part::Number(0)),
                 Label::Optional | Label::Repeated => return None,
             };

@@ -1,4 +1,8 @@
-//! Authorization of requests to a scheduler, used by both the masters and the scheduler's control port.
+//! Authorization of HTTP requests to a scheduler. The masters use it before they forward a request, and the scheduler
+//! uses it for requests that arrive directly at its own port.
+//!
+//! A *subject* is a workload, such as a service or a job, that the scheduler has published to the masters with its role
+//! and its URL path.
 
 use super::{ALL, Scope, is_shared, refusal};
 use crate::access::{Grants, Right};
@@ -16,9 +20,9 @@ pub const ADMINISTRATOR: &str = "the administrator";
 pub struct Recipient<'a> {
     /// Its `FrameworkInfo`.
     pub framework: &'a FrameworkInfo,
-    /// The roles for which its principal has `run`.
+    /// The roles that the scheduler serves: those for which its principal has the permission `run`.
     pub served: &'a [&'a str],
-    /// The role of the workload at the request's path; see [`subject_role`].
+    /// The role of the workload that the request's path refers to, if any. See [`subject_role`].
     pub subject_role: Option<&'a str>,
 }
 
@@ -52,10 +56,12 @@ pub fn subject_role<'a>(subjects: impl Iterator<Item = &'a Subject>, path: &str)
 }
 
 impl Grants {
-    /// Authorizes a request, and returns an event with the caller's name and permissions. The administrator has no name.
+    /// Authorizes an HTTP request to a scheduler. Returns the `Ask` event that carries the request to the scheduler,
+    /// filled in with the caller's name and permissions. `caller` is `None` for the administrator.
     ///
-    /// A shared scheduler gets the requests of every caller with a role that it serves. For any other scheduler, the
-    /// caller needs the permission for the role of the request's workload, or else for each role of the framework.
+    /// A [shared](super::SHARED_LABEL) scheduler accepts a request if the caller has the permission for any role that
+    /// the scheduler serves. For any other scheduler, the caller needs the permission for the role of the request's
+    /// workload. If the request refers to no workload, the caller needs it for each role of the framework.
     ///
     /// # Errors
     /// The caller lacks the method's permission: `list` for GET and HEAD, otherwise `run`.
@@ -64,7 +70,8 @@ impl Grants {
         let mut roles: Vec<&str> = match recipient.subject_role {
             _ if is_shared => Vec::new(),
             Some(role) if self.may_on_workload(Right::List, role) => vec![role],
-            // A workload that the caller may not list gets the same response as a path without one.
+            // If the caller may not list the workload, respond as for a path without a workload, so that its existence
+            // stays hidden.
             hidden => framework_roles(recipient.framework).chain(hidden).collect(),
         };
         if roles.is_empty() {

@@ -52,7 +52,7 @@ pub(super) struct Properties {
     pub(super) indivisible_size: Option<Scalar>,
 }
 
-/// One layer of a reservation; each layer refines the one before it.
+/// One layer in a resource's stack of reservations. Each layer narrows the previous one to a descendant role.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Reservation {
     /// The role that the resource is reserved for.
@@ -69,7 +69,8 @@ pub struct Reservation {
 
 /// The `DiskInfo` of a resource, with a comparable identity.
 ///
-/// As in the v1 API, two disks are equal if they differ only in their mount options and creating principal.
+/// As in the v1 API, two disks are equal if they differ only in their mount options and in the principal that created
+/// them. `identity` is the comparison key.
 #[derive(Debug, Clone)]
 pub(super) struct Disk {
     pub(super) info: DiskInfo,

@@ -1,4 +1,5 @@
-//! Per-cgroup BPF counters: a `BPF_MAP_TYPE_CGROUP_STORAGE` map, keyed by cgroup id.
+//! Per-cgroup counters that BPF programs update and the agent reads. They are stored in a `BPF_MAP_TYPE_CGROUP_STORAGE`
+//! map, keyed by cgroup id.
 
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
@@ -89,13 +90,13 @@ pub fn read(map: BorrowedFd<'_>, cgroup: u64) -> io::Result<[u64; COUNTERS]> {
         value: counters.as_mut_ptr() as u64,
         ..LookupAttributes::default()
     };
-    // SAFETY: key and value have the sizes of every map that `create` makes and outlive the call; of another map the kernel
-    // refuses the descriptor or finds no such key, which is checked by `of_program`.
+    // SAFETY: the key and the value outlive the call, and have the sizes of every map that `create` makes. The
+    // descriptor must come from `create` or from `of_program`, which return only such maps.
     unsafe { bpf(MAP_LOOKUP_ELEM, &mut attributes) }?;
     Ok(counters)
 }
 
-/// Returns the map of one of our programs, or `None` if it does not use exactly one.
+/// Returns the map of a program that Proffer loaded, or `None` if the program does not use exactly one map.
 pub fn of_program(program: BorrowedFd<'_>) -> io::Result<Option<OwnedFd>> {
     let mut ids = [0u32; 1];
     let mut info = ProgramInfo {

@@ -1,4 +1,5 @@
-//! The encoding of steps: a tag byte, and then the fields in the order of the table in this file.
+//! The binary encoding of a launch plan's steps: a tag byte, and then the step's fields in the order given by the
+//! `steps!` table below.
 
 use std::ffi::CStr;
 

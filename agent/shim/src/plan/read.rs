@@ -1,4 +1,4 @@
-//! Allocation-free decoding of a plan, used by the shim.
+//! Allocation-free decoding of a launch plan, the agent's instructions for one container. The shim uses it.
 
 use std::ffi::CStr;
 

@@ -1,13 +1,16 @@
-//! The steps that the child executes before `execve`.
+//! The setup steps that a container's first process, the *child*, executes before `execve`.
+//!
+//! A *mount slot* is a numbered variable in the child. One step clones a mount into a slot while its source is still
+//! visible, and a later step attaches the mount from that slot.
 
 use std::ffi::CStr;
 use std::fmt;
 
-/// The first mount slot for the agent's own mounts. The 32 slots before it are for task volumes.
+/// The first mount slot for mounts that the agent adds itself. The 32 slots before it are for task volumes.
 pub const OWN_SLOT: u32 = 32;
-/// The first mount slot for the network's name resolution files.
+/// The first mount slot for the name resolution files of a container network, such as `/etc/resolv.conf`.
 pub const NETWORK_SLOT: u32 = 40;
-/// The number of those files.
+/// The number of name resolution files, each of which has its own slot.
 pub const NETWORK_FILES: u32 = 3;
 /// The total number of mount slots.
 pub const SLOTS: u32 = NETWORK_SLOT + NETWORK_FILES;
@@ -69,17 +72,17 @@ pub enum Step<'a> {
         /// `RESOLVE_*`.
         resolve: u64,
         read_only: bool,
-        /// Make it an ID-mapped mount of the user namespace from [`Step::OpenUserNamespace`].
+        /// If true, the mount is ID-mapped with the user namespace from [`Step::OpenUserNamespace`].
         shifted: bool,
     },
     /// Pivots the root to a mount, and detaches the old root.
     ChangeRoot(&'a CStr),
     /// Opens the user namespace at a `/proc` path for later steps.
     OpenUserNamespace(&'a CStr),
-    /// Joins the opened user namespace, or else that of the container being entered. The child then has all
-    /// capabilities in it.
+    /// Joins the user namespace from [`Step::OpenUserNamespace`], or, in an exec session, that of the running
+    /// container. The child then has all capabilities in that namespace.
     JoinUserNamespace,
-    /// Attaches a clone of the mount that the starter inherited.
+    /// Attaches a clone of the mount that containers share. The shim inherits that mount from the agent.
     AttachShared(&'a CStr),
     /// Limits the capability bounding set to this mask, and clears the inheritable and ambient sets. The remaining
     /// capabilities survive the change of user.
@@ -101,13 +104,13 @@ pub enum Step<'a> {
         descriptor: u32,
         path: &'a CStr,
     },
-    /// Joins these namespaces (`CLONE_NEW*`) of the container that the order names.
+    /// In an exec session, joins these namespaces (`CLONE_NEW*`) of the running container.
     JoinContainer(u64),
     /// Joins the network namespace at a path.
     JoinNetwork(&'a CStr),
     /// Lazily unmounts a path, if it is mounted.
     Detach(&'a CStr),
-    /// Redirects this standard stream to the descriptor that came with the order.
+    /// Redirects this standard stream (0, 1 or 2) to the descriptor that the child inherited for it.
     Stream(u32),
     /// Makes standard input the controlling terminal.
     Terminal,

@@ -1,9 +1,9 @@
-//! Encoding of plan steps, used by the agent.
+//! Encoding of the setup steps in a container's launch plan. The agent uses it.
 
 use super::codec::write_step;
 use super::{InteriorNul, Step};
 
-/// Steps under construction.
+/// An encoded list of steps, to which more can be appended.
 #[derive(Clone, Debug, Default)]
 pub struct Steps {
     pub(super) bytes: Vec<u8>,
