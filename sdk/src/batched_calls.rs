@@ -1,5 +1,8 @@
-//! Batching of calls to one master on a single stream. Calls made while a batch is in flight are sent together in the
-//! next one, so concurrent callers share the cost, and a lone call is never delayed.
+//! Batching of calls to one master on a single gRPC stream, the *call stream*. Each call has a number, which its
+//! response repeats.
+//!
+//! Calls that are made while a batch is in flight are sent together in the next batch. Concurrent callers thus share
+//! the cost of a message, and a lone call is never delayed.
 
 use std::collections::{HashMap, VecDeque};
 use std::fmt;
@@ -15,13 +18,15 @@ use tonic::{Code, Status, Streaming};
 
 use crate::masters::LEADER_METADATA;
 
-/// Batch size limits. A single call may exceed the byte limit. Masters accept 1024 calls and 4 MiB.
+/// The size limits of a batch. A batch with a single call may exceed the byte limit. Masters accept up to 1024 calls
+/// and 4 MiB.
 const BATCH_CALLS_MAX: usize = 1024;
 const BATCH_BYTES_MAX: usize = 512 << 10;
-/// A larger call could abort the stream for every caller, so it is sent as a separate request.
+/// The largest call that is batched. A larger one could abort the stream for every caller, so it is sent as a separate
+/// request.
 pub(crate) const CALL_BYTES_MAX: usize = 2 << 20;
-/// Further batches are pipelined only when they are full. A busy caller thus avoids waiting for a round trip, and a
-/// quiet one sends few messages.
+/// The maximum number of batches that await a response. While one is in flight, another is sent only if it has at least
+/// `FULL_BATCH_CALLS` calls. A busy caller thus does not wait for a round trip, and a quiet caller sends few messages.
 const BATCHES_IN_FLIGHT_MAX: usize = 8;
 const FULL_BATCH_CALLS: usize = 256;
 
@@ -85,7 +90,7 @@ struct Queue<P: CallProtocol>(Mutex<State<P>>);
 
 #[derive(Debug)]
 struct State<P: CallProtocol> {
-    /// Unsent calls with their sizes.
+    /// The calls that have not been sent yet, each with its size in bytes and the channel for its response.
     unsent: VecDeque<(usize, P::Call, Reply<P::Response>)>,
     /// Calls awaiting a response, by number.
     awaiting_response: HashMap<u64, Reply<P::Response>>,

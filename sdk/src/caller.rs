@@ -17,22 +17,26 @@ pub const HIDDEN: &str = "hidden";
 
 /// The caller of a request to a scheduler. Handlers take it as an extractor or read it from the request's extensions.
 ///
-/// For most schedulers the masters and the control port have checked the request against the framework's roles. A
-/// [shared](crate::Framework::shared) scheduler gets requests from callers of any role, and checks each workload itself.
+/// For most schedulers, the masters or the scheduler's own HTTP port (the control port) have already checked the
+/// request against the framework's roles. A [shared](crate::Framework::shared) scheduler receives requests from callers
+/// of any role, and must check the role of each workload itself.
 ///
-/// In an open cluster the extractor yields [`unrestricted`](Caller::unrestricted) for a caller without a credential. At
-/// an open path of a closed cluster the caller may list every role and do nothing else.
+/// If the cluster does not require authentication, a caller without a credential is
+/// [`unrestricted`](Caller::unrestricted). If it does, such a caller reaches only the paths that the scheduler has
+/// opened to everyone. There the caller may list every role and do nothing else.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Caller {
     pub(crate) name: Option<String>,
     pub(crate) grants: Grants,
+    /// See [`Caller::reads`].
     pub(crate) reads: bool,
 }
 
-// `Grants` holds no floating-point number.
+// `Eq` holds, because `Grants` contains no floating-point number.
 impl Eq for Caller {}
 
-/// The caller at an open path. Handlers that look for an extension [`Caller`] do not find it.
+/// The caller of a path that needs no credential. The wrapper hides it from handlers that look up the request extension
+/// [`Caller`] directly. The extractor still finds it.
 #[derive(Clone, Debug)]
 #[cfg_attr(not(feature = "program"), allow(dead_code))]
 pub(crate) struct AtOpenPath(pub(crate) Caller);
@@ -62,10 +66,10 @@ impl Caller {
         }
     }
 
-    /// The caller of a request that the masters or the control port have authorized.
+    /// Builds the caller from the `Ask` event of a request that the masters or the control port have authorized.
     pub(crate) fn from_request_event(ask: &Ask) -> Self {
         let mut grants = Grants::read_from(ask);
-        // A role is repeated for each right that includes `list`.
+        // The event repeats a role for each permission that implies `list`, so remove the duplicates.
         for grant in &mut grants.rights {
             grant.roles.sort();
             grant.roles.dedup();
@@ -106,7 +110,8 @@ impl Caller {
         self.grants.may(Right::Run, role)
     }
 
-    /// Returns true if the caller may see contents in every role that the request can affect.
+    /// Returns true if the caller may see the environment, output and other contents of workloads in every role that
+    /// the request can affect.
     pub fn reads(&self) -> bool {
         self.reads
     }

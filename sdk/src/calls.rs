@@ -1,4 +1,4 @@
-//! The typed calls of a subscribed framework.
+//! The calls that a subscribed framework makes to the master, with one method for each type of call.
 
 use std::sync::Arc;
 
@@ -81,7 +81,7 @@ pub struct Calls {
 #[derive(Debug)]
 pub(crate) struct PendingCall {
     response: Result<ResponseFuture<()>, BatchError>,
-    /// A copy, in case the call has to be sent as a separate request.
+    /// A copy of the call, in case it cannot be batched and has to be sent as a separate request.
     unbatched_copy: Option<Box<Call>>,
 }
 

@@ -20,7 +20,8 @@ use tower::Service;
 
 use crate::credential::Credential;
 
-/// Present among the headers only in a trailers-only response, which is how masters reject a call.
+/// The gRPC status header. It is among the response headers only in a trailers-only response, which is how masters
+/// reject a call.
 const STATUS_HEADER: &str = "grpc-status";
 
 /// The id of the first cluster whose leader responded, shared between channels.
@@ -65,7 +66,8 @@ impl MasterChannel {
         }
     }
 
-    /// Starts watching for key rotation, if the credential survives one.
+    /// Starts a background task that watches for a rotation of the cluster key, if the credential stays valid after a
+    /// rotation.
     pub(crate) fn with_key_watcher(self) -> Self {
         let credential = self.credential.clone().filter(Credential::survives_key_rotation);
         let watcher =
@@ -77,10 +79,11 @@ impl MasterChannel {
     }
 }
 
-/// Long-polls the master for the next cluster key, and passes its pin to the credential.
+/// Long-polls the master for the next cluster key, and passes that key's pin (its fingerprint) to the credential.
 async fn watch_key_rotation(channel: MasterChannel, credential: Credential) {
     let (mut client, mut known) = (KeysClient::new(channel), None);
-    // Older masters lack this call. If the connection breaks, its replacement gets a new watcher.
+    // The loop ends if the master is too old to support this call, or if the connection breaks. A new connection gets
+    // its own watcher.
     while let Ok(next) = client.next(AwaitKey { known }).await {
         let next = next.into_inner().pin;
         let Ok(pin) = next.parse() else { return };

@@ -19,10 +19,10 @@ use crate::calls::{CallError, Calls, STREAM_ID_METADATA};
 use crate::cluster_channel::MasterChannel;
 use crate::masters::{Masters, leader_of};
 
-/// The default, if the master specifies no interval.
+/// The heartbeat interval that applies if the master specifies none.
 const DEFAULT_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
 const HEARTBEATS_MISSED_MAX: u32 = 5;
-/// An OFFERS event for 10,000 agents is about 5 MiB.
+/// The size limit of an event. For comparison, an OFFERS event for 10,000 agents is about 5 MiB.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// The text that masters send to a removed framework. As in Mesos, there is no error code for this.
@@ -79,7 +79,7 @@ pub async fn connect_with(masters: &Masters, subscribe: call::Subscribe) -> Resu
     Connector::new(masters.clone()).connect(subscribe).await
 }
 
-/// Remembers the last leader between subscriptions.
+/// Finds the leading master and subscribes to it. It remembers the last leader between subscriptions.
 #[derive(Debug)]
 pub(crate) struct Connector {
     masters: Masters,
@@ -94,7 +94,8 @@ impl Connector {
         }
     }
 
-    /// Cancel safe: the next call resumes the search.
+    /// Tries the masters until the leader accepts or rejects the subscription. Cancel safe: the next call resumes the
+    /// search.
     // Boxed, so that it is compiled once here instead of in every crate that awaits it.
     pub(crate) fn connect(
         &mut self,

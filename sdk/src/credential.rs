@@ -2,8 +2,11 @@
 //!
 //! Most programs need no code for this. [`Masters`](crate::Masters) reads the environment variable
 //! `PROFFER_CREDENTIAL`, which contains either a token or `@` followed by a file path. If the variable is unset, root
-//! on a master's host authenticates as the administrator.¶A token identifies its cluster and is only sent, over TLS, to
-//! that cluster's masters. Without a token the SDK connects in plaintext, which an open cluster allows.
+//! on a master's host authenticates as the administrator.
+//!
+//! A token contains a *pin*, the fingerprint of its cluster's key. The token is sent only over TLS, and only to masters
+//! that match the pin. Without a token the SDK connects in plaintext, which works if the cluster does not require
+//! authentication.
 
 use std::env;
 use std::fs;
@@ -16,7 +19,8 @@ use http::{HeaderValue, Uri};
 use proffer_http::tls::{self, Connector};
 use proffer_identity::{Kind, Pin, Token, administrators, certificate_pem, client};
 
-/// A token file can be replaced while the program runs. The administrator's token is replaced daily.
+/// How often a token file is read again, because it can be replaced while the program runs. The administrator's token
+/// is replaced daily.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(600);
 
 /// The environment variable that contains a token, or `@` followed by the path of a token file.
@@ -38,8 +42,9 @@ struct ActiveToken {
     header: HeaderValue,
     /// When the token was loaded.
     loaded_at: Instant,
+    /// The TLS connector that trusts only masters with the token's pin.
     masters: Connector,
-    /// The pin of the next cluster key, as announced by the masters.
+    /// During a key rotation: the pin of the next cluster key, as announced by the masters.
     next: Option<Pin>,
 }
 

@@ -1,8 +1,9 @@
 //! The driver, which keeps a [`Scheduler`] subscribed and handles the work common to all frameworks.
 //!
-//! One task owns the scheduler and calls its handlers sequentially. Calls are sent in order from one queue.
-//! Acknowledgements use a second queue, so that a burst of updates does not delay launches. Both queues are dropped
-//! with their subscription, and reconciliation resolves any unanswered calls.
+//! One Tokio task owns the scheduler and calls its handlers sequentially. Calls to the master are sent in order from
+//! one queue. Acknowledgements of status updates use a second queue, so that a burst of updates does not delay
+//! launches. Both queues are dropped when the subscription ends. After resubscribing, task reconciliation reveals the
+//! outcome of any unanswered calls.
 
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
@@ -90,13 +91,13 @@ pub struct Driver<S: Scheduler> {
     options: Options,
     outbox: mpsc::UnboundedReceiver<Call>,
     messages: mpsc::UnboundedReceiver<S::Message>,
-    /// Stop requests from other tasks.
+    /// The channel on which other Tokio tasks ask the driver to stop: its sender and its receiver.
     exit_requests: (Stopper, mpsc::UnboundedReceiver<ExitMode>),
     reconciler: Reconciler,
     gate: OfferGate,
     id_store: Option<FrameworkIdStore>,
     requests: Requests,
-    /// The current `FrameworkInfo`, which the control port uses to authorize requests.
+    /// The current `FrameworkInfo`. The scheduler's HTTP port uses it to authorize requests.
     framework_info: watch::Sender<FrameworkInfo>,
     ticks: Option<tokio::time::Interval>,
     next_kill_retry: Instant,

@@ -1,4 +1,7 @@
-//! Serves requests forwarded by the masters, by passing them to the scheduler's HTTP router.
+//! Handling of HTTP requests that clients send to a scheduler through the masters.
+//!
+//! A master delivers each request as an `Ask` event on the subscription. This module passes it to the scheduler's HTTP
+//! router, and returns the response in an `Answer` call.
 
 use axum::Router;
 use axum::body::{Body, to_bytes};
@@ -15,7 +18,7 @@ use crate::calls::build;
 use crate::gzip::{GZIP, UNCOMPRESSED_BYTES_MAX, compress};
 use crate::scheduler::Outbox;
 
-/// The masters' call size limit.
+/// The size limit of a response, which must fit into one call to the master.
 const RESPONSE_BYTES_MAX: usize = 15 << 20;
 const COMPRESSED_BYTES_MIN: usize = 64 << 10;
 
@@ -85,7 +88,8 @@ impl Requests {
         });
     }
 
-    /// Cancels all requests. After a resubscription the master could match a late response to an unrelated request.
+    /// Cancels all requests when the subscription ends. Otherwise, after a resubscription, the master could match a
+    /// late response to an unrelated request.
     pub(crate) async fn forget(&mut self) {
         self.in_flight.shutdown().await;
     }

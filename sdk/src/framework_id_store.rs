@@ -1,4 +1,4 @@
-//! Stores the framework id in the framework state, so that a scheduler on any host can find it.
+//! Storage of the framework id in the masters' replicated key-value store, so that a scheduler on any host can find it.
 
 use std::time::Duration;
 
@@ -33,7 +33,8 @@ impl FrameworkIdStore {
         stored.map(drop)
     }
 
-    /// Deletes the id of a removed framework. If this fails, the id is rejected at the next start and deleted then.
+    /// Deletes the id of a removed framework. A failure is only logged: at the next start the master rejects the id,
+    /// and the deletion is repeated.
     pub(crate) async fn delete(&self) {
         if let Err(error) = self.state.delete(KEY).await {
             tracing::warn!(

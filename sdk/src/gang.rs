@@ -98,9 +98,10 @@ impl From<Gang> for accept::Gang {
     }
 }
 
-/// Returns true if the offer contains resources lent by a waiting gang. Only tasks whose
-/// [`max_completion_time`](Task::max_completion_time) ends before `lent_until` can use them. Such offers go only to
-/// frameworks with [`backfill`](crate::Framework::backfill), and must be accepted separately from other offers.
+/// Returns true if the offer contains resources that the master is holding for a waiting gang, and lends out until the
+/// gang can start. Only tasks whose [`max_completion_time`](Task::max_completion_time) ends before the offer's
+/// `lent_until` can use them. Such offers go only to frameworks with [`backfill`](crate::Framework::backfill), and must
+/// be accepted separately from other offers.
 ///
 /// ```
 /// let offer = proffer_sdk::testing::offer("o1", "agent1", 1.0, 64.0, 31000..=31000);

@@ -16,10 +16,11 @@ use crate::cluster_channel::MasterChannel;
 use crate::masters::{Masters, leader_of};
 use crate::state_calls::StateCalls;
 
-/// The response timeout for a confirmed leader. The keep-alive detects a frozen master sooner.
+/// The response timeout once a master has confirmed that it is the leader. The connection's keep-alive pings detect a
+/// frozen master sooner.
 const LEADER_RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Clones share the connection.
+/// The shared connection to the leading master. Clones use the same connection.
 #[derive(Debug, Clone)]
 pub(crate) struct Leader(Arc<Mutex<Inner>>);
 
@@ -34,7 +35,7 @@ struct Inner {
     next_attempt_at: Instant,
     /// The last error for each address, since a leader last responded.
     last_errors: BTreeMap<String, String>,
-    /// The masters that rejected the credential since one last accepted it.
+    /// The addresses of the masters that have rejected the credential, since the last time that any master accepted it.
     denied_by: BTreeSet<String>,
     /// The masters whose last attempt failed because their cluster key does not match the credential.
     key_mismatches: BTreeSet<String>,
@@ -46,7 +47,7 @@ pub(crate) struct Connection {
     number: u64,
     pub(crate) address: String,
     pub(crate) channel: MasterChannel,
-    /// The stream for framework state calls.
+    /// The stream that batches calls to the masters' key-value store.
     pub(crate) calls: Arc<CallStream<StateCalls>>,
     /// True once the master has responded as the leader.
     pub(crate) confirmed: bool,
@@ -66,7 +67,8 @@ impl Connection {
         };
         result.map(Response::into_inner).map_err(|status| {
             let error = match status.code() {
-                // An operator has no subscription, so this is a rejection.
+                // For a scheduler this code means "not subscribed". An operator has no subscription, so it means a
+                // rejection.
                 Code::FailedPrecondition => CallError::Rejected(status.message().to_owned()),
                 _ => CallError::from_status(&status),
             };
@@ -76,7 +78,7 @@ impl Connection {
 }
 
 impl Leader {
-    /// Connects lazily.
+    /// Creates the handle. The first call opens the connection.
     pub(crate) fn new(masters: Masters) -> Self {
         Leader(Arc::new(Mutex::new(Inner {
             key_mismatches: BTreeSet::new(),

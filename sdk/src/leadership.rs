@@ -1,17 +1,20 @@
-//! Leader election among several schedulers of one framework.
+//! Leader election among several schedulers of one framework. One scheduler is *active*, and the others are *standbys*.
+//! Each has a *control port*, on which it serves its HTTP API.
 //!
-//! The active scheduler holds a lease under the key `leader` in the framework state, and renews it once a second. A
-//! standby takes over when:
+//! The active scheduler holds a lease under the key `leader` in the framework state (the masters' key-value store), and
+//! renews it once a second. A standby takes over when:
 //!
-//! - the key is free, as after a graceful shutdown,
-//! - the active scheduler's control port refuses connections or now belongs to the standby, which proves that the
-//!   process is dead, or
+//! - the key does not exist, as after a graceful shutdown,
+//! - the active scheduler's control port refuses connections, or its address is now the standby's own. Either proves
+//!   that the active process is dead. Or:
 //! - the lease has not been renewed for [`LEASE`], measured on the standby's clock. Clocks are never compared.
 //!
-//! A deposed scheduler that was merely slow does no harm, because it checks the lease after every write and before
-//! acting on it. A successor that took over before the check reads that write, and the deposed scheduler does not act.
-//! The masters also reject its later calls, because the subscription belongs to the successor. A scheduler's life
-//! cycle:
+//! A scheduler that was only slow, and has lost its lease, does no harm. It checks the lease after every write to the
+//! state, and acts on the write only if it still holds the lease. If a successor took over before that check, the old
+//! scheduler does not act, and the successor reads the write. The masters also reject the old scheduler's later calls,
+//! because the subscription belongs to the successor.
+//!
+//! A scheduler's life cycle:
 //!
 //! ```text
 //!   standby ---- acquires the lease ----> loads its state ----> subscribes, is active
@@ -47,7 +50,7 @@ const LEASE: Duration = Duration::from_secs(5);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// A longer gap between polls proves nothing about the active scheduler, so it restarts the lease timer.
+/// If a standby has not polled the lease for this long, it may have missed renewals. It then restarts its lease timer.
 const POLL_GAP_MAX: Duration = Duration::from_secs(1);
 
 /// The timeout for probing a control port.
@@ -72,14 +75,14 @@ pub enum LeadershipError {
 /// The lease record, which identifies the active scheduler.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Leader {
-    /// Unique to this run.
+    /// A random id that is unique to this run of the scheduler.
     id: String,
     /// The address of its control port.
     control: String,
-    /// For a loopback address, the network namespace in which it is valid.
+    /// If the control address is a loopback address: the network namespace in which it is valid.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     network: Option<String>,
-    /// The number of renewals.
+    /// The number of times that the lease has been renewed.
     beat: u64,
 }
 
@@ -107,7 +110,8 @@ impl Leader {
         serde_json::to_vec(self).expect("the leader record serializes to JSON")
     }
 
-    /// Returns true if the address refers to the same socket from this process.
+    /// Returns true if the control address means the same socket in this process as in the scheduler that wrote the
+    /// record.
     fn is_same_network(&self) -> bool {
         self.network.as_ref().is_none_or(|network| *network == network_id())
     }

@@ -1,4 +1,4 @@
-//! A client that lists and changes the membership of the master group.
+//! A client that lists and changes the members of the master group, the masters that replicate the cluster's state.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use crate::cluster_channel::MasterChannel;
 use crate::leader_connection::{Connection, Leader};
 use crate::masters::{Masters, leader_of};
 
-/// The timeout for one master's member list.
+/// How long to wait for one master to return its member list.
 const LIST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Lists, adds and removes masters, and transfers leadership.
@@ -117,7 +117,8 @@ impl GroupClient {
             let leader = best
                 .leader
                 .and_then(|id| best.masters.iter().find(|master| master.id == id));
-            // Only the leader knows the members' health, and it may not be in the configured list.
+            // Only the leader knows which members are reachable. Ask it directly, because it may not be among the
+            // configured addresses.
             if let Some(leader) = leader
                 && best.masters.iter().all(|master| master.reachable.is_none())
             {

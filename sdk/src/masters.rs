@@ -23,7 +23,7 @@ pub const DEFAULT_PORT: u16 = 5050;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
-/// With the interval, this detects a dead or frozen peer after six seconds.
+/// Together with `KEEP_ALIVE_INTERVAL`, this timeout detects a dead or frozen peer after six seconds.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// A non-empty list of one cluster's master addresses, as `host:port`.
@@ -38,10 +38,10 @@ const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(4);
 #[derive(Debug, Clone)]
 pub struct Masters {
     addresses: Vec<String>,
-    /// Shared between clones, so that it is learned once.
+    /// The cluster's id, learned from the first leader that responds. Clones share it.
     cluster: ClusterId,
     source: CredentialSource,
-    /// True once a master has been verified against the credential.
+    /// True once a master has presented the cluster key that the credential expects.
     was_trusted: Arc<AtomicBool>,
     /// The addresses whose master presented a key that does not match the credential.
     key_mismatches: Arc<Mutex<BTreeSet<String>>>,
@@ -49,8 +49,9 @@ pub struct Masters {
 
 #[derive(Debug, Clone)]
 enum CredentialSource {
-    /// `PROFFER_CREDENTIAL`, or else the local administrator's credential. The latter is cached for all clones, because
-    /// its file disappears briefly while the master is restored.
+    /// Use `PROFFER_CREDENTIAL`, or else the administrator's credential of a master on this host. The field caches the
+    /// administrator's credential for all clones, because its file disappears briefly while the master is restored from
+    /// a backup.
     Environment(Arc<Mutex<Option<Credential>>>),
     Explicit(Option<Credential>),
 }

@@ -1,4 +1,5 @@
-//! Offer constraints and declared demand, which limit the offers that a framework receives.
+//! Builders for offer constraints and demand, which both limit the offers that a framework receives. Constraints select
+//! agents by their attributes. Demand declares how many resources the framework needs.
 
 use proffer_proto::Rejection;
 use proffer_proto::resources::Resources;

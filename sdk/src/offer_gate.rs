@@ -1,9 +1,13 @@
-//! Holds offers back after a failover, until the scheduler knows all of its framework's tasks.
+//! The offer gate, which holds offers back after a scheduler failover, until the new scheduler knows all of its
+//! framework's tasks.
 //!
-//! Masters do not signal the end of an implicit reconciliation. The gate therefore follows RECONCILE with a probe: an
-//! explicit reconciliation of a task that never existed. The master answers it once every agent has reregistered, and
-//! after all earlier explicit requests. Large task lists are sent in batches that each start with the explicit
-//! requests, so the probe is repeated until no task is reported between two answers.
+//! The scheduler learns its tasks by *implicit reconciliation*: it asks the master for the status of all tasks. The
+//! master does not signal the end of that list. The gate therefore sends a *probe* next, which is an explicit request
+//! for the status of a task id that never existed. The master answers the probe once every agent has reregistered, and
+//! after all earlier explicit requests.
+//!
+//! One answer is not enough. The master sends a large task list in batches, and puts the answers to explicit requests
+//! at the start of each batch. The probe is therefore repeated until no task is reported between two of its answers.
 
 use std::time::Duration;
 
@@ -42,7 +46,7 @@ struct Probing {
     next: Instant,
     /// When to stop holding offers back.
     deadline: Instant,
-    /// True if a task was reported since the last answer.
+    /// True if the master has reported a task since it last answered the probe.
     saw_tasks: bool,
 }
 
@@ -79,7 +83,7 @@ impl OfferGate {
     pub(crate) fn observe(&mut self, status: &TaskStatus) -> ProbeOutcome {
         let is_answer = status.task_id == self.probe;
         let Some(probing) = &mut self.probing else {
-            // A duplicate answer.
+            // No probe is outstanding, so an answer to the probe is a duplicate.
             return if is_answer {
                 ProbeOutcome::Complete
             } else {
@@ -108,7 +112,7 @@ impl OfferGate {
         }
     }
 
-    /// Returns true if the offer was being held.
+    /// Drops a rescinded offer. Returns true if the gate was holding it.
     pub(crate) fn rescind(&mut self, offer_id: &OfferId) -> bool {
         let before = self.held.len();
         self.held.retain(|offer| offer.id != *offer_id);

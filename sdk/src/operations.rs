@@ -29,7 +29,7 @@ use proffer_proto::v1::{
     AgentId, OperationId, OperationState, OperationStatus, Resource, TaskInfo, Volume, value, volume,
 };
 
-/// The number of delivered updates remembered for deduplication.
+/// The number of operation status updates that are remembered after delivery, in order to drop duplicates.
 const DELIVERED_MAX: usize = 1024;
 
 /// Builds an unreserved scalar resource. `disk` and `mem` are in MiB.

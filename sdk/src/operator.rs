@@ -42,7 +42,7 @@ pub use agent_tokens::AgentTokens;
 
 pub use crate::master_group::{GroupClient, GroupError};
 
-/// Lists grow with the cluster, so allow the gRPC maximum.
+/// The size limit of a response. It is the gRPC maximum, because lists grow with the cluster.
 const RESPONSE_BYTES_MAX: usize = u32::MAX as usize;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -94,7 +94,8 @@ impl OperatorClient {
         self.address.as_deref()
     }
 
-    /// Connects to the agent at `host:port`. If this client has a credential, the agent's client uses scoped tokens.
+    /// Connects to the agent at `host:port`. If this client has a credential, the returned client authenticates with
+    /// short-lived tokens that it fetches from the masters.
     pub async fn agent(&mut self, address: &str) -> Result<AgentClient, CallError> {
         let credential = self.masters.credential();
         if credential
@@ -111,7 +112,8 @@ impl OperatorClient {
         let found = all.find(|(pid, info)| has_address(info, pid.as_deref(), address));
         match found.and_then(|(_, info)| info.id) {
             Some(id) => AgentClient::connect_with(address, AgentTokens::new(&self.masters, id)).await,
-            // The masters do not know an agent at this address. In an open cluster it still responds.
+            // The masters do not know an agent at this address. The agent still responds if the cluster does not
+            // require authentication.
             None => AgentClient::connect(address).await,
         }
     }

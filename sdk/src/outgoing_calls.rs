@@ -1,7 +1,8 @@
 //! The queues that send a running scheduler's calls in order. Acknowledgements have their own queue.
 //!
-//! If the master supports call streams, calls are pipelined and still arrive in order. A call that needs a separate
-//! request acts as a barrier.
+//! If the master supports batching calls on a gRPC stream, the calls are pipelined and still arrive in order. A call
+//! that needs a separate request is a barrier: it is sent after all earlier calls have completed, and later calls wait
+//! for it.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -12,12 +13,12 @@ use tokio::task::JoinSet;
 
 use crate::calls::{CallError, Calls, PendingCall};
 
-/// The pipeline depth of each queue.
+/// The maximum number of unanswered calls from each queue.
 const IN_FLIGHT_MAX: usize = 4096;
 
 pub(crate) type FailedCall = (Call, CallError);
 
-/// Dropped with its subscription.
+/// The two queues of one subscription. They are dropped when the subscription ends.
 pub(crate) struct CallQueues {
     ordered: mpsc::UnboundedSender<Call>,
     acknowledgements: mpsc::UnboundedSender<Call>,
@@ -36,7 +37,7 @@ impl CallQueues {
                 in_flight: VecDeque::new(),
             };
             senders.spawn(async move {
-                // The error was already reported.
+                // `run` has already reported any error through `failures`.
                 let _ = queue_sender.run(queue).await;
             });
             sender
@@ -77,7 +78,7 @@ impl CallQueues {
 struct CallSender {
     calls: Calls,
     failures: mpsc::UnboundedSender<FailedCall>,
-    /// Oldest first.
+    /// The calls that await a response, oldest first.
     in_flight: VecDeque<(Call, PendingCall)>,
 }
 
@@ -88,8 +89,8 @@ impl CallSender {
         while let Some(first) = queue.recv().await {
             let mut next = Some(first);
             while let Some(call) = next {
-                // An update only takes effect once it is committed, and later calls may depend on its roles or
-                // suppression.
+                // UPDATE_FRAMEWORK is a barrier too. It takes effect only once the masters have committed it, and later
+                // calls may depend on the roles or the offer suppression that it sets.
                 if self.calls.may_reorder(&call) || call.update_framework.is_some() {
                     self.drain_to(0).await?;
                     self.begin(call);

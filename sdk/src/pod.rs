@@ -43,7 +43,7 @@ pub struct Pod {
 #[derive(Debug, Clone, PartialEq)]
 struct Sidecar {
     task: Task,
-    /// True if it terminates independently.
+    /// True if the sidecar fails independently of the main task. See [`Pod::apart`].
     apart: bool,
 }
 

@@ -1,7 +1,8 @@
 //! A complete scheduler binary: flags, logging, signals and standbys. Requires the feature `program`.
 //!
-//! Of all processes with the same `--name`, one is active and the others are standbys. A [`Program`] defines what a
-//! process does when it is elected: it loads the stored state and creates a scheduler. This module does the rest:
+//! Of all processes with the same `--name`, one is active and the others are standbys. Each serves an HTTP API on its
+//! *control port*. A [`Program`] defines what a process does when it is elected: it loads the stored state and creates
+//! a scheduler. This module does the rest:
 //!
 //! - [`Args`] defines the flags common to all schedulers. A program can add its own.
 //! - A process waits on standby until it is elected, and its control port redirects to the active process. See

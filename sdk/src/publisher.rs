@@ -1,4 +1,5 @@
-//! Publishes the status of a scheduler's workloads to the masters, for the web UI and `proffer status`.
+//! Publishing of the status of a scheduler's workloads to the masters, for the web UI and `proffer status`. The
+//! protocol calls a published workload, such as a service or a job, a *subject*.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,11 +17,11 @@ use crate::calls::build;
 
 /// The minimum interval between updates of one subject.
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
-/// Masters expire a subject after an hour.
+/// How often an unchanged subject is sent again, because the masters expire a subject after an hour.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(20 * 60);
-/// The masters' size limit.
+/// The largest subject that the masters accept.
 const SUBJECT_BYTES_MAX: usize = 64 << 10;
-/// The approximate size of one call.
+/// The approximate size limit of one PUBLISH call.
 const CALL_BYTES: usize = 1 << 20;
 
 /// Publishes a scheduler's workloads, called subjects, to the masters. Get one from
@@ -55,8 +56,10 @@ struct Shared {
 struct State {
     subjects: BTreeMap<(String, String), Entry>,
     removed: Vec<Name>,
+    /// True if the scheduler serves HTTP requests that the masters forward.
     takes_requests: bool,
-    /// True once the initial call, which announces `takes_requests`, was sent.
+    /// True once this subscription's first PUBLISH call was sent. That call tells the master the value of
+    /// `takes_requests`.
     is_announced: bool,
     /// True if the master does not support publishing.
     is_unsupported: bool,
@@ -65,7 +68,9 @@ struct State {
 #[derive(Debug)]
 struct Entry {
     subject: Subject,
+    /// True if the master does not have the current version of the subject.
     is_new: bool,
+    /// When the subject was last sent in this subscription.
     sent: Option<Instant>,
 }
 
@@ -75,9 +80,11 @@ enum Due {
 }
 
 impl Publisher {
-    /// Publishes a subject, replacing the one with the same kind and name. If it is too large, its last parts are
-    /// dropped. An unset `since` defaults to the time at which its current finding, or else its current condition, was
-    /// first published.
+    /// Publishes a subject, replacing the one with the same kind and name. If the subject is too large, the last
+    /// entries of its `parts` list are dropped.
+    ///
+    /// If `since` is unset, it defaults to the time at which the subject's current `finding` (the kind of problem that
+    /// it has) was first published. Without a finding, the time of the current `condition` is used.
     pub fn publish(&self, subject: Subject) {
         if self.lock().put(truncate_to_limit(subject)) {
             self.0.changed.notify_one();

@@ -1,8 +1,9 @@
-//! Scheduling of task reconciliation.
+//! The timing of task reconciliation, in which a scheduler asks the master for the current status of tasks. *Explicit*
+//! reconciliation names the tasks. *Implicit* reconciliation asks for all tasks that the master knows.
 //!
-//! After each subscription, every known task is reconciled explicitly, with backoff, until the master responds for it.
-//! A new leader stays silent about tasks on agents that have not reregistered yet. A periodic implicit reconciliation
-//! catches anything else.
+//! After each subscription, every known task is reconciled explicitly. The request is repeated with backoff until the
+//! master responds for that task, because a new leader stays silent about tasks on agents that have not reregistered
+//! yet. A periodic implicit reconciliation catches any other missed update.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -47,7 +48,7 @@ impl Reconciler {
         }
     }
 
-    /// Any update for a task counts as a response.
+    /// Records a status update. Any update for a task counts as the response to its reconciliation.
     pub(crate) fn answered(&mut self, status: &TaskStatus) {
         self.unanswered.remove(&status.task_id.value);
     }

@@ -1,11 +1,13 @@
 //! Repair of a framework's [`State`] after the masters were restored from a backup.
 //!
-//! A restore loses every write since the backup. A scheduler process that outlives the restore still has that data and can write
-//! it again. Versions reveal the loss: one counter numbers all writes, and restored masters continue far above it. Therefore:
+//! A restore loses every write since the backup. A scheduler process that keeps running during the restore still has
+//! that data in memory, and can write it again. The versions of the keys reveal what was lost: a single counter numbers
+//! all writes, and restored masters continue counting far above any earlier version. Therefore:
 //!
-//! - A key that is missing, or has a lower version than the scheduler wrote, comes from the backup.
-//! - A scheduler that becomes active rewrites its *claimed* keys (see [`claim`](crate::leadership::claim)). A claimed key with a
-//!   higher version than any that this process wrote shows that another scheduler was active since. Its writes must not be undone.
+//! - If a key is missing, or has a lower version than the scheduler last wrote, that write was lost.
+//! - A scheduler that becomes active *claims* its keys by rewriting them (see [`claim`](crate::leadership::claim)). If
+//!   such a key has a higher version than any that this process wrote, another scheduler has been active in the
+//!   meantime. The repair must not undo that scheduler's writes.
 //!
 //! [`WriteCache`] records each write and does the whole repair. A scheduler that can rebuild its entries from its own data needs
 //! only [`KeyVersions`].
@@ -60,8 +62,9 @@ impl KeyVersions {
 
 /// The latest value that this process wrote to each key. Clones share the cache.
 ///
-/// The cache must outlive the scheduler. Restored masters name the scheduler that was active at the time of the backup, so a later
-/// one loses its leadership and has to win it again.
+/// Keep the cache outside the scheduler, so that it survives a loss of leadership. The restored state names the
+/// scheduler that was active at the time of the backup. A scheduler that became active later therefore loses its
+/// leadership, and has to win it again.
 ///
 /// ```no_run
 /// # use proffer_sdk::restore::WriteCache;
@@ -77,7 +80,7 @@ impl KeyVersions {
 #[derive(Debug, Clone, Default)]
 pub struct WriteCache(Arc<Mutex<BTreeMap<String, CachedWrite>>>);
 
-// No operation can panic halfway through an update of the map.
+// The cache is unwind safe, because no operation can panic halfway through an update of the map.
 impl UnwindSafe for WriteCache {}
 impl RefUnwindSafe for WriteCache {}
 

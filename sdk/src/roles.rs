@@ -1,9 +1,9 @@
-//! Role management for a scheduler that serves several roles: its default role, plus the roles in use that its
-//! credential grants.
+//! Role management for a scheduler that serves several roles. It subscribes to its default role, and to each role that
+//! its workloads use and that its credential permits.
 //!
-//! The masters close a subscription when one of its roles is revoked, and a rejected SUBSCRIBE stops the scheduler.
-//! While other roles are in use, the scheduler therefore subscribes with no role, and adds the granted ones with
-//! UPDATE_FRAMEWORK, which can fail safely.
+//! The masters close a subscription when the permission for one of its roles is revoked, and a rejected SUBSCRIBE call
+//! stops the scheduler. If workloads use roles other than the default, the scheduler therefore subscribes with no role
+//! at all. It then adds the permitted roles with UPDATE_FRAMEWORK, whose rejection is harmless.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,10 +13,10 @@ use tokio::time::Instant;
 use crate::operator::{AccessClient, OperatorClient};
 use crate::{CallError, Caller, Context, Forbidden, Framework, Masters};
 
-/// Short, because the event loop blocks on these requests.
+/// The timeout for requests to the masters. It is short, because the scheduler's event loop blocks on them.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The interval between checks for a missing grant, and between retries of a rejected update.
+/// How often to check whether a missing permission has been granted, and to retry a rejected UPDATE_FRAMEWORK.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The roles and the Unix user of a [shared](Framework::shared) framework, and the permissions of its scheduler's credential.
@@ -37,7 +37,7 @@ pub struct Roles {
     subscribed: BTreeSet<String>,
     framework: Framework,
     masters: Masters,
-    /// Unrestricted until the masters respond.
+    /// The permissions of the scheduler's own credential. They count as unrestricted until the masters respond.
     permissions: Caller,
     /// The framework's Unix user. The masters fill it in and never change it.
     user: Option<String>,
@@ -46,7 +46,7 @@ pub struct Roles {
 }
 
 impl Roles {
-    /// Creates the roles of an unsubscribed framework. `default_role` is the default role for workloads.
+    /// Creates the roles of an unsubscribed framework. `default_role` is for workloads that name no role.
     pub fn new(default_role: impl Into<String>, framework: Framework, masters: Masters) -> Self {
         Self {
             default_role: default_role.into(),
@@ -65,7 +65,7 @@ impl Roles {
         &self.default_role
     }
 
-    /// Returns the roles in the most recently returned [`Framework`].
+    /// Returns the roles that the framework is subscribed to: those of the [`Framework`] that this type last built.
     pub fn subscribed(&self) -> &BTreeSet<String> {
         &self.subscribed
     }
@@ -78,8 +78,8 @@ impl Roles {
         self.permissions.run_as(role, None, None).map(drop)
     }
 
-    /// Checks that the scheduler may launch tasks in a role, and as the given host user, if any. Queries the masters
-    /// unless the subscription already proves it.
+    /// Checks that the scheduler may launch tasks in a role and, if `user` is given, as that Unix user. Asks the
+    /// masters, unless no user is given and the framework is already subscribed to the role.
     ///
     /// # Errors
     /// Fails if the role or the user is not granted.

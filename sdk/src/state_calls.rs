@@ -1,4 +1,5 @@
-//! The call stream for framework state. Lists use separate requests, because they would delay other responses.
+//! Batching of calls to the masters' key-value store on one gRPC stream. `List` calls use separate requests, because
+//! their large responses would delay the others.
 
 use proffer_proto::api::state_client::StateClient;
 use proffer_proto::state::{Answers, Call, Calls, NumberedCall, Refusal, answer, call, numbered_answer};

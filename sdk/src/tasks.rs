@@ -69,14 +69,14 @@ pub struct TaskTable {
     tasks: HashMap<String, Entry>,
     uuids: BoundedSet<Vec<u8>>,
     terminated: BoundedSet<String>,
-    /// Tasks launched as gang members.
+    /// The ids of tasks that were launched as members of a gang, a group of tasks that starts all or nothing.
     members: BoundedSet<String>,
 }
 
 #[derive(Debug)]
 struct Entry {
     known: KnownTask,
-    /// The last state and health delivered by this process.
+    /// The task state and the health that this process last delivered to the scheduler.
     delivered: Option<(TaskState, Option<bool>)>,
     /// A pending KILL, resent until the task terminates.
     kill: Option<call::Kill>,

@@ -15,10 +15,11 @@ pub const NODES_MAX: usize = 100_000;
 pub const BYTES_MAX: usize = 8 << 20;
 /// The maximum nesting depth.
 pub const DEPTH_MAX: usize = 128;
-/// libyaml compares each `%TAG` directive with all earlier ones.
+/// The maximum number of `%TAG` directives. libyaml compares each with all earlier ones, which takes quadratic time.
 const TAG_DIRECTIVES_MAX: usize = 100;
 
-/// NUL escapes and replacements of the same length. The binding truncates a value at its first NUL.
+/// The escape sequences for NUL, each with a harmless replacement of the same length. The scan replaces them, because
+/// the Rust binding of libyaml truncates a value at its first NUL, which would hide the value's size.
 const NUL_ESCAPES: [(&str, &str); 5] = [
     (r"\0", r"\a"),
     (r"\x00", r"\x01"),

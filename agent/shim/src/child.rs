@@ -59,6 +59,7 @@ pub(crate) struct ChildLaunch<'a> {
     /// which writes no such file.
     state_dir: Option<Descriptor>,
     inherited: InheritedDescriptors,
+    /// The supervisor's pid and start time.
     shim: Process,
     argv: *const *const libc::c_char,
     environment: *const *const libc::c_char,

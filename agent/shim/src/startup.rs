@@ -28,6 +28,7 @@ pub(crate) fn map_plan() -> Result<Plan<'static>, Errno> {
     Plan::parse(syscalls::map(INPUT, PLAN_BYTES_MAX)?).ok_or(libc::EINVAL)
 }
 
+/// Builds the report for a launch that has reached `stage` and has no task process. `errno` is zero unless it failed.
 pub(crate) fn stage_report(shim: Process, stage: Stage, errno: Errno) -> Report {
     Report {
         errno,

@@ -16,7 +16,7 @@ use crate::masters;
 
 /// The timeout for connecting and receiving SUBSCRIBED.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// Five heartbeat intervals.
+/// The time without any event after which the subscription counts as broken: five heartbeat intervals.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(150);
 
 #[derive(Debug)]

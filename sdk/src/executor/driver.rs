@@ -1,7 +1,8 @@
 //! The driver, which keeps an [`Executor`] subscribed and resends unacknowledged updates.
 //!
-//! One task owns the executor and calls its handlers sequentially. Calls are sent in order from a queue that is dropped
-//! with its subscription. The next SUBSCRIBE carries everything that is still unacknowledged.
+//! One Tokio task owns the executor and calls its handlers sequentially. Calls to the agent are sent in order from a
+//! queue, which is dropped when the subscription ends. The next SUBSCRIBE call carries all tasks and updates that are
+//! still unacknowledged.
 
 use std::ops::ControlFlow;
 use std::time::Duration;
@@ -66,7 +67,7 @@ struct Driver<E: Executor> {
     context: Context<E::Message>,
     options: Options,
     messages: mpsc::UnboundedReceiver<E::Message>,
-    /// The deadline for ending the run, even with unacknowledged updates.
+    /// Set once the executor is stopping: the time at which the run ends, even if updates are still unacknowledged.
     stop_deadline: Option<Instant>,
     is_shut_down: bool,
 }

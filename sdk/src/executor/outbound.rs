@@ -10,7 +10,7 @@ use crate::tasks::is_terminal;
 #[derive(Debug, Default)]
 pub(super) struct Outbound {
     tasks: BTreeMap<TaskId, TaskEntry>,
-    /// Oldest first.
+    /// The unacknowledged updates, oldest first.
     updates: VecDeque<PendingUpdate>,
     messages: Vec<Vec<u8>>,
 }
@@ -31,7 +31,7 @@ struct PendingUpdate {
 }
 
 impl Outbound {
-    /// Returns false if the task is already known.
+    /// Adds a task. Returns false if the task is already known.
     pub(super) fn add(&mut self, info: &TaskInfo) -> bool {
         let is_new = !self.tasks.contains_key(&info.task_id);
         if is_new {

@@ -1,4 +1,5 @@
-//! A scheduler's control port, which redirects to the active scheduler while on standby.
+//! The server on a scheduler's control port, where it serves its HTTP API. While the scheduler is a standby, the server
+//! redirects requests to the active scheduler.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -97,7 +98,8 @@ async fn dispatch(State(mut backend): State<watch::Receiver<Backend>>, request: 
             return (StatusCode::SERVICE_UNAVAILABLE, axum::Json(body)).into_response();
         }
     };
-    // A collector scrapes the active scheduler too. If it followed a redirect, it would store each series twice.
+    // A metrics collector also scrapes the active scheduler directly. If it followed a redirect from a standby, it
+    // would store each time series twice.
     if request.uri().path() == "/metrics" && request.headers().contains_key(SCRAPE_HEADER) {
         let page = "# This scheduler is on standby. The active one has the metrics.\n";
         return ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], page).into_response();

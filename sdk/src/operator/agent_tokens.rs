@@ -1,5 +1,5 @@
-//! Scoped tokens for calling agents in a closed cluster. The masters issue each for one caller, agent and right, valid
-//! for one minute.
+//! Scoped tokens, with which a client calls an agent in a cluster that requires authentication. The masters issue each
+//! token for one caller, one agent and one permission (`Right`). It is valid for one minute.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -19,10 +19,11 @@ const USABLE_FOR: Duration = Duration::from_secs(55);
 /// The timeout for a refresh while the cached token is still usable.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The token for each right, or `None` if the agent needs none.
+/// For each permission, the time of the request and the token. The token is `None` if the agent needs none.
 type TokenCache = BTreeMap<Right, (RequestTime, Option<String>)>;
 
-/// The request time on both clocks. The monotonic clock stops during suspend, and the wall clock can be set back.
+/// The time at which a token was requested, on both the monotonic clock and the wall clock. Neither is enough alone:
+/// the monotonic clock stops while the machine is suspended, and the wall clock can be set back.
 #[derive(Debug, Clone, Copy)]
 struct RequestTime(Instant, SystemTime);
 
@@ -32,8 +33,8 @@ impl RequestTime {
     }
 }
 
-/// Fetches and caches a caller's tokens for one agent. Without a credential it does not contact the masters, and the
-/// agent is called as in an open cluster. Clones are cheap and share the cache.
+/// Fetches and caches a caller's tokens for one agent. If the caller has no credential, no tokens are fetched, and the
+/// agent is called without authentication. Clones are cheap and share the cache.
 ///
 /// ```no_run
 /// # async fn example() -> anyhow::Result<()> {
@@ -56,7 +57,8 @@ pub struct AgentTokens {
 }
 
 impl AgentTokens {
-    /// Creates tokens for the whole agent. This requires rights for every role.
+    /// Creates a source of tokens that cover all containers of the agent. The caller needs the permission for every
+    /// role.
     pub fn new(masters: &Masters, agent: AgentId) -> Self {
         Self {
             masters: masters.clone(),
@@ -116,7 +118,8 @@ impl AgentTokens {
                 self.cached().insert(right, (requested_at, answer.token.clone()));
                 Ok(answer.token)
             }
-            // Agents verify tokens without the masters.
+            // The cached token still works while the masters are unreachable, because agents verify tokens on their
+            // own.
             (Err(CallError::Disconnected(_)), Some((_, token))) => Ok(token),
             (Err(CallError::Disconnected(reason)), None) => {
                 let text = format!("failed to get a token for the agent from the masters ({reason})");

@@ -1,4 +1,4 @@
-//! The cluster's event log.
+//! Operator calls that read the cluster's event log.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::calls::CallError;
 
 impl OperatorClient {
     /// Returns the retained events with a sequence number above `after` and a time no earlier than `since`. If there
-    /// are none, the master waits up to `wait` for one. The response contains the number for the next call.
+    /// are none, the master waits up to `wait` for one. The response contains the value of `after` for the next call.
     pub async fn get_events(
         &mut self,
         after: u64,
@@ -27,7 +27,8 @@ impl OperatorClient {
         self.submit(call).await?.get_events.ok_or_else(|| missing("get_events"))
     }
 
-    /// Describes what the last response was missing because agents had not reregistered since an election.
+    /// Returns what the last response lacked, if it was incomplete. That happens after a leader election, until all
+    /// agents have reregistered.
     pub fn incomplete(&self) -> Option<&Incomplete> {
         self.incomplete.as_ref()
     }

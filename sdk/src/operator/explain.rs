@@ -6,8 +6,9 @@ use super::{OperatorClient, missing};
 use crate::calls::CallError;
 
 impl OperatorClient {
-    /// Explains why a framework, a role, or a framework in one role is not offered more. For each claim it returns the
-    /// reasons and the number of agents affected. At least one argument must be set.
+    /// Explains why a framework, a role, or a framework in one role is not offered more resources. For each pair of
+    /// framework and role, the response lists the reasons and the number of agents affected. At least one argument must
+    /// be set.
     pub async fn explain(
         &mut self,
         framework_id: Option<FrameworkId>,

@@ -1,4 +1,5 @@
-//! Requests forwarded to schedulers, and the workloads that schedulers publish.
+//! Operator calls that reach schedulers through the master: sending an HTTP request to a scheduler, and listing the
+//! workloads ("subjects") that schedulers have published.
 
 use std::time::Duration;
 
@@ -10,7 +11,8 @@ use super::{OperatorClient, missing, submit_with_timeout};
 use crate::calls::CallError;
 use crate::gzip::{GZIP, decompress};
 
-/// Added to the scheduler's timeout, so that the master times out first.
+/// The client waits this much longer than the timeout that it gives to the master, so that the master reports a timeout
+/// first.
 const FORWARDING_ALLOWANCE: Duration = Duration::from_secs(5);
 
 impl OperatorClient {
@@ -34,7 +36,7 @@ impl OperatorClient {
         let call = api_call!(master, Ask, ask, payload);
         let started = Instant::now();
         loop {
-            // Find the leader with a read-only call first.
+            // Find the leader with a read-only call first, because the request itself may not be safe to retry.
             let current = tokio::time::timeout(self.timeout, self.leader.connection()).await;
             if !current.is_ok_and(|connection| connection.confirmed) {
                 self.get_master().await?;

@@ -43,7 +43,7 @@ pub struct Args {
     pub user: Option<String>,
     /// How long tasks keep running without a scheduler.
     pub failover_timeout: Duration,
-    /// The address of the control port.
+    /// The address of the control port, where the scheduler serves its HTTP API.
     pub control: SocketAddr,
     /// A file to write the control port's address to.
     pub address_file: Option<PathBuf>,

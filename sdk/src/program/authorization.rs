@@ -1,5 +1,9 @@
-//! Authentication and authorization at the control port, with the same rules that the masters apply to forwarded
-//! requests.
+//! Authentication and authorization of requests at the control port, where a scheduler serves its HTTP API directly.
+//! The rules are the same that the masters apply to the requests that they forward to the scheduler.
+//!
+//! The masters' `whoami` call returns a `Me` message: the name and permissions of a token's principal, and whether the
+//! cluster requires authentication (its field `closed`). The guard makes that call with a caller's token to identify
+//! the caller, and with the scheduler's own token to learn the scheduler's roles.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -26,7 +30,7 @@ use crate::credential::Credential;
 use crate::operator::AccessClient;
 use crate::publisher::Publisher;
 
-/// How often to check whether the cluster is closed.
+/// How often to ask the masters whether the cluster requires authentication.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const CREDENTIAL_CACHE_TTL: Duration = Duration::from_secs(1);
@@ -35,32 +39,35 @@ const CREDENTIAL_CACHE_ENTRIES_MAX: usize = 1000;
 const WITHOUT_CREDENTIAL: &str = "this call needs a credential. Send it through the masters, for example with `proffer service` or `proffer \
  stream`, or on the scheduler's machine pass a token in `Authorization: Bearer`";
 
+/// The middleware that checks each request at the control port.
 #[derive(Clone, Debug)]
 pub(super) struct Guard(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
     config: Config,
-    /// Path prefixes that need no credential from this host.
+    /// The path prefixes that callers on this host may use without a credential.
     open_paths: Vec<&'static str>,
     framework: watch::Receiver<FrameworkInfo>,
     publisher: Publisher,
     cluster: watch::Sender<ClusterAccess>,
+    /// For each recently seen token: the time of the lookup, and the token's principal.
     credential_cache: Mutex<HashMap<String, (Instant, Me)>>,
 }
 
-/// The masters' latest answer about this process.
+/// The cluster's access settings and this scheduler's roles, as the masters last reported them.
 #[derive(Debug)]
 struct ClusterAccess {
     requires_authentication: bool,
-    /// True if the masters' release supports credentials.
+    /// False if the masters run an old release that has no authentication.
     supports_credentials: bool,
-    /// The roles for which this process has `run`.
+    /// The roles in which this scheduler may run tasks, because its principal has the permission `run` for them.
     granted_roles: Vec<String>,
 }
 
 impl Guard {
-    /// Until the masters respond, the cluster counts as closed if this process has a credential.
+    /// Creates the guard. Until the masters respond, it requires authentication if this process itself has a
+    /// credential.
     pub(super) fn new(
         config: Config,
         open_paths: Vec<&'static str>,
@@ -82,12 +89,13 @@ impl Guard {
         }))
     }
 
-    /// Asks the masters whether the cluster is closed, and in which roles this process may run.
+    /// Asks the masters whether the cluster requires authentication, and in which roles this scheduler may run tasks.
     pub(super) async fn refresh(&self) {
         let mut access = AccessClient::new(self.0.config.masters.clone()).timeout(REQUEST_TIMEOUT);
         match access.whoami().await {
             Ok(identity) => self.update_cluster(&identity),
-            // Older masters do not know the call. Others refuse this process only if the cluster is closed or its token is revoked.
+            // Old masters reject the call because they do not know it. Newer masters reject it only if the cluster
+            // requires authentication or this scheduler's token is revoked.
             Err(CallError::Rejected(_)) => {
                 self.0
                     .cluster
@@ -217,7 +225,7 @@ async fn check(State(guard): State<Guard>, mut request: Request, next: Next) -> 
     }
     let unauthenticated = |reason: &str| Err((StatusCode::UNAUTHORIZED, reason.to_owned()));
     let identity = match token(&request) {
-        // As at the masters, a token restricts its caller even in an open cluster.
+        // As at the masters, a token restricts its caller even if the cluster does not require authentication.
         Some(token) => guard.identify(&token).await,
         None if !requires_authentication => return next.run(request).await,
         None if request.headers().contains_key(header::AUTHORIZATION) => {

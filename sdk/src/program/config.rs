@@ -21,14 +21,15 @@ pub struct Config {
     pub user: Option<String>,
     /// How long tasks keep running without a scheduler.
     pub failover_timeout: Duration,
-    /// The address of the control port.
+    /// The address of the control port, where the scheduler serves its HTTP API.
     pub control: SocketAddr,
-    /// The program's namespace in the framework state.
+    /// The program's namespace in the masters' key-value store.
     pub namespace: String,
-    /// Enables leader election: the process waits on standby until it is elected. Without it the process is active at
-    /// once.
+    /// If true, leader election is enabled: the process waits on standby until it is elected. If false, the process is
+    /// active at once.
     pub takes_turns: bool,
-    /// Extends the paths opened with [`LeadershipTerm::open`](super::LeadershipTerm::open) to callers on other hosts.
+    /// If true, callers on other hosts may also use the paths that need no credential (see
+    /// [`LeadershipTerm::open`](super::LeadershipTerm::open)). If false, only callers on this host may.
     pub opens_to_hosts: bool,
     /// True if the scheduler authorizes each request itself. See [`Framework::shared`].
     pub is_shared: bool,

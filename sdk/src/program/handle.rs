@@ -13,16 +13,17 @@ use crate::scheduler::{ExitMode, Stopper};
 #[derive(Debug)]
 pub struct Handle<P: Program> {
     remote: P::Remote,
-    /// `None` after the scheduler has ended.
+    /// The program and its control port, kept so that the process can return to standby. `None` after the scheduler has
+    /// ended.
     standby: Option<Standby<P>>,
     stopper: Stopper,
     scheduler: JoinHandle<SchedulerResult<P::Error>>,
-    /// The result, until it is reported.
+    /// The scheduler's result, from when it ends until the result is returned to the caller.
     end: Option<Result<SchedulerResult<P::Error>, JoinError>>,
     background_tasks: JoinSet<()>,
 }
 
-/// The outcome of a leadership term.
+/// The outcome of a leadership term, the period in which this process was the active scheduler.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Ended<P: Program> {

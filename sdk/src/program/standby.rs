@@ -1,4 +1,5 @@
-//! A program that has bound its control port and is waiting to be elected.
+//! A scheduler program on standby: it listens on its control port (its HTTP API), and waits to be elected as the active
+//! scheduler.
 
 use std::net::SocketAddr;
 
@@ -21,7 +22,8 @@ pub struct Standby<P> {
     control: SocketAddr,
     pub(super) listener: ControlListener,
     program: P,
-    /// True if the previous framework was removed with its tasks.
+    /// True if the masters removed the previous framework and its tasks, so that the next scheduler registers a new
+    /// framework.
     pub(super) is_new_framework: bool,
 }
 

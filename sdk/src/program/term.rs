@@ -13,7 +13,7 @@ use crate::masters::Masters;
 use crate::scheduler::Options;
 use crate::state::{State, StateError};
 
-/// One term as the active process. It ends with the scheduler.
+/// A leadership term: one period in which this process is the active scheduler. The term ends when the scheduler stops.
 #[derive(Debug)]
 pub struct LeadershipTerm {
     pub(super) config: Config,
@@ -32,15 +32,16 @@ impl LeadershipTerm {
         &self.config.masters
     }
 
-    /// Returns the program's namespace in the framework state, which it shares with its predecessors.
+    /// Returns the program's namespace in the masters' key-value store. Earlier active schedulers used the same
+    /// namespace.
     ///
     /// The keys `leader` and `framework-id` are reserved.
     pub fn state(&self) -> &State {
         &self.state
     }
 
-    /// Returns a fence that checks whether this process is still active. If an action must not happen twice, check it
-    /// after the write and before the action.
+    /// Returns a fence, which checks whether this process is still the active scheduler. For an action that must not
+    /// happen twice, first record it in the state, then check the fence, and only then act.
     pub fn fence(&self) -> &Fence {
         &self.fence
     }
@@ -69,14 +70,14 @@ impl LeadershipTerm {
     /// Sets the router for the control port and for requests forwarded by the masters, for this term. The default
     /// router answers `GET /health` with 200.
     ///
-    /// In a closed cluster the control port requires a credential. It authorizes requests like the masters do, and
-    /// handlers get the same [`Caller`](crate::Caller).
+    /// If the cluster requires authentication, so does the control port. It authorizes requests like the masters do,
+    /// and handlers get the same [`Caller`](crate::Caller).
     pub fn answer(&mut self, router: Router) {
         self.router = router;
     }
 
-    /// Opens a path and everything below it to unauthenticated callers on this host, even in a closed cluster.
-    /// `/health` and `/metrics` are always open.
+    /// Opens a path and everything below it to unauthenticated callers on this host, even if the cluster requires
+    /// authentication. `/health` and `/metrics` are always open.
     pub fn open(&mut self, path: &'static str) {
         self.open_paths.push(path);
     }

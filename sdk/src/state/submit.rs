@@ -1,4 +1,5 @@
-//! The retry loop for state calls, which tracks whether an earlier attempt may have taken effect.
+//! The retry loop for calls to the masters' key-value store. It tracks whether a write is *in doubt*: an earlier
+//! attempt got no response, and so may have taken effect.
 
 use futures_util::future::BoxFuture;
 use proffer_http::leader_search::MasterFailure;
@@ -22,11 +23,11 @@ pub(super) struct WriteResponse {
 
 pub(super) enum Failure {
     Final(StateError),
-    /// Try the next master.
+    /// The master did not serve the call, but may have received it. Try the next master.
     Retry(MasterFailure, String),
-    /// Try the next master. This one never received the call.
+    /// The master never received the call. Try the next master.
     Unsent(MasterFailure, String),
-    /// The master rejected the caller's whole call stream.
+    /// The master rejected the caller's credential, for all calls on the stream.
     Denied(String),
 }
 
@@ -58,9 +59,11 @@ impl State {
         })
     }
 
-    /// Sends a write only to a master that has answered a read as the leader. A follower's rejection looks the same as
-    /// that of a leader deposed in mid-write, so probing with a read keeps the harmless rejections from making the
-    /// outcome unknown.
+    /// Sends a write, but only to a master that has already answered a read as the leader.
+    ///
+    /// A follower rejects a write with the same error as a leader that was deposed in the middle of the write. The
+    /// follower's rejection is harmless, but it would leave the write in doubt. Probing with a read first avoids
+    /// sending writes to followers.
     pub(super) fn write(&self, body: call::Body) -> BoxFuture<'_, Result<WriteResponse, StateError>> {
         Box::pin(async move {
             let call = self.call(body);
@@ -85,7 +88,7 @@ impl State {
             let written = proffer_http::timeout(self.timeout, writing).await;
             match written {
                 Ok(Ok((body, in_doubt))) => Ok(WriteResponse { body, in_doubt }),
-                // Earlier attempts were rejected for the same reason.
+                // The call itself is invalid, so earlier attempts cannot have taken effect either.
                 Ok(Err(error @ StateError::Rejected(_))) => Err(error),
                 Ok(Err(error)) if in_doubt => Err(StateError::Unknown(error.to_string())),
                 Ok(Err(error)) => Err(error),

@@ -1,4 +1,4 @@
-//! A watch on the framework state that survives leader changes.
+//! A watch on keys in the masters' key-value store. It survives leader changes.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

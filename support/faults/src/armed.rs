@@ -1,7 +1,9 @@
-//! Failpoint actions that tests configure, as `name=action@hit`, separated by `;`.
+//! The actions that tests attach to failpoints, the named points at which a test can inject a fault. The syntax is
+//! `name=action@hit`, with `;` between entries.
 //!
-//! The actions are `end` (SIGKILL), `error(28)` (an errno) and `wait(50)` (milliseconds). An action fires at the given
-//! hit, counted from 1, or at every hit if there is none.
+//! The actions are `end` (kill the process with SIGKILL), `error(28)` (return this errno) and `wait(50)` (sleep for
+//! this many milliseconds). A *hit* is one pass through the failpoint. An action fires at the given hit, counted from
+//! 1, or at every hit if `@hit` is omitted.
 
 use std::io;
 use std::path::PathBuf;
@@ -28,7 +30,7 @@ struct Registry {
 struct Fault {
     failpoint: String,
     action: Action,
-    /// `None` fires at every hit.
+    /// The hit at which the action fires, or `None` for every hit.
     at_hit: Option<u64>,
     hits: AtomicU64,
 }
@@ -63,7 +65,7 @@ pub(crate) fn reach(failpoint: Failpoint) -> io::Result<()> {
         Some(Action::Kill) => {
             log(&format!("the process ends at {}", failpoint.0));
             let _ = rustix::process::kill_process(rustix::process::getpid(), rustix::process::Signal::KILL);
-            // This thread receives the signal before the call returns.
+            // SIGKILL cannot be handled, so this thread must never continue.
             loop {
                 std::thread::park();
             }

@@ -3,8 +3,8 @@
 //! A failpoint costs nothing in a release: without the feature `armed` it is an empty inline function. With the
 //! feature, nothing happens until [`armed::arm`] is called, which only the tests' binary does.
 //!
-//! The `fail` crate does not fit: none of its actions kills the process (a panic ends one thread and runs destructors),
-//! it reads the environment itself, and it depends on `rand`.
+//! The `fail` crate is not used, for three reasons. None of its actions kills the process: a panic ends only one thread
+//! and runs destructors. It reads the environment itself. It also depends on `rand`.
 
 #[cfg(feature = "armed")]
 pub mod armed;
@@ -36,7 +36,7 @@ impl Failpoint {
     /// Evaluates a failpoint that can only kill or delay the process.
     #[inline(always)]
     pub fn pass(self) {
-        // An injected error has no meaning here.
+        // The caller cannot handle an error, so an injected one is ignored.
         let _ = self.reach();
     }
 }

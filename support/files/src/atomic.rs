@@ -35,9 +35,9 @@ fn write_synced(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
     File::open(parent.unwrap_or(Path::new(".")))?.sync_all()
 }
 
-/// The umask may narrow the mode.
+/// Creates a new file with this mode. The umask may remove permissions from the mode.
 fn create(path: &Path, mode: u32) -> io::Result<File> {
-    // A file left by a crash would keep its mode.
+    // Remove a temporary file left by a crash, because opening it again would keep its old mode.
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}

@@ -34,7 +34,8 @@ pub fn create_directory(path: &Path, mode: u32) -> io::Result<()> {
     }
 }
 
-/// Sets a mode. A directory keeps its setgid bit. Writes nothing if the file has the mode already: the disk may be full.
+/// Sets the mode of a file or directory. A directory keeps its setgid bit. If the mode is already correct, nothing is
+/// written, because a write could fail on a full disk.
 ///
 /// # Errors
 /// The file is missing, or belongs to another user.
@@ -66,8 +67,8 @@ pub fn deny_writing(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Recursively makes the named entries of a state directory private. The directory itself becomes private only if it
-/// holds nothing else, because it may contain an agent's work directory.
+/// Recursively makes the entries of a state directory that are listed in `names` private to their owner. The directory
+/// itself becomes private only if it holds no other entries, because another entry may be an agent's work directory.
 ///
 /// # Errors
 /// The first mode that cannot be changed. The others are still changed.
@@ -88,8 +89,9 @@ pub fn protect_state(directory: &Path, names: &[&str]) -> io::Result<()> {
     })
 }
 
-/// Follows a link only at the top, where an operator may have moved the entry to another disk, and only if the link's owner could
-/// change the target.
+/// Recursively removes all access for group and others. A symbolic link is followed only at the top level, where an
+/// operator may have moved a directory to another disk. The link must also belong to root or to the owner of its
+/// target.
 fn make_private(path: &Path, is_top_level: bool) -> io::Result<()> {
     let link_metadata = path.symlink_metadata()?;
     if link_metadata.is_symlink() {

@@ -3,7 +3,8 @@
 //! A connection is closed when request headers are late, or when it has been idle for too long. A request in flight or
 //! a streaming response keeps it open. Request bodies have their own timeout ([`crate::body`]).
 //!
-//! Time is counted in ticks, so requests read no clock, and a pause of this process is not blamed on the peer.
+//! Time is counted in periodic timer ticks. Requests therefore read no clock, and a pause of this process does not make
+//! the peer time out.
 
 use std::convert::Infallible;
 use std::error::Error;
@@ -32,19 +33,20 @@ use crate::pending_connections::PendingSlot;
 /// The timeout for the first request's headers, and for later headers once they have begun. Up to one tick is added.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(25);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
-/// The idle timeout after a successful POST. Some scheduler and executor libraries keep one connection for their calls,
-/// and cannot retry.
+/// The idle timeout after a successful POST. It is long, because some scheduler and executor libraries keep one
+/// connection for all their calls, and cannot retry a call.
 const API_IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
 const TICK: Duration = Duration::from_secs(5);
-/// A coarser tick: only idle timeouts apply after the first HTTP/2 request, and a master has a connection for each
-/// agent.
+/// The tick of an HTTP/2 connection. It is longer to save wake-ups: a master has a connection for each agent, and after
+/// the first HTTP/2 request only the long idle timeouts apply.
 const HTTP2_TICK: Duration = Duration::from_secs(30);
-/// Shorter writes, such as ping replies, do not count as progress.
+/// The smallest write that resets the idle timeout. Shorter writes, such as ping replies, do not count as progress.
 const PROGRESS_BYTES_MIN: usize = 256;
 
 /// Serves a connection until it ends or times out. When `stop` completes, requests in progress may finish.
 ///
-/// The connection holds its `slot` among the pending connections until its first request.
+/// `slot` is the connection's entry in the limited set of connections that have not sent a request yet. It is released
+/// at the first request. If the entry is evicted before that, the connection is closed.
 ///
 /// # Errors
 /// The connection failed.

@@ -18,10 +18,12 @@ const FORM_PATH_PREFIX: &str = "/ui/do/";
 /// The header that names the master which forwarded a request. That master has already checked the browser's headers.
 pub const FORWARDED_BY: &str = "proffer-forwarded-by";
 
-/// The allowed host names of this server, in addition to IP addresses, `localhost` and names without a dot.
+/// The host names under which this server may be reached. IP addresses, `localhost` and names without a dot are always
+/// allowed.
 ///
-/// An origin with one of these names counts as the server's own if its port is the one configured with the name, or
-/// else the default port of its scheme. Other ports may belong to any program on the same machine.
+/// An `Origin` header with one of these names counts as the server's own origin only if the port matches too. The
+/// expected port is the one configured with the name, or else the default port of the scheme. Any other port may belong
+/// to another program on the same machine.
 #[derive(Debug, Clone, Default)]
 pub struct Hosts(Arc<BTreeSet<(String, Option<u16>)>>);
 
@@ -66,8 +68,8 @@ pub fn check<B>(request: &Request<B>, hosts: &Hosts) -> Result<(), Refusal> {
     }
 }
 
-/// Returns true for a form submitted by this server's own pages. Any site can submit a form, so a header that proves
-/// the already checked origin must be present.
+/// Returns true for a form that was submitted from this server's own pages. Any site can submit a form, so the request
+/// must carry a header that proves its origin. `check_origin` has already validated those headers.
 fn is_own_form<B>(request: &Request<B>) -> bool {
     let headers = request.headers();
     let has_header = |name: &str, value: &[u8]| headers.get(name).is_some_and(|allowed| allowed.as_bytes() == value);

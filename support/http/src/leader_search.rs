@@ -10,25 +10,27 @@ use std::time::Duration;
 
 use proffer_units::backoff::Backoff;
 
-/// Short, so that a dead machine does not delay the search.
+/// The initial connect timeout. It is short, so that a dead machine does not delay the search.
 const CONNECT_TIMEOUT_MIN: Duration = Duration::from_millis(500);
 const CONNECT_TIMEOUT_MAX: Duration = Duration::from_secs(4);
-/// A frozen master accepts connections but never responds.
+/// The initial response timeout. It detects a frozen master, which accepts connections but never responds.
 const RESPONSE_TIMEOUT_MIN: Duration = Duration::from_secs(3);
 const RESPONSE_TIMEOUT_MAX: Duration = Duration::from_secs(15);
-/// The most redirects to unconfigured masters that one round follows.
+/// The maximum number of redirects that one round follows to addresses that are not in the configured list.
 const UNCONFIGURED_MAX: usize = 4;
-/// The longest random delay after losing the leader, which thousands of agents do at once. An election takes about as long.
+/// The maximum random delay before reconnecting after the leader is lost. It spreads out the thousands of agents that
+/// lose the leader at once. An election takes about as long.
 const RECONNECT_JITTER: Duration = Duration::from_millis(300);
 
-/// The trade-off between finding the leader quickly and sparing the masters.
+/// The backoff settings of a search, which trade finding the leader quickly against load on the masters.
 #[derive(Debug, Clone, Copy)]
 pub struct SearchPolicy {
     backoff_min: Duration,
     backoff_max: Duration,
     backoff_factor: f64,
-    /// If set, a round ends at the first master that responds without a usable redirect, because the others are unlikely to know
-    /// more. That master is polled this many times before the next one, since it may be partitioned.
+    /// If set, a round ends at the first master that responds without a usable redirect, because the other masters are
+    /// unlikely to know more. The following rounds poll the same master, up to this many times. The search then moves
+    /// on, because that master may be partitioned from the others.
     polls_per_master: Option<u32>,
 }
 
@@ -71,7 +73,7 @@ impl MasterFailure {
         let leader = leader.and_then(|leader| leader.to_str().ok());
         let leader = leader.filter(|leader| !leader.is_empty()).map(str::to_owned);
         match status.code() {
-            // A status that the transport made has a source.
+            // A status with a source error was made by the local transport. One without a source came from the master.
             tonic::Code::Unavailable if std::error::Error::source(status).is_none() => Self::NotLeader(leader),
             _ => Self::Unreachable,
         }
@@ -93,12 +95,13 @@ pub struct LeaderSearch {
     tried: BTreeSet<String>,
     /// Some master was reachable in this round.
     reached: bool,
+    /// See [`LeaderSearch::is_leader_only`].
     leader_only: bool,
     /// Consecutive rounds in which no master was reachable.
     unreachable_rounds: u32,
     /// Response timeouts since a leader was last found.
     timeouts: u32,
-    /// See [`SearchPolicy::polls_per_master`].
+    /// How often the current candidate has been polled. See [`SearchPolicy::polls_per_master`].
     polls: u32,
     backoff: Backoff,
     /// Returns a number in [0, 1).

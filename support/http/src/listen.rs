@@ -8,8 +8,9 @@ use tokio::net::{TcpListener, TcpSocket};
 /// The accept backlog. Linux caps it at `net.core.somaxconn`.
 const BACKLOG: u32 = 65_535;
 
-/// Like [`TcpListener::bind`], whose backlog of 128 delays each further client by a second or more. That is too small:
-/// all agents connect to a new leader at once, and all watchers to a new scheduler.
+/// Binds a listener like [`TcpListener::bind`], but with a large backlog. The usual backlog of 128 is too small,
+/// because all agents connect to a new leader at once, as do all watching clients to a new scheduler. A client that
+/// finds the backlog full is delayed by a second or more.
 ///
 /// # Errors
 /// The address is in use, or is not local.

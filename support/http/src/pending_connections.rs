@@ -1,7 +1,7 @@
 //! A limit on connections that have not sent a request yet.
 //!
-//! The limit keeps a client from locking others out with idle connections. When it is reached, the address with the
-//! most pending connections loses its oldest.
+//! Such a connection is called *pending*. The limit keeps a client from locking others out with idle connections. When
+//! the limit is reached, the oldest pending connection of the IP address with the most pending connections is evicted.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,7 +22,8 @@ struct Registry {
     count: usize,
     /// Each address's connections, oldest first.
     queues: BTreeMap<IpAddr, Queue>,
-    /// Eviction order. The last entry has the most connections, and the oldest one breaks ties.
+    /// For each address: its number of connections, the id of its oldest one, and the address. The last entry is
+    /// evicted from first. It has the most connections, and among equals the oldest connection.
     eviction_order: BTreeSet<(usize, Reverse<u64>, IpAddr)>,
 }
 

@@ -44,7 +44,7 @@ where
 struct Server {
     router: Router,
     pending_connections: PendingConnections,
-    /// Dropping it stops the connections.
+    /// Dropping this sender tells all connections to shut down.
     running: watch::Sender<()>,
 }
 
@@ -74,7 +74,7 @@ impl Server {
         };
         tokio::spawn(async move {
             let mut builder = Builder::new(TokioExecutor::new());
-            // For WebSockets in the routers of other frameworks.
+            // Allows WebSockets over HTTP/2, which the routers of third-party frameworks may use.
             builder.http2().enable_connect_protocol();
             let stop = async move {
                 let _ = running.changed().await;

@@ -1,4 +1,5 @@
-//! A timeout that does not blame the peer for a pause of this process.
+//! A timeout that tolerates a pause of this process, such as a suspended virtual machine. An ordinary timeout would
+//! expire during the pause, although the peer was not slow.
 
 use std::pin::pin;
 use std::time::Duration;

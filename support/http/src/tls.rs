@@ -1,6 +1,7 @@
 //! TLS connections to the masters and agents of one cluster.
 //!
-//! The client verifies the cluster's pin, so a server of another cluster learns only the requested server name.
+//! The client verifies the server against the cluster's *pin*, the fingerprint of its CA key, before it sends anything.
+//! A server of another cluster therefore learns only the requested server name.
 
 use std::error::Error;
 use std::io;

@@ -1,7 +1,8 @@
 //! Discovery of the administrator token of a master on this machine, for programs of the same user.
 //!
-//! Each master creates symbolic links to its token file in a private directory, one for each of its addresses. A stale
-//! link is harmless, because a token is sent only to masters of its own cluster.
+//! Each master creates symbolic links to its token file in a private directory, the *link directory*. There is one link
+//! for each address of the master, named after that address. A stale link is harmless, because a token is sent only to
+//! masters of its own cluster.
 
 use std::fs::{self, DirBuilder};
 use std::io;
@@ -10,7 +11,8 @@ use std::path::{Path, PathBuf};
 
 /// The link directory of masters that run as root.
 const ROOT_LINK_DIRECTORY: &str = "/run/proffer/administrators";
-/// The token file of a packaged master, whose user cannot write to the link directory.
+/// The token file of a master that was installed from the system package. That master's user cannot write to the link
+/// directory.
 const PACKAGED_TOKEN_FILE: &str = "/var/lib/proffer/master/admin";
 const LOOPBACK_HOSTS: [&str; 3] = ["127.0.0.1", "localhost", "[::1]"];
 
@@ -53,7 +55,8 @@ fn link_in(directory: &Path, file: &Path, addresses: &[String]) -> io::Result<()
     Ok(())
 }
 
-/// Returns the name of a link. It includes the network namespace for a loopback address, whose meaning differs in each.
+/// Returns the file name of the link for an address. For a loopback address the name includes the network namespace,
+/// because the same loopback address means a different master in each namespace.
 fn name(address: &str) -> String {
     let address = address.replace('/', "_");
     let (host, _) = address.rsplit_once(':').unwrap_or_default();

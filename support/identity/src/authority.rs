@@ -13,12 +13,13 @@ use crate::certificate::{Credential, Machine, MachineKey, pin_of};
 use crate::{AGENT_NAME, Key, MASTER_NAME, Pin, Purpose, pem, random};
 
 /// The bytes that precede the private scalar in a PKCS#8 P-256 key. They are the same for every encoder that includes
-/// the public key.
+/// the public key, so the scalar can be found without a DER parser.
 const PKCS8_PREFIX: [u8; 36] = [
     0x30, 0x81, 0x87, 0x02, 0x01, 0x00, 0x30, 0x13, 0x06, 0x07, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x02, 0x01, 0x06, 0x08,
     0x2a, 0x86, 0x48, 0xce, 0x3d, 0x03, 0x01, 0x07, 0x04, 0x6d, 0x30, 0x6b, 0x02, 0x01, 0x01, 0x04, 0x20,
 ];
-/// Apple clients reject host certificates that are valid for more than 825 days, or 398 days for public CAs.
+/// The validity period of the certificates that are served to browsers. Apple clients reject those that are valid for
+/// more than 825 days, or 398 days for public CAs.
 const HOST_VALIDITY_DAYS: u64 = 397;
 
 /// The cluster's certificate authority.
@@ -26,6 +27,7 @@ pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
     certificate: CertificateDer<'static>,
     pin: Pin,
+    /// The private scalar of the CA key, from which all other keys are derived.
     root: [u8; 32],
 }
 
@@ -62,7 +64,8 @@ impl Authority {
         let pin = Pin::of(&key.subject_public_key_info());
         let mut params = subject(pin);
         (params.not_before, params.not_after) = (date_time_ymd(1970, 1, 1), date_time_ymd(9999, 12, 31));
-        // Each master signs its own copy, with a different signature, so the serial numbers must differ too.
+        // Each master signs its own copy of the root certificate. The copies have different signatures, so their serial
+        // numbers must differ too.
         params.serial_number = Some(random_serial());
         let certificate = params.self_signed(&key).ok()?.into();
         Some(Self {
@@ -78,7 +81,7 @@ impl Authority {
         pem::encode("PRIVATE KEY", self.issuer.key().serialized_der())
     }
 
-    /// Returns the pin that identifies the cluster.
+    /// Returns the pin, the fingerprint of the CA's public key, which identifies the cluster.
     pub fn pin(&self) -> Pin {
         self.pin
     }

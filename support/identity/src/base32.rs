@@ -1,4 +1,5 @@
-//! Lower-case base32 (RFC 4648) without padding. It can be selected with a double click and read aloud.
+//! Lower-case base32 (RFC 4648) without padding. Tokens use it, because such text can be selected with a double click
+//! and read aloud.
 
 const DIGITS: &[u8; 32] = b"abcdefghijklmnopqrstuvwxyz234567";
 
@@ -19,7 +20,7 @@ pub(crate) fn encode(bytes: &[u8]) -> String {
     text
 }
 
-/// Accepts only the canonical encoding.
+/// Decodes base32 text. Returns `None` unless the text is exactly what `encode` would produce.
 pub(crate) fn decode(text: &str) -> Option<Vec<u8>> {
     let mut bytes = Vec::with_capacity(text.len() * 5 / 8);
     let (mut bits, mut count) = (0u32, 0);

@@ -1,4 +1,7 @@
-//! Machine identities, their certificates, and the agent's credential file.
+//! The identities of masters and agents, their certificates, and the agent's credential file.
+//!
+//! A machine's *credential* is its private key together with its certificate from the cluster's CA. A *pin* is the
+//! fingerprint of the CA's public key.
 
 use std::fmt;
 
@@ -19,7 +22,7 @@ pub enum Machine {
     },
     /// An agent.
     Agent {
-        /// The credential's random id. The registry maps it to an agent.
+        /// The random id of the agent's credential. The masters' registry maps this id to an agent.
         credential: String,
     },
 }
@@ -30,8 +33,8 @@ const AGENT_URI_PREFIX: &str = "proffer:agent/";
 const ID_BYTES: usize = 16;
 
 impl Machine {
-    /// Creates an agent identity with a unique id. The id starts with the first eight characters of the pin, which
-    /// shows the cluster key that it was issued under.
+    /// Creates an agent identity with a unique credential id. The id starts with the first eight characters of the pin,
+    /// so it shows under which cluster key it was issued.
     pub fn new_agent(pin: Pin) -> Self {
         let id = [pin.first_bytes(), &random::<ID_BYTES>()].concat();
         Machine::Agent {

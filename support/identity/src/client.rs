@@ -1,6 +1,7 @@
 //! TLS client configurations for connecting to masters and agents.
 //!
-//! The client verifies the cluster by its pin. A server outside the cluster learns only the requested server name.
+//! The client verifies the server's certificate chain against the cluster's *pin*, the fingerprint of its CA key. A
+//! server outside the cluster therefore learns only the requested server name.
 
 use std::error::Error;
 use std::io;
@@ -48,8 +49,8 @@ fn pinned_config(pin: Pin, machine: Option<Machine>, credential: Option<&Credent
     Arc::new(settings)
 }
 
-/// Adds an ALPN marker that asks for the leader only. A follower then closes the connection before the expensive part
-/// of the handshake.
+/// Returns a copy of the configuration that asks for the leading master only, through an ALPN marker. A follower then
+/// closes the connection before the expensive part of the handshake.
 pub fn for_leader(settings: &ClientConfig) -> Arc<ClientConfig> {
     let mut settings = settings.clone();
     settings.alpn_protocols = vec![LEADER_ONLY.to_vec(), b"h2".to_vec()];

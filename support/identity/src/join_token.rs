@@ -1,5 +1,8 @@
-//! Join tokens for agents and masters. The id encodes the token's limits, and the secret is an HMAC of the id. Any
-//! master can therefore verify a token, and anyone with `cluster.key` can issue one, even before a master exists.
+//! Join tokens, with which a new agent or master joins the cluster.
+//!
+//! A token has a public id and a secret. The id encodes the expiry time and the use limit, and the secret is an HMAC of
+//! the id. Any master can therefore verify a token without storing it. Anyone with the file `cluster.key` can issue
+//! one, even before a master exists.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

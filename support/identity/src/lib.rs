@@ -1,9 +1,9 @@
 //! Cluster identity: the cluster key, certificates and tokens.
 //!
 //! The masters share one secret, the key of the cluster's own certificate authority ([`Authority`]). Each master uses
-//! it to sign machine certificates and to verify tokens that are not stored in the registry. All other keys are derived
-//! from it. A [`Token`] contains the [`Pin`] of the CA's public key, so a client can verify the cluster before it sends
-//! a secret.
+//! it to sign machine certificates, and to verify tokens that are not stored in the masters' replicated state. All
+//! other keys are derived from it. A [`Token`] contains a [`Pin`], the fingerprint of the CA's public key, so a client
+//! can verify the cluster before it sends a secret.
 //!
 //! This crate opens no sockets. Only the module `provider` depends on the cryptography library.
 

@@ -1,4 +1,4 @@
-//! The fingerprint that identifies a cluster.
+//! The pin: the fingerprint of the CA's public key, which identifies a cluster.
 
 use std::fmt;
 use std::str::FromStr;
@@ -10,14 +10,14 @@ use crate::{base32, sha256};
 pub struct Pin([u8; 16]);
 
 impl Pin {
-    /// Takes a DER-encoded `SubjectPublicKeyInfo`.
+    /// Computes the pin of a DER-encoded `SubjectPublicKeyInfo`.
     pub(crate) fn of(public_key: &[u8]) -> Self {
         let mut pin = [0; 16];
         pin.copy_from_slice(&sha256(public_key)[..16]);
         Self(pin)
     }
 
-    /// Returns the bytes of the first eight characters.
+    /// Returns the first five bytes, which encode to the first eight characters of the pin's text.
     pub(crate) fn first_bytes(&self) -> &[u8] {
         &self.0[..5]
     }

@@ -1,4 +1,4 @@
-//! Scoped tokens, which grant a caller one right on one agent for a short time.
+//! Scoped tokens, which grant a caller one permission (a "right") on one agent for a short time.
 //!
 //! A token is signed with the cluster key. An agent verifies it with the CA certificate, without contacting the
 //! masters, and cannot issue tokens itself. The token names its agent, so a compromised agent cannot replay it
@@ -10,7 +10,8 @@ use crate::certificate::Machine;
 use crate::{Authority, Credential, base32, provider};
 
 const PREFIX: &str = "pfr_pass_";
-/// Domain separation: no certificate starts with these bytes.
+/// The bytes that are prepended to a token's contents before signing. No certificate starts with them, so a token's
+/// signature can never pass as a certificate's.
 const CONTEXT: &[u8] = b"proffer pass 1\0";
 const CONTENT_BYTES_MAX: usize = 2048;
 /// Bounds the work spent on untrusted input.
@@ -23,9 +24,9 @@ const STRING_FIELDS: usize = 4;
 pub struct ScopedToken {
     /// The caller's name, for logs.
     pub caller: String,
-    /// The credential id of the target agent.
+    /// The id in the certificate of the agent that the token is for.
     pub agent: String,
-    /// The number of the granted right.
+    /// The granted permission, as the number of its protobuf `Right` value.
     pub right: u8,
     /// The framework that the token is limited to. Empty for the whole agent.
     pub framework: String,

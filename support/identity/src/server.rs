@@ -25,7 +25,7 @@ pub struct Server {
     hosts: Vec<String>,
     machine_config: Arc<ServerConfig>,
     host_config: Mutex<Option<(SystemTime, Arc<ServerConfig>)>>,
-    /// An operator-supplied certificate for those clients.
+    /// A certificate that the operator supplied for browsers and third-party clients.
     host_certificate: Option<Arc<HostCertificate>>,
     /// The chain to an external CA, if one has certified the cluster's CA.
     chain: Vec<CertificateDer<'static>>,

@@ -1,5 +1,8 @@
 //! Single-line tokens: `pfr_<kind>_<pin>_<id>_<secret>`.
 //!
+//! The kind says who holds the token. The pin is the fingerprint of the cluster's CA key. The id is public, and the
+//! secret proves possession.
+//!
 //! Every part except the kind is base32. The last seven characters are a CRC-32 of the rest, so a truncated or mistyped
 //! token is detected locally. Secret scanners can match the prefix.
 

@@ -1,6 +1,6 @@
 //! Verification of servers outside the cluster, such as registries and Kafka brokers.
 //!
-//! It accepts what the web PKI accepts, and two kinds of certificates that OpenSSL accepts too:
+//! The verifier accepts every certificate that the web PKI rules accept. Like OpenSSL, it also accepts two more kinds:
 //! - A certificate that is itself in the trusted list. `openssl req -x509` marks a self-signed one as a CA, which the web
 //!   PKI does not allow for a server.
 //! - A certificate without `subjectAltName` whose common name is the server's name (RFC 6125, section 6.4.4).

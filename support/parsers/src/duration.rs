@@ -5,7 +5,7 @@ use std::time::Duration;
 /// A duration, or `None` for never. The alias keeps clap from treating the flag itself as optional.
 pub type OrNever = Option<Duration>;
 
-/// The value of `none` where a program needs a number: a hundred years.
+/// The duration that stands for `none` (never) where a program cannot use an `Option`: a hundred years.
 pub const FOREVER: Duration = Duration::from_secs(100 * 365 * 86_400);
 
 const EXPECTED: &str = "expected a duration such as 500ms, 15s, 10min, 2h or 7d; a plain number means seconds";

@@ -1,7 +1,8 @@
 //! Mapping of a file's settings to flags: name lookup, former names, and conversion of values.
 //!
-//! A flag takes a list if its value name ends with a separator and dots: `HOST:PORT,...` or `NAME:VALUE;...`. In a file such a
-//! setting may be an array, or a table where the value name has two parts.
+//! A flag takes a list if its clap value name ends with a separator and dots, as in `HOST:PORT,...` or
+//! `NAME:VALUE;...`. In a file, such a setting may be written as an array. If each item is a pair, as in
+//! `NAME:VALUE;...`, the setting may also be written as a table.
 
 use std::error::Error as _;
 use std::ffi::OsStr;
@@ -12,7 +13,7 @@ use clap::{Arg, ArgAction, Command};
 
 use crate::file_format::Value;
 
-/// The flag that names the file.
+/// The flag `--config`, which names the settings file.
 pub(crate) const CONFIG: &str = "config";
 
 /// Returns the flags that a settings file may set.

@@ -59,7 +59,7 @@ pub struct Effective {
     pub from: String,
 }
 
-/// The sources of a program's settings.
+/// The effective settings of a program, and where each value came from: a flag, a variable, the file or a default.
 #[derive(Debug, Clone, Default)]
 pub struct Origins {
     path: PathBuf,
@@ -68,7 +68,7 @@ pub struct Origins {
 }
 
 impl Origins {
-    /// Returns the file and line of a setting, if its effective value comes from the file.
+    /// Returns the location of a setting as `FILE, line N`, if its effective value comes from the settings file.
     pub fn place(&self, flag: &str) -> Option<String> {
         let line = self.lines.get(flag)?;
         Some(format!("{}, line {line}", self.path.display()))

@@ -3,7 +3,8 @@
 use std::hash::{BuildHasher as _, RandomState};
 use std::time::Duration;
 
-/// The delays between the attempts of one operation. Each delay is drawn from the upper half of the current step.
+/// The delays between the attempts of one operation. The *step* grows exponentially with each attempt, and each delay
+/// is a random value between half of the step and the whole step.
 #[derive(Debug, Clone)]
 pub struct Backoff {
     min: Duration,

@@ -64,7 +64,7 @@ pub fn format_duration(duration: Duration) -> String {
     let (unit, size) = UNITS[first];
     let (whole, rest) = (seconds / size, seconds % size);
     match UNITS.get(first + 1) {
-        // From ten units on, the smaller unit is noise.
+        // With ten or more of the larger unit, the smaller unit adds too little to be shown.
         Some((smaller, size)) if whole < 10 && rest >= *size => format!("{whole} {unit} {} {smaller}", rest / size),
         _ => format!("{whole} {unit}"),
     }
