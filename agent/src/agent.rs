@@ -92,7 +92,7 @@ pub enum Error {
         source: io::Error,
     },
     /// The configured resources are less than the running tasks use.
-    #[error("the configured resources are insufficient: {0}")]
+    #[error("insufficient resources: {0}")]
     Resources(capacity::InsufficientResources),
     /// The journal failed while running.
     #[error("the journal failed; tasks keep running and are recovered when the agent restarts")]
