@@ -1,4 +1,8 @@
-//! The hash table that maps grouping keys to dense slot numbers.
+//! The hash table that maps grouping keys to slots. A slot is a dense number (0, 1, 2, …) by which an operator indexes
+//! its per-key state.
+//!
+//! A key group is one of the fixed ranges of key hashes by which state is stored in snapshots and divided among
+//! workers.
 
 use std::sync::Arc;
 
@@ -108,7 +112,7 @@ impl Groups {
         }
     }
 
-    /// Pairs slots with their key groups, and sorts them by those.
+    /// Pairs each slot with the key group of its key, and sorts the pairs by key group.
     pub(crate) fn by_key_group(&self, slots: impl IntoIterator<Item = u32>) -> Vec<(KeyGroup, u32)> {
         let with_group = |slot: u32| (key::group(self.hash(slot as usize)), slot);
         let mut slots = slots.into_iter().map(with_group).collect();
@@ -116,7 +120,8 @@ impl Groups {
         slots
     }
 
-    /// The slots that a snapshot must write, by key group: all for a base, otherwise the changed ones.
+    /// The slots that a snapshot must write, sorted by key group: all slots for a full (base) snapshot, and only the
+    /// changed slots for an incremental one.
     pub(crate) fn slots_to_write(&self, changed: &[bool], is_base: bool) -> Vec<(KeyGroup, u32)> {
         self.by_key_group((0..changed.len() as u32).filter(|&slot| is_base || changed[slot as usize]))
     }

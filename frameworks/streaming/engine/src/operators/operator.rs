@@ -1,7 +1,10 @@
 //! The [`Operator`] trait: a state machine over batches and watermarks, without I/O, clocks or threads.
 //!
-//! The driver delivers batches epoch by epoch, and takes snapshots between epochs. Only late rows are older than the
-//! watermark.
+//! The worker that runs an operator delivers batches in epochs, which are rounds of processing that end with a
+//! watermark update, and takes snapshots only between epochs. A row that is older than the watermark is called late.
+//!
+//! Keys are hashed into a fixed number of key groups. Each worker owns a range of key groups, and stores the state of
+//! their keys.
 
 use std::fmt;
 use std::ops::Range;
@@ -81,7 +84,8 @@ impl Output {
     }
 }
 
-/// A local pre-aggregation. It runs before the exchange, so that fewer rows are sent to the workers that own the keys.
+/// A local pre-aggregation. It runs on the worker that has the rows, before they are sent to the workers that own their
+/// keys, so that fewer rows are sent.
 #[derive(Debug)]
 pub struct Combiner {
     /// The combining operator. Output 0 passes rows through to port 0 of the main operator. Output 1 sends partial
@@ -95,8 +99,8 @@ pub struct Combiner {
 
 /// An instance of an operator on one worker.
 pub trait Operator: fmt::Debug {
-    /// Assigns the key groups of this worker, before any other call. The range is empty if an earlier attempt already
-    /// emitted all results.
+    /// Tells the operator which key groups its worker owns. Called before any other method. The range is empty if an
+    /// earlier run of the job already emitted all results.
     fn owns(&mut self, groups: Range<usize>) {
         let _ = groups;
     }

@@ -1,4 +1,5 @@
-//! Helpers for restoring operator state from a snapshot.
+//! Helpers for restoring operator state from a snapshot. The state has blocks of bytes for each key group (range of key
+//! hashes), and common blocks, which belong to no key group.
 
 use crate::operators::OperatorError;
 use crate::state::Part;
@@ -9,7 +10,7 @@ pub(crate) fn corrupt_state() -> OperatorError {
     OperatorError("failed to decode operator state: it is corrupt or from an incompatible version".to_owned())
 }
 
-/// Calls `read` for the block of each key group. It returns `None` if the block is malformed.
+/// Calls `read` for the block of each key group. `read` returns `None` if the block is malformed.
 pub(crate) fn blocks(
     part: &Part<'_>,
     mut read: impl FnMut(&mut Reader<'_>) -> Option<()>,
@@ -32,7 +33,8 @@ pub(crate) fn entries<'a>(reader: &mut Reader<'a>, mut read: impl FnMut(&mut Rea
     Some(())
 }
 
-/// Checks the version byte in the common blocks. Returns true for the older format, which has other common blocks.
+/// Checks the format version, which is stored as a common block of one byte. Returns true if the state has the older,
+/// unversioned format, whose common blocks have other lengths.
 pub(crate) fn check_version(part: &Part<'_>, version: u8) -> Result<bool, OperatorError> {
     match part.common.iter().any(|block| block.len() == 1 && block[0] != version) {
         true => Err(newer_version()),

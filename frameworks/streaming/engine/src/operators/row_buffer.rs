@@ -63,8 +63,8 @@ impl RowBuffer {
         self.bytes + self.chunks.capacity() * size_of::<Chunk>()
     }
 
-    /// Appends rows. Returns their chunk and the number of its first row. Earlier rows from that number on may have
-    /// moved into this chunk.
+    /// Appends rows. Returns the number of the chunk that holds them, and the number of that chunk's first row. The
+    /// chunk can start with earlier rows, if small batches were concatenated.
     pub(crate) fn push(&mut self, batch: RecordBatch) -> (u32, u32) {
         let rows = batch.num_rows() as u32;
         self.add(Chunk::new(self.end, batch));

@@ -1,9 +1,11 @@
-//! Helpers for writing operator state by key group.
+//! Helpers for writing operator state to a snapshot, which has a block of bytes for each key group (range of key
+//! hashes). A slot is the dense number by which an operator indexes the state of a key.
 
 use crate::key::{KEY_GROUPS, KeyGroup};
 use crate::state::Writer;
 
-/// Writes one block for each key group of the sorted `slots`: `header`, then what `write` appends for each slot.
+/// Writes one block for each key group in `slots`, which must be sorted by key group. A block has `header`, followed by
+/// what `write` appends for each slot.
 pub(super) fn write_blocks(
     writer: &mut Writer,
     slots: &[(KeyGroup, u32)],
@@ -18,7 +20,7 @@ pub(super) fn write_blocks(
     }
 }
 
-/// Sorts ascending slots by key group, and keeps their order within a group.
+/// Sorts (key group, slot) pairs by key group. The slots must be ascending, and stay so within each key group.
 pub(super) fn sort_by_group(slots: &mut Vec<(u16, u32)>) {
     if slots.len() < KEY_GROUPS / 4 {
         return slots.sort_unstable();

@@ -1,5 +1,5 @@
-//! State TTL in processing time, with a resolution of seconds. State never expires early, but up to 3 s plus 1/64 of
-//! the TTL late.
+//! The time to live (TTL) of state entries, measured in processing time with a resolution of seconds. An entry never
+//! expires early, but may expire late by up to 3 s plus 1/64 of the TTL.
 
 /// The timestamp that marks a deleted entry.
 pub(crate) const DELETED: u32 = 0;
@@ -24,7 +24,8 @@ impl Expiry {
         }
     }
 
-    /// Advances the clock, and returns the time of the next call. Both are in milliseconds.
+    /// Advances the clock to `now_ms`. Returns the time at which to call this method again. Both are in milliseconds
+    /// since the Unix epoch.
     pub(crate) fn clock(&mut self, now_ms: i64) -> i64 {
         let now = u32::try_from(now_ms / 1_000).unwrap_or(self.now);
         self.now = self.now.max(now);

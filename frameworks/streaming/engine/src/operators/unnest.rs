@@ -16,19 +16,19 @@ pub struct Unnest {
     column: usize,
     kept: Vec<usize>,
     outer: bool,
-    number: bool,
+    with_position: bool,
     schema: SchemaRef,
 }
 
 impl Unnest {
     /// Creates the operator. It emits the columns `kept`, then the element of `column`. With `outer`, an empty or NULL
-    /// array yields one row with NULL. With `number`, the 1-based position is appended.
-    pub fn new(column: usize, kept: &[usize], outer: bool, number: bool, schema: SchemaRef) -> Unnest {
+    /// array yields one row with NULL. With `with_position`, the 1-based position is appended.
+    pub fn new(column: usize, kept: &[usize], outer: bool, with_position: bool, schema: SchemaRef) -> Unnest {
         Unnest {
             column,
             kept: kept.to_vec(),
             outer,
-            number,
+            with_position,
             schema,
         }
     }
@@ -50,7 +50,7 @@ impl Unnest {
             }
             None => columns.push(values),
         }
-        if self.number {
+        if self.with_position {
             let numbers = elements.iter().map(|(_, element)| Some(element.as_ref()?.1));
             columns.push(Arc::new(numbers.collect::<Int64Array>()) as ArrayRef);
         }
@@ -73,7 +73,7 @@ impl Operator for Unnest {
             }
             let row_elements = (1..)
                 .zip(range)
-                .map(|(number, index)| (row as u32, Some((index as u32, number))));
+                .map(|(position, index)| (row as u32, Some((index as u32, position))));
             elements.extend(row_elements);
         }
         for elements in elements.chunks(ROWS_MAX) {

@@ -1,7 +1,8 @@
 //! The hash table of one side of an append-only join.
 //!
-//! Rows are numbered in arrival order. Each bucket points to its newest row, and each row to the previous one in the
-//! bucket. Old rows are evicted by advancing `first_live`: a smaller number ends a chain, so no link needs an update.
+//! Rows are numbered in arrival order. Each bucket points to its newest row, and each row to the previous row in the
+//! bucket, which forms a chain. Old rows are evicted by advancing `first_live`. A chain ends at any row number below
+//! `first_live`, so eviction does not have to update links.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -37,11 +38,12 @@ const NO_LINK: Link = Link {
 #[derive(Debug)]
 pub(super) struct JoinBuffer {
     rows: RowBuffer,
-    /// A ring buffer with row `n` at `n & mask`, like `matched`.
+    /// A ring buffer whose length is a power of two. Row `n` is at index `n % links.len()`, here and in `matched`.
     links: Vec<Link>,
     /// The newest row of each bucket.
     heads: Vec<u32>,
-    /// How long after its event time a row can match a row that is not late.
+    /// How long a row is kept, in milliseconds after its event time. After that, only late rows of the other side could
+    /// match it.
     retention_ms: i64,
     /// True for an outer side, whose unmatched rows are emitted when they expire.
     outer: bool,
@@ -50,9 +52,9 @@ pub(super) struct JoinBuffer {
     /// For an outer side: the expiry time of each row.
     expiry_queue: BinaryHeap<Reverse<(EventTime, u32)>>,
     first_live: u32,
-    /// The first row that is in no snapshot yet.
+    /// The number of the first row that has not been written to a snapshot.
     unwritten: u32,
-    /// Rows of earlier snapshots that have had their first match since.
+    /// Rows that are in an earlier snapshot as unmatched, and have matched since that snapshot.
     newly_matched: Vec<u32>,
     /// True if a compaction has invalidated the row numbers in earlier snapshots.
     renumbered: bool,

@@ -1,5 +1,5 @@
-//! The state of one side of a changelog join. Rows are indexed by the slot of their key and, if they can be retracted,
-//! by their content.
+//! The state of one side of a changelog join, whose inputs both insert and retract rows. Rows are indexed by the slot
+//! (dense number) of their join key and, if they can be retracted, also by their content.
 
 use hashbrown::HashTable;
 
@@ -9,13 +9,14 @@ use crate::operators::ttl::DELETED;
 /// The end of a list.
 pub(super) const NONE: u32 = u32::MAX;
 
-/// A row with its multiplicity, which can be negative within an epoch.
+/// A row with its multiplicity (`count`): insertions minus retractions. It is temporarily negative if a retraction
+/// arrives before its insertion.
 #[derive(Debug)]
 pub(super) struct Row {
     pub(super) bytes: Box<[u8]>,
     pub(super) slot: u32,
     pub(super) count: i32,
-    /// The number of matching rows, for an outer side.
+    /// For an outer side: how many rows of the other side match this row.
     pub(super) match_count: i64,
     /// The arrival time, for the TTL.
     pub(super) arrived_at: u32,
@@ -23,7 +24,8 @@ pub(super) struct Row {
     next: u32,
 }
 
-/// The rows of one side, in a doubly linked list for each key. Numbers of removed rows are reused.
+/// The rows of one side, in a doubly linked list for each key. A row's number is its index in `rows`; the numbers of
+/// removed rows are kept in `free` and reused.
 #[derive(Debug, Default)]
 pub(super) struct SideRows {
     rows: Vec<Row>,

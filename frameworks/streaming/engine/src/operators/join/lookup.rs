@@ -3,7 +3,7 @@
 //! The table stores the last row of each key, until a deletion arrives. Stream rows do not wait: a row that arrives
 //! before its table row does not match. The sources ensure that the table is read first.
 //!
-//! In a snapshot, the tag of a block says whether its rows are present or deleted.
+//! In a snapshot, each block of rows starts with a tag byte, which says whether the rows are present or deleted.
 
 use std::sync::Arc;
 
@@ -40,7 +40,7 @@ pub struct LookupJoin {
     slots: Vec<u32>,
 }
 
-/// The tags of blocks in a snapshot.
+/// The tag bytes of the blocks in a snapshot.
 const PRESENT: u8 = 0;
 const DELETED: u8 = 1;
 

@@ -18,7 +18,7 @@ use crate::batch::SchemaRef;
 use crate::expr::Expr;
 use crate::plan::JoinKind;
 
-/// The parameters that all two-stream joins share.
+/// The parameters that all two-input joins share: the schemas, the key columns, the join type and the condition.
 #[derive(Debug, Clone)]
 pub struct Shape {
     /// The schemas of the left and the right input.

@@ -1,5 +1,5 @@
-//! The probe phase of a hash join: finds candidate pairs for a batch, builds their columns, and filters them by the
-//! join condition.
+//! The probe phase of a hash join: looks up the rows of an incoming batch in the hash table of the other side, builds
+//! the columns of the candidate pairs, and filters the pairs by the join condition.
 
 use std::sync::Arc;
 
@@ -25,7 +25,8 @@ pub(super) struct ProbeBatch<'a> {
     pub(super) side: usize,
     pub(super) batch: &'a RecordBatch,
     pub(super) hashes: &'a [u64],
-    /// For an interval join: the rows' event times, and the minimum and maximum offset of a matching row.
+    /// For an interval join: the event time of each row of the batch, and the minimum and maximum by which the time of
+    /// a matching row may exceed it.
     pub(super) time_bounds: Option<(&'a [i64], i64, i64)>,
     /// Rows that have expired by this watermark do not match, even if they are still buffered.
     pub(super) watermark: EventTime,
@@ -39,7 +40,8 @@ pub(super) struct Matcher {
     /// Pairs of key columns that must be compared, because equal hashes do not imply equal values.
     keys_to_compare: Vec<(usize, usize)>,
     condition: Option<Expr>,
-    /// Each probing row with the next row of its hash chain.
+    /// For each probing row whose hash chain is not exhausted: its index in the batch, and the number of the next
+    /// buffered row to test.
     candidates: Vec<(u32, u32)>,
     hash_matches: Vec<(u32, u32)>,
 }
@@ -74,9 +76,8 @@ impl Matcher {
         }
     }
 
-    /// Emits all matches between `probe` and `other_side`. Marks matched rows in `other_side`, and in `matched` unless
-    /// it is
-    /// empty.
+    /// Emits all matches between `probe` and `other_side`. Marks the buffered rows that matched in `other_side`. Marks
+    /// the probing rows that matched in `matched`, unless that slice is empty.
     pub(super) fn probe(
         &mut self,
         probe: &ProbeBatch<'_>,
@@ -90,18 +91,18 @@ impl Matcher {
         candidates.extend((0..).zip(newest).filter(|(_, row)| other_side.has(*row)));
         // Advance all chains in lockstep, so that their cache misses overlap.
         while !candidates.is_empty() {
-            // No branch depends on these loads, so their cache misses overlap.
+            // Prefetch the links. No branch depends on these loads, so the CPU can issue them in parallel.
             let links = candidates.iter().map(|(_, row)| other_side.link(*row));
             std::hint::black_box(links.fold(0, |sum, link| sum ^ link.hash ^ link.time as u64));
             candidates.retain_mut(|(probe_row, row)| {
                 let link = other_side.link(*row);
                 let index = *probe_row as usize;
                 if link.hash == probe.hashes[index] && !other_side.is_expired(link.time, probe.watermark) {
-                    let time_bounds = probe.time_bounds.is_none_or(|(times, min_offset, max_offset)| {
+                    let is_in_bounds = probe.time_bounds.is_none_or(|(times, min_offset, max_offset)| {
                         let offset = link.time.saturating_sub(times[index]);
                         min_offset <= offset && offset <= max_offset
                     });
-                    if time_bounds {
+                    if is_in_bounds {
                         self.hash_matches.push((*probe_row, *row));
                     }
                 }

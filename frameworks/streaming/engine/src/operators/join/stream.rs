@@ -1,12 +1,15 @@
 //! Symmetric hash join of two append-only streams, optionally with a time interval (interval join).
 //!
-//! A pair is emitted as soon as its second row arrives. A row is buffered while it can still match a row that is not
-//! late. Without an interval, that is forever, or until the other input ends if it is bounded.
+//! A pair is emitted as soon as its second row arrives. A row is buffered as long as an on-time row of the other side
+//! can still match it. Without an interval, a row is buffered forever, or until the other input ends if that input is
+//! bounded.
 //!
-//! Late rows match the rows that are still buffered. An outer join emits every row of its outer side, late or not: an
-//! unmatched row when it expires, or at once if it arrives expired.
+//! Late rows (older than the watermark) match the rows that are still buffered. An outer join emits every row of its
+//! outer side, late or not. It emits an unmatched row when the row expires, or at once if the row has already expired
+//! on arrival.
 //!
-//! Snapshots number the rows of outer sides, so that a later delta can list the rows that have matched since.
+//! Snapshots store a number with each row of an outer side, so that a later incremental snapshot can list the rows that
+//! have matched in the meantime.
 
 use std::collections::HashMap;
 
@@ -42,7 +45,7 @@ pub struct TimeBounds {
 pub struct StreamJoin {
     matcher: Matcher,
     sides: [Side; 2],
-    /// The bounded inputs. When one ends, the buffer of the other side is dropped.
+    /// Which inputs are bounded. When a bounded input ends, the buffer of the other side is dropped.
     bounded: [bool; 2],
     delay_ms: i64,
     watermark: EventTime,
@@ -66,8 +69,8 @@ struct Side {
     restored_rows: HashMap<(KeyGroup, u32), u32>,
 }
 
-/// The tag of a snapshot block is the side. With this flag, the block lists the numbers of matched rows instead of
-/// rows.
+/// Each snapshot block starts with a tag byte, which is the side (0 or 1). If the tag also has this flag, the block
+/// lists the numbers of newly matched rows instead of whole rows.
 const MATCHED: u8 = 2;
 
 impl Side {
@@ -94,7 +97,7 @@ impl Side {
         }
     }
 
-    /// Writes the new rows, or all rows for a base snapshot.
+    /// Writes the rows added since the last snapshot, or all rows for a full (base) snapshot.
     fn snapshot(&mut self, tag: u8, writer: &mut Writer, hashes: &mut Vec<u64>) {
         let changed = self.buffer.take_newly_matched();
         for (first, batch) in self.buffer.take_unwritten(writer.is_base()) {

@@ -3,11 +3,11 @@
 //! The table stores, for each key, the versions that can still be needed. A stream row waits until the watermark passes
 //! its time. A late version affects only later rows: emitted results are not corrected.
 //!
-//! A deletion is a version without a row. Its record may have no time, or only the time of the deleted row, so it takes
-//! effect no earlier than the key's newest version.
+//! A deletion is stored as a version without a row. A deletion record may have no time, or only the time of the row
+//! that it deletes. It therefore takes effect no earlier than the newest version of its key.
 //!
-//! In a snapshot, the tag of a block says whether it holds versions or waiting stream rows. A deletion is a version of
-//! zero bytes.
+//! In a snapshot, each block starts with a tag byte, which says whether the block holds table versions or waiting
+//! stream rows. A deletion is stored as a version of zero bytes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ use crate::operators::{Operator, OperatorError, Output};
 use crate::state::codec::{Reader, put_bytes};
 use crate::state::{Part, Writer};
 
-/// The tags of blocks in a snapshot.
+/// The tag bytes of the blocks in a snapshot.
 const VERSIONS: u8 = 0;
 const WAITING: u8 = 1;
 
@@ -53,7 +53,8 @@ pub struct TemporalJoin {
     /// The versions of each key, sorted by time.
     versions: Vec<Vec<(EventTime, Row)>>,
     changed: Vec<bool>,
-    /// Waiting stream rows by time: key hash, row, and whether it is in a snapshot.
+    /// The stream rows that wait for the watermark, by event time. Each entry has the hash of the key, the row, and
+    /// whether the row has been written to a snapshot.
     waiting: BTreeMap<EventTime, Vec<(u64, Row, bool)>>,
     watermark: EventTime,
     restored_watermarks: RestoredWatermarks,

@@ -1,10 +1,12 @@
-//! Changelog join: an equi-join whose inputs may retract rows, or whose outer side is unbounded. A pair is retracted
-//! with either of its rows. A NULL-padded row is retracted at its first match.
+//! Changelog join: an equi-join whose output is a changelog, a stream of insertions and retractions of rows. It is used
+//! if an input can retract rows, or for an outer join of unbounded inputs. A pair is retracted when either of its rows
+//! is retracted. A NULL-padded row is retracted when it gets its first match.
 //!
-//! Each change is joined with the other side at once, so a pair may be inserted and retracted within an epoch. When a
-//! row's TTL passes, its pairs are retracted, unless the output is append-only.
+//! Each change is joined with the other side at once, so a pair may be inserted and retracted within one epoch (a round
+//! of processing between two progress marks). When a row's time to live (TTL) passes, its pairs are retracted, unless
+//! the output is append-only.
 //!
-//! The stored state is:
+//! A snapshot has one common block, and blocks for each key group (range of key hashes):
 //!
 //! ```text
 //! common block:    format version u8 (1) · TTL cutoffs by key group
@@ -91,7 +93,7 @@ impl UpdatingJoin {
         };
 
         UpdatingJoin {
-            // Equal slots already guarantee equal keys.
+            // Pairs are formed only among rows with the same key, so the matcher need not compare keys.
             matcher: Matcher::new(
                 [&inputs[0], &inputs[1]],
                 pair_schema,

@@ -24,7 +24,7 @@ use crate::operators::{Operator, OperatorError, Output};
 use crate::state::codec::Reader;
 use crate::state::{Part, Writer};
 
-/// (end, start), so that windows sort in firing order.
+/// The (end, start) of a window. The end comes first, so that windows sort in the order in which they fire.
 type Window = (EventTime, EventTime);
 
 /// Joins two streams within windows.
@@ -40,7 +40,7 @@ pub struct WindowJoin {
 
 #[derive(Debug)]
 struct Side {
-    /// The columns that are hashed, for both the lookup and the exchange.
+    /// The columns that are hashed, both to look up matches and to route rows to workers.
     partition_columns: Vec<usize>,
     /// The key and window columns, which must not be NULL.
     not_null: Vec<usize>,
@@ -53,7 +53,7 @@ struct Side {
 #[derive(Debug)]
 struct WindowRows {
     buffer: RowBuffer,
-    /// The first row that is in no snapshot yet.
+    /// The number of the first row that has not been written to a snapshot.
     unwritten: u32,
 }
 
@@ -113,7 +113,8 @@ impl WindowJoin {
         Ok(())
     }
 
-    /// Drops the rows whose window fired before the restore.
+    /// Drops the rows whose window had already fired in the snapshot that was restored. `last` is the window's last
+    /// millisecond.
     fn drop_late(&mut self, side: usize, last: EventTime, batch: RecordBatch) -> Result<RecordBatch, OperatorError> {
         if self.restored_watermarks.is_empty() {
             return Ok(batch);

@@ -1,4 +1,5 @@
-//! Window frames: the range of a partition's sorted rows that an OVER function reads for each row.
+//! Window frames: the range of a partition's sorted rows that an OVER function reads for each row. Rows of a partition
+//! with equal ORDER BY values are peers, and form a peer group.
 
 use std::ops::Range;
 
@@ -36,7 +37,7 @@ impl SortedRows {
     pub(super) fn new(
         columns: Vec<ArrayRef>,
         order: Option<arrow_row::Rows>,
-        runs: &[PartitionRows],
+        partitions: &[PartitionRows],
         has_peers: bool,
     ) -> SortedRows {
         let mut sorted = SortedRows {
@@ -45,9 +46,11 @@ impl SortedRows {
             groups: Vec::new(),
             starts: Vec::new(),
         };
-        for run in runs {
-            for position in run.all.clone() {
-                if position == run.all.start || !has_peers || sorted.order_of(position) != sorted.order_of(position - 1)
+        for partition in partitions {
+            for position in partition.all.clone() {
+                if position == partition.all.start
+                    || !has_peers
+                    || sorted.order_of(position) != sorted.order_of(position - 1)
                 {
                     sorted.starts.push(position);
                 }
@@ -81,9 +84,10 @@ pub(super) struct Frames<'a> {
 /// The sort column of a RANGE frame.
 struct RangeKeys<'a> {
     column: &'a ArrayRef,
-    /// 1 for an ascending order, -1 for a descending one.
+    /// 1 if the sort order is ascending, -1 if it is descending.
     sign: i8,
-    /// Numbers that ascend within each partition. NULL is the least or the greatest of the type.
+    /// The sort keys, converted to numbers that ascend within each partition. NULL becomes `i128::MIN` or `i128::MAX`,
+    /// depending on where it sorts.
     ascending: Vec<i128>,
 }
 
@@ -91,7 +95,8 @@ impl<'a> RangeKeys<'a> {
     fn new(sorted: &'a SortedRows, order: &[(usize, Descending)], key: usize) -> RangeKeys<'a> {
         let (column, Descending(is_descending)) = order[key];
         let (column, sign) = (&sorted.columns[column], if is_descending { -1 } else { 1 });
-        // The first sort column is the key or `key IS NULL`. In both cases, NULLs come first if it descends.
+        // The first sort column is either the key itself or `key IS NULL`. In both cases, NULLs come first if that
+        // column is sorted in descending order.
         let null = if order[0].1.0 { i128::MIN } else { i128::MAX };
         let value: Box<dyn Fn(usize) -> i128> = match column.as_primitive_opt::<Float64Type>() {
             Some(doubles) => Box::new(|row| to_ordered(doubles.value(row) + 0.0).into()),
@@ -108,7 +113,8 @@ impl<'a> RangeKeys<'a> {
         }
     }
 
-    /// The key of a row plus the offset of `bound`. NULL is within range only of NULL.
+    /// The sort key of a row plus the offset of `bound`. A NULL key gets no offset, so its range contains only other
+    /// NULL keys.
     fn with_offset(&self, position: usize, bound: Bound) -> i128 {
         match bound {
             Bound::Range(distance) if self.column.is_valid(position) => self.ascending[position] + i128::from(distance),
@@ -139,13 +145,13 @@ impl<'a> Frames<'a> {
     }
 
     /// The frame of a row, limited to the buffered rows.
-    pub(super) fn range(&self, run: &PartitionRows, position: usize) -> Range<usize> {
-        let start = self.position(self.start, run, position, false);
-        start..self.position(self.end, run, position, true).max(start)
+    pub(super) fn range(&self, partition: &PartitionRows, position: usize) -> Range<usize> {
+        let start = self.position(self.start, partition, position, false);
+        start..self.position(self.end, partition, position, true).max(start)
     }
 
     /// The start or the exclusive end of a frame.
-    fn position(&self, bound: Bound, run: &PartitionRows, position: usize, is_end: bool) -> usize {
+    fn position(&self, bound: Bound, partition: &PartitionRows, position: usize, is_end: bool) -> usize {
         let with_offset =
             |from: usize, distance: i64| (from + usize::from(is_end)).saturating_add_signed(distance as isize);
         let position = match (bound, &self.keys) {
@@ -160,20 +166,20 @@ impl<'a> Frames<'a> {
             (Bound::Range(_) | Bound::RangeOfDouble(_), Some(keys)) => {
                 let limit = keys.with_offset(position, bound);
                 let is_before = |key: &i128| *key < limit || is_end && *key == limit;
-                run.all.start + keys.ascending[run.all.clone()].partition_point(is_before)
+                partition.all.start + keys.ascending[partition.all.clone()].partition_point(is_before)
             }
             _ if is_end => usize::MAX,
             _ => 0,
         };
-        position.clamp(run.all.start, run.all.end)
+        position.clamp(partition.all.start, partition.all.end)
     }
 
     /// Returns true if no further row can enter the frame of a row. All rows up to the watermark are sorted.
-    pub(super) fn is_complete(&self, run: &PartitionRows, position: usize, watermark: EventTime) -> bool {
+    pub(super) fn is_complete(&self, partition: &PartitionRows, position: usize, watermark: EventTime) -> bool {
         let groups = &self.sorted.groups;
         match self.end {
-            Bound::Rows(distance) => distance < (run.all.end - position) as i64,
-            Bound::Groups(distance) => distance <= (groups[run.all.end - 1] - groups[position]) as i64,
+            Bound::Rows(distance) => distance < (partition.all.end - position) as i64,
+            Bound::Groups(distance) => distance <= (groups[partition.all.end - 1] - groups[position]) as i64,
             // Only jobs stored by older releases get here with an UNBOUNDED FOLLOWING frame. They read the rows seen so
             // far.
             _ => self.completes_at(position).is_none_or(|time| time <= watermark),

@@ -27,9 +27,10 @@ pub(super) struct WindowFunction {
 }
 
 /// The rows to emit, each with its partition, in output order.
-fn emitted(runs: &[PartitionRows]) -> impl Iterator<Item = (&PartitionRows, usize)> {
-    runs.iter()
-        .flat_map(|run| run.emitted.clone().map(move |position| (run, position)))
+fn emitted(partitions: &[PartitionRows]) -> impl Iterator<Item = (&PartitionRows, usize)> {
+    partitions
+        .iter()
+        .flat_map(|partition| partition.emitted.clone().map(move |position| (partition, position)))
 }
 
 impl WindowFunction {
@@ -97,20 +98,21 @@ impl WindowFunction {
         accumulator
     }
 
-    /// The first row of a partition that is still needed after this emission.
-    pub(super) fn first_needed(&self, frames: &Frames<'_>, run: &PartitionRows) -> usize {
-        let last = run.emitted.end - 1;
+    /// The position of the first row of a partition that later frames still need, once the rows in `partition.emitted` are
+    /// emitted.
+    pub(super) fn first_needed(&self, frames: &Frames<'_>, partition: &PartitionRows) -> usize {
+        let last = partition.emitted.end - 1;
         match self.frame() {
-            Frame::Before { .. } | Frame::All => run.emitted.end,
+            Frame::Before { .. } | Frame::All => partition.emitted.end,
             // Keep the last emitted row: its frame shows how far the accumulator has read.
-            _ if self.is_running() => frames.range(run, last).end.min(last),
+            _ if self.is_running() => frames.range(partition, last).end.min(last),
             frame => match frame.bounds().0 {
-                Bound::Rows(distance) => run
+                Bound::Rows(distance) => partition
                     .emitted
                     .end
                     .saturating_add_signed(distance as isize)
-                    .max(run.all.start),
-                _ => frames.range(run, last).start,
+                    .max(partition.all.start),
+                _ => frames.range(partition, last).start,
             },
         }
     }
@@ -119,14 +121,14 @@ impl WindowFunction {
         &self,
         sorted: &SortedRows,
         frames: &Frames<'_>,
-        runs: &[PartitionRows],
+        partitions: &[PartitionRows],
         ranks: &[Ranks],
         running: Option<&mut Box<dyn Accumulator>>,
     ) -> Result<ArrayRef, ArrowError> {
         let argument = self.planned.argument.map(|column| &sorted.columns[column]);
         let rank = |index: usize| Arc::new(Int64Array::from_iter_values(ranks.iter().map(|ranks| ranks[index])));
         let shares = |share_of: &dyn Fn(&PartitionRows, Range<usize>) -> f64| {
-            let shares = emitted(runs).map(|(run, position)| share_of(run, sorted.peers(position)));
+            let shares = emitted(partitions).map(|(partition, position)| share_of(partition, sorted.peers(position)));
             Arc::new(Float64Array::from_iter_values(shares))
         };
         Ok(match self.planned.function {
@@ -134,29 +136,33 @@ impl WindowFunction {
             OverFunction::Rank => rank(1),
             OverFunction::DenseRank => rank(2),
             OverFunction::Tile(tiles) => {
-                let tiles =
-                    emitted(runs).map(|(run, position)| ntile(position - run.all.start, run.all.len(), tiles as usize));
+                let tiles = emitted(partitions).map(|(partition, position)| {
+                    ntile(position - partition.all.start, partition.all.len(), tiles as usize)
+                });
                 Arc::new(Int64Array::from_iter_values(tiles))
             }
-            OverFunction::PercentRank => {
-                shares(&|run, peers| (peers.start - run.all.start) as f64 / (run.all.len() - 1).max(1) as f64)
-            }
+            OverFunction::PercentRank => shares(&|partition, peers| {
+                (peers.start - partition.all.start) as f64 / (partition.all.len() - 1).max(1) as f64
+            }),
             OverFunction::CumulativeShare => {
-                shares(&|run, peers| (peers.end - run.all.start) as f64 / run.all.len() as f64)
+                shares(&|partition, peers| (peers.end - partition.all.start) as f64 / partition.all.len() as f64)
             }
-            OverFunction::Shift(_) => self.lag_or_lead(sorted, frames, runs)?,
+            OverFunction::Shift(_) => self.lag_or_lead(sorted, frames, partitions)?,
             OverFunction::Aggregate(function, frame) | OverFunction::Distinct(function, frame) => {
                 let only_shrinks = frame.bounds().1 == Bound::Unbounded && frame != Frame::All;
                 match (function, running, argument) {
-                    (_, Some(running), _) => aggregate_growing(running.as_mut(), argument, frames, runs)?,
+                    (_, Some(running), _) => aggregate_growing(running.as_mut(), argument, frames, partitions)?,
                     (Function::FirstValue | Function::LastValue | Function::NthValue(_), _, Some(argument)) => {
-                        pick_values(function, argument, frames, runs)?
+                        pick_values(function, argument, frames, partitions)?
                     }
-                    (Function::Collect(_), ..) => self.aggregate_sliding(argument, frames, runs)?,
-                    _ if only_shrinks => {
-                        aggregate_shrinking(self.accumulator(runs.len()).as_mut(), argument, frames, runs)?
-                    }
-                    _ => self.aggregate_sliding(argument, frames, runs)?,
+                    (Function::Collect(_), ..) => self.aggregate_sliding(argument, frames, partitions)?,
+                    _ if only_shrinks => aggregate_shrinking(
+                        self.accumulator(partitions.len()).as_mut(),
+                        argument,
+                        frames,
+                        partitions,
+                    )?,
+                    _ => self.aggregate_sliding(argument, frames, partitions)?,
                 }
             }
         })
@@ -167,16 +173,16 @@ impl WindowFunction {
         &self,
         sorted: &SortedRows,
         frames: &Frames<'_>,
-        runs: &[PartitionRows],
+        partitions: &[PartitionRows],
     ) -> Result<ArrayRef, ArrowError> {
         let OverCall { argument, default, .. } = self.planned;
         let null = new_null_array(&self.planned.data_type, 1);
         let arrays = [argument, default].map(|column| column.map_or(&*null, |column| &*sorted.columns[column]));
-        let source = |(run, position)| match frames.range(run, position).next() {
+        let source = |(partition, position)| match frames.range(partition, position).next() {
             Some(other) if argument.is_some() => (0, other),
             _ => (1, if default.is_some() { position } else { 0 }),
         };
-        interleave(&arrays, &emitted(runs).map(source).collect::<Vec<_>>())
+        interleave(&arrays, &emitted(partitions).map(source).collect::<Vec<_>>())
     }
 
     /// Aggregates each frame separately.
@@ -184,16 +190,20 @@ impl WindowFunction {
         &self,
         argument: Option<&ArrayRef>,
         frames: &Frames<'_>,
-        runs: &[PartitionRows],
+        partitions: &[PartitionRows],
     ) -> Result<ArrayRef, ArrowError> {
         let compute = |frames: Vec<Range<usize>>| {
-            let parts: Vec<(u32, Range<usize>)> = (0..).zip(frames).collect();
-            accumulate_ranges(self.accumulator(parts.len()).as_mut(), argument, &parts)
+            let partition_states: Vec<(u32, Range<usize>)> = (0..).zip(frames).collect();
+            accumulate_ranges(
+                self.accumulator(partition_states.len()).as_mut(),
+                argument,
+                &partition_states,
+            )
         };
         let (mut results, mut sources) = (Vec::new(), Vec::new());
         let (mut pending, mut rows) = (Vec::new(), 0);
-        for (run, position) in emitted(runs) {
-            let frame = frames.range(run, position);
+        for (partition, position) in emitted(partitions) {
+            let frame = frames.range(partition, position);
             if pending.last() != Some(&frame) {
                 if rows > 0 && rows + frame.len() > FRAMES_ROWS_MAX {
                     results.push(compute(std::mem::take(&mut pending))?);
@@ -210,9 +220,13 @@ impl WindowFunction {
 }
 
 /// Advances the row counters of the partitions, and returns the ranks of each emitted row.
-pub(super) fn ranks(parts: &mut [Partition], runs: &[PartitionRows], sorted: &SortedRows) -> Vec<Ranks> {
-    let rank = |(run, position): (&PartitionRows, usize)| {
-        let part = &mut parts[run.slot as usize];
+pub(super) fn ranks(
+    partition_states: &mut [Partition],
+    partitions: &[PartitionRows],
+    sorted: &SortedRows,
+) -> Vec<Ranks> {
+    let rank = |(partition, position): (&PartitionRows, usize)| {
+        let part = &mut partition_states[partition.slot as usize];
         part.number += 1;
         if part.number == 1 || sorted.order_of(position) != &*part.peer {
             part.rank = part.number;
@@ -221,7 +235,7 @@ pub(super) fn ranks(parts: &mut [Partition], runs: &[PartitionRows], sorted: &So
         }
         [part.number, part.rank, part.dense_rank]
     };
-    emitted(runs).map(rank).collect()
+    emitted(partitions).map(rank).collect()
 }
 
 /// NTILE: the 1-based bucket of a row. The first buckets have one row more than the others.
@@ -239,11 +253,11 @@ fn pick_values(
     function: Function,
     argument: &ArrayRef,
     frames: &Frames<'_>,
-    runs: &[PartitionRows],
+    partitions: &[PartitionRows],
 ) -> Result<ArrayRef, ArrowError> {
     let valid: Vec<usize> = (0..argument.len()).filter(|row| argument.is_valid(*row)).collect();
-    let pick = |(run, position)| {
-        let frame = frames.range(run, position);
+    let pick = |(partition, position)| {
+        let frame = frames.range(partition, position);
         let [from, to] = [frame.start, frame.end].map(|bound| valid.partition_point(|row| *row < bound));
         let row = match function {
             Function::LastValue => valid[from..to].last(),
@@ -252,23 +266,27 @@ fn pick_values(
         };
         row.map(|row| *row as u32)
     };
-    take(argument, &emitted(runs).map(pick).collect::<UInt32Array>(), None)
+    take(argument, &emitted(partitions).map(pick).collect::<UInt32Array>(), None)
 }
 
 /// Adds row ranges to groups of an accumulator, and returns the result of each group.
 fn accumulate_ranges(
     accumulator: &mut dyn Accumulator,
     argument: Option<&ArrayRef>,
-    parts: &[(u32, Range<usize>)],
+    partition_states: &[(u32, Range<usize>)],
 ) -> Result<ArrayRef, ArrowError> {
-    let rows = parts.iter().flat_map(|(_, rows)| rows.clone().map(|row| row as u32));
+    let rows = partition_states
+        .iter()
+        .flat_map(|(_, rows)| rows.clone().map(|row| row as u32));
     let values = argument.map(|argument| take(argument, &UInt32Array::from_iter_values(rows), None));
-    let slots = parts.iter().flat_map(|(slot, rows)| rows.clone().map(|_| *slot));
+    let slots = partition_states
+        .iter()
+        .flat_map(|(slot, rows)| rows.clone().map(|_| *slot));
     accumulator.update(
         &slots.collect::<Vec<_>>(),
         &AccumulatorInput::unfiltered(values.transpose()?.as_ref()),
     );
-    Ok(accumulator.finish(&parts.iter().map(|(slot, _)| *slot).collect::<Vec<_>>()))
+    Ok(accumulator.finish(&partition_states.iter().map(|(slot, _)| *slot).collect::<Vec<_>>()))
 }
 
 /// Incremental accumulator updates, batched across partitions. Each round has at most one step of each partition.
@@ -311,17 +329,17 @@ fn aggregate_growing(
     running: &mut dyn Accumulator,
     argument: Option<&ArrayRef>,
     frames: &Frames<'_>,
-    runs: &[PartitionRows],
+    partitions: &[PartitionRows],
 ) -> Result<ArrayRef, ArrowError> {
     let mut rounds = Rounds::default();
-    for run in runs {
-        let before = (run.all.start..run.emitted.start).next_back();
-        let mut read = before.map_or(run.all.start, |before| frames.range(run, before).end);
+    for partition in partitions {
+        let before = (partition.all.start..partition.emitted.start).next_back();
+        let mut read = before.map_or(partition.all.start, |before| frames.range(partition, before).end);
         let step = |position| {
-            let end = frames.range(run, position).end;
+            let end = frames.range(partition, position).end;
             std::mem::replace(&mut read, end)..end
         };
-        rounds.add(run.slot, run.emitted.clone().map(step));
+        rounds.add(partition.slot, partition.emitted.clone().map(step));
     }
     rounds.results(running, argument)
 }
@@ -331,16 +349,16 @@ fn aggregate_shrinking(
     accumulator: &mut dyn Accumulator,
     argument: Option<&ArrayRef>,
     frames: &Frames<'_>,
-    runs: &[PartitionRows],
+    partitions: &[PartitionRows],
 ) -> Result<ArrayRef, ArrowError> {
     let mut rounds = Rounds::default();
-    for (slot, run) in (0..).zip(runs) {
-        let (mut read, first) = (run.all.end, rounds.sources.len());
+    for (slot, partition) in (0..).zip(partitions) {
+        let (mut read, first) = (partition.all.end, rounds.sources.len());
         let step = |position| {
-            let start = frames.range(run, position).start;
+            let start = frames.range(partition, position).start;
             start..std::mem::replace(&mut read, start)
         };
-        rounds.add(slot, run.emitted.clone().rev().map(step));
+        rounds.add(slot, partition.emitted.clone().rev().map(step));
         rounds.sources[first..].reverse();
     }
     rounds.results(accumulator, argument)

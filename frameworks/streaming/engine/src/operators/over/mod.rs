@@ -1,9 +1,11 @@
 //! Window functions (the OVER clause).
 //!
-//! Rows are buffered until their order is final: when the watermark passes their time or the end of their window, or
-//! when the input ends. They are then sorted, and each is emitted once, when its frames are complete. Rows for a time
-//! that is already sorted are late, and go to output 1. Rows without an event time are processed at once, in arrival
-//! order.
+//! Rows are buffered until their order is final: until the watermark passes their time or the end of their window, or
+//! until the input ends. They are then sorted, and each row is emitted once, when all rows of its frames have arrived.
+//! A row is late if the rows for its time are already sorted; it goes to output 1. Rows without an event time are
+//! processed at once, in arrival order.
+//!
+//! A pane holds the partitions of one time window, or all partitions if the query has no time window.
 
 mod frame;
 mod functions;
@@ -93,7 +95,8 @@ impl Over {
         )
     }
 
-    /// Buffers rows of one pane. `times` has the watermark that releases each row.
+    /// Buffers rows in the pane with the given `key`. `times` has, for each row, the watermark at which the row can be
+    /// sorted.
     fn buffer_rows(&mut self, key: EventTime, batch: &RecordBatch, times: &[EventTime]) {
         key::hashes(batch, &self.partition, &mut self.hashes);
         let (keys, columns) = (columns_of(batch, &self.partition), columns_of(batch, &self.columns));
@@ -110,7 +113,8 @@ impl Over {
         self.panes.insert(key, pane);
     }
 
-    /// Emits the late rows of a batch. Returns the others, with the watermark that releases each.
+    /// Sends the late rows of a batch to the late output. Returns the other rows, and for each the watermark at which
+    /// it can be sorted.
     fn split_off_late(
         &mut self,
         batch: RecordBatch,
@@ -147,13 +151,13 @@ impl Over {
         ended: bool,
         output: &mut Output,
     ) -> Result<(), OperatorError> {
-        let (mut runs, mut count) = (Vec::new(), 0);
+        let (mut partitions, mut count) = (Vec::new(), 0);
         for (position, &slot) in slots.iter().enumerate() {
-            let part = &mut pane.parts[slot as usize];
+            let part = &mut pane.partition_states[slot as usize];
             part.sort_due(until, self.due != Due::Arrival);
             if part.open > 0 {
                 let end = count + part.rows.len();
-                runs.push(PartitionRows {
+                partitions.push(PartitionRows {
                     slot,
                     all: count..end,
                     emitted: end - part.open..end,
@@ -161,7 +165,7 @@ impl Over {
                 count = end;
             }
             if count >= ROWS_MAX || count > 0 && position + 1 == slots.len() {
-                let emitted = self.emit(pane, std::mem::take(&mut runs), (!ended).then_some(until), output);
+                let emitted = self.emit(pane, std::mem::take(&mut partitions), (!ended).then_some(until), output);
                 emitted.map_err(OperatorError::arrow)?;
                 count = 0;
             }
@@ -169,75 +173,79 @@ impl Over {
         Ok(())
     }
 
-    fn sorted(&self, pane: &Pane, runs: &[PartitionRows]) -> SortedRows {
-        let rows = runs.iter().flat_map(|run| pane.parts[run.slot as usize].rows.iter());
+    fn sorted(&self, pane: &Pane, partitions: &[PartitionRows]) -> SortedRows {
+        let rows = partitions
+            .iter()
+            .flat_map(|partition| pane.partition_states[partition.slot as usize].rows.iter());
         let decoded = self.format.columns(rows.map(AsRef::as_ref));
         let all = in_schema_order(&self.columns, decoded);
         let order = self.order.iter().map(|(column, _)| canonical_doubles(&all[*column]));
         let order = (!self.order.is_empty()).then(|| self.order_format.rows(&order.collect::<Vec<_>>()));
-        SortedRows::new(all, order, runs, self.due != Due::Arrival)
+        SortedRows::new(all, order, partitions, self.due != Due::Arrival)
     }
 
     /// Emits the open rows whose frames are complete at `watermark`, or all of them if it is `None`.
     fn emit(
         &self,
         pane: &mut Pane,
-        mut runs: Vec<PartitionRows>,
+        mut partitions: Vec<PartitionRows>,
         watermark: Option<EventTime>,
         output: &mut Output,
     ) -> Result<(), ArrowError> {
-        let sorted = self.sorted(pane, &runs);
+        let sorted = self.sorted(pane, &partitions);
         let frames = self
             .calls
             .iter()
             .map(|call| Frames::new(call.frame(), &sorted, &self.order));
         let frames: Vec<Frames<'_>> = frames.collect();
-        for run in &mut runs {
-            let part = &mut pane.parts[run.slot as usize];
+        for partition in &mut partitions {
+            let part = &mut pane.partition_states[partition.slot as usize];
             let is_open = |position: &usize| {
                 watermark.is_some_and(|watermark| {
                     !frames
                         .iter()
-                        .all(|frames| frames.is_complete(run, *position, watermark))
+                        .all(|frames| frames.is_complete(partition, *position, watermark))
                 })
             };
-            if let Some(first) = run.emitted.clone().find(is_open) {
-                run.emitted.end = first;
+            if let Some(first) = partition.emitted.clone().find(is_open) {
+                partition.emitted.end = first;
                 let times = frames.iter().filter_map(|frames| frames.completes_at(first));
                 part.wake_at = times.max().filter(|time| Some(*time) > watermark);
             }
-            part.open -= run.emitted.len();
-            part.changed |= !run.emitted.is_empty();
+            part.open -= partition.emitted.len();
+            part.changed |= !partition.emitted.is_empty();
         }
-        runs.retain(|run| !run.emitted.is_empty());
-        if runs.is_empty() {
+        partitions.retain(|partition| !partition.emitted.is_empty());
+        if partitions.is_empty() {
             return Ok(());
         }
-        let positions = runs.iter().flat_map(|run| run.emitted.clone());
+        let positions = partitions.iter().flat_map(|partition| partition.emitted.clone());
         let positions = UInt32Array::from_iter_values(positions.map(|position| position as u32));
         let mut columns = Vec::with_capacity(self.schema.fields().len());
         for column in &sorted.columns {
             columns.push(take(column, &positions, None)?);
         }
         let ranks = match self.calls.iter().any(WindowFunction::is_rank) {
-            true => ranks(&mut pane.parts, &runs, &sorted),
+            true => ranks(&mut pane.partition_states, &partitions, &sorted),
             false => Vec::new(),
         };
         for ((call, frames), running) in self.calls.iter().zip(&frames).zip(&mut pane.running) {
-            columns.push(call.results(&sorted, frames, &runs, &ranks, running.as_mut())?);
+            columns.push(call.results(&sorted, frames, &partitions, &ranks, running.as_mut())?);
         }
         let batch = RecordBatch::try_new(Arc::clone(&self.schema), columns)?;
         for start in (0..positions.len()).step_by(ROWS_MAX) {
             output.emit(batch.slice(start, ROWS_MAX.min(positions.len() - start)));
         }
-        for run in &runs {
+        for partition in &partitions {
             let needed = self
                 .calls
                 .iter()
                 .zip(&frames)
-                .map(|(call, frames)| call.first_needed(frames, run));
-            let first = needed.fold(run.emitted.end, usize::min);
-            pane.parts[run.slot as usize].rows.drain(..first - run.all.start);
+                .map(|(call, frames)| call.first_needed(frames, partition));
+            let first = needed.fold(partition.emitted.end, usize::min);
+            pane.partition_states[partition.slot as usize]
+                .rows
+                .drain(..first - partition.all.start);
         }
         Ok(())
     }
@@ -250,7 +258,7 @@ impl Over {
                     && *entry.key() <= watermark
                 {
                     let (last, mut pane) = entry.remove_entry();
-                    let all: Vec<u32> = (0..pane.parts.len() as u32).collect();
+                    let all: Vec<u32> = (0..pane.partition_states.len() as u32).collect();
                     self.release(&mut pane, &all, last, true, output)?;
                 }
             }
@@ -260,7 +268,7 @@ impl Over {
                 };
                 let ended = watermark == END;
                 let slots = if ended {
-                    (0..pane.parts.len() as u32).collect()
+                    (0..pane.partition_states.len() as u32).collect()
                 } else {
                     pane.due(watermark)
                 };
@@ -324,14 +332,16 @@ impl Operator for Over {
         self.restored_watermarks.snapshot(self.watermark, writer);
         let all = writer.is_base();
         for (last, pane) in &self.panes {
-            let changed = (0..).zip(&pane.parts).filter(|(_, part)| all || part.changed);
+            let changed = (0..)
+                .zip(&pane.partition_states)
+                .filter(|(_, part)| all || part.changed);
             let slots = pane.groups.by_key_group(changed.map(|(slot, _)| slot));
             write_blocks(writer, &slots, &last.to_le_bytes(), |slot, bytes| {
                 pane.serialize(slot as usize, bytes)
             });
         }
-        let parts = self.panes.values_mut().flat_map(|pane| &mut pane.parts);
-        parts.for_each(|part| part.changed = false);
+        let partition_states = self.panes.values_mut().flat_map(|pane| &mut pane.partition_states);
+        partition_states.for_each(|part| part.changed = false);
         Ok(())
     }
 

@@ -1,4 +1,5 @@
-//! The state of the partitions of an OVER operator.
+//! The state of the partitions of an OVER operator. A partition is identified by its slot, the dense number that
+//! [`Groups`] assigns to its key. A row is due when the watermark has made its position in the sort order final.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
@@ -12,7 +13,7 @@ use crate::state::codec::{Reader, put_bytes};
 #[derive(Debug)]
 pub(super) struct Pane {
     pub(super) groups: Groups,
-    pub(super) parts: Vec<Partition>,
+    pub(super) partition_states: Vec<Partition>,
     /// The running accumulator of each call that has one.
     pub(super) running: Vec<Option<Box<dyn Accumulator>>>,
     /// A min-heap of the earliest buffered time of each partition.
@@ -21,9 +22,10 @@ pub(super) struct Pane {
 
 #[derive(Debug, Default)]
 pub(super) struct Partition {
-    /// Unsorted rows, each with the watermark that releases it.
+    /// The rows that are not sorted yet, each with the watermark at which it is due.
     waiting: Vec<(EventTime, Box<[u8]>)>,
-    /// Sorted rows: emitted ones that frames still need, then `open` rows with incomplete frames.
+    /// The sorted rows: first those that were emitted but are still in the frames of later rows, then the `open` rows
+    /// that wait for their frames to be complete.
     pub(super) rows: VecDeque<Box<[u8]>>,
     pub(super) open: usize,
     pub(super) number: i64,
@@ -31,7 +33,8 @@ pub(super) struct Partition {
     pub(super) dense_rank: i64,
     /// The sort key of the last emitted row.
     pub(super) peer: Box<[u8]>,
-    /// The watermark that completes the frames of the first open row, if no further row is needed.
+    /// The watermark at which the frames of the first open row are complete. `None` if they also need a row that has
+    /// not arrived.
     pub(super) wake_at: Option<EventTime>,
     pub(super) changed: bool,
 }
@@ -40,7 +43,7 @@ impl Pane {
     pub(super) fn new(key_types: &[DataType], running: Vec<Option<Box<dyn Accumulator>>>) -> Pane {
         Pane {
             groups: Groups::new(key_types),
-            parts: Vec::new(),
+            partition_states: Vec::new(),
             running,
             due_queue: BinaryHeap::new(),
         }
@@ -48,7 +51,7 @@ impl Pane {
 
     pub(super) fn grow(&mut self) {
         let count = self.groups.len();
-        self.parts.resize_with(count, Partition::default);
+        self.partition_states.resize_with(count, Partition::default);
         self.running
             .iter_mut()
             .flatten()
@@ -56,7 +59,7 @@ impl Pane {
     }
 
     pub(super) fn buffer_row(&mut self, slot: u32, time: EventTime, row: Box<[u8]>) {
-        let part = &mut self.parts[slot as usize];
+        let part = &mut self.partition_states[slot as usize];
         part.changed = true;
         let is_first = part.waiting.first().is_none_or(|(first, _)| time < *first);
         part.waiting.push((time, row));
@@ -84,7 +87,7 @@ impl Pane {
 
     /// Schedules a partition for its earliest buffered row.
     pub(super) fn schedule(&mut self, slot: u32) {
-        let Partition { waiting, wake_at, .. } = &mut self.parts[slot as usize];
+        let Partition { waiting, wake_at, .. } = &mut self.partition_states[slot as usize];
         self.due_queue.extend(wake_at.map(|time| Reverse((time, slot))));
         if let Some(earliest) = (0..waiting.len()).min_by_key(|index| waiting[*index].0) {
             waiting.swap(0, earliest);
@@ -93,7 +96,7 @@ impl Pane {
     }
 
     pub(super) fn serialize(&self, slot: usize, bytes: &mut Vec<u8>) {
-        let part = &self.parts[slot];
+        let part = &self.partition_states[slot];
         self.groups.serialize(slot, bytes);
         for number in [part.number, part.rank, part.dense_rank, part.open as i64] {
             bytes.extend_from_slice(&number.to_le_bytes());
@@ -135,7 +138,7 @@ impl Pane {
         }
         // The next watermark recomputes when the open rows are due.
         part.wake_at = (part.open > 0).then_some(BEGINNING);
-        self.parts[slot] = part;
+        self.partition_states[slot] = part;
         self.schedule(slot as u32);
         Some(())
     }
@@ -146,7 +149,7 @@ impl Pane {
             size_of::<Partition>() + rows.map(|row| 24 + row.len()).sum::<usize>()
         };
         let running = self.running.iter().flatten().map(|running| running.bytes());
-        self.groups.bytes() + running.sum::<usize>() + self.parts.iter().map(part).sum::<usize>()
+        self.groups.bytes() + running.sum::<usize>() + self.partition_states.iter().map(part).sum::<usize>()
     }
 }
 

@@ -1,11 +1,13 @@
 //! Aggregation over session windows: rows of a key that are at most a gap apart form one session.
 //!
-//! A row starts a session, extends one at either end, or merges several. A session fires when the watermark reaches its
-//! end, one gap after its last row. The result's event time is one millisecond earlier, so the output watermark lags by
-//! 1 ms. Rows whose session would already have fired are late, and go unchanged to output 1.
+//! A row starts a session, extends a session at either end, or merges several sessions. A session fires (emits its
+//! result) when the watermark reaches its end, which is one gap after its last row. The event time of the result is one
+//! millisecond before the end, so the output watermark lags by 1 ms. Rows whose session would already have fired are
+//! late, and go unchanged to output 1.
 //!
-//! A snapshot stores all open sessions of a changed key, replacing the earlier ones, so merges need no record. Sessions
-//! that have fired are recognized by the stored watermark; see [`firing_threshold`].
+//! For each key that changed, a snapshot stores all open sessions, which replace those in earlier snapshots. Merges
+//! therefore need not be recorded. On restore, the stored watermark shows which sessions had already fired; see
+//! [`firing_threshold`].
 
 mod open_sessions;
 #[cfg(test)]
@@ -42,7 +44,8 @@ pub struct SessionAggregate {
     time: usize,
     open: OpenSessions,
     groups: Groups,
-    /// Indexed by session slot.
+    /// One accumulator for each aggregate. Each is indexed by slot, the dense number that [`OpenSessions`] assigns to a
+    /// session.
     accumulators: Vec<Box<dyn Accumulator>>,
     /// The serialized accumulators of an empty session.
     empty_state: Vec<u8>,
@@ -97,7 +100,8 @@ impl SessionAggregate {
         }
     }
 
-    /// The effective watermark for the key with this hash.
+    /// The watermark for the key with this hash: the current one, or the one restored for the key's group if that is
+    /// later.
     fn effective_watermark(&self, hash: u64) -> EventTime {
         self.watermark.max(self.restored_watermarks.for_hash(hash))
     }

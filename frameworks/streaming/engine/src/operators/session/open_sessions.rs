@@ -1,7 +1,8 @@
 //! The open sessions of each key, and their timers.
 //!
-//! Session slots are reused. Each session has one timer, set for the end that it had at that time. If the session was
-//! extended when the timer fires, the timer is set again.
+//! A session is identified by its slot, an index into `sessions`. The slots of closed sessions are reused. Each session
+//! has one timer, which is not moved when the session is extended. If the timer fires before the session's current end,
+//! it is set again.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;

@@ -29,7 +29,8 @@ use crate::plan::Descending;
 use crate::state::codec::{Reader, put_bytes};
 use crate::state::{Part, Writer};
 
-/// (last millisecond, start) of a window. Without windows, the first is the end of the input.
+/// The (last millisecond, start) of a window. If the query has no window, the last millisecond is [`END`], the end of
+/// the input.
 type Window = (EventTime, EventTime);
 
 const NO_WINDOW: Window = (END, BEGINNING);
@@ -44,9 +45,9 @@ pub struct TopN {
     key_types: Vec<DataType>,
     window: Option<(usize, usize)>,
     n: usize,
-    /// The delegate of an operator that was created by [`TopN::latest`].
+    /// Set only by [`TopN::latest`]. All calls are then forwarded to this operator.
     latest: Option<Box<UpsertMaterializer>>,
-    number: bool,
+    with_row_number: bool,
     format: RowFormat,
     /// The column order of `format`: the sort columns, then the others.
     columns: Vec<usize>,
@@ -57,7 +58,7 @@ pub struct TopN {
     slots: Vec<u32>,
 }
 
-/// The partitions of one window.
+/// The state of one window: its partitions, indexed by the dense numbers (slots) that `groups` assigns to their keys.
 #[derive(Debug)]
 struct Pane {
     groups: Groups,
@@ -109,12 +110,13 @@ impl Pane {
     }
 }
 
-// The released API has these auto traits, which the delegate lacks.
+// Earlier releases implemented these auto traits. They are kept for compatibility, although `UpsertMaterializer` lacks
+// them.
 impl std::panic::UnwindSafe for TopN {}
 impl std::panic::RefUnwindSafe for TopN {}
 
 impl TopN {
-    /// Creates the operator, which emits the first `n` rows of each partition and window. With `number`, it appends the
+    /// Creates the operator, which emits the first `n` rows of each partition and window. With `with_row_number`, it appends the
     /// row number.
     pub fn new(
         input: &SchemaRef,
@@ -123,7 +125,7 @@ impl TopN {
         order: &[(usize, Descending)],
         n: usize,
         window: Option<(usize, usize)>,
-        number: bool,
+        with_row_number: bool,
     ) -> TopN {
         let (format, columns) = RowFormat::sorted(input, order, input.fields().len());
         TopN {
@@ -133,7 +135,7 @@ impl TopN {
             window,
             n,
             latest: None,
-            number,
+            with_row_number,
             format,
             columns,
             panes: BTreeMap::new(),
@@ -190,8 +192,8 @@ impl TopN {
             .collect();
         for rows in rows.chunks(ROWS_MAX) {
             let mut columns = in_schema_order(&self.columns, self.format.columns(rows.iter().map(|(_, row)| *row)));
-            if self.number {
-                let numbers = rows.iter().map(|(number, _)| *number);
+            if self.with_row_number {
+                let numbers = rows.iter().map(|(row_number, _)| *row_number);
                 columns.push(Arc::new(Int64Array::from_iter_values(numbers)));
             }
             let batch = RecordBatch::try_new(Arc::clone(&self.schema), columns);

@@ -1,8 +1,9 @@
-//! The sorted rows of each partition of a top-N: only the first N, or all if rows can be retracted.
+//! The sorted rows of each partition of a top-N: only the first N, or all rows if rows can be retracted. A partition is
+//! identified by its slot, the dense number of its key.
 
 use std::collections::BTreeMap;
 
-/// Rows in the row format, whose bytes sort in the requested order.
+/// The rows of each partition, encoded so that their bytes sort in the requested order.
 #[derive(Debug)]
 pub(super) enum SortedPartitions {
     /// Only the first `limit` rows.
@@ -11,7 +12,8 @@ pub(super) enum SortedPartitions {
         rows: Vec<Vec<Box<[u8]>>>,
         bytes: usize,
     },
-    /// All rows with their multiplicity, which can be negative within an epoch.
+    /// All rows, each with its multiplicity: insertions minus retractions. It is temporarily negative if a retraction
+    /// arrives before its insertion.
     All {
         rows: Vec<BTreeMap<Box<[u8]>, i32>>,
         count: usize,

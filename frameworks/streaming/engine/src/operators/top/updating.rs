@@ -1,6 +1,7 @@
-//! Top-N without a window, which emits a changelog of the first rows of each partition at the end of each epoch.
+//! Top-N without a window. Its output is a changelog: at the end of each epoch (round of processing), it retracts the
+//! rows that left the first N of their partition, and inserts those that entered.
 //!
-//! The stored state is:
+//! A snapshot has one common block, and blocks for each key group (range of key hashes):
 //!
 //! ```text
 //! common block:    format version u8 (1)
@@ -51,9 +52,9 @@ pub struct UpdatingTop {
     schema: SchemaRef,
     partition: Vec<usize>,
     limit: usize,
-    /// The delegate for [`TopSelection::Last`].
+    /// Set only for [`TopSelection::Last`]. All calls are then forwarded to this operator.
     upserts: Option<Box<UpsertMaterializer>>,
-    number: bool,
+    with_row_number: bool,
     /// The operation column, if the input is a changelog.
     operation: Option<usize>,
     format: RowFormat,
@@ -75,20 +76,21 @@ pub struct UpdatingTop {
     slots: Vec<u32>,
 }
 
-// The released API has these auto traits, which the delegate lacks.
+// Earlier releases implemented these auto traits. They are kept for compatibility, although `UpsertMaterializer` lacks
+// them.
 impl std::panic::UnwindSafe for UpdatingTop {}
 impl std::panic::RefUnwindSafe for UpdatingTop {}
 
 impl UpdatingTop {
-    /// Creates the operator. `schema` has the columns of `input`, with `number` the row number, and the operation
-    /// column. For append-only input, a partition expires `ttl_ms` after its last row.
+    /// Creates the operator. `schema` has the columns of `input`, then the row number if `with_row_number` is set, then the
+    /// operation column. For append-only input, a partition expires `ttl_ms` after its last row.
     pub fn new(
         input: &SchemaRef,
         schema: SchemaRef,
         partition: &[usize],
         order: &[(usize, Descending)],
         selection: TopSelection,
-        number: bool,
+        with_row_number: bool,
         ttl_ms: Option<i64>,
     ) -> UpdatingTop {
         let operation = changes::are_in(input).then(|| input.fields().len() - 1);
@@ -107,7 +109,7 @@ impl UpdatingTop {
             groups: Groups::new(&types_of(input, partition)),
             limit,
             upserts,
-            number,
+            with_row_number,
             sorted: match operation {
                 Some(_) => SortedPartitions::all(),
                 None => SortedPartitions::first(limit),
@@ -173,8 +175,8 @@ impl UpdatingTop {
     fn emit(&self, rows: &[(&[u8], i64, i8)], output: &mut Output) -> Result<(), OperatorError> {
         let values = self.format.columns(rows.iter().map(|(row, ..)| *row));
         let mut columns = in_schema_order(&self.columns, values);
-        if self.number {
-            let numbers = rows.iter().map(|(_, number, _)| *number);
+        if self.with_row_number {
+            let numbers = rows.iter().map(|(_, row_number, _)| *row_number);
             columns.push(Arc::new(Int64Array::from_iter_values(numbers)));
         }
         let operations = rows.iter().map(|(.., operation)| *operation).collect();
@@ -266,8 +268,13 @@ impl UpdatingTop {
 
 /// Computes the changelog between two results of a partition. With row numbers, a row that moves is retracted and
 /// inserted again.
-fn diff_results<'a>(before: &'a [Box<[u8]>], after: &[&'a [u8]], number: bool, into: &mut Vec<(&'a [u8], i64, i8)>) {
-    if number {
+fn diff_results<'a>(
+    before: &'a [Box<[u8]>],
+    after: &[&'a [u8]],
+    with_row_number: bool,
+    into: &mut Vec<(&'a [u8], i64, i8)>,
+) {
+    if with_row_number {
         for index in 0..before.len().max(after.len()) {
             let (old, new) = (before.get(index).map(|row| &**row), after.get(index).copied());
             if old != new {
@@ -346,7 +353,7 @@ impl Operator for UpdatingTop {
             let mut rows = Vec::new();
             for (slot, before) in &previous_results {
                 let after = self.sorted.first_rows(*slot as usize, self.limit);
-                diff_results(before, &after, self.number, &mut rows);
+                diff_results(before, &after, self.with_row_number, &mut rows);
             }
             emitted += rows.len().max(previous_results.len());
             if !rows.is_empty() {

@@ -32,7 +32,8 @@ impl KeyChanges {
         let format = RowFormat::new(old_keys.iter().map(|key| (key.data_type().clone(), false)));
         let (old, new) = (format.rows(old_keys), format.rows(batch.project(&self.keys)?.columns()));
         let deletes = records.column(width - 1).as_boolean();
-        // Each pick is the row itself (0) or its deletion (1).
+        // The output rows as (source, row) pairs for `interleave`. Source 0 is the record itself, and source 1 the
+        // deletion of its old key.
         let mut picks = Vec::with_capacity(batch.num_rows());
         for row in 0..batch.num_rows() {
             let has_moved = old_keys.iter().all(|key| key.is_valid(row)) && old.row(row) != new.row(row);

@@ -1,4 +1,5 @@
-//! A columnar store of the last row of each key.
+//! A columnar store of the last row of each key. A record is an input row that either replaces or deletes the row of
+//! its key. Records are numbered in arrival order, and keys have dense numbers called slots.
 
 use std::sync::Arc;
 
@@ -34,7 +35,7 @@ pub(crate) struct LastRows {
 struct Entry {
     record: u32,
     is_deleted: bool,
-    /// True if the record is in no snapshot yet.
+    /// True if the record has not been written to a snapshot.
     is_unsaved: bool,
 }
 
@@ -65,7 +66,8 @@ impl LastRows {
         }
     }
 
-    /// Applies records. Calls `on_previous` with the slot of each, and the record that its key had before the batch.
+    /// Applies a batch of records. For each record, calls `on_previous` with the slot of its key and the number of the
+    /// record that the key had before the batch.
     pub(crate) fn apply(
         &mut self,
         mut records: Upserts,
