@@ -334,7 +334,7 @@ impl RoleTree {
             return;
         }
         for slot in self.nodes.keys() {
-            if self.nodes[slot].rank.share > 0 || !self.nodes[slot].holds_resources.is_zero() {
+            if self.nodes[slot].rank.share > 0 || !self.nodes[slot].held.is_zero() {
                 self.reorder(slot);
             }
         }
