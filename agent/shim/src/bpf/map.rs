@@ -91,7 +91,7 @@ pub fn read(map: BorrowedFd<'_>, cgroup: u64) -> io::Result<[u64; COUNTERS]> {
         ..LookupAttributes::default()
     };
     // SAFETY: the key and the value outlive the call, and have the sizes of every map that `create` makes. The
-    // descriptor must come from `create` or from `of_program`, which return only such maps.
+    // caller must pass such a map. `of_program` returns one if the program is Proffer's; sizes are not checked.
     unsafe { bpf(MAP_LOOKUP_ELEM, &mut attributes) }?;
     Ok(counters)
 }
