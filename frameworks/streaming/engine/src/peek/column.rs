@@ -18,7 +18,8 @@ const NULL_MARKERS: [&str; 12] = [
     "N/A", "n/a", "NA", "-", "--", "NULL", "null", "None", "NaN", "\\N", "?", "#N/A",
 ];
 
-/// Date and time patterns, each with the pattern that is indistinguishable from it unless a day exceeds 12.
+/// Date and time patterns. The second element is the pattern with day and month swapped, if values can fit both: only a
+/// day above 12 tells them apart.
 const PATTERNS: [(&str, Option<&str>); 22] = [
     ("dd.MM.yyyy", None),
     ("dd.MM.yyyy HH:mm", None),
@@ -94,7 +95,8 @@ impl Notation {
         }
     }
 
-    /// Infers a column. If a few outliers make it a VARCHAR, adds a comment with the first one.
+    /// Infers a column. If it is a VARCHAR only because of a few outliers, adds a comment that quotes the first
+    /// outlier.
     pub(super) fn infer_with_comment(&self, name: &str, values: &[&str]) -> InferredColumn {
         const VALUES_MAX: usize = 200;
         let mut column = self.infer_column(name, values);

@@ -82,8 +82,8 @@ fn most_common_width(records: &[Record]) -> (usize, usize) {
     mode.unwrap_or((0, 0))
 }
 
-/// Detects the delimiter. Returns it with the usual number of fields and the records. A single column is accepted only
-/// if `is_csv`.
+/// Detects the delimiter. Returns the delimiter, the usual number of fields, and the records. A file with a single
+/// column is accepted only if `is_csv`.
 fn split(text: &str, is_csv: bool) -> Option<(char, usize, Vec<Record>)> {
     let candidates = DELIMITERS.into_iter().map(|delimiter| {
         let mut records = records(text, delimiter);

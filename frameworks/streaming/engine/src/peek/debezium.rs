@@ -62,7 +62,7 @@ pub(super) fn infer(records: &[&Node<'_>]) -> Option<Declaration> {
         .filter_map(|change| change.after.or(change.before))
         .collect();
     let mut declaration = json::objects(&rows)?;
-    // The newest schema has the columns that were added meanwhile.
+    // Use the newest schema, which includes any columns that were added during the sample.
     match changes.iter().rev().find_map(|change| change.schema) {
         Some(schema) => {
             let columns = fields(schema).map(|(name, field)| InferredColumn::new(name, data_type(field)));
@@ -84,7 +84,8 @@ pub(super) fn infer(records: &[&Node<'_>]) -> Option<Declaration> {
     Some(declaration)
 }
 
-/// Guesses the primary key, which records do not name: `id`, and as many leading columns as make inserted rows unique.
+/// Guesses the primary key, which Debezium records do not name. Takes `id` if it exists, then as many of the leading
+/// columns as it takes to make the inserted rows unique.
 fn key(columns: &[InferredColumn], changes: &[Change<'_, '_>]) -> Vec<String> {
     let names = columns.iter().map(|column| column.name.as_str());
     let rows = changes.iter().filter_map(|change| change.after.or(change.before));

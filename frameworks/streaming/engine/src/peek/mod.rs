@@ -42,10 +42,11 @@ struct InferredColumn {
     data_type: String,
     /// The pattern of its dates or timestamps.
     pattern: Option<String>,
-    /// Computed columns that follow it.
+    /// The definitions of the computed columns that are declared after this column.
     computed: Vec<String>,
     comment: Option<String>,
-    /// The maximum out-of-orderness seen in its timestamps.
+    /// The maximum by which a timestamp in this column was older than an earlier one. It determines the watermark
+    /// delay.
     disorder_ms: Option<i64>,
 }
 
@@ -86,7 +87,7 @@ pub fn peek(path: &Path) -> Result<String, PeekError> {
     }
     let mut declaration = infer_from_sample(&path)?;
     keep_declarable(&mut declaration);
-    verify::correct(&path, &mut declaration)?;
+    verify::correct_declaration(&path, &mut declaration)?;
     Ok(statement(&path, &declaration))
 }
 

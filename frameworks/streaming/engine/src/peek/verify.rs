@@ -17,25 +17,26 @@ use crate::sql;
 
 /// The maximum number of bytes to read.
 const BYTES_MAX: u64 = 64 << 20;
-/// A rejected record reports only one wrong column, so each correction needs another run.
+/// The maximum number of trial reads. A rejected record reports only one wrong column, so each correction needs another
+/// read.
 const RUNS_MAX: usize = 12;
 
 #[derive(Default)]
 struct Trial {
     /// For each rejection reason, the number of records and the position of the first.
     rejected: BTreeMap<String, (u64, String)>,
-    /// For each TIMESTAMP column, its latest value and its maximum out-of-orderness.
+    /// For each TIMESTAMP column: its greatest value, and the maximum by which a value was older than an earlier one.
     times: BTreeMap<String, (i64, i64)>,
     is_partial: bool,
 }
 
 /// Corrects types and options until no record is rejected. Adds comments for the rejections that remain.
-pub(super) fn correct(path: &Path, declaration: &mut Declaration) -> Result<(), PeekError> {
+pub(super) fn correct_declaration(path: &Path, declaration: &mut Declaration) -> Result<(), PeekError> {
     let mut trial = run(path, declaration)?;
     for _ in 1..RUNS_MAX {
         let reasons = trial.rejected.iter();
         let corrected = reasons
-            .filter(|(reason, (_, location))| correct_one(declaration, reason, location))
+            .filter(|(reason, (_, location))| correct_rejection(declaration, reason, location))
             .count();
         if corrected == 0 {
             break;
@@ -60,7 +61,7 @@ pub(super) fn correct(path: &Path, declaration: &mut Declaration) -> Result<(), 
 }
 
 /// Tries to remove the cause of a rejection. Returns true if it changed the declaration.
-fn correct_one(declaration: &mut Declaration, reason: &str, location: &str) -> bool {
+fn correct_rejection(declaration: &mut Declaration, reason: &str, location: &str) -> bool {
     let has = |key: &str, value: &str| declaration.options.contains(&(key, value.to_owned()));
     let (is_parquet, is_csv) = (has("format", "parquet"), has("format", "csv"));
     let kind = RejectionKind::of(reason);

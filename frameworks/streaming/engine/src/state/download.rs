@@ -1,4 +1,5 @@
-//! Resumable download of a worker's share of a snapshot.
+//! Resumable download of the parts of a snapshot that one worker needs. A part is the state that one operator, source
+//! or sink wrote on one worker.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -22,7 +23,7 @@ pub struct Download {
 }
 
 impl Download {
-    /// Plans the download for worker `index` of `peers`.
+    /// Plans the download for the worker with the given `index`, out of `peers` workers.
     pub fn new(manifest: &Manifest, index: usize, peers: usize) -> Download {
         let owned = key::owned(index, peers);
         let needed = manifest.parts.iter().filter(|part| is_needed(part.groups, &owned));

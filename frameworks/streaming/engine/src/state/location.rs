@@ -62,10 +62,10 @@ fn bucket(name: &str, prefix: &Path) -> Result<Arc<dyn ObjectStore>, object_stor
     use object_store::aws::AmazonS3Builder;
     use object_store::prefix::PrefixStore;
 
-    // The embedding program may already have installed a provider.
+    // The program that uses this library may already have installed a crypto provider.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let retry = object_store::RetryConfig {
-        // After that, the caller reports the failure and retries.
+        // After this timeout, the caller reports the failure and retries.
         retry_timeout: std::time::Duration::from_secs(5),
         ..object_store::RetryConfig::default()
     };

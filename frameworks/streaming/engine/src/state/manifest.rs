@@ -1,4 +1,8 @@
 //! Snapshot manifests, and the collection of worker reports into complete snapshots.
+//!
+//! A job runs in numbered rounds of processing called epochs, and takes snapshots between them. A snapshot consists of
+//! parts, each written by one participant (an operator, a source or a sink) on one worker. An attempt is one run of the
+//! job; each restart begins a new attempt.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -9,7 +13,7 @@ use crate::key::KeyGroup;
 /// The location and origin of a snapshot part.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartLocation {
-    /// The participant that wrote it: an operator, a source or a sink.
+    /// The name of the operator, source or sink that wrote the part.
     pub participant: String,
     /// The index of the worker that wrote it.
     pub worker: usize,
@@ -17,7 +21,7 @@ pub struct PartLocation {
     pub epoch: u64,
     /// True if it replaces all earlier parts of this participant and worker.
     pub base: bool,
-    /// Its first and last key group, or `None` if all workers need it.
+    /// The first and last key group (range of key hashes) in the part, or `None` if all workers need the part.
     pub groups: Option<(KeyGroup, KeyGroup)>,
     /// The path of the object that contains it.
     pub path: String,
@@ -49,7 +53,8 @@ pub struct Manifest {
     pub epoch: u64,
     /// The number of workers that wrote it.
     pub workers: usize,
-    /// Its parts. Those of one participant and worker are in restore order.
+    /// The parts of the snapshot. The parts of one participant and worker are in the order in which they must be
+    /// restored.
     pub parts: Vec<PartLocation>,
 }
 
@@ -81,7 +86,7 @@ pub fn attempt_of(path: &str) -> Option<u64> {
 pub struct SnapshotCollector {
     job: String,
     attempt: u64,
-    /// For each worker, the parts of incomplete epochs.
+    /// For each worker, the parts of the epochs that not all workers have reported yet.
     waiting: Vec<VecDeque<PartLocation>>,
     /// For each worker, the newest reported epoch.
     reported: Vec<u64>,
@@ -108,7 +113,8 @@ impl SnapshotCollector {
         }
     }
 
-    /// Adds a report. If that completes epochs, returns the manifest of the newest one.
+    /// Adds a report. If all workers have now reported one or more further epochs, returns the manifest of the newest
+    /// of those epochs.
     pub fn report(&mut self, report: Report) -> Option<Manifest> {
         let worker = report.worker;
         let last_epoch = self.reported.get_mut(worker)?;

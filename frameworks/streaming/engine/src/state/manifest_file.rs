@@ -5,8 +5,9 @@
 //! | 1 | the fields of a [`Manifest`] | planner version 1 |
 //! | 2 | `planner_version` and `manifest` | later versions |
 //!
-//! Releases that know only format 1 would open any state with their own plans. So format 2 has a string as its
-//! `attempt`, which they fail to parse and quote in their error.
+//! A release that knows only format 1 would restore any state into its own plan, even if a later planner wrote the
+//! state. To prevent this, format 2 has a message string in the field `attempt`. The old release fails to parse the
+//! string as a number, and quotes it in its error.
 
 use serde::Deserialize;
 use serde_json::json;

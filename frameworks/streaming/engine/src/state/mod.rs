@@ -1,8 +1,11 @@
 //! Snapshots: the state format of operators, sources and sinks, and the store that holds it.
 //!
-//! At a snapshot, each participant writes a *part*: either a base with its whole state, or a delta since its last part.
-//! A part consists of blocks. A block belongs to one key group or is common to all, and is opaque to everything but its
-//! participant.
+//! Snapshots are taken between epochs, the numbered rounds in which a job processes its input. At a snapshot, each
+//! participant (an operator, a source or a sink) writes a *part*: either a *base* with its whole state, or a *delta*
+//! with the changes since its last part.
+//!
+//! A part consists of blocks, which only their participant can decode. A block either belongs to one *key group*, a
+//! fixed range of key hashes that one worker owns, or is *common*, and belongs to no key group.
 //!
 //! ```text
 //! part:  block ...  · CRC-32C of the blocks u32
@@ -66,7 +69,7 @@ impl Writer {
         self.owned.clone()
     }
 
-    /// Turns this part into a base, although a delta was requested.
+    /// Makes this part a base, which replaces all earlier parts, even if a delta was requested.
     pub fn replace(&mut self) {
         self.base = true;
     }
@@ -82,7 +85,7 @@ impl Writer {
         self.write(group, write);
     }
 
-    /// Writes a common block for every worker that restores any of this worker's key groups.
+    /// Writes a common block that is restored only by the workers that take over one of this worker's key groups.
     pub fn for_owners(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
         if !self.owned.is_empty() {
             self.include_group(self.owned.start as KeyGroup);

@@ -5,8 +5,8 @@
 //! <store>/<job id>/    0700   also for its attempt directories
 //! <store>/<job id>/**  0600
 //! ```
-//! Workers with images share their user ids across teams, so permissions do not separate them. But they cannot list the
-//! store, or guess the id of another job.
+//! Workers that run in container images can have the same user id although they belong to different teams, so file
+//! permissions do not separate them. They still cannot list the store, or guess the id of another job.
 
 use std::fs::{self, File};
 use std::io;
@@ -20,8 +20,8 @@ use crate::modes::{Mode, PRIVATE};
 /// The mode of a store that several users share.
 pub const SHARED_STORE_MODE: u32 = 0o1733;
 
-/// Creates the store if it is missing. Below a world-writable sticky directory such as `/var/tmp`, the store is shared
-/// too.
+/// Creates the store directory if it is missing. If its parent is world-writable and sticky, such as `/var/tmp`, the
+/// store gets [`SHARED_STORE_MODE`].
 pub(super) fn create_store(store: &Path) -> io::Result<()> {
     if store.is_dir() {
         return Ok(());
@@ -32,7 +32,7 @@ pub(super) fn create_store(store: &Path) -> io::Result<()> {
     Mode::Exact(if is_shared { SHARED_STORE_MODE } else { 0o755 }).create_directories(store)
 }
 
-/// Durably creates the private directory of a job or an attempt.
+/// Creates the private directory of a job or of an attempt (one run of a job), and syncs it to disk.
 pub(super) fn create_private(directory: &Path) -> io::Result<()> {
     let missing = directory.ancestors().take_while(|path| !path.is_dir()).count();
     if missing == 0 {
@@ -41,8 +41,8 @@ pub(super) fn create_private(directory: &Path) -> io::Result<()> {
     PRIVATE.for_directories().create_directories(directory)?;
     for path in directory.ancestors().take(missing + 1) {
         match File::open(path) {
-            // The store cannot be opened for listing. Journaling file systems commit its new entry together with the
-            // child directory.
+            // A shared store is not readable, so it cannot be opened and synced. Journaling file systems commit its new
+            // entry together with the child directory.
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {}
             opened => opened?.sync_all()?,
         }
@@ -77,7 +77,7 @@ fn protect_tree(directory: &Path) -> io::Result<()> {
             _ => Ok(()),
         });
         match protected {
-            // A worker of an earlier attempt has removed it.
+            // A worker of an earlier run of the job has removed the entry.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             protected => protected?,
         }

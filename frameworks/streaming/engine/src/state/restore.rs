@@ -1,4 +1,6 @@
-//! The downloaded snapshot parts from which a worker restores its state.
+//! The downloaded snapshot parts from which a worker restores its state. A part is the state that one participant (an
+//! operator, a source or a sink) wrote on one worker: either a base with the whole state, or a delta with the changes
+//! since its previous part.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -20,7 +22,8 @@ impl Restore {
         Restore::default()
     }
 
-    /// The snapshot of `epoch`, for a worker that owns `groups`.
+    /// The snapshot taken at the end of `epoch`, for a worker that owns the key groups (ranges of key hashes) in
+    /// `groups`.
     pub fn new(epoch: u64, groups: Range<usize>) -> Restore {
         Restore {
             epoch,

@@ -20,13 +20,14 @@ use tokio::time::{sleep, timeout};
 
 /// The granularity at which upload progress is observed.
 const CHUNK_BYTES: usize = 16 << 10;
-/// Socket buffers hide the progress of an upload, so its idle timeout grows with its chunks, up to this factor.
+/// Socket buffers hide the progress of an upload. The idle timeout of an upload is therefore multiplied by its number
+/// of chunks, up to this factor.
 const UPLOAD_FACTOR_MAX: usize = 10;
 
 /// Builds the client for `object_store`.
 #[derive(Debug)]
 pub(super) struct S3Connector {
-    /// A PEM file that replaces the host's certificates.
+    /// A PEM file with CA certificates to trust instead of those of the host.
     pub(super) ca_bundle: Option<PathBuf>,
 }
 

@@ -1,4 +1,6 @@
-//! The snapshot store: reads, writes and garbage-collects snapshots in a directory or a bucket.
+//! The snapshot store: reads, writes and garbage-collects snapshots in a directory or a bucket. An attempt is one run
+//! of a job, an epoch is a numbered round of processing, and a part is the state of one operator, source or sink on one
+//! worker.
 //!
 //! ```text
 //! <store>/<job id>/attempt-<n>/<epoch>-<worker>   the parts of one worker and epoch
@@ -80,7 +82,7 @@ impl StoreError {
 pub struct Store {
     runtime: Runtime,
     objects: Arc<dyn ObjectStore>,
-    /// `None` for a bucket, where large objects use multipart uploads.
+    /// The root directory of a local store. `None` for a bucket, where large objects use multipart uploads.
     directory: Option<PathBuf>,
 }
 
@@ -112,10 +114,10 @@ impl Store {
         })
     }
 
-    /// Makes the existing snapshots of a job private to their Unix user. New ones always are.
+    /// Makes the existing snapshots of a job private to their Unix user. New snapshots are always private.
     ///
     /// # Errors
-    /// If their directory belongs to another user, or cannot be read.
+    /// If the job's directory belongs to another user, or cannot be read.
     pub fn protect(&self, job: &str) -> Result<(), StoreError> {
         let Some(store) = &self.directory else { return Ok(()) };
         let path = local_path(store, job);

@@ -1,4 +1,5 @@
-//! Snapshot parts that a worker has encoded, but not yet uploaded.
+//! Snapshot parts that a worker has encoded, but not yet uploaded. A part is the state that one participant (an
+//! operator, a source or a sink) writes at the end of an epoch, a numbered round of processing.
 
 use bytes::Bytes;
 
@@ -14,13 +15,14 @@ pub struct WrittenPart {
     pub participant: String,
     /// True if it replaces all earlier parts.
     pub base: bool,
-    /// Its first and last key group.
+    /// The first and last key group (range of key hashes) in the part, or `None` if all workers need the part.
     pub groups: Option<(KeyGroup, KeyGroup)>,
     /// The encoded part.
     pub bytes: Bytes,
 }
 
-/// A worker's new parts since the last reported epoch. Nothing changed in the epochs between.
+/// The parts that a worker wrote at the end of one epoch. Its state did not change in any epochs between the previously
+/// reported one and this one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WrittenEpoch {
     /// The epoch, or [`LAST`].

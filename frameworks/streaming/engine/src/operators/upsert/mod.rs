@@ -1,15 +1,17 @@
-//! Upsert materialization: keeps the last row of each key, and turns upserts into a changelog.
+//! Upsert materialization: keeps the last row of each key, and turns upserts (records that replace or delete the row of
+//! their key) into a changelog of insertions and retractions.
 //!
 //! [`Upserts`] has the rules for deletions and unchanged values, [`LastRows`] stores the rows, and [`UpsertMaterializer`] is the
 //! operator. Lookup joins use the same store, and temporal joins the same rules.
 //!
-//! The stored state is:
+//! A snapshot has one common block, and blocks for each key group (range of key hashes):
 //!
 //! ```text
 //! common block:    format version u8 (1)
 //! key group block: for each key, key · unused u32 · count u32 · row (count 0 and no row if deleted)
 //! ```
-//! A part with another common block is in the format of [`super::top::TopN`], which earlier releases wrote for bounded tables.
+//! If the common block is not this version byte, the state is in the format of [`super::top::TopN`], which earlier
+//! releases wrote for bounded tables.
 
 mod key_changes;
 mod last_rows;
@@ -38,17 +40,19 @@ const FORMAT_VERSION: u8 = 1;
 /// The number of batches to emit before yielding to other operators.
 const BATCHES_PER_CALL: usize = 32;
 
-/// Emits the changelog of a table at the end of each epoch, or its final rows at the end of the input.
+/// Emits the changelog of a table at the end of each epoch (round of processing), or its final rows at the end of the
+/// input.
 #[derive(Debug)]
 pub(crate) struct UpsertMaterializer {
     schema: SchemaRef,
     format: RowFormat,
     rows: LastRows,
-    /// The keys that changed in this epoch, each with the record last emitted for it.
+    /// The keys that changed in this epoch: the slot (dense number) of each key, and the number of the record that was
+    /// last emitted for it.
     pending: Vec<(u32, Option<u32>)>,
     is_pending: Vec<bool>,
     /// True if the restored rows were never emitted.
-    is_unsent: bool,
+    has_unemitted_rows: bool,
     /// True once the final rows are emitted. The next snapshot then drops them.
     is_emitted: bool,
 }
@@ -63,7 +67,7 @@ impl UpsertMaterializer {
             rows: LastRows::new(&row_schema, keys),
             pending: Vec::new(),
             is_pending: Vec::new(),
-            is_unsent: false,
+            has_unemitted_rows: false,
             is_emitted: false,
         }
     }
@@ -73,14 +77,15 @@ impl UpsertMaterializer {
     }
 
     /// Marks all restored rows as pending, before anything else changes.
-    fn queue_unsent(&mut self) {
-        if std::mem::take(&mut self.is_unsent) {
+    fn queue_unemitted_rows(&mut self) {
+        if std::mem::take(&mut self.has_unemitted_rows) {
             self.pending = self.rows.all_slots().map(|slot| (slot, None)).collect();
             self.is_pending = vec![true; self.pending.len()];
         }
     }
 
-    /// Emits the retraction and the new row of each key next to each other, unless they are equal.
+    /// For each key, emits the retraction of its old row directly followed by its new row. Emits nothing if the two
+    /// rows are equal.
     fn emit_changes(&self, keys: &[(u32, Option<u32>)], output: &mut Output) -> Result<(), OperatorError> {
         let (mut records, mut operations, mut updates) = (Vec::new(), Vec::new(), Vec::new());
         for &(slot, old) in keys {
@@ -142,7 +147,7 @@ impl Operator for UpsertMaterializer {
             self.rows.apply(Upserts::new(batch), output, |_, _| {})?;
             return self.rows.compact();
         }
-        self.queue_unsent();
+        self.queue_unemitted_rows();
         let (pending, is_pending) = (&mut self.pending, &mut self.is_pending);
         self.rows.apply(Upserts::new(batch), output, |slot, old| {
             is_pending.resize(is_pending.len().max(slot as usize + 1), false);
@@ -166,7 +171,7 @@ impl Operator for UpsertMaterializer {
     }
 
     fn end_epoch(&mut self, output: &mut Output) -> Result<(), OperatorError> {
-        self.queue_unsent();
+        self.queue_unemitted_rows();
         let from = self.pending.len().saturating_sub(BATCHES_PER_CALL * ROWS_MAX / 2);
         let keys = self.pending.split_off(from);
         keys.iter()
@@ -238,7 +243,7 @@ impl Operator for UpsertMaterializer {
             }
         }
         if is_top_n_format && self.retracts() {
-            self.is_unsent = true;
+            self.has_unemitted_rows = true;
         } else if is_top_n_format {
             self.evict_emitted(part)?;
         }

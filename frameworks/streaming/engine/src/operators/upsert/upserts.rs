@@ -14,7 +14,8 @@ use crate::changes;
 use crate::format::toast_placeholder;
 use crate::operators::{OperatorError, Output, UNKNOWN_VALUE};
 
-/// Access to the rows that an operator has stored, by key slot.
+/// Access to the rows that an operator has stored. A key is identified by its slot, the dense number that the operator
+/// assigned to it.
 pub(crate) trait RowStore {
     /// Returns true if the key has a row.
     fn has_row(&self, slot: u32) -> bool;
@@ -30,7 +31,8 @@ pub(crate) struct Upserts {
     operations: Option<Int8Array>,
 }
 
-/// Indices of the arrays from which a resolved column is interleaved.
+/// The sources from which a column's values are picked when placeholders are replaced: the batch itself, a NULL, or the
+/// stored rows.
 const BATCH: usize = 0;
 const NULL: usize = 1;
 const STORED: usize = 2;
