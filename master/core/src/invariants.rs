@@ -1,4 +1,5 @@
-//! Invariants that hold after every step. Tests and the simulator check them; that is too slow for production.
+//! Invariants that hold after every step of the master. Only tests and the simulator check them, because the checks are
+//! too slow for production.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +12,7 @@ use crate::cluster::frameworks::StreamState;
 use crate::master::Master;
 use crate::state::agent::Phase;
 
-/// `check_all_offered` is skipped above this many agent and framework role pairs.
+/// `check_all_offered` is skipped if the number of agents times the number of framework roles exceeds this.
 const CHECKED_PAIRS_MAX: usize = 500;
 
 /// Checks all invariants.
@@ -37,7 +38,7 @@ pub fn check(master: &Master) -> Result<(), String> {
     leader.allocator().check()
 }
 
-/// The framework state's size is correct, and no removed framework has a namespace.
+/// Checks the recorded size of the framework state, and that no removed framework has a namespace.
 fn check_framework_state(master: &Master) -> Result<(), String> {
     let state = &master.registry.state;
     if let Some(stale) = state
@@ -49,7 +50,7 @@ fn check_framework_state(master: &Master) -> Result<(), String> {
     state.check()
 }
 
-/// The accounting of pending writes is correct.
+/// Checks the recorded count and size of the pending writes to the framework state.
 fn check_pending_writes(leader: &LeaderState) -> Result<(), String> {
     let writes = leader.pending.values().filter_map(|pending| match pending {
         Pending::Write(write) => Some(write.growth),
@@ -66,7 +67,8 @@ fn check_pending_writes(leader: &LeaderState) -> Result<(), String> {
     leader.state.check()
 }
 
-/// For every agent, offered + allocated + free = total. The allocations of framework roles match.
+/// Checks that offered + allocated + free = total on every agent, and that each framework role's recorded allocation is
+/// correct.
 fn check_resources_conserved(leader: &LeaderState) -> Result<(), String> {
     for (slot, agent) in leader.agents.iter() {
         let (used, has_overlap) = agent_usage::recompute_usage(leader, slot);

@@ -5,7 +5,9 @@
 //! dependencies have no I/O, clock, thread or random source, so the same inputs give the same effects.
 //!
 //! Create a master with `new`, `restore` the last snapshot, and call `step` for each committed change. A leader also
-//! gets all other inputs. A follower responds to calls with `Answer::NotLeader`.
+//! gets all other inputs. A follower responds to calls with `Answer::NotLeader`. The *driver* is the code outside this
+//! crate that does the I/O: it feeds inputs to the master and carries out the effects. The *registry* is the state that
+//! all masters replicate.
 //!
 //! | folder | contents |
 //! |---|---|

@@ -34,8 +34,9 @@ pub struct Master {
     pub(crate) config: Config,
     pub(crate) registry: Registry,
     history: EventHistory,
+    /// The log index of the last applied change.
     applied: u64,
-    /// The latest time from the driver. It never decreases during a leadership term.
+    /// The latest time passed to `step`. It never decreases during a leadership term.
     now: Timestamp,
     /// The number of proposals so far.
     proposed: u64,
@@ -127,7 +128,8 @@ impl Master {
         self.leader.is_some()
     }
 
-    /// Returns the delay before the next `Input::Probe`, or `None` if no offer needs to age.
+    /// Returns the delay before the driver should send the next `Input::Probe`, which advances the clock for offer
+    /// timeouts. Returns `None` if no probe is needed.
     pub fn next_probe(&self) -> Option<Duration> {
         let leader = self.leader.as_deref().filter(|leader| !leader.offers.is_empty())?;
         leader.offer_clock.next_probe(&self.config)

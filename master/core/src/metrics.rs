@@ -1,7 +1,8 @@
 //! Cluster metrics.
 //!
-//! They are computed on request, so they cost nothing otherwise. Agents and tasks are counted off the core's thread,
-//! because 100,000 tasks would block it for 10 ms. Only counters whose data would be lost are updated as events happen.
+//! Metrics are computed on request, so they cost nothing otherwise. Agents and tasks are counted on another thread,
+//! because counting 100,000 tasks would block the state machine for 10 ms. Only totals that cannot be recomputed later,
+//! such as tasks launched, are updated as events happen.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,7 +17,7 @@ use crate::state::slots::{AgentSlot, FrameworkRoleSlot, Slots, TaskSlot};
 use crate::state::task::Task;
 use crate::state::time::Timestamp;
 
-/// Thousandths by resource name.
+/// Resource quantities in thousandths of a unit, by resource name.
 pub type Amounts = BTreeMap<String, u64>;
 
 /// A drain is late once it lasts this much longer than its grace period.
@@ -68,9 +69,9 @@ pub struct AgentCounts {
     pub unreachable: u64,
     /// Deactivated by an operator.
     pub deactivated: u64,
-    /// Not unreachable, and with a broken default network.
+    /// Agents that report a broken default container network, excluding unreachable agents.
     pub network_failed: u64,
-    /// With a full disk.
+    /// Agents that report a full disk.
     pub disk_full: u64,
     pub draining: u64,
     /// Draining for more than a minute beyond the grace period.
@@ -84,7 +85,7 @@ pub struct FrameworkCounts {
     pub disconnected: u64,
     /// Not resubscribed since the election.
     pub recovered: u64,
-    /// Penalized for hoarding offers, or paused for reading events too slowly.
+    /// Frameworks whose offers are restricted, because they hoard offers or read their events too slowly.
     pub held_back: u64,
 }
 
@@ -103,7 +104,7 @@ pub struct RoleMetrics {
     pub waiting: u64,
 }
 
-/// Metrics whose agents and tasks are not counted yet.
+/// Metrics without the agent and task counts, and a snapshot from which `count` computes those.
 #[derive(Debug)]
 pub struct PendingMetrics {
     metrics: ClusterMetrics,

@@ -23,7 +23,7 @@ use crate::state::{scheduler_events, send, task_record};
 /// The terminal status that the master generates for a task whose agent cannot report one.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Termination {
-    /// For PARTITION_AWARE frameworks. Others get TASK_LOST.
+    /// The state for frameworks with the PARTITION_AWARE capability. Other frameworks get TASK_LOST.
     pub(crate) state: TaskState,
     pub(crate) reason: Reason,
     pub(crate) message: &'static str,
@@ -116,9 +116,10 @@ pub(crate) fn unreachable_status(cluster: &Cluster, now: Timestamp, slot: TaskSl
     status
 }
 
-/// Reconciles the master's tasks with the authoritative list from a registering agent. If the agent was unreachable
-/// before an election, frameworks may consider tasks unreachable that this master does not know. `unknown_frameworks`
-/// holds unknown frameworks that have executors on the agent.
+/// Reconciles the master's tasks with the authoritative list from a registering agent. If `was_unreachable` is set, a
+/// running task that is new to this master is reported as reachable, because an earlier leader may have reported it as
+/// unreachable. The frameworks in `unknown_frameworks` have executors on the agent but are not registered, so the agent
+/// is told to shut them down.
 pub(crate) fn reconcile_reported(
     cluster: &mut Cluster,
     step: &mut Step<'_>,

@@ -1,8 +1,9 @@
 //! Paced sending of many task statuses: reconciliation responses, and unacknowledged updates after a subscription.
 //!
-//! Statuses are sent in batches to keep steps short. The next batch waits until the scheduler has read most of the
-//! last, so a framework cannot flood itself or delay others. Each status reflects the state at the time it is sent.
-//! Implicit reconciliations that arrive during a pass are coalesced into one more pass.
+//! A scheduler uses *reconciliation* to ask for task states: explicitly for the tasks that it lists, or implicitly for
+//! all of its tasks. Statuses are sent in batches to keep steps short. The next batch waits until the scheduler has
+//! read most of the previous one, so a framework cannot flood itself or delay others. Each status reflects the state at
+//! the time it is sent. Implicit reconciliations that arrive during a pass are coalesced into one more pass.
 
 use std::collections::VecDeque;
 
@@ -15,7 +16,7 @@ use crate::state::input::StreamId;
 use crate::state::slots::{FrameworkSlot, TaskSlot};
 use crate::state::step::Step;
 
-/// The limit for queued explicit reconciliations. A single call may exceed it.
+/// The maximum number of tasks queued for explicit reconciliation. A single call may exceed it.
 const EXPLICIT_MAX: usize = 100_000;
 
 /// The statuses that remain to be sent to one framework.
@@ -27,7 +28,7 @@ pub(crate) struct UpdateReplay {
     explicit: VecDeque<Task>,
     /// The pass over all non-terminal tasks, for implicit reconciliation.
     implicit: Option<TaskCursor>,
-    /// True if another such pass must follow.
+    /// True if another implicit reconciliation was requested during the current pass.
     repeat_implicit: bool,
     /// True while waiting for `Input::Continue`.
     is_paused: bool,
@@ -79,7 +80,7 @@ pub(crate) fn start_implicit(cluster: &mut Cluster, step: &mut Step<'_>, slot: F
     send_batch(cluster, step, slot);
 }
 
-/// Checks that the queue has room for this many more tasks.
+/// Checks that the reconciliation queue has room for `count` more tasks.
 pub(crate) fn check_capacity(cluster: &Cluster, slot: FrameworkSlot, count: usize) -> Result<(), String> {
     let waiting = cluster.replays.get(&slot).map_or(0, |replay| replay.explicit.len());
     if waiting == 0 || waiting + count <= EXPLICIT_MAX {

@@ -23,7 +23,7 @@ pub(crate) struct Agent {
     pub(crate) was_unreachable: bool,
     /// The time at which the agent disconnected, possibly under an earlier leader. Meaningless while it is attached.
     pub(crate) disconnected_since: Timestamp,
-    /// True if the current disconnection needs no further `agent-away` event.
+    /// True if the event history needs no further `agent-away` event for the current disconnection.
     pub(crate) disconnection_recorded: bool,
     /// True if the agent reported a full disk on its current connection.
     pub(crate) disk_full: bool,
@@ -44,11 +44,12 @@ pub(crate) struct Agent {
     pub(crate) reregistered: Option<Timestamp>,
     /// The deactivation and drain state that operators have set, as in the registry.
     pub(crate) drain_state: wire::Standing,
-    /// The admission time, which distinguishes this agent's layouts from those of an earlier agent with the same id.
+    /// The time at which the agent was admitted. It distinguishes this agent's layouts from those of an earlier agent
+    /// with the same id.
     pub(crate) layout_epoch: i64,
-    /// The reservations and volumes, as in the registry.
+    /// The agent's *layout*: its dynamic reservations and persistent volumes, as stored in the registry.
     pub(crate) layout: wire::Layout,
-    /// The resources of the layout.
+    /// The resources that `layout` describes.
     pub(crate) layout_resources: Resources,
     /// The layout version that the agent has applied. `failures` lists the volumes that failed.
     pub(crate) applied_layout_version: u64,
@@ -69,7 +70,7 @@ pub(crate) enum Phase {
     },
 }
 
-/// The link stream of an attached agent.
+/// The open connection (link stream) of an agent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Link {
     pub(crate) connection: ConnectionId,

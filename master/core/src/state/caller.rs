@@ -1,4 +1,4 @@
-//! The identity of a caller, as authenticated by the transport.
+//! The identity of an API caller, as authenticated by the HTTP or gRPC server.
 
 use std::net::IpAddr;
 use std::sync::Arc;

@@ -9,9 +9,9 @@ use crate::state::slots::TaskSlot;
 /// A change that subscribers are notified of.
 #[derive(Debug, PartialEq)]
 pub(crate) enum TrackedChange {
-    /// With the task's role.
+    /// A task was added. The string is its role.
     TaskAdded(Box<Task>, String),
-    /// With the task's role.
+    /// A task's status changed. The string is the task's role.
     TaskUpdated(Box<TaskUpdated>, String),
     /// The agent is new, or was unreachable.
     AgentAdded(AgentId),

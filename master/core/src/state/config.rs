@@ -1,10 +1,10 @@
-//! The configuration of the core.
+//! The configuration of the master's state machine.
 
 use std::time::Duration;
 
 use proffer_proto::v1;
 
-/// The settings of a master's core. `Config::default()` has the documented defaults.
+/// The settings of the master's state machine. `Config::default()` has the documented defaults.
 #[derive(Debug, Clone)]
 pub struct Config {
     /// The response to GET_VERSION.
@@ -29,13 +29,14 @@ pub struct Config {
     pub offer_timeout: Option<Duration>,
     /// After this time, an offer is rescinded as soon as another framework waits for it. `None` disables the timeout.
     pub contended_offer_timeout: Option<Duration>,
-    /// If true, the driver sends `Input::Probe`, and offers age only as probes arrive. Otherwise they age in real time.
+    /// If true, offer timeouts use a clock that only `Input::Probe` advances, so offers do not expire while the master
+    /// is overloaded. If false, they use real time.
     pub probes: bool,
-    /// Resources are lent only if the owner's offer filters on them last at least this much longer.
+    /// Reserved resources are lent to other roles only if their owner has declined them for at least this much longer.
     pub idle_after: Duration,
     /// The time between a preemption's inverse offer and the kill.
     pub revocable_grace: Duration,
-    /// The maximum time that a gang may wait.
+    /// The maximum time that a gang (a group of tasks that launch all at once or not at all) may wait for resources.
     pub gang_wait_max: Duration,
     /// The order in which roles and frameworks are served.
     pub allocator: Policy,

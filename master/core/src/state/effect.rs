@@ -1,4 +1,4 @@
-//! Effects: the outputs of the core, which the driver carries out.
+//! Effects: the outputs of the state machine. The *driver*, the I/O loop around the state machine, carries them out.
 
 use proffer_proto::link::master_message::Body as ToAgent;
 use proffer_proto::v1::{master, scheduler};
@@ -52,6 +52,7 @@ pub enum Effect {
     Wake { at: Timestamp },
 }
 
+/// The response to an API call.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Answer {
     /// Success without a body. HTTP 202, or 200 for SUBSCRIBE, UPDATE_FRAMEWORK and operator calls.

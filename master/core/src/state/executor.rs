@@ -9,12 +9,12 @@ use crate::state::slots::FrameworkRoleSlot;
 
 #[derive(Debug, Clone)]
 pub(crate) struct Executor {
-    /// Includes the framework id, and resources with an allocation role.
+    /// The executor's description, with the framework id and each resource's `allocation_info` filled in.
     pub(crate) info: v1::ExecutorInfo,
-    /// The framework role that is charged. `None` if the framework was removed.
+    /// The framework role whose allocation includes this executor. `None` if the framework was removed.
     pub(crate) framework_role: Option<FrameworkRoleSlot>,
     pub(crate) role: String,
-    /// The resources, without an allocation role.
+    /// The executor's resources, with `allocation_info` removed.
     pub(crate) resources: Resources,
 }
 

@@ -39,7 +39,8 @@ pub(crate) struct Framework {
     pub(crate) reregistered: Option<Timestamp>,
     /// The time of its last disconnection from this master.
     pub(crate) disconnected_at: Timestamp,
-    /// True if the scheduler disconnected, as opposed to being away because of a master failover.
+    /// True if the registry records the framework as disconnected. False if it is only away because of a master
+    /// failover.
     pub(crate) disconnection_recorded: bool,
     /// The rate limiter for reported events: the time at which the full burst is available again.
     pub(crate) reports_idle_at: Timestamp,

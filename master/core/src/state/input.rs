@@ -1,4 +1,4 @@
-//! Inputs: all events that the driver can give to the core.
+//! Inputs: the events that the state machine handles. They come from the *driver*, the I/O loop around it.
 
 use std::fmt;
 
@@ -65,8 +65,8 @@ pub enum Dialect {
 #[allow(clippy::large_enum_variant)]
 #[derive(Debug, Clone)]
 pub enum Input {
-    /// A registry change was committed. Leaders and followers apply it in log order. Members, levels and framework
-    /// state may change without a proposal from the core. After any other change that it did not propose, a leader
+    /// A registry change was committed. Leaders and followers apply it in log order. The driver may itself propose
+    /// changes to members, levels and framework state. If any other change was not proposed by this leader, the leader
     /// closes all streams and rebuilds its state from the registry.
     Committed {
         /// The log index, which must increase.

@@ -42,9 +42,10 @@ use task::Task;
 use time::Timestamp;
 use timers::Timers;
 
-/// The leader's tables of agents, frameworks and tasks.
+/// The leader's tables of agents, frameworks and tasks. Entries refer to each other by *slot*, a typed table index.
 #[derive(Debug, Default)]
 pub(crate) struct BaseState {
+    /// The unique prefix of the ids that are created in this leadership term.
     pub(crate) incarnation: String,
     pub(crate) elected: Timestamp,
     pub(crate) counters: Counters,
@@ -60,7 +61,7 @@ pub(crate) struct BaseState {
     pub(crate) changes: ChangeTracker,
 }
 
-/// Id sequences and task counters for this incarnation.
+/// Id sequences and task counters for the current leadership term.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     pub(crate) frameworks: u64,

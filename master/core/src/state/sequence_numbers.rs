@@ -5,6 +5,7 @@
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(crate) struct OfferNumber(pub(crate) u64);
 
+/// Identifies a parked call: one that waits for a pending registry change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ParkedNumber(pub(crate) u64);
 

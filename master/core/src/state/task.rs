@@ -15,11 +15,12 @@ pub(crate) struct Task {
     pub(crate) framework: FrameworkSlot,
     pub(crate) agent: AgentSlot,
     pub(crate) framework_role: FrameworkRoleSlot,
-    /// The resources, without an allocation role.
+    /// The task's resources, with `allocation_info` removed.
     pub(crate) resources: Resources,
     /// True while the resources count as in use.
     pub(crate) holds_resources: bool,
-    /// The state is UNREACHABLE while the agent is, even if the framework is sent TASK_LOST.
+    /// The task's message and status history. Its state is TASK_UNREACHABLE while the agent is unreachable, even if the
+    /// framework is sent TASK_LOST.
     pub(crate) record: TaskRecord,
     /// True once the agent has reported the task.
     pub(crate) reported_by_agent: bool,
@@ -29,11 +30,12 @@ pub(crate) struct Task {
     pub(crate) acknowledged: Option<[u8; 16]>,
     /// A kill that was requested while the agent was disconnected.
     pub(crate) kill: Option<Box<Option<KillPolicy>>>,
-    /// Set if the task runs on backfill.
+    /// Set if the task is a backfill task: it runs on resources held for a waiting gang, and is killed when the gang
+    /// needs them.
     pub(crate) backfill: Option<BackfillState>,
     /// True if the task was killed to preempt its revocable resources.
     pub(crate) preempted: bool,
-    /// The gang with `together` that the task belongs to.
+    /// The task's gang, if the gang was submitted with `together`.
     pub(crate) gang: Option<GangNumber>,
 }
 
@@ -62,10 +64,10 @@ impl Task {
     }
 }
 
-/// The resources of an orphaned task.
+/// The resources of an *orphan*: a task that an agent still runs, but that no registered framework tracks.
 #[derive(Debug, Clone)]
 pub(crate) struct Orphan {
-    /// Without an allocation role. Empty once the task has terminated.
+    /// The task's resources, with `allocation_info` removed. Empty once the task has terminated.
     pub(crate) resources: Resources,
     /// The role that the resources were allocated to.
     pub(crate) role: String,

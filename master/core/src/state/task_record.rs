@@ -1,10 +1,10 @@
 //! Compact storage of a task's protobuf message and status history.
 //!
-//! Decisions need only a task's agent, resources and state. The rest is read on request, and there are many tasks, so
-//! it is stored encoded, at a fifth of the decoded size. A status is appended to the encoding, since protobuf merges
-//! concatenated fields.
+//! The master's logic needs only a task's agent, resources and state. The other fields are read only by API queries, so
+//! they are stored encoded, at a fifth of the decoded size. A new status is appended to the encoding, because protobuf
+//! merges concatenated fields.
 //!
-//! Large statuses are [abridged](abridge), and so is a large task once it has completed. Schedulers still get every
+//! Large statuses are [truncated](abridge), and so is a large task once it has completed. Schedulers still get every
 //! update in full.
 
 use proffer_proto::abridge::{self, STATUS_BYTES_MAX};
@@ -28,6 +28,7 @@ pub(crate) struct TaskRecord {
     unacknowledged: Option<Vec<u8>>,
     /// The uuid and state of the latest status.
     latest: Option<(Option<Uuid>, i32)>,
+    /// The number of statuses in `encoded`.
     statuses: u8,
     /// The encoded message, including the statuses, without the fields above.
     encoded: Vec<u8>,

@@ -1,4 +1,4 @@
-//! Timestamps. The driver supplies them; the core reads no clock.
+//! Timestamps. The state machine reads no clock, so the current time is passed to every step.
 
 use std::fmt;
 use std::time::Duration;

@@ -1,5 +1,5 @@
 //! The access control data in the registry: whether authentication is required, principals with their permissions and
-//! tokens, used join tokens, and revoked certificates.
+//! tokens, used join tokens, and revoked certificates. A *join token* lets a new machine join the cluster.
 
 use std::sync::Arc;
 
@@ -17,17 +17,21 @@ const RETENTION_MS: i64 = 24 * 60 * 60 * 1000;
 /// The access control data of the registry. Cloning is cheap.
 #[derive(Debug, Clone, Default)]
 pub struct Access {
+    /// True if authentication is required.
     closed: bool,
     principals: SharedMap<String, Arc<Principal>>,
     /// Principal names by token id.
     token_owners: SharedMap<Vec<u8>, Arc<str>>,
     /// The principals whose only permission is to read metrics.
     metrics_readers: SharedMap<String, ()>,
+    /// The used or revoked join tokens, by id.
     spent: SharedMap<Vec<u8>, wire::SpentToken>,
+    /// The ids of revoked certificates.
     revoked: SharedMap<String, ()>,
 }
 
-/// Returns a join token's record after one more use or a revocation, or `None` if the token may not be used.
+/// Applies one use of a join token to its `stored` record, or revokes the token if `spend.uses_max` is 0. Returns the
+/// new record, or `None` if the token is revoked or used up.
 pub fn spend(stored: Option<wire::SpentToken>, spend: &wire::SpendToken) -> Option<wire::SpentToken> {
     let mut token = stored.unwrap_or_else(|| wire::SpentToken {
         id: spend.id.clone(),
@@ -97,8 +101,8 @@ impl Access {
         Some((principal, token))
     }
 
-    /// Returns the tokens of metrics-only principals. Agents get them directly, because scrapers do not request scoped
-    /// tokens.
+    /// Returns the tokens of principals that may only read metrics. They are sent to agents, so that a metrics scraper
+    /// can use the same token everywhere.
     pub(crate) fn metrics_tokens(&self) -> impl Iterator<Item = FiguresToken> {
         let metrics_readers = self
             .metrics_readers

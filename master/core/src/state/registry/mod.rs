@@ -1,5 +1,6 @@
-//! The registry: the state that all masters replicate. It holds agents, frameworks and their failover deadlines, ids
-//! that must not return, the masters, quotas and weights, permissions, and framework state.
+//! The registry: the state that all masters replicate. It holds agents, frameworks and their failover deadlines, the
+//! ids of removed agents and frameworks, the list of masters, quotas and weights, permissions, and framework state (a
+//! key-value store for schedulers).
 //!
 //! Only committed changes modify it, on leaders and followers alike. Two registries that applied the same changes are
 //! equal. A change that refers to an unknown object is ignored.
@@ -38,8 +39,10 @@ pub const OWNED_PREFIX: &str = "framework/";
 pub(crate) struct Registry {
     pub(crate) agents: SharedMap<v1::AgentId, Arc<wire::Agent>>,
     pub(crate) frameworks: SharedMap<v1::FrameworkId, Arc<wire::Framework>>,
+    /// Removed frameworks, oldest first.
     completed: Arc<VecDeque<wire::Completed>>,
     completed_ids: BTreeSet<v1::FrameworkId>,
+    /// Agents that were removed permanently, oldest first.
     gone: Arc<VecDeque<wire::Gone>>,
     gone_ids: BTreeSet<v1::AgentId>,
     pub(crate) members: Members,
