@@ -1,4 +1,7 @@
 //! Publishes the status of jobs to the masters, for the web UI and `proffer status`.
+//!
+//! A *vertex* is a step of a job's dataflow graph. An *epoch* is the period between two snapshots. The *watermark lag*
+//! is how far the job's event time is behind the clock.
 
 mod history;
 
@@ -31,13 +34,13 @@ const INTERVAL: Duration = Duration::from_millis(500);
 const LAG_MAX_MS: i64 = 60_000;
 /// A job is unhealthy after this many epochs without a commit.
 const UNCOMMITTED_EPOCHS_MAX: u64 = 10;
-/// The minimum of that time, for short epochs.
+/// A job is never unhealthy within this time after a commit, however short its epochs are.
 const COMMIT_AGE_MIN_MS: u64 = 10_000;
 /// The number of recent restarts that counts as frequent.
 const FREQUENT_RESTARTS: u64 = 3;
 /// A vertex with this fraction of the workers' time is a bottleneck.
 const BOTTLENECK_SHARE: f64 = 0.8;
-/// The reason for a lag without a bottleneck.
+/// The explanation that is shown when a job lags and no vertex is a bottleneck.
 const NO_BOTTLENECK_REASON: &str =
     "No step is busy: a source is slow, or an idle partition is holding back the watermark.";
 
@@ -115,7 +118,8 @@ impl HealthSummary {
 }
 
 fn to_workload(job: &JobStatus, history: &JobHistory, role: &str) -> Subject {
-    // The masters show `details` only to callers with `read`, and the rest with `list`.
+    // The masters show `details` only to callers with the `read` permission. The rest needs only the `list` permission,
+    // so it is built from the redacted status.
     let (last_failure, job) = (&job.last_failure, &redact::job(job));
     let (spec, report) = (&job.versions.spec, job.report.as_ref());
     let health = summarize(job, history);

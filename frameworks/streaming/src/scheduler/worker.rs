@@ -1,4 +1,5 @@
-//! Builds the tasks of workers, and sends control requests to worker 0.
+//! Builds the tasks that run a job's workers, and sends HTTP control requests to worker 0, which coordinates the
+//! others.
 
 use std::path::Path;
 use std::time::Duration;
@@ -20,7 +21,7 @@ use super::spec::JobSpec;
 use crate::assignment::{ASSIGNMENT_VARIABLE, Assignment, Savepoint, Tuning};
 use crate::report::{Status, Stop, StopRequest};
 
-/// The grace period when someone else kills a worker's task.
+/// The grace period in a worker's kill policy. It applies to kills that do not come from this scheduler.
 const KILL_GRACE: Duration = Duration::from_secs(5);
 /// The timeout of status and stop requests.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
@@ -53,7 +54,7 @@ pub(super) fn task(
     task_id: &str,
     place: &Placement,
 ) -> TaskInfo {
-    // Empty for an image's own command.
+    // If this is empty, the task runs the image's default command.
     let argv = match spec.sql.is_some() {
         true => &config.worker,
         false => &spec.program,
@@ -71,7 +72,7 @@ pub(super) fn task(
         value: artifact.uri.clone(),
         executable: Some(artifact.executable),
         extract: Some(!artifact.executable),
-        // The next attempt needs the artifact again.
+        // Cached on the agent, because every restart of the job fetches the artifact again.
         cache: Some(true),
         output_file: artifact.path.clone(),
         checksum: artifact.checksum.clone(),

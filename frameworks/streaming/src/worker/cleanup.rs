@@ -1,4 +1,5 @@
-//! The worker of a cleanup task. It ends the open transactions of a cancelled or failed job, and reads no input.
+//! The worker of a cleanup task, which the scheduler launches after a job was cancelled or has failed. It ends the
+//! transactions that the job's sinks left open, and reads no input.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -48,7 +49,8 @@ fn clean_up(assignment: &Assignment, graph: Graph) -> Result<(), ConnectError> {
     };
     let snapshot = match read() {
         Ok(snapshot) => snapshot,
-        // Without a snapshot there is nothing to commit, and the store may be the reason why the job failed.
+        // A job without a snapshot has no transaction to commit. Ignore the error, because an unreadable store may be
+        // the reason why the job failed.
         Err(_) if assignment.begin.manifest.is_none() => None,
         Err(error) if error.is_not_found() => {
             return Err(ConnectError::permanent(

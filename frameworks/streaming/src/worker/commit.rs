@@ -1,5 +1,8 @@
-//! Snapshot commits: compare-and-set writes of the job's commit entry in the masters' state. The entry names the latest
-//! attempt, so only that one can commit.
+//! Commits snapshots by compare-and-set writes to the job's *commit entry*: the key in the masters' state that names
+//! the latest committed snapshot.
+//!
+//! The entry also names the latest *attempt* (one run of all the job's workers). An older attempt finds another number
+//! there and cannot commit: it is *fenced*.
 //!
 //! While no master responds, the job keeps running and commits later.
 
@@ -32,7 +35,7 @@ pub(super) enum CommitRequest {
     },
     /// Record the job's completion and final counters.
     End(Ended, Vec<VertexTotals>),
-    /// Restore progress that the masters have lost. The attempt then ends.
+    /// Write back progress that the masters lost when they were restored from a backup. The attempt then ends.
     CatchUp(LostProgress),
 }
 

@@ -1,8 +1,9 @@
-//! The connection mesh of an attempt: one data connection for each pair of workers, and a control connection from each
-//! to worker 0. The higher index connects to the lower.
+//! The connections between the workers of one attempt (one run of a job). Each pair of workers has a data connection,
+//! and each worker has a control connection to worker 0, the coordinator. The worker with the higher index connects to
+//! the one with the lower.
 //!
-//! Workers retry until the deadline, because tasks start at different times. A worker that a newer attempt rejects is
-//! fenced, and gives up at once.
+//! Workers retry until the deadline, because tasks start at different times. A worker gives up at once if it is
+//! rejected by a worker of a newer attempt.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -111,7 +112,7 @@ pub(super) async fn connect(
                 expected.remove(&(arrival.index, arrival.channel));
                 connections.insert((arrival.index, arrival.channel), arrival.connection);
             }
-            // Outgoing connections time out first, because their errors are more specific.
+            // Wait for outgoing connections to time out first, because their errors say more than this one.
             () = sleep_until(deadline), if dials.is_empty() => {
                 return Err(MeshError::NotConnected(expected.into_iter().map(|(index, _)| index).collect()));
             }

@@ -1,5 +1,7 @@
-//! Control messages between worker 0 and the other workers: JSON with a 32-bit length prefix. They arrive in order,
-//! which the epoch protocol relies on.
+//! Control messages between worker 0, the coordinator, and the other workers: JSON with a 32-bit length prefix. They
+//! arrive in order, which the coordinator relies on.
+//!
+//! An *epoch* is the input between two snapshots. Ending an epoch starts its snapshot.
 
 use std::io;
 
@@ -23,9 +25,9 @@ pub(super) enum ToCoordinator {
     Heartbeat,
     #[serde(rename = "Tally")]
     Metrics(WorkerMetrics),
-    /// Its part of an epoch's snapshot is durable.
+    /// The sender's part of an epoch's snapshot is durable.
     Written(Report),
-    /// Its dataflow has ended, and all its staged output is visible.
+    /// The sender's dataflow has ended, and its sinks have published all their output.
     Ended(Ended),
 }
 
@@ -39,7 +41,7 @@ pub(super) enum FromCoordinator {
     Committed(u64),
     /// End all epochs up to and including this one now.
     EndThrough(u64),
-    /// Like `EndThrough`, and stop once that epoch is committed.
+    /// End all epochs up to and including this one now, and stop once it is committed.
     StopBehind(u64),
     /// Read the input to its current end, then finish.
     Drain,
@@ -54,9 +56,9 @@ pub(super) enum FromCoordinator {
 pub(super) struct WorkerMetrics {
     pub(super) epoch: u64,
     pub(super) vertices: Vec<Vertex>,
-    /// Its current problems.
+    /// The worker's current problems.
     pub(super) troubles: Vec<Trouble>,
-    /// The memory usage of its process.
+    /// The resident memory of the worker's process.
     pub(super) memory_bytes: u64,
 }
 
@@ -85,7 +87,7 @@ where
     });
     tokio::spawn(async move {
         while let Some(message) = messages.recv().await {
-            // The reader reports the loss.
+            // The reader task reports the lost connection.
             if writer.write_all(&frame(&message)).await.is_err() || writer.flush().await.is_err() {
                 break;
             }

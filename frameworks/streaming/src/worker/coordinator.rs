@@ -1,5 +1,8 @@
 //! The snapshot coordinator on worker 0: decides when snapshots are complete, when epochs end, and when workers may
-//! exit. It is pure, and returns effects.
+//! exit. It does no I/O, and returns the actions to take as [`Effect`]s.
+//!
+//! An *epoch* is the input between two snapshots. A *manifest* lists the parts of one snapshot. A *savepoint* is a
+//! snapshot that is retained on request.
 //!
 //! Workers begin epochs by their own clocks, so a command must name an epoch that no worker has passed. A worker is at
 //! most `epochs_in_flight_max + 1` epochs ahead of the last commit that it has received, or one past the last epoch
@@ -51,7 +54,8 @@ impl Coordinator {
         Coordinator {
             collector: SnapshotCollector::new(&*assignment.job, assignment.attempt, workers, start_epoch),
             epochs_in_flight_max: assignment.tuning.epochs_in_flight_max,
-            // A finished job that restarts only has to publish the output that its sinks had staged.
+            // `LAST` is the final epoch of a finished job. If such a job restarts, it treats that epoch as uncommitted,
+            // so that its sinks publish the output that they had staged.
             committed: if start_epoch == LAST { 0 } else { start_epoch },
             last_ended_epoch: 0,
             complete: None,

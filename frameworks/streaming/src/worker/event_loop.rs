@@ -1,4 +1,5 @@
-//! The event loop of a worker: handles events from the dataflow, the peers and the committer, and decides when to exit.
+//! The event loop of a worker: handles events from the dataflow, the other workers and the committer (the task that
+//! records snapshots at the masters), and decides when to exit.
 //!
 //! A snapshot travels from the dataflow to the writer thread, which reports it to this loop. The loop forwards the report over the control connection to worker 0,
 //! whose committer writes to the masters. Commits and commands return over the same connection, and the loop passes them to the dataflow.
@@ -47,7 +48,8 @@ pub(super) enum Input {
     /// This worker's part of a snapshot is durable.
     Written(Report),
     DataflowEnded(End),
-    /// A problem outside the dataflow has appeared or cleared.
+    /// A problem outside the dataflow has appeared, or has cleared if `text` is `None`. `place` names the affected
+    /// component.
     Trouble {
         place: String,
         text: Option<String>,
@@ -59,7 +61,7 @@ pub(super) enum Input {
     CommittedSnapshot(CommittedSnapshot),
     /// The job's completion was committed.
     CompletionCommitted,
-    /// The progress that a restore had lost is back in the masters' state.
+    /// The progress that the masters lost by being restored from a backup has been written back to them.
     CaughtUp,
     /// This attempt no longer owns the job.
     Fenced(String),

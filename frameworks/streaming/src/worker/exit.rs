@@ -1,7 +1,7 @@
 //! The panic hook, which turns a panic into an exit code.
 //!
-//! Timely's communication threads panic when a peer is lost, and the process cannot recover: progress tracking would
-//! wait for that peer forever. The hook therefore exits at once.
+//! The communication threads of timely, the dataflow runtime, panic when a peer is lost. The process cannot recover
+//! from that, because timely would wait for the peer forever. The hook therefore exits at once.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -23,8 +23,8 @@ pub(super) fn expect_peer_exits() {
     PEERS_MAY_EXIT.store(true, Ordering::Release);
 }
 
-/// Exits at the first panic of any thread. The panic is reported to the calling thread, unless that is the one
-/// panicking.
+/// Installs a hook that exits at the first panic of any thread. A panic on another thread is first sent to the event
+/// loop, which reports it to the masters.
 pub(super) fn install_panic_hook(input_tx: mpsc::UnboundedSender<Input>) {
     let main_thread = thread::current().id();
     std::panic::set_hook(Box::new(move |info| {

@@ -5,9 +5,9 @@
 //! trusted.
 //!
 //! ```text
-//! hello:  magic 8 · length of the rest u16 · attempt u64 · index u32 · peers u32 · line u8 · near u8 · nonce 32 · job (utf-8)
-//! answer: verdict u8 · attempt u64 · encrypted u8 · nonce 32                                               all big-endian
-//! TLS, if the answer says so
+//! hello:  magic 8 · length of the rest u16 · attempt u64 · index u32 · peers u32 · channel u8 · same host u8 · nonce 32 · job (utf-8)
+//! response: verdict u8 · attempt u64 · encrypted u8 · nonce 32                                               all big-endian
+//! TLS, if the response says so
 //! proofs: 32 bytes of the side that connects, then 32 of the other one
 //! ```
 
@@ -53,7 +53,7 @@ pub(super) struct Member {
 pub(super) struct Hello {
     pub(super) member: Member,
     pub(super) channel: Channel,
-    /// True if both ends appear to be on the same host.
+    /// True if the connecting side sees both ends on the same host.
     pub(super) is_same_host: bool,
     /// Prevents the replay of a proof.
     pub(super) nonce: [u8; NONCE_BYTES],
@@ -64,7 +64,7 @@ pub(super) struct Hello {
 pub(super) struct HelloResponse {
     pub(super) verdict: Verdict,
     pub(super) attempt: u64,
-    /// True if TLS starts now, because at least one side sees a remote peer.
+    /// True if TLS starts after this response. That is so unless both sides see the other on the same host.
     pub(super) encrypted: bool,
     pub(super) nonce: [u8; NONCE_BYTES],
 }
@@ -77,7 +77,7 @@ pub(super) enum Verdict {
     OtherJob = 1,
     OtherAttempt = 2,
     OtherSize = 3,
-    /// Detected by the proofs, and never sent.
+    /// The peer has a different secret. This is never sent: each side finds out when it verifies the other's proof.
     OtherSecret = 4,
     /// The index is unexpected or already connected.
     OtherIndex = 5,

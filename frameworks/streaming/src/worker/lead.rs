@@ -1,4 +1,5 @@
-//! The extra state of worker 0: the coordinator, the metrics of all workers, and the committer.
+//! The state that only worker 0, the leader of a job's workers, has: the snapshot coordinator, the metrics of all
+//! workers, and the channel to the task that commits snapshots.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -91,7 +92,8 @@ impl Leader {
 
     /// The time for which the job has made no progress without a known reason.
     pub(super) fn stalled_for(&mut self, is_running: bool) -> Duration {
-        // A worker that waits for a store, the masters or another system reports a problem.
+        // A worker that waits for a store, the masters or another system reports that as a problem, so the wait is not
+        // a stall.
         let has_trouble = self.worker_metrics.iter().any(|metrics| !metrics.troubles.is_empty());
         // A worker sends its first metrics only after it has loaded its state, which can take long.
         let is_loading = self.worker_metrics.iter().any(|metrics| metrics.vertices.is_empty());

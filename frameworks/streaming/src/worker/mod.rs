@@ -1,4 +1,7 @@
-//! The worker process of a job, which runs as a task with one timely worker thread.
+//! The worker process of a job. It runs as a task, with one thread of timely, the dataflow runtime.
+//!
+//! An *attempt* is one run of all workers of a job, and an *epoch* is the input between two snapshots. Worker 0
+//! coordinates the others. Each worker goes through these steps:
 //!
 //! 1. It reads its assignment.
 //! 2. It connects to the other workers, and meanwhile restores the attempt's snapshot.
@@ -113,7 +116,7 @@ pub fn main(_: WorkerArgs) -> ExitCode {
                 Program::UpdatingSql(_) => sql::plan_accepted(&text),
                 _ => sql::plan_at_end(&text),
             };
-            // Every graph in this process is built from the same plan.
+            // Planned once, so that every graph that this process builds comes from the same plan.
             let plan = plan.map_err(|error| error.to_string());
             let graph = move || {
                 let plan = plan.as_ref().map_err(Clone::clone)?;

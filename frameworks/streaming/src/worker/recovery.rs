@@ -1,9 +1,10 @@
-//! Restores the snapshot that an attempt starts from, also after the masters were restored from a backup.
+//! Restores the snapshot that an attempt (one run of a job) starts from. The job's *commit entry* in the masters' state
+//! names that snapshot, but it can be out of date if the masters were restored from a backup.
 //!
-//! After each commit at the masters, worker 0 copies the entry into the store as its attempt's *commit record*. Only
-//! then do sinks publish output and are older snapshots deleted. So a record names only committed snapshots, and is
-//! never behind visible output. An attempt also writes a record at its start, because it publishes the output that its
-//! snapshot has staged.
+//! To detect that, worker 0 copies the entry into the snapshot store after each commit. This copy is the attempt's
+//! *commit record*. Only after it is written do sinks publish output and are older snapshots deleted. So a record names
+//! only committed snapshots, and is never behind visible output. An attempt also writes a record at its start, because
+//! it publishes the output that its snapshot has staged.
 //!
 //! Every worker reads the latest record before it writes anything. If the store is ahead of the masters, worker 0
 //! corrects their entry and ends the attempt. The next attempt gets the newer snapshot and an unused number.
@@ -35,7 +36,8 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 /// A copy of the job's commit entry in the snapshot store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct CommitRecord {
-    /// The version of the entry at the attempt's start. Unlike the attempt number, it is not reused after a restore.
+    /// The version of the commit entry at the attempt's start. It identifies the attempt even after the masters were
+    /// restored from a backup, when attempt numbers can repeat.
     began: u64,
     current: CommitEntry,
 }
@@ -44,11 +46,11 @@ pub(super) struct CommitRecord {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Recorder {
     began: u64,
-    /// See [`RESET_VARIABLE`].
+    /// Snapshots in records with a lower `began` are ignored. See [`RESET_VARIABLE`].
     reset: u64,
 }
 
-/// Progress that the store has and the masters have lost.
+/// Progress that the snapshot store has recorded, and that the masters lost when they were restored from a backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct LostProgress {
     /// An attempt number above all used ones.
@@ -66,7 +68,7 @@ pub(super) enum Start {
 }
 
 impl Recorder {
-    /// `None` under an older scheduler.
+    /// Returns `None` if [`RESET_VARIABLE`] is not set, as under a scheduler of an earlier release.
     pub(super) fn of(assignment: &Assignment) -> Option<Recorder> {
         Some(Recorder {
             began: assignment.version,
@@ -79,7 +81,8 @@ impl Recorder {
         serde_json::to_vec(&CommitRecord { began, current }).expect("a commit record is serializable")
     }
 
-    /// Compares the start of this attempt with the highest attempt and the newest record in the store.
+    /// Returns what the masters have lost, if anything. `begin` is their entry at this attempt's start. `highest` is
+    /// the highest attempt number in the store, and `record` is the newest record there.
     fn find_lost_progress(
         self,
         begin: &CommitEntry,
@@ -100,15 +103,15 @@ impl Recorder {
     }
 }
 
-/// Returns true if the record has a later commit than the entry. The record's attempt may have started from an older
-/// savepoint.
+/// Returns true if the record has a later commit than the entry. Attempts are compared before epochs, because a later
+/// attempt may have started from an older savepoint.
 fn supersedes(record: &CommitEntry, entry: &CommitEntry) -> bool {
     let written_by = entry.manifest.as_deref().and_then(attempt_of).unwrap_or(0);
     record.manifest != entry.manifest && (record.attempt, record.epoch) > (written_by, entry.epoch)
 }
 
-/// The latest committed snapshot of the attempt before a cleanup. After the masters were restored, only the store knows
-/// it.
+/// Returns the manifest path of the last snapshot that was committed before this cleanup task. If the masters were
+/// restored from a backup, only the store knows it.
 pub(super) fn manifest_for_cleanup(assignment: &Assignment, store: &Store) -> Result<Option<String>, StoreError> {
     let (_, record) = store.read_commit_record::<CommitRecord>(&assignment.job)?;
     let recorded = record.map(|record| record.current);
@@ -122,7 +125,7 @@ impl LostProgress {
     pub(super) fn apply(&self, entry: &mut CommitEntry) {
         if let Some(committed) = self.committed.as_ref().filter(|committed| supersedes(committed, entry)) {
             entry.clone_from(committed);
-            // The scheduler decides whether a stopped job runs.
+            // Keep only `Finished`: whether a stopped job runs again is up to the scheduler.
             entry.ended = entry.ended.filter(|ended| *ended == Ended::Finished);
         }
         entry.attempt = self.attempt;

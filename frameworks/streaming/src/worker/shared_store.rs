@@ -12,7 +12,8 @@ use proffer_stream_engine::state::manifest::Manifest;
 
 use crate::assignment::Assignment;
 
-/// The variable with the task's sandbox, and the sandbox directory that is mounted as its `/tmp`.
+/// The environment variable with the path of the task's sandbox, and the directory in the sandbox that is mounted as
+/// the task's `/tmp`.
 const SANDBOX_VARIABLE: &str = "MESOS_SANDBOX";
 const PRIVATE_TMP: &str = ".tmp";
 /// The sandbox path in a task with an image.

@@ -1,4 +1,5 @@
 //! The threads that write to the snapshot store, so that neither the dataflow nor the control connections block on I/O.
+//! Each worker writes its own part of a snapshot, and worker 0 writes the *manifest* that lists the parts.
 //!
 //! Failed writes are retried indefinitely. The job keeps running, and its epochs stay uncommitted.
 
@@ -44,7 +45,8 @@ fn retry<T>(watchdog: &Watchdog, mut attempt: impl FnMut() -> Result<T, StoreErr
     }
 }
 
-/// Starts the thread that writes this worker's parts. `done` is called for each durable epoch.
+/// Starts the thread that writes this worker's part of each snapshot. It calls `done` when a part is durable, and
+/// `trouble` when a problem appears (`Some`) or clears (`None`).
 pub(super) fn writer(
     assignment: &Assignment,
     trouble: impl Fn(Option<String>) + Send + 'static,

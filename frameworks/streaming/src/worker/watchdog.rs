@@ -20,8 +20,8 @@ enum Progress {
 }
 
 impl Watchdog {
-    /// `report` gets each report of an operation, a message after every `timeout` without progress, and `None` when
-    /// such an operation completes.
+    /// Starts the watchdog's thread. It calls `report` with the text of each [`Operation::report`], with a message
+    /// after every `timeout` without progress, and with `None` when an operation that was reported completes.
     pub(super) fn start(store: &str, timeout: Duration, report: impl Fn(Option<String>) + Send + 'static) -> Self {
         let (sender, progress) = mpsc::channel();
         let store = store.to_owned();

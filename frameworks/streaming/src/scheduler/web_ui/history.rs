@@ -31,7 +31,7 @@ pub(super) struct Sample {
 /// The samples of one job.
 #[derive(Debug)]
 pub(super) struct JobHistory {
-    /// The time and lag at the start of the trend interval.
+    /// The time and lag at the start of the trend interval. The lag is `i64::MAX` until the first sample.
     trend_start: (Instant, i64),
     lag_is_growing: bool,
     /// The time and value of each change in the restart count.
