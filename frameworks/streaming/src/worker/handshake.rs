@@ -5,11 +5,14 @@
 //! trusted.
 //!
 //! ```text
-//! hello:  magic 8 · length of the rest u16 · attempt u64 · index u32 · peers u32 · channel u8 · same host u8 · nonce 32 · job (utf-8)
-//! response: verdict u8 · attempt u64 · encrypted u8 · nonce 32                                               all big-endian
+//! hello:    magic 8 · length of the rest u16 · attempt u64 · index u32 · peers u32 · channel u8 · same host u8 ·
+//!           nonce 32 · job (utf-8)
+//! response: verdict u8 · attempt u64 · encrypted u8 · nonce 32
 //! TLS, if the response says so
-//! proofs: 32 bytes of the side that connects, then 32 of the other one
+//! proofs:   32 bytes from the connecting side, then 32 from the accepting side
 //! ```
+//!
+//! Plain numbers are lengths in bytes. Integers are big-endian.
 
 use std::fmt;
 

@@ -28,30 +28,30 @@ impl RateMeter {
         let since = now.saturating_duration_since(self.at).max(Duration::from_micros(1));
         self.at = now;
         self.previous.resize(measures.len(), Measures::default());
-        let vertex = |((name, now), previous): ((String, Measures), &Measures)| {
-            let per_s = |now: u64, previous: u64| now.saturating_sub(previous) as f64 / since.as_secs_f64();
-            let share = |now: u64, previous: u64| (per_s(now, previous) / 1e6).min(1.0);
+        let vertex = |((name, current), previous): ((String, Measures), &Measures)| {
+            let per_s = |current: u64, previous: u64| current.saturating_sub(previous) as f64 / since.as_secs_f64();
+            let share = |current: u64, previous: u64| (per_s(current, previous) / 1e6).min(1.0);
             Vertex {
                 name,
-                rows_in: now.rows_in,
-                rows_out: now.rows_out,
-                bytes_in: now.bytes_in,
-                rejected: now.rejected,
-                late: now.late,
-                rows_in_per_s: per_s(now.rows_in, previous.rows_in),
-                rows_out_per_s: per_s(now.rows_out, previous.rows_out),
-                bytes_in_per_s: per_s(now.bytes_in, previous.bytes_in),
-                busy: share(now.busy_us, previous.busy_us),
-                held_back: share(now.held_back_us, previous.held_back_us),
-                state_bytes: now.state_bytes,
-                watermark_ms: now.watermark_ms,
+                rows_in: current.rows_in,
+                rows_out: current.rows_out,
+                bytes_in: current.bytes_in,
+                rejected: current.rejected,
+                late: current.late,
+                rows_in_per_s: per_s(current.rows_in, previous.rows_in),
+                rows_out_per_s: per_s(current.rows_out, previous.rows_out),
+                bytes_in_per_s: per_s(current.bytes_in, previous.bytes_in),
+                busy: share(current.busy_us, previous.busy_us),
+                held_back: share(current.held_back_us, previous.held_back_us),
+                state_bytes: current.state_bytes,
+                watermark_ms: current.watermark_ms,
                 lag_ms: None,
                 inputs: Vec::new(),
             }
         };
-        let now: Vec<_> = measures.iter().map(|(_, measures)| *measures).collect();
+        let current: Vec<_> = measures.iter().map(|(_, measures)| *measures).collect();
         let vertices = measures.into_iter().zip(&self.previous).map(vertex).collect();
-        self.previous = now;
+        self.previous = current;
         vertices
     }
 }
