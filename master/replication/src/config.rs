@@ -12,7 +12,7 @@ pub struct Settings {
     pub seed: u64,
     /// The election timeout is between one and two times this many ticks.
     pub election_ticks: usize,
-    /// The leader's heartbeat interval.
+    /// The leader's heartbeat interval, in ticks.
     pub heartbeat_ticks: usize,
     /// The size limit of an append message.
     pub message_bytes_max: u64,
@@ -22,9 +22,9 @@ pub struct Settings {
     pub uncommitted_bytes_max: u64,
     /// The number of entries that compaction keeps for slightly lagging followers.
     pub tail_entries_max: usize,
-    /// The size limit of those entries.
+    /// The size limit of the entries that compaction keeps.
     pub tail_bytes_max: u64,
-    /// A learner that lags by more entries is not promoted.
+    /// A learner that lags by more than this many entries is not promoted to voter.
     pub behind_entries_max: u64,
     /// A deliberate bug, to test that the checkers detect it.
     #[cfg(feature = "planted-bugs")]

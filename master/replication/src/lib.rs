@@ -1,8 +1,9 @@
-//! One member of the raft group, as a state machine without I/O.
+//! One member of the masters' Raft consensus group, as a state machine without I/O.
 //!
 //! [`Member`] owns the `RawNode` of raft-rs. Its inputs are ticks, messages, proposals and completed writes.
 //! [`Member::drive`] returns [`Outcome`]s, in the order in which they must be carried out. Time is counted in ticks and
-//! randomness comes from a seed, so a run can be replayed.
+//! randomness comes from a seed, so a run can be replayed. An entry is *delivered* when it is returned to the
+//! application as [`Outcome::Committed`].
 //!
 //! Disk writes are asynchronous. The member emits a [`Write`] and continues. Anything that depends on the write waits
 //! until [`Member::written`] reports it as durable:

@@ -1,6 +1,7 @@
-//! Membership changes and their rejections. A member joins as a learner, a voter is replaced by joint consensus, and
-//! the leader never removes itself.
+//! Requests to change the group's membership, and their errors. A member joins as a non-voting learner, a voter is
+//! replaced by joint consensus, and the leader never removes itself.
 
+/// A requested change of the group's membership.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GroupChange {
     /// Adds a learner, which receives the log but does not vote. Its id must be new: a member with a removed id would

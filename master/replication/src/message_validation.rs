@@ -17,7 +17,7 @@ pub(crate) enum Verdict {
     Accepted,
     /// The message is valid but irrelevant here.
     Ignored,
-    /// The sender knows that this member had an entry that its log now lacks.
+    /// This member has lost log entries: the sender knows of an acknowledged entry that the log now lacks.
     Lost {
         /// The entry's index.
         known: u64,
@@ -56,7 +56,7 @@ fn check_kind(kind: MessageType) -> Result<(), MessageError> {
         | Kind::MsgHeartbeat
         | Kind::MsgHeartbeatResponse
         | Kind::MsgTimeoutNow => Ok(()),
-        // Local messages, and those that followers would forward, which they never do here.
+        // These are either local to a node, or forwarded by followers. Followers in this crate never forward.
         Kind::MsgHup
         | Kind::MsgBeat
         | Kind::MsgPropose

@@ -45,11 +45,11 @@ pub enum Outcome {
         /// The state of the application.
         data: Bytes,
     },
-    /// Everything committed before the read was requested has been delivered.
+    /// The linearizable read may proceed: everything committed before it was requested has been delivered.
     Readable {
         read: u64,
     },
-    /// The read failed, because this member is not the leader.
+    /// The linearizable read failed, because this member is not the leader.
     Unreadable {
         read: u64,
     },

@@ -1,7 +1,7 @@
 //! Tracks pending disk writes, and the messages and snapshots that wait for them.
 //!
-//! A change of only the commit index does not justify a write. It is merged into the next write, or written alone at
-//! the second tick, so an idle group lags by at most two ticks. Nothing waits for such a write.
+//! A change of only the commit index is not written immediately. It is merged into the next write, or written alone
+//! after two ticks, and nothing waits for it.
 
 use std::collections::VecDeque;
 
@@ -22,7 +22,7 @@ pub(crate) struct PendingWrites {
     held: VecDeque<(u64, Vec<Message>)>,
     /// Snapshots from the leader, which are reported once they are durable.
     restoring: VecDeque<(u64, Restored)>,
-    /// The newest write that changes the term or the vote.
+    /// The number of the newest write that changes the term or the vote.
     election_write: u64,
     hard_state: HardState,
     /// The ticks for which a new commit index has been unwritten.
@@ -45,7 +45,7 @@ pub(crate) struct Restored {
     pub(crate) data: Bytes,
 }
 
-/// The things that a durable write releases.
+/// The messages and snapshots that were waiting for a write that is now durable.
 #[derive(Debug, Default)]
 pub(crate) struct Durable {
     /// The newest `Ready` that became durable, if any.

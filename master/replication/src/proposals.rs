@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 #[derive(Debug, Default)]
 pub(crate) struct Proposals {
     term: u64,
+    /// Pairs of log index and proposal number.
     waiting: VecDeque<(u64, u64)>,
 }
 

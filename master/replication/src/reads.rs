@@ -3,7 +3,7 @@
 //! In one *round*, the leader confirms its leadership for all reads requested so far. They complete once everything
 //! that was committed at the start of the round is delivered. Reads that arrive during a round wait for the next. Raft
 //! silently drops a request if there is no leader, or if the leader has committed nothing in its term, and messages can
-//! be lost. So an unanswered round is retried with a new context.
+//! be lost. So an unanswered round is retried with a new *context*, the id that matches raft's response to the request.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,4 @@
-//! Log positions, snapshot marks and the bootstrap snapshot.
+//! Log positions, the metadata of snapshots in progress, and the snapshot that a new group starts from.
 
 use raft::eraftpb::{ConfState, Snapshot};
 

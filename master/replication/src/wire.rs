@@ -37,7 +37,8 @@ pub fn decode(bytes: &[u8]) -> Result<Message, MessageError> {
 /// The field numbers of a message's nested messages.
 struct Nested(&'static [(u64, Nested)]);
 
-/// `Message`: its entries, and its snapshot with metadata and configuration.
+/// The nested fields of a raft `Message`: entries (7), and the snapshot (9) with its metadata (2) and configuration
+/// (1).
 const MESSAGE: &Nested = &Nested(&[(7, Nested(&[])), (9, Nested(&[(2, Nested(&[(1, Nested(&[]))]))]))]);
 
 /// Rejects protobuf groups, which raft never uses. rust-protobuf 2 skips them recursively, so nested groups would

@@ -1,4 +1,5 @@
-//! The core's timers, multiplexed onto the driver's single timer.
+//! The state machine's timers. The *driver*, the I/O loop around the state machine, has a single real timer, which is
+//! set to the earliest of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +14,7 @@ pub(crate) enum Timer {
     Ping(AgentSlot),
     /// The timeout of a disconnected agent.
     AgentTimeout(AgentSlot),
-    /// The retry of a dropped drain proposal.
+    /// The retry of a registry change for an agent's drain, after its proposal was dropped.
     Drain(AgentSlot),
     /// The next heartbeat to a connected framework.
     Heartbeat(FrameworkSlot),
@@ -21,7 +22,7 @@ pub(crate) enum Timer {
     FrameworkTimeout(FrameworkSlot),
     /// The next offer deadline or hoarding check.
     Offers,
-    /// The end of a framework's hoarding penalty.
+    /// The end of a framework's penalty for holding offers without responding to them.
     HoardingPenalty(FrameworkSlot),
     /// The deadline of a waiting gang.
     Gang(GangNumber),
@@ -42,8 +43,8 @@ pub(crate) enum Timer {
 }
 
 impl Timer {
-    /// Selects the lookup table. The global timers, which every step reads, are kept apart from the thousands of
-    /// per-object ones.
+    /// Returns the index into `Timers::set`. The few global timers are read in every step, so they are stored apart
+    /// from the thousands of per-agent and per-framework timers.
     fn table(self) -> usize {
         usize::from(matches!(
             self,

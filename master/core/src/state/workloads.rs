@@ -1,5 +1,5 @@
-//! The workloads that a scheduler has published (`Subject` in the API). They are kept in memory only, and shared with
-//! readers.
+//! The workloads, such as services and jobs, that a scheduler has published to the master (`Subject` in the API). They
+//! are kept in memory only, and are shared with read-only snapshots.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -13,7 +13,8 @@ use crate::state::time::Timestamp;
 /// A workload expires unless it is republished within this time.
 pub(crate) const WORKLOAD_TTL: Duration = Duration::from_secs(3600);
 
-/// The report of a removal may arrive after the removal, so the roles of this many removed workloads are kept.
+/// The number of removed workloads whose roles are kept. The event that reports a removal may arrive afterwards, and
+/// needs the role.
 const REMOVED_MAX: usize = 128;
 
 /// A framework's published workloads, by kind and name.
@@ -32,7 +33,7 @@ pub(crate) struct Published {
     bytes: usize,
 }
 
-/// The key is unambiguous, because kinds contain no spaces.
+/// Builds the map key of a workload. It is unambiguous, because kinds contain no spaces.
 fn key(kind: &str, name: &str) -> String {
     format!("{kind} {name}")
 }
@@ -71,8 +72,8 @@ impl Workloads {
         Some(published)
     }
 
-    /// Returns the role of the workload that a report names. Only a removal report can refer to a removed workload. Any
-    /// other refers to a new one of that name, whose role may differ.
+    /// Returns the role of the workload that a reported event names. Removed workloads are searched only if the event
+    /// is a removal. Any other event refers to a new workload of the same name, whose role may differ.
     pub(crate) fn role_of(&self, name: &str, is_removal: bool) -> Option<&str> {
         if let Some(published) = self.iter().find(|published| published.workload.name == name) {
             return published.workload.role.as_deref();

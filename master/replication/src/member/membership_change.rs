@@ -1,5 +1,6 @@
-//! Carries out membership changes. The leader proposes a change, and it is applied when committed. A joint
-//! configuration is ended by whichever member leads by then.
+//! Carries out membership changes. The leader proposes a change, and it is applied when committed. Replacing a voter
+//! passes through a *joint configuration*, in which both the old and the new voters must form a majority. Whichever
+//! member is the leader at that point ends the joint configuration.
 
 use std::cmp::Reverse;
 
@@ -102,8 +103,9 @@ impl Member {
         Ok(())
     }
 
-    /// Ends a joint configuration, whichever leader started it. An outgoing leader transfers leadership first.
-    /// Otherwise, if it stopped before the others learned of the commit, they would still need its vote.
+    /// Ends a joint configuration, even one that an earlier leader started. A leader that is being replaced transfers
+    /// leadership instead. If it ended the configuration and stopped before the others learned of the commit, they
+    /// would still need its vote.
     pub(crate) fn leave_joint(&mut self) {
         let raft = &self.node.raft;
         if !self.node.store().is_joint() || raft.has_pending_conf() || raft.lead_transferee.is_some() {

@@ -57,10 +57,11 @@ pub struct Start {
     pub snapshot: Snapshot,
     /// All entries after the snapshot, optionally preceded by retained earlier ones.
     pub entries: Vec<Entry>,
-    /// An index that is known from outside the log to be committed, or 0.
+    /// An index that is known to be committed from a source other than the raft log, or 0.
     pub committed: u64,
 }
 
+/// One member of the raft group. See the crate documentation for its use.
 pub struct Member {
     pub(crate) node: RawNode<MemoryStorage>,
     pub(crate) settings: Settings,
@@ -86,7 +87,7 @@ pub struct Member {
     pub(crate) snapshot_retry_ticks: usize,
     /// The followers that wait for a newer snapshot.
     pub(crate) snapshot_waiters: Vec<u64>,
-    /// An index that this member acknowledged, according to the leader, but that its log lacks.
+    /// Set if the leader says that this member acknowledged an index that its log lacks. The next `drive` then fails.
     pub(crate) lost_index: Option<u64>,
 }
 

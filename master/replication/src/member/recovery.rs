@@ -58,8 +58,9 @@ fn check_snapshot(snapshot: &Snapshot, entries: &[Entry], id: u64) -> Result<(),
     Ok(())
 }
 
-/// Returns the entries and the position before them. Entries that the snapshot covers are kept as a tail for followers,
-/// if they reach up to it.
+/// Checks that the entries are consecutive and continue the snapshot. Returns the position before the first entry, and
+/// the entries. Entries that the snapshot already covers are kept for lagging followers, unless they end before the
+/// snapshot.
 fn check_entries(snapshot: Position, mut entries: Vec<Entry>) -> Result<(Position, Vec<Entry>), Error> {
     let is_consecutive = |pair: &[Entry]| pair[1].index == pair[0].index + 1 && pair[1].term >= pair[0].term;
     if !entries.windows(2).all(is_consecutive) {

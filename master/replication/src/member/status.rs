@@ -17,6 +17,7 @@ pub enum Role {
     Removed,
 }
 
+/// A point-in-time report of a member's raft state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Status {
     pub id: u64,
