@@ -5,8 +5,8 @@
 //! renews it once a second. A standby takes over when:
 //!
 //! - the key does not exist, as after a graceful shutdown,
-//! - the active scheduler's control port refuses connections, or its address is now the standby's own. Either proves
-//!   that the active process is dead. Or:
+//! - the active scheduler's control port refuses connections, or its address is now the standby's own, which proves
+//!   that the active process is dead, or
 //! - the lease has not been renewed for [`LEASE`], measured on the standby's clock. Clocks are never compared.
 //!
 //! A scheduler that was only slow, and has lost its lease, does no harm. It checks the lease after every write to the
