@@ -9,7 +9,7 @@
 
 use std::time::{Duration, Instant};
 
-use proffer_examples::load::{Config, Limit, Load, Target};
+use proffer_examples::load::{Config, Limit, Load, RequestKind};
 use proffer_tests::Cluster;
 use proffer_tests::bench;
 use proffer_tests::proxies::{Outcome, ProxiedCluster, Proxy, web};
@@ -39,7 +39,12 @@ async fn main() -> anyhow::Result<()> {
             concurrency: 16,
             limit: Limit::Answered(requests),
             rate: Some(f64::from(rate)),
-            mix: vec![Target::HOME, Target::ITEM, Target::ITEM, Target::SLOW],
+            mix: vec![
+                RequestKind::HOME,
+                RequestKind::ITEM,
+                RequestKind::ITEM,
+                RequestKind::SLOW,
+            ],
             ..Config::requests(requests, "bench")
         },
         endpoints,

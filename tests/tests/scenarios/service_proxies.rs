@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::ensure;
-use proffer_examples::load::{Config, Limit, Load, Target};
+use proffer_examples::load::{Config, Limit, Load, RequestKind};
 use proffer_tests::cluster::free_port;
 use proffer_tests::credential::environment;
 use proffer_tests::http::request;
@@ -65,7 +65,7 @@ async fn no_request_is_lost_by_an_update_or_a_killed_scheduler_behind_a_proxy() 
             concurrency: 4,
             limit: Limit::Elapsed(Duration::from_secs(600)),
             rate: Some(400.0),
-            mix: vec![Target::HOME, Target::ITEM, Target::SLOW],
+            mix: vec![RequestKind::HOME, RequestKind::ITEM, RequestKind::SLOW],
             ..Config::requests(0, format!("{proxy:?}"))
         };
         loads.push((proxy, Load::start(config, endpoints)));
