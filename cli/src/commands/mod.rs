@@ -61,7 +61,7 @@ pub(crate) struct ClusterArgs {
     pub(crate) master: Masters,
     /// Seconds to wait for a leading master.
     pub(crate) timeout: u64,
-    /// The name of the context (a cluster and token that `proffer login` has stored) whose token is used.
+    /// The name of the context whose token is used.
     context: Option<String>,
     /// True if a flag or an environment variable selected the cluster.
     is_explicit: bool,

@@ -1,7 +1,4 @@
-//! `proffer revocable`: lists revocable resources in use and pending preemptions.
-//!
-//! Revocable resources are idle resources of one role that another role uses until they are needed. The API calls such
-//! a use a `Loan`, and a pending preemption a `recall`.
+//! `proffer revocable`: lists revocable resources in use and pending preemptions. The API calls them `Loan` and `recall`.
 
 use proffer_proto::v1::master::response::get_loans::{Agent, Loan, Wanted};
 use serde::Serialize;

@@ -40,7 +40,7 @@ struct ReasonRow {
     /// The largest free resources on any one of the agents to which the reason applies.
     largest: ResourcesField,
     largest_agent_id: Option<String>,
-    /// Seconds until the first of the offer filters expires. A filter is the result of a declined offer.
+    /// Seconds until the first of the offer filters expires.
     seconds: Option<f64>,
     /// The reason as a sentence.
     detail: String,

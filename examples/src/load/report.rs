@@ -1,5 +1,4 @@
-//! The results of a load (one run of the load generator), and their comparison with the servers' access logs. A request
-//! is *answered* if its whole response arrived, and *ambiguous* if the connection failed after it was sent.
+//! The results of a load (one run of the load generator), and their comparison with the servers' access logs.
 
 use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;

@@ -1,5 +1,4 @@
-//! `proffer access add`: creates a principal (an authenticated user or program) and prints its token. A `Right` is a
-//! permission, and a `Grant` gives one permission for a list of roles.
+//! `proffer access add`: creates a principal and prints its token.
 
 use std::time::Duration;
 

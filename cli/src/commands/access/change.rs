@@ -1,5 +1,4 @@
-//! `proffer access grant` and `proffer access revoke`: change the permissions of a principal. A `Right` is a
-//! permission, and a `Grant` gives one permission for a list of roles.
+//! `proffer access grant` and `proffer access revoke`: change the permissions of a principal.
 
 use proffer_proto::access::{Grant, Grants, Right};
 
