@@ -15,7 +15,7 @@ pub const SEALED: &[u8] = b"sealed\x01";
 pub const BYTES_MAX: usize = 64 << 10;
 
 /// Returns the `ROLE` part of a secret's name, `ROLE/NAME`. Tasks of that role and of its descendants may use the
-/// secret. The special value `environment` allows every role.
+/// secret. The role `all` allows every role.
 pub fn role_of(name: &str) -> Option<&str> {
     let (role, name) = name.rsplit_once('/')?;
     (!role.is_empty() && !name.is_empty()).then_some(role)
