@@ -10,8 +10,7 @@
 //! after the backup, so all counters jump ahead: the term, which is part of new ids; the log index, which versions
 //! framework state; and the versions of agent layouts.
 //!
-//! The registry is the cluster state that the masters replicate with raft. An agent's layout is the list of its
-//! reservations and volumes.
+//! An agent's layout is the list of its reservations and volumes.
 
 use std::io;
 use std::path::{Path, PathBuf};

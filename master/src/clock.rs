@@ -1,7 +1,6 @@
 //! The driver's clock: wall-clock time with small adjustments smoothed out.
 //!
-//! The driver is the thread that runs the master's state machine (the core) and its raft member. Its timeouts must not
-//! jump when NTP adjusts the system clock slightly.
+//! Its timeouts must not jump when NTP adjusts the system clock slightly.
 
 use std::time::{Duration, Instant};
 

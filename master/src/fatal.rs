@@ -3,8 +3,7 @@
 //! After such a panic, the state in memory is untrustworthy but the disk is intact. The process aborts before it sends
 //! or writes anything else, and recovers from the log at the next start.
 //!
-//! The core is the master's state machine. The threads that run it, or that write its state to disk, each hold an
-//! `OnPanic` guard.
+//! The threads that run it, or that write its state to disk, each hold an `OnPanic` guard.
 
 /// A guard that runs its closure during unwinding, before earlier locals of its scope are dropped.
 pub(crate) struct OnPanic<F: FnMut()>(pub(crate) F);

@@ -1,8 +1,7 @@
 //! The master's failpoints; see `proffer_faults`.
 //!
-//! A failpoint is a named point at which a test can crash the process or inject an error. In the names, "keeper" is the
-//! thread that writes the registry cache, "begin" is the bootstrap of a new group, and "forgotten" means that a
-//! member's record is removed from the registry.
+//! In the names, "keeper" is the thread that writes the registry cache, "begin" is the bootstrap of a new group, and
+//! "forgotten" means that a member's record is removed from the registry.
 
 proffer_faults::failpoints! {
     /// Before a log frame is written.

@@ -4,8 +4,7 @@
 //! batched into one message when the driver flushes. A call holds a permit from when it is read until the connection
 //! takes its reply. This backpressure stops reading from a client that does not read its replies.
 //!
-//! A batched call stream is a gRPC stream on which a client sends many numbered calls in each message. The driver is
-//! the thread that runs the master's state machine (the core) and its raft member.
+//! A batched call stream is a gRPC stream on which a client sends many numbered calls in each message.
 
 use std::collections::VecDeque;
 use std::pin::Pin;

@@ -1,8 +1,7 @@
 //! Encryption of task secrets with the cluster key: encrypted when stored, and decrypted for the agent that launches a
 //! task.
 //!
-//! An `Authority` is the cluster key together with the certificate authority that is derived from it. "Sealed" means
-//! encrypted. The core is the master's state machine; it never sees the plaintext of a secret.
+//! "Sealed" means encrypted. The core is the master's state machine; it never sees the plaintext of a secret.
 
 use std::sync::Arc;
 

@@ -3,10 +3,6 @@
 //! The listener serves from the start. A master that has a cluster, or creates one alone, already has its driver by
 //! then. A master that waits for peers serves only the bootstrap calls ([`crate::formation`]) until its group is
 //! formed.
-//!
-//! The driver is the thread that runs the master's state machine (the core) and its raft member. An `Authority` is the
-//! cluster key together with the certificate authority that is derived from it. A `Dial` opens connections to other
-//! masters.
 
 use std::io::IsTerminal as _;
 use std::net::SocketAddr;

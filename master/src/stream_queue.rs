@@ -1,8 +1,8 @@
 //! A bounded queue from the driver to one stream. The driver never blocks: a reader that lets the queue fill up is
 //! disconnected, and its messages are freed immediately, even if its connection is never read again.
 //!
-//! The driver is the thread that runs the master's state machine (the core) and its raft member. The stream is the
-//! connection of one agent, scheduler or operator, and its reader is the task that writes to that connection.
+//! The stream is the connection of one agent, scheduler or operator, and its reader is the task that writes to that
+//! connection.
 
 use std::collections::VecDeque;
 use std::pin::Pin;

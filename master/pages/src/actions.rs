@@ -1,7 +1,4 @@
 //! The actions of the web UI. Each has a confirmation page, an operator call and an equivalent CLI command.
-//!
-//! The `Model` is the snapshot of the cluster from which the pages are rendered. A workload is a service or a streaming
-//! job whose status its scheduler publishes to the master.
 
 mod drain_capacity;
 mod dry_run;

@@ -1,6 +1,4 @@
 //! The UI components that pages are built from. Templates render them.
-//!
-//! The fields hold text that is already formatted for display.
 
 use crate::agent_map::Map;
 use crate::chart::Chart;

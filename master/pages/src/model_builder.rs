@@ -1,8 +1,7 @@
 //! Builds a [`Model`] from the operator API's responses, for both the web UI and `proffer status`.
 //!
 //! A few facts, such as since when an agent has been unresponsive, are in no other response, so they are read from
-//! metrics. A workload is a service or a streaming job whose status its scheduler publishes to the master. The API
-//! calls it a subject.
+//! metrics. The API calls a workload a subject.
 
 use std::collections::{BTreeMap, HashMap};
 

@@ -1,6 +1,4 @@
 //! Page dispatch and shared helpers. Each page has a heading, followed by sections.
-//!
-//! The `Model` is the snapshot of the cluster from which the pages are rendered.
 
 mod agents;
 mod confirm;

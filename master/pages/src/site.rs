@@ -1,6 +1,4 @@
 //! Page rendering: turns a URL and a cluster model into HTML.
-//!
-//! The `Model` is the snapshot of the cluster from which the pages are rendered.
 
 use askama::Template;
 

@@ -1,7 +1,5 @@
 //! The local administrator token: a file in the work directory that grants full access to anyone who can read it. It is
 //! renewed daily. It is derived from the cluster key, so every master accepts it.
-//!
-//! An `Authority` is the cluster key together with the certificate authority that is derived from it.
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -1,7 +1,6 @@
 //! Token authentication: resolves a token to a principal, a task or the local administrator.
 //!
-//! A principal is a named identity with permissions. `Access` holds the cluster's principals and their token hashes. An
-//! `Authority` is the cluster key together with the certificate authority that is derived from it.
+//! `Access` holds the cluster's principals and their token hashes.
 
 use std::time::SystemTime;
 

@@ -1,7 +1,7 @@
 //! Join requests: validates a join token and issues an agent certificate or the cluster key.
 //!
 //! A join token lets a new machine enter the cluster. A limited-use token is "spent" by a registry change that counts
-//! one use. An `Authority` is the cluster key together with the certificate authority that is derived from it.
+//! one use.
 
 use std::time::SystemTime;
 

@@ -7,7 +7,7 @@
 //! | `cluster.key.old` | the previous key, for secrets that are not re-encrypted yet |
 //!
 //! A new key is first staged, which means that it is stored but not used, then committed, and finally installed as
-//! `cluster.key`. An `Authority` is the cluster key together with the certificate authority that is derived from it.
+//! `cluster.key`.
 
 use std::ffi::OsString;
 use std::fs;

@@ -7,9 +7,6 @@
 //! Nothing takes effect before step 3. After it, each master switches as soon as it reaches one that has the new key.
 //! Old certificates and tokens then become invalid, because the old key may be compromised. A pin is the fingerprint by
 //! which clients recognize a key.
-//!
-//! An `Authority` is the cluster key together with the certificate authority that is derived from it. A `Dial` opens
-//! connections to other masters.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;

@@ -4,8 +4,7 @@
 //! together need copies beforehand. A work directory from an older release has no key, and its master runs without TLS
 //! until an operator adds one.
 //!
-//! An `Authority` is the cluster key together with the certificate authority that is derived from it. A pin is the
-//! fingerprint by which clients recognize a cluster key.
+//! A pin is the fingerprint by which clients recognize a cluster key.
 
 use std::fs;
 use std::io;

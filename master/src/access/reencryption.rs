@@ -3,8 +3,7 @@
 //! The previous key stays in `cluster.key.old` until an operator removes it.
 //!
 //! Secrets are values in a reserved namespace of the masters' key-value store, encrypted ("sealed") with a key that is
-//! derived from the cluster key. An `Authority` is the cluster key together with the certificate authority that is
-//! derived from it.
+//! derived from the cluster key.
 
 use std::sync::Arc;
 use std::time::Duration;

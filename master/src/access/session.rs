@@ -3,8 +3,7 @@
 //! A cookie contains no secret that is usable elsewhere. The session ends when the token used to log in expires or is
 //! revoked.
 //!
-//! An `Authority` is the cluster key together with the certificate authority that is derived from it. An `Owner` is the
-//! authenticated caller with the expiry of its credential.
+//! An `Owner` is the authenticated caller with the expiry of its credential.
 
 use std::time::{Duration, SystemTime};
 

@@ -1,7 +1,6 @@
 //! Task tokens. They are stateless: the id encodes the scope, and any master can derive the secret from it.
 //!
 //! A task token lets a task access the framework state store. Its scope is a framework, a namespace and a list of keys.
-//! An `Authority` is the cluster key together with the certificate authority that is derived from it.
 
 use std::sync::Arc;
 

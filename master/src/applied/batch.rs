@@ -1,7 +1,6 @@
 //! A write batch for the registry cache: turns committed changes into the last write of each key. It follows the same
 //! rules as the core's registry.
 //!
-//! The registry is the cluster state that the masters replicate with raft. The core is the master's state machine.
 //! Reads within a batch see its pending writes first, and then the sled database.
 
 use std::collections::{BTreeMap, BTreeSet};

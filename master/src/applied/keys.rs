@@ -1,6 +1,4 @@
 //! The keys of the registry cache's records: a letter for the kind, then the id.
-//!
-//! The table in the parent module lists the letters.
 
 use proffer_proto::v1;
 

@@ -23,7 +23,7 @@
 //! sled panics on some corruption, and those panics are caught. In case opening aborts the process, a marker file
 //! exists while sled opens; if the next start finds it, the cache is discarded.
 //!
-//! The registry is the cluster state that the masters replicate with raft. A level is a version of its format.
+//! A level is a version of the registry's format.
 
 mod batch;
 mod keys;

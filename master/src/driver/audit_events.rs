@@ -3,9 +3,8 @@
 //! Requests are recorded on their way to the driver, so handlers need no audit code. An event names the changed object.
 //! It never contains a request body, a secret or the value of a query parameter.
 //!
-//! The driver is the thread that runs the master's state machine (the core) and its raft member. Each request handler
-//! runs with a task-local [`Recorder`], from which the audit log takes the event when the handler returns. An `Ask` is
-//! an HTTP request that the master proxies to a framework's scheduler.
+//! Each request handler runs with a task-local [`Recorder`], from which the audit log takes the event when the handler
+//! returns. An `Ask` is an HTTP request that the master proxies to a framework's scheduler.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,8 +1,7 @@
 //! Backpressure on scheduler event streams. A scheduler that falls behind gets no offers until it has drained its
 //! queue.
 //!
-//! The driver is the thread that runs the master's state machine (the core) and its raft member. The transport reports
-//! a drained queue from its own threads, through `DrainedStreams`.
+//! The transport reports a drained queue from its own threads, through `DrainedStreams`.
 
 use std::sync::Arc;
 

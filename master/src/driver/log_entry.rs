@@ -1,7 +1,7 @@
 //! The encoding of raft log entries: a type byte, then a registry change.
 //!
-//! The registry is the cluster state that the masters replicate with raft. A master stops with an error at an entry
-//! that it does not understand, because skipping the entry would make its state diverge.
+//! A master stops with an error at an entry that it does not understand, because skipping the entry would make its
+//! state diverge.
 
 use bytes::Bytes;
 use proffer_proto::registry::{Change, Registry};

@@ -1,7 +1,6 @@
 //! Collection of the master's metrics and, on the leader, the cluster's.
 //!
-//! The driver is the thread that runs the master's state machine (the core) and its raft member. It only collects cheap
-//! inputs (`PendingMetrics`); the caller counts agents and tasks on another thread.
+//! It only collects cheap inputs (`PendingMetrics`); the caller counts agents and tasks on another thread.
 
 use proffer_master_core::metrics::{ClusterMetrics as Cluster, PendingMetrics};
 use proffer_proto::masters::MastersList;

@@ -1,8 +1,7 @@
 //! Handling of the raft member's outputs: commits, leadership changes and snapshots.
 //!
-//! The driver is the thread that runs the master's state machine (the core) and its raft member. In this file
-//! `self.master` is the core and `self.member` the raft member. A proposal number tells whether the core or the driver
-//! itself proposed a change.
+//! In this file `self.master` is the core and `self.member` the raft member. A proposal number tells whether the core
+//! or the driver itself proposed a change.
 
 use std::sync::Arc;
 

@@ -2,9 +2,6 @@
 //!
 //! Heartbeats depend on ticks, so the driver ticks between steps even under load. Missed ticks are skipped: a local
 //! pause must not look like a silent leader.
-//!
-//! The driver is the thread that runs the master's state machine (the core) and its raft member. Raft measures its
-//! heartbeat and election timeouts in ticks.
 
 use std::time::Duration;
 

@@ -5,8 +5,7 @@
 //! replayed from the log. A cache that fails is rebuilt from the whole registry at once. A cache that falls behind is
 //! discarded, and rebuilt after a delay. If rebuilds keep failing, the cache is rebuilt at the next start.
 //!
-//! The registry is the cluster state that the masters replicate with raft. The cache is a copy of it in a sled
-//! database, which spares the next start from replaying the log.
+//! The cache is a copy of the registry in a sled database, which spares the next start from replaying the log.
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -1,7 +1,4 @@
 //! Registry snapshots. The driver takes a cheap copy-on-write image, and a background thread encodes it.
-//!
-//! The registry is the cluster state that the masters replicate with raft. A snapshot lets raft drop the log entries
-//! that it covers. The driver is the thread that runs the master's state machine (the core) and its raft member.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, TryRecvError, channel};

@@ -1,7 +1,4 @@
 //! Driver startup: restores the registry from the work directory and spawns the thread.
-//!
-//! The driver is the thread that runs the master's state machine (the core) and its raft member. The registry is the
-//! cluster state that the masters replicate with raft.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::{Arc, mpsc as blocking};

@@ -1,8 +1,7 @@
 //! Fetching the cluster key with a single-use join token.
 //!
-//! A master that joins an existing group needs the group's key before it can use TLS. An `Authority` is the cluster key
-//! together with the certificate authority that is derived from it. A pin is the fingerprint by which clients recognize
-//! a cluster key. A `Dial` opens connections to other masters.
+//! A master that joins an existing group needs the group's key before it can use TLS. A pin is the fingerprint by which
+//! clients recognize a cluster key.
 
 use std::time::Duration;
 

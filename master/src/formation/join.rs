@@ -1,8 +1,7 @@
 //! Joining an existing group: the master finds the leader and becomes a learner.
 //!
-//! A learner receives the raft log but does not vote. An introduction is the message in which a master reports its
-//! member id, address, version and cluster to another master. While the master waits, it publishes the latest problem
-//! for its health endpoint.
+//! An introduction is the message in which a master reports its member id, address, version and cluster to another
+//! master. While the master waits, it publishes the latest problem for its health endpoint.
 
 use std::time::Duration;
 

@@ -6,7 +6,7 @@
 //! removed as soon as a snapshot covers their entries. The header and the first frame share one sector, so they are
 //! written atomically.
 //!
-//! A frame is the checksummed unit of one write. The hard state is raft's term, vote and commit index.
+//! A frame is the checksummed unit of one write.
 
 use proffer_replication::eraftpb::HardState;
 

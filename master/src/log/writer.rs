@@ -4,8 +4,7 @@
 //! next. Local snapshots are saved on their own threads while the log continues, and are referenced by the log only
 //! afterwards.
 //!
-//! The driver is the thread that runs the master's state machine (the core) and its raft member. Each write has a
-//! number, and the driver learns of durability by polling the number of the last synced write.
+//! Each write has a number, and the driver learns of durability by polling the number of the last synced write.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

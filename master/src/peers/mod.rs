@@ -3,8 +3,6 @@
 //! The driver owns one [`Peers`] and never blocks on it. A message is queued or dropped, as raft allows, and each loss
 //! is reported once ([`Event::Unreachable`]). Incoming messages reach the driver as [`Event`]s on a bounded queue. Each
 //! master opens a one-way stream to each peer. Snapshots use separate connections.
-//!
-//! The driver is the thread that runs the master's state machine (the core) and its raft member.
 
 mod addresses;
 mod dial;

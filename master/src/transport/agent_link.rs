@@ -3,8 +3,6 @@
 //! Messages in each direction are forwarded in order. HTTP/2 flow control confines backpressure to the affected agent.
 //! An agent that floods the master is throttled, because only a limited number of its messages can be queued for the
 //! driver.
-//!
-//! The driver is the thread that runs the master's state machine (the core) and its raft member.
 
 use std::sync::Arc;
 

@@ -1,8 +1,7 @@
 //! Authorization of the master's requests to agents, which fetch task files and usage for the web UI. They carry scoped
 //! tokens like any other client's.
 //!
-//! A scoped token is a short-lived token that authorizes one caller on one agent; the protocol calls it a pass. An
-//! `Authority` is the cluster key together with the certificate authority that is derived from it.
+//! A scoped token is a short-lived token that authorizes one caller on one agent; the protocol calls it a pass.
 
 use std::sync::Arc;
 

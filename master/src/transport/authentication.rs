@@ -3,8 +3,8 @@
 //!
 //! Authorization happens where the call is handled: in the core, or through [`permit`] for calls that do not reach it.
 //!
-//! The core is the master's state machine. A machine is a master or an agent that presents a client certificate. A
-//! closed cluster is one that requires authentication. A `Refusal` is an HTTP error status with a message.
+//! A machine is a master or an agent that presents a client certificate. A closed cluster is one that requires
+//! authentication.
 
 use std::sync::Arc;
 use std::time::SystemTime;

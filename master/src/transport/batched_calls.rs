@@ -1,8 +1,7 @@
 //! The request loop that all batched call streams share.
 //!
 //! A batched call stream is a gRPC stream on which a client sends many numbered calls in each message. A `Ticket` is
-//! the reply handle of one call. The driver is the thread that runs the master's state machine (the core) and its raft
-//! member.
+//! the reply handle of one call.
 
 use proffer_proto::metadata::LEADER;
 use proffer_proto::state::Refusal;

@@ -1,6 +1,4 @@
 //! The error responses that all routes share, as JSON or gRPC statuses.
-//!
-//! A `Refusal` is an HTTP error status with a message.
 
 use axum::Extension;
 use axum::http::{HeaderMap, Method, StatusCode, Uri};

@@ -1,8 +1,7 @@
 //! The gRPC `Joining` service, through which machines join with a token.
 //!
 //! A joining agent gets a certificate, and a joining master gets the cluster key. "Spending" a limited-use token
-//! commits a registry change that counts one use. An `Authority` is the cluster key together with the certificate
-//! authority that is derived from it.
+//! commits a registry change that counts one use.
 
 use std::sync::Arc;
 use std::time::SystemTime;

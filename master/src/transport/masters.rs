@@ -1,6 +1,4 @@
 //! The gRPC `Masters` service: listing and changing the group of masters.
-//!
-//! The driver, the thread that runs raft, performs each change.
 
 use proffer_proto::api::masters_server::Masters;
 use proffer_proto::masters::{AddMaster, GroupChanged, ListMasters, MastersList, RemoveMaster, TransferLeadership};

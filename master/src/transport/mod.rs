@@ -1,8 +1,7 @@
 //! The master's network interface: gRPC services, HTTP APIs and the web UI on one port. Handlers only decode, enqueue
 //! and encode; decisions are made in the core.
 //!
-//! The core is the master's state machine, which the driver thread runs; a `Handle` sends requests to it. An
-//! `Authority` is the cluster key together with the certificate authority that is derived from it.
+//! The core is the master's state machine, which the driver thread runs; a `Handle` sends requests to it.
 
 mod access;
 mod agent_link;

@@ -1,7 +1,6 @@
 //! The scheduler API over gRPC.
 //!
-//! The handlers pass each call to the driver, the thread that runs the master's state machine. `SubmitMany` is a stream
-//! of batches of numbered calls.
+//! `SubmitMany` is a stream of batches of numbered calls.
 
 use std::pin::Pin;
 

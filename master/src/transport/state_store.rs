@@ -1,6 +1,5 @@
 //! The gRPC `State` service: the replicated key-value store for frameworks.
 //!
-//! The handlers encrypt secrets, and pass each call to the driver, the thread that runs the master's state machine.
 //! `SubmitMany` is a stream of batches of numbered calls.
 
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 //! The output is byte for byte the same as encoding the whole message at once.
 //!
 //! Each response is described as a tree of `Part`s, with the field numbers and names of `master.proto`, so that its
-//! lists can be encoded chunk by chunk. A `View` is an immutable snapshot of the cluster's state.
+//! lists can be encoded chunk by chunk.
 
 use std::sync::Arc;
 

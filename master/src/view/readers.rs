@@ -1,7 +1,4 @@
 //! Request coalescing: concurrent identical reads share one response.
-//!
-//! A `View` is an immutable snapshot of the cluster's state. A visibility filter selects the objects that a caller may
-//! list. The reader pool is a pair of low-priority threads that encode large responses.
 
 use std::pin::pin;
 use std::sync::{Arc, Weak};

@@ -1,7 +1,4 @@
 //! Streaming of a response body that concurrent readers share.
-//!
-//! The readers are HTTP or gRPC clients. The reader pool is a pair of low-priority threads that encode large responses.
-//! A `View` is an immutable snapshot of the cluster's state.
 
 use std::collections::VecDeque;
 use std::pin::Pin;

@@ -1,8 +1,7 @@
 //! The initial registry of a new group.
 //!
-//! The registry is the cluster state that the masters replicate with raft. A level is a version of the registry's
-//! format; a group uses the highest level that all of its masters support. `Access::closed` is true if the cluster
-//! requires authentication.
+//! A level is a version of the registry's format; a group uses the highest level that all of its masters support.
+//! `Access::closed` is true if the cluster requires authentication.
 
 use proffer_proto::access::Access;
 use proffer_proto::registry::{Member, Registry};

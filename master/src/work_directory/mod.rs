@@ -15,8 +15,7 @@
 //! The identity is written twice: with the member id before that is announced, and with the cluster id once the log and
 //! the first snapshot are durable. After a crash between the two, the log and the snapshot are recreated.
 //!
-//! The registry is the cluster state that the masters replicate with raft. A pin is the fingerprint by which clients
-//! recognize a cluster key.
+//! A pin is the fingerprint by which clients recognize a cluster key.
 
 mod first_registry;
 mod identity;

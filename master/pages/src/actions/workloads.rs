@@ -1,7 +1,6 @@
 //! Actions on services and streaming jobs, which the master proxies to their schedulers.
 //!
-//! A workload is a service or a streaming job whose status its scheduler publishes to the master. An `Ask` call is such
-//! a proxied HTTP request.
+//! An `Ask` call is such a proxied HTTP request.
 
 use proffer_proto::v1::master::Call;
 use proffer_proto::v1::master::call::{self, Type};

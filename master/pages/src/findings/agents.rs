@@ -1,7 +1,6 @@
 //! Findings about agents: unresponsive, not reregistered, full disk, broken network, or slow drain.
 //!
-//! A finding is a health problem that the web UI and `proffer status` report. Each `*_GRACE` constant is how long a
-//! condition may last, in milliseconds, before it is reported.
+//! Each `*_GRACE` constant is how long a condition may last, in milliseconds, before it is reported.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,7 @@
 //! Findings about frameworks: disconnected, or throttled for holding offers.
 //!
-//! A finding is a health problem that the web UI and `proffer status` report. A throttled framework is offered only
-//! resources that no other framework wants. Each `*_GRACE` constant is how long a condition may last, in milliseconds,
-//! before it is reported.
+//! A throttled framework is offered only resources that no other framework wants. Each `*_GRACE` constant is how long a
+//! condition may last, in milliseconds, before it is reported.
 
 use super::{Finding, IgnoreFilter, has_lasted};
 use crate::links;

@@ -1,7 +1,6 @@
 //! Findings about the masters: no leader, unreachable members, and low state space.
 //!
-//! A finding is a health problem that the web UI and `proffer status` report. State space is the capacity of the
-//! key-value store that the masters offer to frameworks.
+//! State space is the capacity of the key-value store that the masters offer to frameworks.
 
 use super::{Finding, IgnoreFilter, has_lasted};
 use crate::model::{Master, Millis, Model};

@@ -1,7 +1,4 @@
 //! Findings about roles: below their guarantee, or waiting for resources.
-//!
-//! A finding is a health problem that the web UI and `proffer status` report. A role is a share of the cluster; its
-//! quota may guarantee it a minimum of resources and limit its maximum.
 
 use super::{Finding, IgnoreFilter, has_lasted};
 use crate::links;

@@ -1,7 +1,6 @@
 //! Findings that schedulers report about their services and jobs.
 //!
-//! A finding is a health problem that the web UI and `proffer status` report. A workload is a service or a streaming
-//! job whose status its scheduler publishes to the master. The scheduler names the kind of finding in that status.
+//! A scheduler names the kind of finding in the status that it publishes for a workload.
 
 use super::{Finding, IgnoreFilter, Severity, has_lasted};
 use crate::links;

@@ -1,6 +1,4 @@
 //! The status history of a task.
-//!
-//! The history dereferences to a slice of statuses.
 
 use std::ops::Deref;
 

@@ -1,6 +1,4 @@
 //! The agent list and the page of one agent.
-//!
-//! A `View` holds the inputs of a page: the cluster model, the query string and the viewer's permissions.
 
 use super::{
     PageContent, PageResult, View, contains_ignoring_case, filter_chips, find, not_found, removable_filter, tasks,

@@ -1,6 +1,4 @@
 //! The confirmation page of an action: its consequences, how to undo it, and the equivalent command.
-//!
-//! A `View` holds the inputs of a page: the cluster model, the query string and the viewer's permissions.
 
 use super::{PageContent, View, forbidden, not_found};
 use crate::actions::Action;

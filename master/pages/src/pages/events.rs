@@ -1,6 +1,4 @@
 //! The page of recent cluster events, newest first.
-//!
-//! A `View` holds the inputs of a page: the cluster model, the query string and the viewer's permissions.
 
 use super::{PageContent, View};
 use crate::components::{Body, FeedEntry, Heading, Link, Section};

@@ -1,7 +1,4 @@
 //! The sandbox browser: a task's directories and files.
-//!
-//! A sandbox is a task's working directory on its agent. A `View` holds the inputs of a page: the cluster model, the
-//! query string and the viewer's permissions.
 
 use proffer_proto::v1::FileInfo;
 

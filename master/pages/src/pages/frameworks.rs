@@ -1,6 +1,4 @@
 //! The framework list and the page of one framework.
-//!
-//! A `View` holds the inputs of a page: the cluster model, the query string and the viewer's permissions.
 
 use proffer_proto::v1::master::response::Explain;
 

@@ -1,8 +1,7 @@
 //! The maintenance page: scheduled machines, and the responses of frameworks.
 //!
 //! An inverse offer asks a framework to vacate a machine before its maintenance window; the page shows which frameworks
-//! accepted or declined. A `View` holds the inputs of a page: the cluster model, the query string and the viewer's
-//! permissions.
+//! accepted or declined.
 
 use super::{PageContent, View, with_empty_text};
 use crate::components::{Cell, Heading};

@@ -1,7 +1,4 @@
 //! The masters page: the group's members and its failure tolerance.
-//!
-//! Learners do not vote, so they do not count towards the quorum. A `View` holds the inputs of a page: the cluster
-//! model, the query string and the viewer's permissions.
 
 use super::{PageContent, View};
 use crate::components::{Body, Cell, Heading, Section, Stat};

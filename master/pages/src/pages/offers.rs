@@ -1,7 +1,4 @@
 //! The page of outstanding offers.
-//!
-//! An offer is outstanding until its framework accepts or declines it. A `View` holds the inputs of a page: the cluster
-//! model, the query string and the viewer's permissions.
 
 use super::{PageContent, View, with_empty_text};
 use crate::components::{self, Cell, Heading, Table};

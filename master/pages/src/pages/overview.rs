@@ -1,7 +1,4 @@
 //! The overview page: findings, capacity, agents, roles and recent events.
-//!
-//! A finding is a health problem that the web UI and `proffer status` report. A `View` holds the inputs of a page: the
-//! cluster model, the query string and the viewer's permissions.
 
 use super::{PageContent, View, agents, events};
 use crate::agent_map::Map;

@@ -1,7 +1,4 @@
 //! The role list and the page of one role.
-//!
-//! A role's dominant share is its largest share of any one resource of the cluster. A `View` holds the inputs of a
-//! page: the cluster model, the query string and the viewer's permissions.
 
 use std::collections::BTreeSet;
 

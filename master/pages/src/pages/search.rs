@@ -1,6 +1,4 @@
 //! The search page, and the list of keyboard shortcuts.
-//!
-//! A `View` holds the inputs of a page: the cluster model, the query string and the viewer's permissions.
 
 use super::{PageContent, PageResult, View};
 use crate::components::{Body, Cell, Heading, Link, Row, Section, Table, table_cell};

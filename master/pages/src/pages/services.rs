@@ -1,8 +1,7 @@
 //! The service list, and the page of one service: instances, rollout and versions.
 //!
 //! A service is a `Workload`: the status that the services scheduler publishes to the master, with named metrics such
-//! as `ready` and `wanted`. A `View` holds the inputs of a page: the cluster model, the query string and the viewer's
-//! permissions.
+//! as `ready` and `wanted`.
 
 use std::collections::HashMap;
 

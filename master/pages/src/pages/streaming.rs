@@ -1,8 +1,7 @@
 //! The list of streaming jobs, and the page of one job: dataflow, lag, snapshots and workers.
 //!
 //! A job is a `Workload`: the status that the streaming scheduler publishes to the master, with named metrics such as
-//! `behind` (the lag). A step is one operator of its dataflow. A `View` holds the inputs of a page: the cluster model,
-//! the query string and the viewer's permissions.
+//! `behind` (the lag). A step is one operator of its dataflow.
 
 use serde_json::Value;
 

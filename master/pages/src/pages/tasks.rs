@@ -1,6 +1,4 @@
 //! The task list and the page of one task.
-//!
-//! A `View` holds the inputs of a page: the cluster model, the query string and the viewer's permissions.
 
 use std::collections::HashMap;
 use std::rc::Rc;

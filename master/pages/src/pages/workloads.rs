@@ -1,7 +1,4 @@
 //! Helpers that the pages of services, jobs and other workloads share.
-//!
-//! A workload is a service or a streaming job whose status its scheduler publishes to the master. A `View` holds the
-//! inputs of a page: the cluster model, the query string and the viewer's permissions.
 
 use super::{PageResult, View, not_found};
 use crate::components::{Body, Cell, Filter, Heading, Link, Section, Table};

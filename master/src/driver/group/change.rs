@@ -1,10 +1,8 @@
 //! Membership changes: promoting a learner and removing a member.
 //!
-//! The driver is the thread that runs the master's state machine (the core) and its raft member. A learner is a member
-//! that receives the log but does not vote. Each master is known twice: as a raft member, and by a record in the
-//! replicated registry. An operation changes raft first and the record second. Its `Goal` holds the request and the
-//! reply channel; an `advance_*` method performs the next step, and returns what the operation waits for, or `None`
-//! once it has replied.
+//! Each master is known twice: as a raft member, and by a record in the replicated registry. An operation changes raft
+//! first and the record second. Its `Goal` holds the request and the reply channel; an `advance_*` method performs the
+//! next step, and returns what the operation waits for, or `None` once it has replied.
 
 use proffer_proto::masters::{AddMaster, RemoveMaster};
 use proffer_proto::registry::RemoveMember;

@@ -1,9 +1,8 @@
 //! Adding a new master as a learner.
 //!
-//! A learner receives the raft log but does not vote. The leader first writes the new master's record to the registry,
-//! and then adds it to raft. An introduction is the message in which a master reports its member id, address, version
-//! and cluster to another master. A level is a version of the registry's format; a group uses the highest level that
-//! all of its masters support.
+//! The leader first writes the new master's record to the registry, and then adds it to raft. An introduction is the
+//! message in which a master reports its member id, address, version and cluster to another master. A level is a
+//! version of the registry's format; a group uses the highest level that all of its masters support.
 
 use proffer_proto::raft::{Introduction, JoinAnswer, Joined, join_answer};
 use proffer_proto::registry::change::Body;

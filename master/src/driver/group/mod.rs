@@ -9,9 +9,8 @@
 //! A step waits for a proposal, a raft configuration change or a new leader, or is retried at the next tick. Operations
 //! are idempotent, so one that a leadership change interrupts can be repeated.
 //!
-//! The driver is the thread that runs the master's state machine (the core) and its raft member. A member's record is
-//! its entry in the replicated registry. Both the core and the driver propose registry changes, and a bit in the
-//! proposal number tells them apart.
+//! A member's record is its entry in the replicated registry. Both the core and the driver propose registry changes,
+//! and a bit in the proposal number tells them apart.
 
 mod change;
 mod events;

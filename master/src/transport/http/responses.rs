@@ -1,7 +1,6 @@
 //! The mapping from the core's results to HTTP statuses.
 //!
-//! The core is the master's state machine; it responds to each scheduler call. A `Refusal` is an HTTP error status with
-//! a message.
+//! The core is the master's state machine; it responds to each scheduler call.
 
 use axum::http::{StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};

@@ -1,6 +1,4 @@
 //! The scheduler call handler. SUBSCRIBE returns an event stream, and every other call a status.
-//!
-//! The handler decodes the call and passes it to the driver, the thread that runs the master's state machine.
 
 use axum::body::Body;
 use axum::extract::{Request, State};

@@ -1,7 +1,6 @@
 //! The caller of a request: its permissions and its view of the cluster.
 //!
-//! A `Context` is the state that the operator handlers share, plus the caller of the current request. A visibility
-//! filter selects the objects that a caller may list.
+//! A `Context` is the state that the operator handlers share, plus the caller of the current request.
 
 use std::convert::Infallible;
 use std::sync::Arc;

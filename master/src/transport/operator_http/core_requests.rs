@@ -1,7 +1,4 @@
 //! Requests to the core, and the mapping of its rejections to HTTP statuses.
-//!
-//! The driver is the thread that runs the master's state machine (the core) and its raft member. A `Refusal` is an HTTP
-//! error status with a message.
 
 use http::StatusCode;
 use proffer_http::Refusal;

@@ -3,8 +3,7 @@
 //! Each RecordIO record is one HTTP chunk, except for a large initial state. A reader that falls too far behind is
 //! disconnected, and must subscribe again.
 //!
-//! RecordIO is the framing of the Mesos HTTP API: a length, a newline and the data. The core is the master's state
-//! machine. A `View` is an immutable snapshot of the cluster's state.
+//! RecordIO is the framing of the Mesos HTTP API: a length, a newline and the data.
 
 use std::sync::Arc;
 use std::time::Duration;

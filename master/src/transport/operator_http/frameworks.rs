@@ -1,7 +1,7 @@
 //! The Mesos-compatible `/frameworks` endpoint.
 //!
 //! Lists of tasks and executors are encoded lazily by a `JsonPlanner`, so that a large response is never fully in
-//! memory. A `View` is an immutable snapshot of the cluster's state.
+//! memory.
 
 use proffer_master_core::view::{List, View};
 use proffer_proto::json;

@@ -1,6 +1,4 @@
 //! The health, readiness, version and redirect endpoints.
-//!
-//! The driver is the thread that runs the master's state machine (the core) and its raft member.
 
 use std::time::Duration;
 

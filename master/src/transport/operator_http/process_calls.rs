@@ -1,7 +1,6 @@
 //! Operator calls about the master process rather than the cluster: flags, metrics, logging and files.
 //!
-//! The core, which is the master's state machine, does not know these things. A `Refusal` is an HTTP error status with
-//! a message.
+//! The core, which is the master's state machine, does not know these things.
 
 use std::time::Duration;
 

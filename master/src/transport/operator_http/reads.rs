@@ -1,7 +1,6 @@
 //! Read-only calls with responses built in memory. [`crate::view`] streams those that grow with the cluster.
 //!
-//! A `View` is an immutable snapshot of the cluster's state. EXPLAIN is the call that reports why a framework gets no
-//! offers. The reader pool is a pair of low-priority threads that encode large responses.
+//! EXPLAIN is the call that reports why a framework gets no offers.
 
 use std::time::{Duration, Instant};
 

@@ -1,6 +1,4 @@
 //! Construction of HTTP responses.
-//!
-//! The reader pool is a pair of low-priority threads that encode large responses.
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
 //! Streamed JSON responses about the cluster.
 //!
 //! A handler supplies a function that plans the response from a snapshot of the cluster; the entries of large lists are
-//! encoded as the client reads. A visibility filter selects the objects that a caller may list.
+//! encoded as the client reads.
 
 use axum::response::Response;
 use proffer_http::{Encoding, Refusal};

@@ -1,7 +1,6 @@
 //! Execution of actions submitted in the web UI. The listener has already rejected cross-site forms.
 //!
-//! A `Site` is the state that the UI handlers share, plus the caller. If an action fails, its confirmation page is
-//! shown again with the error.
+//! If an action fails, its confirmation page is shown again with the error.
 
 use axum::body::to_bytes;
 use axum::extract::Request;

@@ -1,7 +1,4 @@
 //! Sandbox files in the web UI. The master proxies them from the agent, which browsers may not be able to reach.
-//!
-//! A sandbox is a task's working directory on its agent. A `Site` is the state that the UI handlers share, plus the
-//! caller.
 
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;

@@ -5,8 +5,7 @@
 //! the same page share the rendering. A stream ends when the caller's permissions change or its credential expires; the
 //! browser then reconnects and is authorized again.
 //!
-//! A fragment is a section of a page that is replaced as a whole. A `Site` is the state that the UI handlers share,
-//! plus the caller.
+//! A fragment is a section of a page that is replaced as a whole.
 
 use std::collections::HashMap;
 use std::convert::Infallible;

@@ -1,7 +1,6 @@
 //! Login and logout of the web UI.
 //!
-//! A user logs in with a token, or with a single-use code from `proffer open`, and gets a session cookie. An
-//! `Authority` is the cluster key together with the certificate authority that is derived from it.
+//! A user logs in with a token, or with a single-use code from `proffer open`, and gets a session cookie.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};

@@ -1,8 +1,4 @@
 //! The cluster model behind the pages. It is built on demand, at most once a second for each visibility filter.
-//!
-//! A visibility filter selects the objects that a caller may list. A `View` is an immutable snapshot of the cluster's
-//! state. A `Site` is the state that the UI handlers share, plus the caller. The reader pool is a pair of low-priority
-//! threads that encode large responses.
 
 use std::borrow::Cow;
 use std::collections::HashMap;

@@ -1,7 +1,6 @@
 //! The page handler: gathers a page's data and renders it.
 //!
-//! The `Model` is the snapshot of the cluster from which the pages are rendered. `Extras` is the further data that some
-//! pages fetch from agents and schedulers. A `Site` is the state that the UI handlers share, plus the caller.
+//! `Extras` is the further data that some pages fetch from agents and schedulers.
 
 use axum::extract::Request;
 use axum::response::{IntoResponse as _, Redirect, Response};

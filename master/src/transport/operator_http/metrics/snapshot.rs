@@ -1,7 +1,6 @@
 //! The metrics under their Mesos names.
 //!
-//! A cluster metric that Mesos lacks has the prefix `proffer/`. A visibility filter selects the objects that a caller
-//! may list.
+//! A cluster metric that Mesos lacks has the prefix `proffer/`.
 
 use proffer_master_core::metrics::ClusterMetrics as Cluster;
 use proffer_master_core::view::Visibility;
