@@ -11,7 +11,6 @@ use tracing_subscriber::EnvFilter;
 
 use crate::config::{Args, LogFormat};
 
-/// The highest level.
 pub(crate) const LEVEL_MAX: u32 = 2;
 
 /// Installs a new filter, and returns true on success.

@@ -8,7 +8,6 @@ use proffer_images::transport::{self, Proxies};
 use super::{Error, at_least};
 use crate::storage::fetcher;
 
-/// The first retry delay of a download.
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// The flags of the fetcher.

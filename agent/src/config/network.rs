@@ -5,7 +5,6 @@ use std::path::PathBuf;
 
 use proffer_network::{Settings, Subnet};
 
-/// The DNS port.
 const DNS_PORT: u16 = 53;
 
 /// The flags of container networks.

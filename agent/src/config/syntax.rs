@@ -91,7 +91,6 @@ fn normalize_size(part: &str) -> Result<String, Error> {
     Ok(format!("{name_and_role}:{}", bytes as f64 / f64::from(1 << 20)))
 }
 
-/// Parses attributes.
 pub(super) fn attributes(text: &str) -> Result<Vec<v1::Attribute>, Error> {
     let parts = text.split(';').map(str::trim).filter(|part| !part.is_empty());
     parts.map(attribute).collect()
@@ -139,7 +138,6 @@ fn attribute(part: &str) -> Result<v1::Attribute, Error> {
     Ok(attribute)
 }
 
-/// A scalar resource.
 pub(super) fn scalar(name: &str, value: f64) -> v1::Resource {
     v1::Resource {
         name: name.to_owned(),

@@ -1,8 +1,7 @@
 //! Registration with the master. Each new connection to a master is a numbered *session*, and starts with a `Register`
 //! message that carries the agent's full state.
 //!
-//! A *muted* task is one whose status updates are dropped, because its framework was removed or the master has marked
-//! this agent as gone.
+//! For muted tasks, see [`Task::muted`](super::Task::muted).
 
 mod size_limit;
 

@@ -1,7 +1,6 @@
 //! Reliable delivery of status updates: in order, at least once, one in flight per task, retried with backoff.
 //!
-//! A *muted* task is one whose updates are dropped, because its framework was removed or the master has marked this
-//! agent as gone.
+//! For muted tasks, see [`Task::muted`](super::Task::muted).
 
 use std::net::IpAddr;
 use std::time::Duration;

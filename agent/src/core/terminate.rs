@@ -1,6 +1,6 @@
 //! Task termination: kills, deadlines, framework removal and agent shutdown.
 //!
-//! To *mute* a task is to kill it and drop its status updates, because no framework is left to receive them.
+//! For muted tasks, see [`Task::muted`](super::Task::muted).
 
 use std::time::Duration;
 

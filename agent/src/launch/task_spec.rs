@@ -59,7 +59,6 @@ pub(crate) fn container(
     })
 }
 
-/// The default terminal size.
 pub(crate) const DEFAULT_WINDOW: WindowSize = WindowSize { rows: 24, columns: 80 };
 
 fn input(container: &v1::ContainerInfo) -> ContainerInput {

@@ -18,7 +18,6 @@ use crate::core::{Core, Executor};
 use crate::logging;
 use crate::storage::sandbox::files;
 
-/// The size limit of a call.
 const BODY_BYTES_MAX: usize = 4 << 20;
 /// The type numbers of Mesos' resource provider calls.
 const PROVIDER_CALL_TYPES: [i32; 5] = [26, 27, 28, 29, 32];

@@ -35,7 +35,6 @@ pub(super) struct CoreMetrics {
     pub(super) terminated: BTreeMap<TaskState, u64>,
     /// All tasks, including terminal ones with unacknowledged updates.
     pub(super) task_count: usize,
-    /// Unacknowledged status updates.
     pub(super) unacknowledged_updates: usize,
     /// The numbers of registering, running and terminating executors. A command task counts as its own executor.
     pub(super) executors: [usize; 3],

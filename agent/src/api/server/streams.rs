@@ -18,7 +18,6 @@ use super::{Api, error_response, rejection_response};
 use crate::api::sessions::{Input, OutputStream, split_container_id};
 
 const RECORDIO: &str = "application/recordio";
-/// The size limit of an input record.
 const RECORD_BYTES_MAX: usize = 1 << 20;
 
 pub(super) type Messages = Pin<Box<dyn Stream<Item = Result<ProcessIo, Status>> + Send>>;

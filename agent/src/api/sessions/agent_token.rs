@@ -12,7 +12,6 @@ use tonic::Status;
 
 use crate::core::executors::constant_time_eq;
 
-/// The length of a generated token.
 const TOKEN_LENGTH: usize = 64;
 /// The minimum length of a token that the operator supplies. A shorter one could be guessed.
 const LENGTH_MIN: usize = 16;

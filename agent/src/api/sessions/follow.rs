@@ -13,7 +13,6 @@ use crate::container::containerizer::Containerizer;
 use crate::spec::ContainerId;
 use crate::storage::sandbox::files;
 
-/// The size limit of a message.
 const CHUNK_BYTES: u64 = 16 << 10;
 /// The minimum and maximum polling intervals.
 const POLL_INTERVALS: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(100));

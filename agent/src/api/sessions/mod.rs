@@ -92,7 +92,6 @@ struct SessionTable {
     exited: VecDeque<SessionId>,
 }
 
-/// One exec session.
 #[derive(Debug)]
 pub(crate) struct Session {
     program: ExecProcess,

@@ -8,7 +8,6 @@ use tokio::sync::mpsc;
 use super::{Sender, Session, wire};
 use crate::container::channel::Channel;
 
-/// The size limit of a message.
 const CHUNK_BYTES: usize = 16 << 10;
 /// The interval between heartbeat messages, which detect a client that has disconnected.
 pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);

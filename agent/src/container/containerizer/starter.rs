@@ -23,7 +23,6 @@ use rustix::net::{
 };
 use rustix::pipe::{PipeFlags, pipe_with};
 
-/// The starter's arguments.
 #[derive(Debug)]
 pub(super) struct StarterSettings {
     pub(super) program: PathBuf,

@@ -22,7 +22,6 @@ pub struct Config {
     pub logs: LogLimits,
 }
 
-/// Every isolator's name.
 pub const ISOLATORS: &[&str] = &[
     "cpu",
     "memory",

@@ -6,7 +6,6 @@ use super::{Error, Isolator, LaunchPlan, missing, version_note};
 use crate::container::cgroups::{Cgroups, Controller, Cpu, UpdateOutcome};
 use crate::spec::{ContainerId, ContainerSpec, EnforcementNote, Resources};
 
-/// Enforces `cpus`.
 #[derive(Debug)]
 pub(super) struct CpuIsolator {
     cpu: Arc<Cpu>,

@@ -6,7 +6,6 @@ use super::{Error, Isolator, LaunchPlan, missing, version_note};
 use crate::container::cgroups::{Cgroups, Controller, Memory, UpdateOutcome, Version};
 use crate::spec::{ContainerId, ContainerSpec, EnforcementNote, Resources};
 
-/// Enforces `mem`.
 #[derive(Debug)]
 pub(super) struct MemoryIsolator {
     memory: Arc<Memory>,

@@ -6,7 +6,6 @@ use super::{Error, Isolator, LaunchPlan, missing, version_note};
 use crate::container::cgroups::{Cgroups, Controller, Pids, UpdateOutcome};
 use crate::spec::{ContainerId, ContainerSpec, EnforcementNote, Resources};
 
-/// Enforces `pids_max`.
 #[derive(Debug)]
 pub(super) struct PidsIsolator {
     pids: Arc<Pids>,

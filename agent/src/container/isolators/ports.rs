@@ -29,7 +29,6 @@ const RANGES_MAX: usize = 1000;
 const ALLOW_PRIVILEGED: i32 = 3;
 const ALLOW: i32 = 1;
 
-/// Enforces `ports`.
 #[derive(Debug)]
 pub(super) struct PortsIsolator {
     unified: Arc<Unified>,

@@ -1,7 +1,6 @@
 //! Launch of tasks on an executor: validation, start of a new executor, and delivery of the tasks.
 //!
-//! A custom executor is a framework's program, to which the agent sends the tasks. The default executor has no process:
-//! the agent runs each of its tasks in a separate container, and these containers form a *pod*.
+//! See the [parent module](super) for custom executors and pods.
 
 use proffer_proto::v1::task_status::Reason;
 use proffer_proto::{link, v1};

@@ -1,7 +1,6 @@
 //! Executor shutdown, and the termination of tasks that depend on an executor or a task group.
 //!
-//! A custom executor is a framework's program; the tasks that it runs are called *delegated*. A *pod* is the set of
-//! containers of the built-in default executor, which has no process to shut down.
+//! See the [parent module](super) for custom executors and pods. The tasks of a custom executor are *delegated*.
 
 use std::time::Duration;
 

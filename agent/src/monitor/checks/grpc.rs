@@ -27,7 +27,6 @@ pub(super) struct HealthCheckResponse {
     pub(super) status: i32,
 }
 
-/// `SERVING`.
 const SERVING: i32 = 1;
 
 pub(super) async fn probe(

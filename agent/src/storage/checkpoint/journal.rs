@@ -43,13 +43,10 @@ const CHUNK_BYTES: u64 = 1 << 20;
 /// Shorter journals are not compacted.
 const COMPACT_BYTES_MIN: u64 = 4 << 20;
 
-/// A journal error.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A file operation failed.
     #[error("failed to {action} {}", path.display())]
     Io {
-        /// The operation.
         action: &'static str,
         path: PathBuf,
         source: io::Error,

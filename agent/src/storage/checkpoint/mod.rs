@@ -51,7 +51,6 @@ pub enum Error {
     InUse { path: String },
     #[error(transparent)]
     Journal(#[from] journal::Error),
-    /// The thread could not be started.
     #[error("failed to start the checkpoint thread")]
     Thread(#[source] io::Error),
 }

@@ -88,7 +88,6 @@ pub struct Volumes {
     pub failures: Vec<VolumeFailure>,
 }
 
-/// A persistent volume.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Volume {
     /// The role that it is reserved for.

@@ -65,7 +65,6 @@ const ARCHIVE_SUFFIXES: [(&str, Format); 9] = [
 const UNSUPPORTED_SUFFIXES: [&str; 3] = [".tar.bz2", ".tbz2", ".bz2"];
 
 impl Artifact {
-    /// Parses a URI.
     pub(crate) fn parse(uri: &Uri) -> Result<Self, String> {
         let redacted: String = redact::uri(&uri.value).chars().take(200).collect();
         let failed = |problem: String| format!("command.uris: `{}`: {problem}", redacted.escape_debug());
