@@ -7,10 +7,9 @@
 //! POST /v1/stop        a StopRequest; returns 202 at once; CommitEntry::ended shows the result         worker 0 only
 //! ```
 //!
-//! An *attempt* is one execution of a job, and an *epoch* is the interval between two of its snapshots. A POST needs
-//! the attempt's token, as `Authorization: Bearer TOKEN`. Without the token, a status has no error texts or paths.
-//! Errors are returned as `{"error": ...}`. A stop request applies only to one attempt, so the caller must repeat it if
-//! the job restarts meanwhile.
+//! Attempts and epochs are defined in [`crate::assignment`]. A POST needs the attempt's token, as `Authorization:
+//! Bearer TOKEN`. Without the token, a status has no error texts or paths. Errors are returned as `{"error": ...}`. A
+//! stop request applies only to one attempt, so the caller must repeat it if the job restarts meanwhile.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! The job catalogue: the status of every job, as the HTTP API returns it. An *attempt* is one execution of a job.
+//! The job catalogue: the status of every job, as the HTTP API returns it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

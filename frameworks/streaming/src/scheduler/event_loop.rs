@@ -1,7 +1,6 @@
 //! The event loop: feeds cluster events and user requests to the job state machines, and carries out their effects.
 //!
-//! An *attempt* is one execution of a job, and worker 0 is its coordinator. A job's *commit entry*, in the masters'
-//! state, names its latest attempt and its latest committed snapshot.
+//! Attempts and commit entries are defined in [`crate::assignment`].
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Placement of workers, and the launch of all workers of an *attempt* (one execution of a job) as a gang.
+//! Placement of workers, and the launch of all workers of an attempt as a gang.
 //!
 //! An attempt is stored before its launch. Its number goes first into the job's commit entry in the masters' state,
 //! which keeps older attempts from committing snapshots. Then the attempt goes into the job's record, so that the next

@@ -1,4 +1,4 @@
-//! The persistent record of a job, from which the next scheduler resumes. An *attempt* is one execution of the job.
+//! The persistent record of a job, from which the next scheduler resumes.
 
 use proffer_stream_engine::sql::PlannerVersion;
 use proffer_stream_engine::state::manifest::attempt_of;

@@ -1,7 +1,4 @@
 //! Publishes the status of jobs to the masters, for the web UI and `proffer status`.
-//!
-//! A *vertex* is a step of a job's dataflow graph. An *epoch* is the period between two snapshots. The *watermark lag*
-//! is how far the job's event time is behind the clock.
 
 mod history;
 

@@ -1,8 +1,8 @@
 //! Commits snapshots by compare-and-set writes to the job's *commit entry*: the key in the masters' state that names
 //! the latest committed snapshot.
 //!
-//! The entry also names the latest *attempt* (one run of all the job's workers). An older attempt finds another number
-//! there and cannot commit: it is *fenced*.
+//! The entry also names the latest attempt. An older attempt finds another number there and cannot commit: it is
+//! *fenced*.
 //!
 //! While no master responds, the job keeps running and commits later.
 

@@ -1,6 +1,6 @@
-//! The connections between the workers of one attempt (one run of a job). Each pair of workers has a data connection,
-//! and each worker has a control connection to worker 0, the coordinator. The worker with the higher index connects to
-//! the one with the lower.
+//! The connections between the workers of one attempt. Each pair of workers has a data connection, and each worker has
+//! a control connection to worker 0, the coordinator. The worker with the higher index connects to the one with the
+//! lower.
 //!
 //! Workers retry until the deadline, because tasks start at different times. A worker gives up at once if it is
 //! rejected by a worker of a newer attempt.

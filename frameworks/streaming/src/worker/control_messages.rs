@@ -1,7 +1,5 @@
 //! Control messages between worker 0, the coordinator, and the other workers: JSON with a 32-bit length prefix. They
 //! arrive in order, which the coordinator relies on.
-//!
-//! An *epoch* is the input between two snapshots. Ending an epoch starts its snapshot.
 
 use std::io;
 

@@ -1,9 +1,6 @@
 //! The snapshot coordinator on worker 0: decides when snapshots are complete, when epochs end, and when workers may
 //! exit. It does no I/O, and returns the actions to take as [`Effect`]s.
 //!
-//! An *epoch* is the input between two snapshots. A *manifest* lists the parts of one snapshot. A *savepoint* is a
-//! snapshot that is retained on request.
-//!
 //! Workers begin epochs by their own clocks, so a command must name an epoch that no worker has passed. A worker is at
 //! most `epochs_in_flight_max + 1` epochs ahead of the last commit that it has received, or one past the last epoch
 //! that it was told to end. It receives commands and commits in the order in which they are returned here.

@@ -1,5 +1,5 @@
-//! Restores the snapshot that an attempt (one run of a job) starts from. The job's *commit entry* in the masters' state
-//! names that snapshot, but it can be out of date if the masters were restored from a backup.
+//! Restores the snapshot that an attempt starts from. The job's commit entry in the masters' state names that snapshot,
+//! but it can be out of date if the masters were restored from a backup.
 //!
 //! To detect that, worker 0 copies the entry into the snapshot store after each commit. This copy is the attempt's
 //! *commit record*. Only after it is written do sinks publish output and are older snapshots deleted. So a record names

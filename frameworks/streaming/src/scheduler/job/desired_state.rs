@@ -1,7 +1,7 @@
 //! Reconciliation of a job with its desired state: stop, drain, update, rescale and moves off draining agents.
 //!
-//! An *attempt* is one execution of the job. In the job's record, `wish` is the desired state and `begin` is a
-//! requested start point. A worker's *shape* is its resources and role.
+//! In the job's record, `wish` is the desired state and `begin` is a requested start point. A worker's *shape* is its
+//! resources and role.
 
 use proffer_sdk::offers::Placement;
 

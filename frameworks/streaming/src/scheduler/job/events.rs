@@ -1,8 +1,6 @@
 //! A job's reactions to task updates, worker reports and commits.
 //!
-//! An *attempt* is one execution of the job. The *commit entry*, in the masters' state, names the latest attempt and
-//! its latest committed snapshot. In the job's record, `wish` is the desired state and `begin` is a requested start
-//! point.
+//! In the job's record, `wish` is the desired state and `begin` is a requested start point.
 
 use proffer_sdk::offers::Placement;
 

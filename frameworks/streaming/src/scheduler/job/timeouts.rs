@@ -1,11 +1,8 @@
 //! Failure detection by timeouts, for the launch, the connection phase and a running attempt.
 //!
-//! ```text
-//! launched ---- all tasks run ----> runs ---- the workers connect to each other ----> connected
-//!    `-- timeout: a task not running    `-- timeout: not connected                       `-- timeout: worker 0 is silent
-//! ```
-//! An *attempt* is one execution of a job, and worker 0 is its coordinator. Each of the three timeouts is initially the
-//! job's `silence_ms`.
+//! ```text launched ---- all tasks run ----> runs ---- the workers connect to each other ----> connected    `--
+//! timeout: a task not running    `-- timeout: not connected                       `-- timeout: worker 0 is silent ```
+//! Each of the three timeouts is initially the job's `silence_ms`.
 //!
 //! A start that is merely slow must not be killed again and again. So each attempt that never started processing
 //! doubles the timeout of the next one, and a start may always take twice as long as the slowest start so far.
