@@ -189,7 +189,7 @@ pub struct ImageRoot {
     pub layers: Vec<String>,
     pub working_directory: PathBuf,
     /// True if the layers are known to contain the working directory and the standard mount points.
-    #[serde(default)]
+    #[serde(default, rename = "has_places")]
     pub has_mount_points: bool,
     /// The host's ID range for the image's users; `None` without a user namespace.
     pub ids: Option<IdRange>,
