@@ -1,6 +1,6 @@
 //! The driver's clock: wall-clock time with small adjustments smoothed out.
 //!
-//! Its timeouts must not jump when NTP adjusts the system clock slightly.
+//! The master's timeouts must not jump when NTP adjusts the system clock slightly.
 
 use std::time::{Duration, Instant};
 

@@ -1,6 +1,6 @@
 //! Collection of the master's metrics and, on the leader, the cluster's.
 //!
-//! It only collects cheap inputs (`PendingMetrics`); the caller counts agents and tasks on another thread.
+//! The driver only collects cheap inputs (`PendingMetrics`); the caller counts agents and tasks on another thread.
 
 use proffer_master_core::metrics::{ClusterMetrics as Cluster, PendingMetrics};
 use proffer_proto::masters::MastersList;

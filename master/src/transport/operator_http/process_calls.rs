@@ -1,6 +1,6 @@
 //! Operator calls about the master process rather than the cluster: flags, metrics, logging and files.
 //!
-//! The core, which is the master's state machine, does not know these things.
+//! These calls never reach the master's state machine (the core).
 
 use std::time::Duration;
 
