@@ -213,7 +213,7 @@ fn check_supported(agent: &Agent, step: &Step<'_>) -> Result<(), String> {
 /// Returns the role and id of each volume on an agent.
 fn volume_names(agent: &Agent) -> BTreeSet<(String, String)> {
     agent
-        .converted
+        .layout_resources
         .iter()
         .filter_map(resource_layout::volume_name)
         .collect()
