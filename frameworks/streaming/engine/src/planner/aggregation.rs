@@ -1,7 +1,4 @@
 //! Builds the aggregate nodes for GROUP BY and DISTINCT.
-//!
-//! A `Relation` is a plan node with named column expressions over its output. `scope` is the prefix of the names of the
-//! plan nodes that a method adds.
 
 use std::sync::Arc;
 

@@ -1,7 +1,4 @@
 //! Variable-length windows: CUMULATE, and calendar windows in a time zone.
-//!
-//! A `Relation` is a plan node with named column expressions over its output. `scope` is the prefix of the names of the
-//! plan nodes that a method adds.
 
 use sqlparser::ast::{Expr as Ast, FunctionArg, Spanned, Value as SqlValue};
 use sqlparser::tokenizer::Span;

@@ -1,7 +1,4 @@
 //! Planning of FROM and WHERE: tables, window functions, subqueries and their joins.
-//!
-//! A `Relation` is a plan node with named column expressions over its output. `scope` is the prefix of the names of the
-//! plan nodes that a method adds.
 
 use sqlparser::ast::{Expr as Ast, FunctionArg, FunctionArgExpr, Join, Query, Select, Spanned, TableWithJoins};
 use sqlparser::tokenizer::Span;

@@ -1,7 +1,4 @@
 //! INSERT INTO and other writes to sinks: printed queries, late rows and dead letters.
-//!
-//! A `Relation` is a plan node with named column expressions over its output. `scope` is the prefix of the names of the
-//! plan nodes that a method adds.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

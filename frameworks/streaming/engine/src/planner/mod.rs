@@ -1,7 +1,7 @@
 //! The SQL planner: parses a script, binds and optimizes its queries, and builds a [`Plan`].
 //!
 //! The planner is deterministic and does no I/O. It sees connectors only through [`Connectors`]. The public entry
-//! points are in [`crate::sql`].
+//! points are in [`crate::sql`]. A parameter `scope` is the name prefix of the plan nodes that a method adds.
 
 /// Builds the `Err` of a planner error from its position and a format string.
 macro_rules! plan_err {

@@ -1,6 +1,4 @@
 //! Planning of queries: WITH, SELECT, ORDER BY and LIMIT.
-//!
-//! A `Relation` is a plan node with named column expressions over its output.
 
 mod items;
 

@@ -1,7 +1,4 @@
 //! Set operations: UNION, EXCEPT and INTERSECT.
-//!
-//! A `Relation` is a plan node with named column expressions over its output. `scope` is the prefix of the names of the
-//! plan nodes that a method adds.
 
 use std::sync::Arc;
 

@@ -1,7 +1,4 @@
 //! UNNEST: expands an array to one row per element.
-//!
-//! A `Relation` is a plan node with named column expressions over its output. `scope` is the prefix of the names of the
-//! plan nodes that a method adds.
 
 use std::sync::Arc;
 
