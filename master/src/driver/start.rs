@@ -90,7 +90,7 @@ pub fn start(storage: Storage, mut core: proffer_master_core::Config, settings: 
             latest: latest_receiver,
             access: access_receiver,
             written,
-            numbers: Arc::default(),
+            next_id: Arc::default(),
         },
         incoming,
         ended: ended_receiver,
