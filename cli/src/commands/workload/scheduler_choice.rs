@@ -170,7 +170,7 @@ mod tests {
 
     use super::*;
 
-    /// A connected scheduler named `scheduler`, whose id is `id-PRINCIPAL`.
+    /// A connected scheduler named `services`, whose id is `id-PRINCIPAL`.
     fn scheduler(principal: &str, role: &str) -> Framework {
         Framework {
             framework_info: FrameworkInfo {
