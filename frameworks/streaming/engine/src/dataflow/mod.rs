@@ -150,8 +150,8 @@ const PARK_TIMEOUT: Duration = Duration::from_millis(10);
 const METRICS_INTERVAL: Duration = Duration::from_millis(500);
 const COMMIT_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Runs this worker's share of a job to its end, and passes events to `on_event`. Unpark the thread after sending a command
-/// (`Thread::unpark`); otherwise it is noticed within 10 ms.
+/// Runs this worker's share of a job to its end, and passes events to `on_event`. Unpark the thread after sending a
+/// command (`Thread::unpark`); otherwise it is noticed within 10 ms.
 pub fn run(
     worker: &mut Worker,
     graph: Graph,

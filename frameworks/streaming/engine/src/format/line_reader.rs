@@ -32,8 +32,8 @@ impl LineReader {
         self.header
     }
 
-    /// Decodes up to `lines_max` buffered lines, and returns their number. `location` formats the position of a rejected
-    /// line. Rows may stay buffered until [`LineReader::finish`].
+    /// Decodes up to `lines_max` buffered lines, and returns their number. `location` formats the position of a
+    /// rejected line. Rows may stay buffered until [`LineReader::finish`].
     ///
     /// # Errors
     /// If the header is invalid. The next line is then tried as the header.

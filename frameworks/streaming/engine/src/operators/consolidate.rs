@@ -2,8 +2,8 @@
 //! deletion of the same row within one *epoch*, the interval between two snapshots, cancel out. A deletion and an
 //! insertion with the same key become an update.
 //!
-//! [`AdjacentConsolidator`] needs the changes of a key to be adjacent, and does not buffer. [`BufferedConsolidator`] buffers until the end of
-//! the epoch. Neither has state between epochs.
+//! [`AdjacentConsolidator`] needs the changes of a key to be adjacent, and does not buffer. [`BufferedConsolidator`]
+//! buffers until the end of the epoch. Neither has state between epochs.
 
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
 //! Deduplication: emits the first row of each key at once, and stores only the keys.
 //!
-//! A snapshot has one block that is common to all keys, and blocks for each key group (a range of key hashes):
+//! A snapshot has one block that is common to all keys, and blocks for each key group:
 //!
 //! ```text
 //! common block:    format version u8 (1)

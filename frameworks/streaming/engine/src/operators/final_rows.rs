@@ -1,7 +1,7 @@
 //! Materializes a changelog (a stream of row insertions and retractions), and emits the remaining rows at the end of
 //! the input.
 //!
-//! A snapshot has one block that is common to all keys, and blocks for each key group (a range of key hashes):
+//! A snapshot has one block that is common to all keys, and blocks for each key group:
 //!
 //! ```text
 //! common block:    format version u8 (1)

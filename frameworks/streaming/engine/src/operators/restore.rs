@@ -1,5 +1,5 @@
-//! Helpers for restoring operator state from a snapshot. The state has blocks of bytes for each key group (range of key
-//! hashes), and common blocks, which belong to no key group.
+//! Helpers for restoring operator state from a snapshot. The state has blocks of bytes for each key group, and common
+//! blocks, which belong to no key group.
 
 use crate::operators::OperatorError;
 use crate::state::Part;

@@ -1,4 +1,4 @@
-//! Serialization of whole rows into a snapshot, which has a block of bytes for each key group (range of key hashes).
+//! Serialization of whole rows into a snapshot, which has a block of bytes for each key group.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! Helpers for writing operator state to a snapshot, which has a block of bytes for each key group (range of key
-//! hashes). A slot is the dense number by which an operator indexes the state of a key.
+//! Helpers for writing operator state to a snapshot, which has a block of bytes for each key group. For slots, see
+//! [`super::groups`].
 
 use crate::key::{KEY_GROUPS, KeyGroup};
 use crate::state::Writer;

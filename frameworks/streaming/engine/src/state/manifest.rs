@@ -21,7 +21,7 @@ pub struct PartLocation {
     pub epoch: u64,
     /// True if it replaces all earlier parts of this participant and worker.
     pub base: bool,
-    /// The first and last key group (range of key hashes) in the part, or `None` if all workers need the part.
+    /// The first and last key group in the part, or `None` if all workers need the part.
     pub groups: Option<(KeyGroup, KeyGroup)>,
     /// The path of the object that contains it.
     pub path: String,

@@ -22,8 +22,7 @@ impl Restore {
         Restore::default()
     }
 
-    /// The snapshot taken at the end of `epoch`, for a worker that owns the key groups (ranges of key hashes) in
-    /// `groups`.
+    /// The snapshot taken at the end of `epoch`, for a worker that owns the key groups in `groups`.
     pub fn new(epoch: u64, groups: Range<usize>) -> Restore {
         Restore {
             epoch,

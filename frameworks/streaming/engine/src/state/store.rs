@@ -1,6 +1,5 @@
-//! The snapshot store: reads, writes and garbage-collects snapshots in a directory or a bucket. An attempt is one run
-//! of a job, an epoch is a numbered round of processing, and a part is the state of one operator, source or sink on one
-//! worker.
+//! The snapshot store: reads, writes and garbage-collects snapshots in a directory or a bucket. See [`super::manifest`]
+//! for attempts, epochs and parts.
 //!
 //! ```text
 //! <store>/<job id>/attempt-<n>/<epoch>-<worker>   the parts of one worker and epoch
@@ -226,7 +225,8 @@ impl Store {
         self.put(&format!("{job}/attempt-{attempt}/{COMMIT_RECORD}"), record.into())
     }
 
-    /// Returns the highest attempt that has written anything, or 0, and the commit record of the highest attempt that has one.
+    /// Returns the highest attempt that has written anything, or 0, and the commit record of the highest attempt that
+    /// has one.
     ///
     /// # Errors
     /// If listing fails, or the record is unreadable or invalid.

@@ -1,5 +1,5 @@
 //! Snapshot parts that a worker has encoded, but not yet uploaded. A part is the state that one participant (an
-//! operator, a source or a sink) writes at the end of an epoch, a numbered round of processing.
+//! operator, a source or a sink) writes at the end of an epoch.
 
 use bytes::Bytes;
 
@@ -15,7 +15,7 @@ pub struct WrittenPart {
     pub participant: String,
     /// True if it replaces all earlier parts.
     pub base: bool,
-    /// The first and last key group (range of key hashes) in the part, or `None` if all workers need the part.
+    /// The first and last key group in the part, or `None` if all workers need the part.
     pub groups: Option<(KeyGroup, KeyGroup)>,
     /// The encoded part.
     pub bytes: Bytes,

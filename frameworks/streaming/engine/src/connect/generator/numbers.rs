@@ -37,8 +37,8 @@ impl RowNumbers {
     }
 }
 
-/// The finalizer of the SplitMix64 generator (Steele, Lea, Flood: Fast splittable pseudorandom number generators, 2014),
-/// applied to the state that follows `state`.
+/// The finalizer of the SplitMix64 generator (Steele, Lea, Flood: Fast splittable pseudorandom number generators,
+/// 2014), applied to the state that follows `state`.
 pub(super) fn splitmix(state: u64) -> u64 {
     let z = state.wrapping_add(0x9E37_79B9_7F4A_7C15);
     let z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);

@@ -97,8 +97,8 @@ pub(super) struct ColumnLayout {
 }
 
 impl ColumnLayout {
-    /// Separates a source's metadata columns from its value columns, which are returned. `format_has_deletes` is true if the
-    /// value format itself marks deletions.
+    /// Separates a source's metadata columns from its value columns, which are returned. `format_has_deletes` is true
+    /// if the value format itself marks deletions.
     pub(super) fn new(columns: &Columns, format_has_deletes: bool) -> Result<(ColumnLayout, Columns), OptionError> {
         let metadata_column = |name: &str| {
             metadata_column(name)

@@ -126,7 +126,8 @@ pub(super) enum CommitOutcome {
     Aborted(String),
 }
 
-/// Commits a transaction. Idempotent. Sets `commit_in_flight` if a request got no response, and so may still be in flight.
+/// Commits a transaction. Idempotent. Sets `commit_in_flight` if a request got no response, and so may still be in
+/// flight.
 pub(super) async fn commit(
     kafka: &Kafka,
     prepared: &PreparedTransaction,

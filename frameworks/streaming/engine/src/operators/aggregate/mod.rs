@@ -182,8 +182,8 @@ impl WindowAggregate {
         self.emit_late_updates(slices, slice, &batch, INSERT, output);
     }
 
-    /// Emits as late the rows whose key group has a restored watermark past `expires_at`. Returns the other rows, or `None`
-    /// if none is late.
+    /// Emits as late the rows whose key group has a restored watermark past `expires_at`. Returns the other rows, or
+    /// `None` if none is late.
     fn split_off_late(
         &mut self,
         batch: &RecordBatch,

@@ -1,7 +1,7 @@
 //! GROUP BY without a window. It emits a changelog: at the end of each epoch (the interval between two snapshots), it
 //! retracts the old row and inserts the new row of every group whose result changed. A *slot* is the number of a group.
 //!
-//! A snapshot has one block that is common to all keys, and blocks for each key group (a range of key hashes):
+//! A snapshot has one block that is common to all keys, and blocks for each key group:
 //!
 //! ```text
 //! common block:    format version u8 (1)

@@ -1,5 +1,5 @@
 //! The state of one side of a changelog join, whose inputs both insert and retract rows. Rows are indexed by the slot
-//! (dense number) of their join key and, if they can be retracted, also by their content.
+//! of their join key and, if they can be retracted, also by their content.
 
 use hashbrown::HashTable;
 

@@ -1,7 +1,7 @@
 //! Join operators, between two streams or a stream and a table.
 //!
-//! Rows stay in their input batches, and are indexed by the hash of their key ([`buffer`]). Candidate pairs are built and
-//! tested in batches ([`probe`]). A key that contains NULL matches nothing.
+//! Rows stay in their input batches, and are indexed by the hash of their key ([`buffer`]). Candidate pairs are built
+//! and tested in batches ([`probe`]). A key that contains NULL matches nothing.
 
 mod buffer;
 mod changelog_side;

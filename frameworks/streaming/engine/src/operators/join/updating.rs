@@ -2,11 +2,10 @@
 //! if an input can retract rows, or for an outer join of unbounded inputs. A pair is retracted when either of its rows
 //! is retracted. A NULL-padded row is retracted when it gets its first match.
 //!
-//! Each change is joined with the other side at once, so a pair may be inserted and retracted within one epoch (a round
-//! of processing between two progress marks). When a row's time to live (TTL) passes, its pairs are retracted, unless
-//! the output is append-only.
+//! Each change is joined with the other side at once, so a pair may be inserted and retracted within one epoch. When a
+//! row's time to live (TTL) passes, its pairs are retracted, unless the output is append-only.
 //!
-//! A snapshot has one common block, and blocks for each key group (range of key hashes):
+//! A snapshot has one common block, and blocks for each key group:
 //!
 //! ```text
 //! common block:    format version u8 (1) · TTL cutoffs by key group

@@ -98,8 +98,8 @@ impl WindowFunction {
         accumulator
     }
 
-    /// The position of the first row of a partition that later frames still need, once the rows in `partition.emitted` are
-    /// emitted.
+    /// The position of the first row of a partition that later frames still need, once the rows in `partition.emitted`
+    /// are emitted.
     pub(super) fn first_needed(&self, frames: &Frames<'_>, partition: &PartitionRows) -> usize {
         let last = partition.emitted.end - 1;
         match self.frame() {

@@ -116,8 +116,8 @@ impl std::panic::UnwindSafe for TopN {}
 impl std::panic::RefUnwindSafe for TopN {}
 
 impl TopN {
-    /// Creates the operator, which emits the first `n` rows of each partition and window. With `with_row_number`, it appends the
-    /// row number.
+    /// Creates the operator, which emits the first `n` rows of each partition and window. With `with_row_number`, it
+    /// appends the row number.
     pub fn new(
         input: &SchemaRef,
         schema: SchemaRef,

@@ -1,7 +1,7 @@
-//! Top-N without a window. Its output is a changelog: at the end of each epoch (round of processing), it retracts the
-//! rows that left the first N of their partition, and inserts those that entered.
+//! Top-N without a window. Its output is a changelog: at the end of each epoch, it retracts the rows that left the
+//! first N of their partition, and inserts those that entered.
 //!
-//! A snapshot has one common block, and blocks for each key group (range of key hashes):
+//! A snapshot has one common block, and blocks for each key group:
 //!
 //! ```text
 //! common block:    format version u8 (1)
@@ -82,8 +82,8 @@ impl std::panic::UnwindSafe for UpdatingTop {}
 impl std::panic::RefUnwindSafe for UpdatingTop {}
 
 impl UpdatingTop {
-    /// Creates the operator. `schema` has the columns of `input`, then the row number if `with_row_number` is set, then the
-    /// operation column. For append-only input, a partition expires `ttl_ms` after its last row.
+    /// Creates the operator. `schema` has the columns of `input`, then the row number if `with_row_number` is set, then
+    /// the operation column. For append-only input, a partition expires `ttl_ms` after its last row.
     pub fn new(
         input: &SchemaRef,
         schema: SchemaRef,

@@ -1,10 +1,10 @@
 //! Upsert materialization: keeps the last row of each key, and turns upserts (records that replace or delete the row of
 //! their key) into a changelog of insertions and retractions.
 //!
-//! [`Upserts`] has the rules for deletions and unchanged values, [`LastRows`] stores the rows, and [`UpsertMaterializer`] is the
-//! operator. Lookup joins use the same store, and temporal joins the same rules.
+//! [`Upserts`] has the rules for deletions and unchanged values, [`LastRows`] stores the rows, and
+//! [`UpsertMaterializer`] is the operator. Lookup joins use the same store, and temporal joins the same rules.
 //!
-//! A snapshot has one common block, and blocks for each key group (range of key hashes):
+//! A snapshot has one common block, and blocks for each key group:
 //!
 //! ```text
 //! common block:    format version u8 (1)
@@ -40,15 +40,14 @@ const FORMAT_VERSION: u8 = 1;
 /// The number of batches to emit before yielding to other operators.
 const BATCHES_PER_CALL: usize = 32;
 
-/// Emits the changelog of a table at the end of each epoch (round of processing), or its final rows at the end of the
-/// input.
+/// Emits the changelog of a table at the end of each epoch, or its final rows at the end of the input.
 #[derive(Debug)]
 pub(crate) struct UpsertMaterializer {
     schema: SchemaRef,
     format: RowFormat,
     rows: LastRows,
-    /// The keys that changed in this epoch: the slot (dense number) of each key, and the number of the record that was
-    /// last emitted for it.
+    /// The keys that changed in this epoch: the slot of each key, and the number of the record that was last emitted
+    /// for it.
     pending: Vec<(u32, Option<u32>)>,
     is_pending: Vec<bool>,
     /// True if the restored rows were never emitted.
