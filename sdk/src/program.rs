@@ -137,7 +137,7 @@ pub enum Error {
     #[error("failed to elect the active scheduler")]
     Leadership(#[from] LeadershipError),
     /// The master rejected or ended the subscription.
-    #[error("the scheduler cannot run")]
+    #[error("failed to run the scheduler")]
     Run(#[source] RunError),
     /// The framework and its tasks were removed while no scheduler was connected.
     #[error("the framework was removed, because no scheduler was connected for longer than the failover timeout")]

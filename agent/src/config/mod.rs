@@ -737,7 +737,7 @@ fn cgroup_root(path: &str) -> Result<String, String> {
     let path = path.trim_matches('/');
     let is_bad = path.is_empty() || path.split('/').any(|part| matches!(part, "" | "." | ".."));
     match is_bad {
-        true => Err("a path below the root of the hierarchy, such as proffer/agent, is accepted".to_owned()),
+        true => Err("expected a path below the root of the cgroup hierarchy, such as proffer/agent".to_owned()),
         false => Ok(path.to_owned()),
     }
 }

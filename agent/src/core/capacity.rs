@@ -61,7 +61,7 @@ pub fn raise_disk(core: &mut Core) {
         tracing::warn!(
             detected = disk.value,
             held = used,
-            "the detected disk is smaller than tasks and volumes use"
+            "the detected disk size is less than what tasks and volumes already use"
         );
         disk.value = used;
     }

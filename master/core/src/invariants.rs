@@ -158,7 +158,7 @@ fn check_all_offered(leader: &LeaderState) -> Result<(), String> {
         for (agent, agent_state) in leader.agents.iter() {
             if let Ok(resources) = leader.allocator().check_eligibility(framework_role, agent) {
                 return Err(format!(
-                    "{resources} of agent {} could be offered to {}",
+                    "free resources {resources} of agent {} were not offered, although {} is eligible for them",
                     agent_state.id, state.role
                 ));
             }
@@ -174,17 +174,19 @@ fn check_offers(leader: &LeaderState) -> Result<(), String> {
         let agent = &leader.agents[offer.agent];
         let listed = leader.agent_usage[offer.agent].offers.contains(number);
         if !listed || !leader.framework_allocations[offer.framework].offers.contains(number) {
-            return Err(format!("{number:?} is not listed with its agent and framework"));
+            return Err(format!(
+                "offer {number:?} is missing from the offer list of its agent or framework"
+            ));
         }
         if framework.stream().is_none() {
             return Err(format!(
-                "{number:?} is outstanding, but framework {} is disconnected",
+                "offer {number:?} is outstanding, but framework {} is disconnected",
                 framework.id
             ));
         }
         if agent.connection().is_none() {
             return Err(format!(
-                "{number:?} is outstanding, but agent {} is disconnected",
+                "offer {number:?} is outstanding, but agent {} is disconnected",
                 agent.id
             ));
         }
@@ -196,7 +198,7 @@ fn check_offers(leader: &LeaderState) -> Result<(), String> {
         .map(|slot| leader.framework_allocations[*slot].offers.len());
     let (by_agent, by_framework): (usize, usize) = (by_agent.sum(), by_framework.sum());
     if by_agent != leader.offers.len() || by_framework != leader.offers.len() {
-        return Err("an ended offer is still listed".to_owned());
+        return Err("an offer that has ended is still in the offer list of an agent or framework".to_owned());
     }
     Ok(())
 }
@@ -215,7 +217,10 @@ fn check_tasks(leader: &LeaderState) -> Result<(), String> {
         let unreachable = matches!(leader.agents[task.agent].phase, Phase::Unreachable { .. });
         let may_hold = !task.state().is_terminal() && !unreachable;
         if task.holds_resources && !may_hold {
-            return Err(format!("task {id} holds resources as {:?}", task.state()));
+            return Err(format!(
+                "task {id} holds resources although its state is {:?}",
+                task.state()
+            ));
         }
     }
     for (_, agent) in leader.agents.iter() {
@@ -232,7 +237,7 @@ fn check_tasks(leader: &LeaderState) -> Result<(), String> {
     let by_agent: usize = leader.agents.iter().map(|(_, agent)| agent.tasks.len()).sum();
     let by_framework: usize = leader.frameworks.values().map(|entry| entry.tasks.len()).sum();
     if by_agent != tasks || by_framework != tasks {
-        return Err("a completed task is still listed".to_owned());
+        return Err("a completed task is still in the active task list of an agent or framework".to_owned());
     }
     Ok(())
 }
@@ -256,7 +261,10 @@ fn check_matches_registry(master: &Master, leader: &LeaderState) -> Result<(), S
             return Err(format!("framework {} is not in the registry", framework.id));
         };
         if framework.stream().is_some() && stored.failover_deadline_ms.is_some() {
-            return Err(format!("framework {} is connected, but has a deadline", framework.id));
+            return Err(format!(
+                "framework {} is connected, but its failover timeout is running",
+                framework.id
+            ));
         }
     }
     if leader.agents.iter().count() != master.registry.agents.len() {
@@ -278,7 +286,10 @@ fn check_layouts(master: &Master, leader: &LeaderState) -> Result<(), String> {
         let stored = master.registry.agents.get(&agent.id);
         let layout = stored.and_then(|stored| stored.layout.clone()).unwrap_or_default();
         if layout != agent.layout {
-            return Err(format!("the layout of agent {} differs from the registry", agent.id));
+            return Err(format!(
+                "the reservations and volumes of agent {} differ from the registry",
+                agent.id
+            ));
         }
         let mut volumes = BTreeSet::new();
         for entry in &agent.layout_resources {
@@ -307,7 +318,7 @@ fn check_layouts(master: &Master, leader: &LeaderState) -> Result<(), String> {
         .map(|(slot, _)| leader.agent_usage[slot].parked.len())
         .sum();
     if listed != leader.parked.len() {
-        return Err("parked resources are not listed with their agent".to_owned());
+        return Err("resources that are held for a gang are missing from their agent's list".to_owned());
     }
     Ok(())
 }

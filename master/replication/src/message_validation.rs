@@ -93,7 +93,9 @@ fn check_numbers(message: &Message) -> Result<(), MessageError> {
     }
     // An unknown kind of message or entry decodes as a known one with an unknown field.
     if message.unknown_fields.fields.is_some() {
-        return Err(invalid("it has protobuf fields that this version does not know"));
+        return Err(invalid(
+            "the message has protobuf fields that this version does not know",
+        ));
     }
     Ok(())
 }
@@ -101,10 +103,10 @@ fn check_numbers(message: &Message) -> Result<(), MessageError> {
 fn check_content(raft: &Raft<MemoryStorage>, message: &Message) -> Result<(), MessageError> {
     let kind = message.get_msg_type();
     if kind != MessageType::MsgAppend && !message.entries.is_empty() {
-        return Err(invalid("it has log entries, but is not a MsgAppend"));
+        return Err(invalid("the message has log entries, but is not a MsgAppend"));
     }
     if kind != MessageType::MsgSnapshot && message.has_snapshot() {
-        return Err(invalid("it has a snapshot, but is not a MsgSnapshot"));
+        return Err(invalid("the message has a snapshot, but is not a MsgSnapshot"));
     }
     match kind {
         MessageType::MsgAppend => check_entries(raft, message),
@@ -130,7 +132,7 @@ fn check_entries(raft: &Raft<MemoryStorage>, message: &Message) -> Result<(), Me
     // A member that replayed the log from its first entry would have no configuration.
     if raft.store().conf_state().voters.is_empty() && message.index == 0 && !message.entries.is_empty() {
         return Err(invalid(
-            "it appends from the start of the log, but this new member needs a snapshot first",
+            "the message appends from the start of the log, but this new member needs a snapshot first",
         ));
     }
     Ok(())
@@ -193,7 +195,7 @@ fn check_sender(raft: &Raft<MemoryStorage>, message: &Message) -> Result<(), Mes
     let has_other_leader = raft.leader_id != 0 && raft.leader_id != message.from;
     if is_leader_message && message.term == raft.term && has_other_leader {
         return Err(invalid(
-            "it is a leader's message, but another member is the leader of this term",
+            "only a leader may send this message, but another member is the leader of this term",
         ));
     }
     Ok(())
@@ -211,7 +213,9 @@ fn check_against_log(raft: &Raft<MemoryStorage>, message: &Message) -> Result<Ve
         MessageType::MsgAppendResponse
             if raft.state == StateRole::Leader && message.term == raft.term && message.index > last =>
         {
-            Err(invalid("it acknowledges entries beyond the end of the leader's log"))
+            Err(invalid(
+                "the message acknowledges entries beyond the end of the leader's log",
+            ))
         }
         // A transfer from a leader that this member has never seen.
         MessageType::MsgTimeoutNow if message.term > raft.term => Ok(Verdict::Ignored),

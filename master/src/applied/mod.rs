@@ -94,7 +94,9 @@ impl AppliedRegistry {
     pub fn open(directory: &Path) -> Result<(Self, Registry, u64), Error> {
         let marker = marker_path(directory);
         if marker.exists() {
-            return Err(Error::Unusable("the previous process crashed while opening the cache"));
+            return Err(Error::Unusable(
+                "the previous master process crashed while opening the registry cache",
+            ));
         }
         if !directory.exists() {
             return Err(Error::Unusable("the cache directory does not exist yet"));

@@ -127,7 +127,11 @@ fn segment(segment_file: &SegmentFile, is_last: bool, replay: &mut Option<Replay
         }
     }
     if offset == segment::HEAD_LENGTH {
-        return Err(damaged(segment_file, offset as u64, "the first frame is missing"));
+        return Err(damaged(
+            segment_file,
+            offset as u64,
+            "the segment's first frame is missing",
+        ));
     }
     if let Some(later) = frame::find_valid(&id, &segment_file.bytes, offset) {
         let problem = format!("a frame is missing before the valid frame at byte {later}");

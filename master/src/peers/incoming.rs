@@ -165,11 +165,11 @@ impl Incoming {
     ) -> Result<Option<Body>, Status> {
         let piece = tokio::time::timeout(self.shared.snapshot_timeouts.piece, pieces.next()).await;
         let piece =
-            piece.map_err(|_| Status::deadline_exceeded("timed out waiting for the next piece of the snapshot"))?;
+            piece.map_err(|_| Status::deadline_exceeded("timed out waiting for the next chunk of the snapshot"))?;
         match piece.transpose()? {
             Some(SnapshotPiece { body: Some(body) }) => Ok(Some(body)),
             Some(SnapshotPiece { body: None }) => Err(Status::invalid_argument(
-                "body: a snapshot piece must contain a head or data",
+                "body: a snapshot chunk must contain the snapshot's header or data",
             )),
             None => Ok(None),
         }

@@ -98,7 +98,10 @@ async fn introduce_to_leader(shared: &Shared, id: u64) -> Result<(), String> {
     let address = shared.book.address(id).ok_or("the leader's address is not known yet")?;
     let peer = send_introduction(shared, &address).await?;
     if peer.member != id {
-        return Err(format!("member {} responded at the leader's address", peer.member));
+        return Err(format!(
+            "member {} responded at the leader's address, but is not the expected leader",
+            peer.member
+        ));
     }
     // A new leader ignores introductions until it has committed an entry in its term.
     if peer.leader.as_ref() != Some(&peer.address) {

@@ -35,7 +35,9 @@ pub(super) async fn accept(
         .alpn()
         .is_some_and(|mut protocols| protocols.any(|protocol| protocol == LEADER_ONLY));
     if wants_leader && has_other_leader(is_leader.clone()).await {
-        return Err(io::Error::other("the client wants the leader, which is another master"));
+        return Err(io::Error::other(
+            "rejected a TLS connection that is meant for the leader, because another master is the leader",
+        ));
     }
     let settings = certificates.settings(handshake.client_hello().server_name());
     let stream = handshake.into_stream(settings).await?;

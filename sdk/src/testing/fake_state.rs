@@ -74,7 +74,9 @@ impl FakeState {
         }
         let answer = inside.carry_out(call.namespace, body)?;
         match mishap {
-            Some(Mishap::AnswerLost) => Err(Status::unavailable("the test lost the answer")),
+            Some(Mishap::AnswerLost) => Err(Status::unavailable(
+                "the fake master dropped the response, as the test requested",
+            )),
             _ => Ok(Answer { body: Some(answer) }),
         }
     }

@@ -99,7 +99,7 @@ impl Starter {
         let mut process = self.process.lock();
         match send(process.socket.as_fd(), kind, &files) {
             Err(Errno::PIPE | Errno::CONNRESET) => {
-                tracing::warn!("the starter process was killed; restarting it");
+                tracing::warn!("the helper process that starts containers was killed; restarting it");
                 *process = StarterProcess::start(&self.settings)?;
                 send(process.socket.as_fd(), kind, &files)?;
             }

@@ -65,7 +65,7 @@ impl PortsIsolator {
         let loaded = match allow {
             Some(Ok(allow)) => load(&[], allow, host_cookie).map(|default_program| (allow, default_program)),
             Some(Err(error)) => Err(error),
-            None => return Err(unenforceable("no program was tried".into())),
+            None => return Err(unenforceable("the agent did not try to load a BPF program".into())),
         };
         let (allow, default_program) = loaded.map_err(|error| {
             unenforceable(format!(

@@ -44,7 +44,7 @@ const FULL_LOG_INTERVAL: u32 = 20;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A directory or file could not be created.
-    #[error("failed to prepare {path}")]
+    #[error("failed to create {path} in the work directory")]
     Prepare { path: String, source: io::Error },
     /// Another process holds the work directory.
     #[error("another agent uses the work directory {path}: stop it, or give this one a --work-dir of its own")]

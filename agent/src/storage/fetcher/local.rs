@@ -22,7 +22,7 @@ pub(super) fn open(source: &Path, user: &User) -> io::Result<File> {
     for directory in source.ancestors().skip(1) {
         if !permits(&directory.metadata()?, user, 1) {
             return Err(denied(format!(
-                "the task's user may not pass through {}",
+                "the task's user lacks search permission on the directory {}",
                 directory.display()
             )));
         }
@@ -90,7 +90,7 @@ mod tests {
         assert!(open(&source, &stranger).is_ok());
         set_mode(directory.path(), 0o700);
         let error = open(&source, &stranger).unwrap_err().to_string();
-        assert!(error.contains("may not pass"), "{error}");
+        assert!(error.contains("lacks search permission"), "{error}");
         assert!(open(directory.path(), &me).is_err());
         assert!(open(Path::new("/proc/self/environ"), &me).is_err());
     }

@@ -60,14 +60,17 @@ async fn watch(state: State, prefix: &'static str, sender: Sender<Message>) {
                 Err(error) => break error,
             };
             let Some(message) = to_message(prefix, &entry) else {
-                tracing::warn!(key = entry.key, "failed to parse an entry that a worker wrote");
+                tracing::warn!(
+                    key = entry.key,
+                    "failed to parse a worker's entry in the masters' state"
+                );
                 continue;
             };
             if sender.send(message).is_err() {
                 return;
             }
         };
-        tracing::warn!(%error, prefix, "failed to watch the entries of workers; retrying");
+        tracing::warn!(%error, prefix, "failed to watch the workers' entries in the masters' state; retrying");
         tokio::time::sleep(WATCH_RETRY).await;
     }
 }

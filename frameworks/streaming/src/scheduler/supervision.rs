@@ -94,7 +94,7 @@ impl Streaming {
             tracing::warn!(
                 job = name,
                 agent_id,
-                "agent is not terminating tasks; placing jobs elsewhere for a while"
+                "agent does not kill tasks when asked; placing jobs on other agents for a while"
             );
             self.silent_agents.exclude(now, agent_id);
         }

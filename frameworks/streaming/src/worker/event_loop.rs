@@ -586,6 +586,10 @@ fn heartbeat_interval() -> Interval {
 }
 
 fn peer_lost(worker: usize, why: &str) -> Shutdown {
-    tracing::warn!(worker, why, "lost a peer; exiting so that the job can restart");
+    tracing::warn!(
+        worker,
+        why,
+        "lost the connection to another worker; exiting so that the job can restart"
+    );
     Exit::PeerLost.into()
 }

@@ -40,7 +40,10 @@ pub(super) fn install_panic_hook(input_tx: mpsc::UnboundedSender<Input>) {
                     thread::park();
                 }
             }
-            tracing::warn!(cause = message, "lost a peer; exiting so that the job can restart");
+            tracing::warn!(
+                cause = message,
+                "lost the connection to another worker; exiting so that the job can restart"
+            );
             exit_process(Exit::PeerLost);
         }
         let at = info.location().map(ToString::to_string).unwrap_or_default();

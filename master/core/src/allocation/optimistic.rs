@@ -461,12 +461,14 @@ pub(crate) fn has_lost(allocation: &Allocation, slot: FrameworkSlot, ids: &[v1::
 pub(crate) fn check(allocation: &Allocation) -> Result<(), String> {
     let optimistic = &allocation.optimistic;
     if !optimistic.detached.is_empty() {
-        return Err("an ended copy was not rescinded".to_owned());
+        return Err("a copy of an optimistic offer has ended, but was not rescinded".to_owned());
     }
     let mut seen = BTreeSet::new();
     for (number, copy) in &optimistic.copies {
         let Some(offer) = allocation.offers.get(&copy.offer) else {
-            return Err(format!("{number:?} is a copy of an offer that has ended"));
+            return Err(format!(
+                "offer {number:?} is an optimistic copy of an offer that has ended"
+            ));
         };
         let indexed = optimistic
             .by_offer
@@ -483,7 +485,7 @@ pub(crate) fn check(allocation: &Allocation) -> Result<(), String> {
     }
     let indexed: usize = optimistic.by_offer.values().map(BTreeSet::len).sum();
     if indexed != optimistic.copies.len() {
-        return Err("an ended copy is still indexed".to_owned());
+        return Err("a copy of an optimistic offer has ended, but is still indexed".to_owned());
     }
     Ok(())
 }

@@ -64,7 +64,7 @@ fn check_snapshot(snapshot: &Snapshot, entries: &[Entry], id: u64) -> Result<(),
 fn check_entries(snapshot: Position, mut entries: Vec<Entry>) -> Result<(Position, Vec<Entry>), Error> {
     let is_consecutive = |pair: &[Entry]| pair[1].index == pair[0].index + 1 && pair[1].term >= pair[0].term;
     if !entries.windows(2).all(is_consecutive) {
-        return Err(inconsistent("the entries are not consecutive"));
+        return Err(inconsistent("the log entries do not have consecutive indices"));
     }
     let (Some(first), Some(last)) = (entries.first(), entries.last()) else {
         return Ok((snapshot, entries));
@@ -77,13 +77,13 @@ fn check_entries(snapshot: Position, mut entries: Vec<Entry>) -> Result<(Positio
     }
     if first.index == snapshot.index + 1 {
         if first.term < snapshot.term {
-            return Err(inconsistent("the entries do not continue the snapshot"));
+            return Err(inconsistent("the log entries do not start right after the snapshot"));
         }
         return Ok((snapshot, entries));
     }
     let covered = &entries[(snapshot.index - first.index) as usize];
     if covered.term != snapshot.term {
-        return Err(inconsistent("the entries do not continue the snapshot"));
+        return Err(inconsistent("the log entries do not start right after the snapshot"));
     }
     let log_start = entries.remove(0);
     let log_start = Position {

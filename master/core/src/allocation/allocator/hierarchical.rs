@@ -844,7 +844,7 @@ impl HierarchicalAllocator {
                 .is_some_and(|agent| agent.active && !agent.free.is_empty());
             if has_free != self.with_free_resources.contains(index) {
                 return Err(format!(
-                    "the idle set disagrees with {slot:?}, for which idle is {has_free}"
+                    "the set of idle agents is stale for agent {slot:?}, whose idle state should be {has_free}"
                 ));
             }
             let Some(agent) = agent else { continue };

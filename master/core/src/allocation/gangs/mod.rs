@@ -152,7 +152,7 @@ impl Gangs {
             parked += gang.parked.len();
             for (agent, number) in &gang.parked {
                 let Some(held) = allocation.parked.get(number).filter(|parked| parked.agent == *agent) else {
-                    return Err(format!("gang {} refers to resources that are not parked", gang.id));
+                    return Err(format!("gang {} refers to resources that are not held for it", gang.id));
                 };
                 let placements = gang
                     .placements()
@@ -181,7 +181,7 @@ impl Gangs {
         }
         let for_gangs = allocation.parked.values().filter(|parked| parked.is_for_gang).count();
         if for_gangs != parked {
-            return Err("resources are parked for a gang that is not waiting".to_owned());
+            return Err("resources are held for a gang that is not waiting".to_owned());
         }
         Ok(())
     }

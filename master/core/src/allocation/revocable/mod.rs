@@ -162,14 +162,14 @@ pub(crate) fn check(allocation: &Allocation) -> Result<(), String> {
         let backed = backing::normalize(&usage.backing);
         if !held.contains(&backed) && !allocation.revocable.preemptions.contains_key(&slot) {
             return Err(format!(
-                "agent {}: backing {backed} exceeds the revocable resources {held}",
+                "agent {}: the backing {backed} exceeds the revocable resources {held} that are in use",
                 agent.id
             ));
         }
         let missing = held.without(&backed);
         if !backing::select_backing(&agent_usage::free(allocation, slot), &missing).is_empty() {
             return Err(format!(
-                "agent {}: revocable resources {missing} have no backing",
+                "agent {}: revocable resources {missing} have no backing, although idle resources could back them",
                 agent.id
             ));
         }

@@ -167,7 +167,10 @@ impl KeyValueStore {
                 .sum::<u64>();
         }
         if bytes != self.bytes {
-            return Err(format!("the state has {bytes} bytes, not {}", self.bytes));
+            return Err(format!(
+                "the framework state has {bytes} bytes, but {} are recorded",
+                self.bytes
+            ));
         }
         Ok(())
     }

@@ -463,12 +463,14 @@ impl RoleTree {
     pub(super) fn check(&self) -> Result<(), String> {
         for (slot, node) in self.nodes.iter() {
             if !self.stale && node.parent.is_some() && node.rank != self.rank(slot) {
-                return Err(format!("the rank of {slot:?} is stale"));
+                return Err(format!("the cached rank of role tree node {slot:?} is stale"));
             }
             if let Some(parent) = node.parent {
                 let is_active = self.nodes[parent].order.contains(&(node.rank, slot));
                 if is_active != (node.active > 0) {
-                    return Err(format!("{slot:?} is in the wrong place in its parent's order"));
+                    return Err(format!(
+                        "role tree node {slot:?} is out of order among its parent's sorted children"
+                    ));
                 }
             }
             for (_, child) in &node.order {

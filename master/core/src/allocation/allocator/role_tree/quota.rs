@@ -303,13 +303,17 @@ impl RoleTree {
                 }
             }
             if children_need != state.children_need {
-                return Err(format!("the sum of the children's needs of {slot:?} is stale"));
+                return Err(format!(
+                    "role tree node {slot:?} has a stale sum of its children's unmet guarantees"
+                ));
             }
             if state.recompute(&node.consumed) != (state.need.clone(), state.own_need.clone()) {
-                return Err(format!("the unmet guarantee of {slot:?} is stale"));
+                return Err(format!("role tree node {slot:?} has a stale unmet guarantee"));
             }
             if state.exhausted != state.is_exhausted(&node.consumed) {
-                return Err(format!("the exhausted flag of {slot:?} is stale"));
+                return Err(format!(
+                    "role tree node {slot:?} has a stale flag for an exhausted quota limit"
+                ));
             }
         }
         for leaf in self.leaves.iter().flatten() {
@@ -322,7 +326,9 @@ impl RoleTree {
                 return Err(format!("the unmet guarantee flag of {framework_role:?} is stale"));
             }
             if self.exhausted.contains(framework_role.index()) != exhausted {
-                return Err(format!("the exhausted flag of {framework_role:?} is stale"));
+                return Err(format!(
+                    "{framework_role:?} has a stale flag for an exhausted quota limit"
+                ));
             }
         }
         Ok(())
