@@ -635,6 +635,19 @@ mod tests {
             (config.listen.port(), config.offer_timeout),
             (5050, Some(Duration::from_secs(300)))
         );
+        let durations = [
+            config.gang_wait_max,
+            config.idle_after,
+            config.revocable_grace,
+            config.agent_ping_interval,
+            config.agent_reregister_timeout,
+            config.framework_resubscribe_timeout,
+        ];
+        assert_eq!(durations, [3600, 60, 10, 15, 600, 60].map(Duration::from_secs));
+        assert_eq!(config.contended_offer_timeout, Some(Duration::from_secs(1)));
+        assert_eq!((config.agent_ping_misses, config.snapshot_entries), (5, 100_000));
+        assert_eq!((config.state_bytes_max, config.level), (128 << 20, LEVEL));
+        assert_eq!((&*config.cluster, &*config.log_level), ("proffer", "info"));
         let plaintext = Config {
             listen: config.listen,
             ..Config::in_directory(Path::new("/var/lib/proffer/master"))

@@ -28,8 +28,7 @@ impl RowCodec {
     }
 
     /// Writes rows into the blocks of their key groups. Each block starts with `tag`, and `write_prefix` writes a
-    /// prefix for
-    /// each row.
+    /// prefix for each row.
     pub(crate) fn serialize(
         &self,
         batch: &RecordBatch,
