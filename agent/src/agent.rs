@@ -84,17 +84,15 @@ pub enum Error {
     },
     #[error(transparent)]
     Identity(#[from] identity::Error),
-    /// Another system call failed.
     #[error("failed to {action}")]
     System {
-        /// The operation, as a verb phrase.
+        /// The operation that failed, as a verb phrase.
         action: String,
         source: io::Error,
     },
-    /// The configured resources are less than the running tasks use.
+    /// The configured resources do not cover the running tasks.
     #[error("insufficient resources: {0}")]
     Resources(capacity::InsufficientResources),
-    /// The journal failed while running.
     #[error("the journal failed; tasks keep running and are recovered when the agent restarts")]
     Journal(#[from] journal::Error),
 }
@@ -106,7 +104,7 @@ pub fn main_with(args: Args) -> ExitCode {
     let stop_tasks = args.stop_tasks_on_exit;
     let result = Config::resolve(args).map_err(Error::from).and_then(|config| {
         // The link, the core and the supervisors' pipes share one thread, so a task's status reaches the master without
-        // waking another thread. Blocking work (launches, removals, file access) runs on other threads.
+        // a thread switch. Blocking work (launches, removals, file access) runs on other threads.
         let runtime = tokio::runtime::Builder::new_current_thread()
             .max_blocking_threads(16)
             .thread_stack_size(512 << 10)

@@ -1,10 +1,10 @@
 //! The driver: the event loop around the core, the agent's state machine. It receives an event, steps the core, and
 //! executes the resulting effects.
 //!
-//! A step's journal records are appended as one batch with a sequence number, its *ticket*. The step's other effects
-//! wait until that batch is on disk, and so do the effects of all later steps: one queue keeps them in order. Only
-//! launches start at once. Each waits at a *gate* (a oneshot channel) just before its program would be executed, until
-//! its batch is on disk. If the batch never reaches the disk, recovery removes what the launch created.
+//! The journal records of a step are appended as one batch, whose sequence number is its *ticket*. The step's other
+//! effects, and those of all later steps, wait in one queue until that batch is on disk. Launches are the exception: a
+//! launch starts at once, but waits for its batch at a *gate* (a oneshot channel) just before the program is executed.
+//! If the batch never reaches the disk, recovery removes what the launch created.
 
 mod full_disk;
 
@@ -121,11 +121,11 @@ impl Driver {
         self.usage_sampler.clone()
     }
 
-    /// Runs until the agent stops. After leaving the cluster, returns the handle that keeps the stream open for the
-    /// last messages.
+    /// Runs until the agent stops. If the agent has left the cluster, returns a handle that keeps the stream to the
+    /// master open, so that the last messages can be sent.
     ///
     /// # Errors
-    /// The journal failed, so nothing can be made durable any more.
+    /// Fails if the journal cannot be written.
     pub(crate) async fn run(
         mut self,
         mut inbox: mpsc::Receiver<Event>,

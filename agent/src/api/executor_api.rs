@@ -84,7 +84,7 @@ pub(crate) fn router(
         access,
     };
     let grpc = tonic::service::Routes::new(ExecutorServer::new(api.clone()));
-    // The server that merges this router provides the fallback.
+    // The agent's main router, into which this one is merged, provides the fallback.
     axum::Router::new()
         .route(PATH, axum::routing::post(handle_http).with_state(api))
         .merge(grpc.into_axum_router().reset_fallback())

@@ -21,7 +21,7 @@ fn canonicalize(mut request: Request) -> Request {
     request
 }
 
-/// Returns the canonical URI, or `None` if it is canonical already.
+/// Converts an alias to the canonical URI. Returns `None` if `uri` is not an alias.
 fn canonical_uri(uri: &Uri) -> Option<Uri> {
     let path = uri.path();
     let unprefixed = MESOS_PREFIXES.into_iter().find_map(|name| path.strip_prefix(name));

@@ -42,7 +42,7 @@ use crate::event::Event;
 use crate::launch::launcher::Launcher;
 use crate::monitor::usage::UsageSampler;
 
-/// The response of an endpoint, or the error response that ends it early.
+/// The result of a handler. `Err` holds an error response, so that handlers can use `?`.
 type Reply = Result<Response, Response>;
 
 /// The state shared by the operator API's handlers.
@@ -55,7 +55,7 @@ pub(crate) struct Api {
     /// The agent's start time, in seconds since the Unix epoch.
     pub(crate) start_time: f64,
     pub(crate) hosts: Hosts,
-    /// The secret from `--token-file`. Callers without a scoped token from the masters need it for exec and attach.
+    /// The secret from `--token-file`. It authorizes exec and attach for callers that have no token from the masters.
     pub(crate) agent_token: AgentToken,
     pub(crate) access: Access,
     pub(crate) usage_sampler: UsageSampler,
@@ -128,7 +128,7 @@ async fn guard(
     }
 }
 
-/// The fallback. Without it, gRPC's fallback would answer every path with status 200.
+/// Responds with 404 to unknown paths, which gRPC's default fallback would answer with 200.
 async fn not_found(uri: Uri, headers: HeaderMap) -> Response {
     let path = uri.path();
     if is_grpc(&headers) {

@@ -19,8 +19,8 @@ use proffer_units::unix_time;
 use rustls::ServerConfig;
 use tokio::sync::broadcast;
 
-/// The capacity of the channel that broadcasts revoked principals to requests in progress. A request that misses a
-/// broadcast treats its own principal as revoked.
+/// The capacity of the channel that broadcasts revoked principals to requests in progress. If the channel overflows and
+/// a request misses a broadcast, the request is aborted as if its principal were revoked.
 const REVOCATIONS_MAX: usize = 64;
 
 /// A cheaply cloneable handle to the policy.

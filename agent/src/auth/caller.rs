@@ -1,4 +1,4 @@
-//! The origin of a caller: one of the agent's containers, or outside them.
+//! Detection of whether an API caller runs in one of the agent's containers, and in which.
 //!
 //! Most containers share the host network, so an IP address does not identify them. For a local TCP caller, the kernel
 //! reports the cgroup in which the socket was created, even if the socket was later passed to another process. A
@@ -34,8 +34,8 @@ pub(crate) struct Caller {
 enum CallerOrigin {
     /// On another host, or on this one outside all containers.
     Outside,
-    /// In the container with this ID. A program that an operator execs in a container has its own cgroup, and so a
-    /// different ID.
+    /// In the container with this ID. A program that an operator execs in a container has its own cgroup, so its ID is
+    /// not that of the container.
     Container(ContainerId),
     Unknown,
 }
@@ -106,7 +106,7 @@ impl Caller {
     }
 }
 
-/// Returns true if the address belongs to this host, which a successful bind proves.
+/// Returns true if the IP address belongs to this host. The test is to bind a socket to it.
 fn is_local(address: SocketAddr) -> bool {
     address.ip().is_loopback() || std::net::UdpSocket::bind(SocketAddr::new(address.ip(), 0)).is_ok()
 }

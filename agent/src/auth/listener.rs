@@ -1,6 +1,6 @@
 //! The agent's listener, which serves TLS and plaintext on one port and tells them apart by the first byte.
 //!
-//! Handshakes run concurrently, so a silent peer blocks no other.
+//! Handshakes run concurrently, so a peer that sends nothing does not block other peers.
 
 use std::io;
 use std::net::SocketAddr;
@@ -33,7 +33,8 @@ pub(crate) struct DualListener {
 pub(crate) type Connection = Either<TcpStream, Box<TlsStream<TcpStream>>>;
 
 impl DualListener {
-    /// Starts accepting connections, until the result is dropped. TLS is served once the agent has a certificate.
+    /// Accepts connections in the background until the returned listener is dropped. TLS is served once the agent has a
+    /// certificate.
     pub(crate) fn open(listener: TcpListener, access: Access) -> io::Result<Self> {
         let address = listener.local_addr()?;
         let (sender, ready) = mpsc::channel(READY_MAX);

@@ -13,7 +13,8 @@ use crate::storage::disk::du;
 /// The default ports, below Linux's ephemeral range.
 const PORTS: (u64, u64) = (31_000, 31_999);
 
-/// The timeout for measuring a work directory that has no `disk-of-others` file yet.
+/// The timeout for measuring the size of the work directory. The measurement is needed only until its result has been
+/// stored.
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Detects and adds whichever of cpus, mem, disk and ports the operator did not specify. Returns true if `disk` was
@@ -42,9 +43,9 @@ pub(super) fn add_missing(resources: &mut Vec<v1::Resource>, work_dir: &Path) ->
     Ok(is_disk_missing)
 }
 
-/// Returns the disk space to offer: the size of the file system, less the space that other programs used at the agent's
-/// first start, less a reserve. The other programs' usage is stored in a file, so a restarted agent offers the same
-/// amount whatever its tasks have written since.
+/// Returns the disk space to offer: the size of the file system, minus the space that other programs used at the
+/// agent's first start, minus a reserve. The other programs' usage is stored in a file, so a restarted agent offers the
+/// same amount, however much its tasks have written.
 fn disk_mebibytes(layout: &Layout) -> io::Result<u64> {
     let status = rustix::fs::statvfs(layout.work_dir())?;
     let mebibytes = |blocks: u64| (blocks * status.f_frsize) >> 20;

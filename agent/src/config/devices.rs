@@ -14,9 +14,9 @@ const NVIDIA_SHARED: [&str; 4] = ["nvidiactl", "nvidia-uvm", "nvidia-uvm-tools",
 /// The resource names that cannot be devices.
 const NON_DEVICE_RESOURCES: [&str; 4] = ["cpus", "mem", "disk", "ports"];
 
-/// Parses the `NAME=/dev/node[+/dev/node…]` entries of `--devices`. Each is one *unit*: a device that is assigned to
-/// one container at a time. Adds a resource for each name that `resources` lacks. Detects NVIDIA GPUs if `gpus` are
-/// offered and no entry names one.
+/// Parses the `NAME=/dev/node[+/dev/node…]` entries of `--devices`. Each entry is one *unit*: a device that is assigned
+/// to one container at a time. If `resources` has no resource `NAME`, one is added. If `gpus` are offered but
+/// `--devices` lists none, NVIDIA GPUs are detected.
 pub(super) fn units(specs: &[String], resources: &mut Vec<v1::Resource>, dev: &Path) -> Result<Vec<DeviceUnit>, Error> {
     let mut units = Vec::new();
     for text in specs.iter().filter(|text| !text.is_empty()) {

@@ -61,7 +61,7 @@ pub struct Fetch {
     pub cache_bytes: u64,
     pub bytes_max: u64,
     pub parallel: u64,
-    /// Shared with image pulls. The proxies come from the environment.
+    /// The HTTP client settings, which image pulls use too. The proxies come from the environment.
     pub connection: transport::Settings,
 }
 

@@ -77,7 +77,7 @@ const LEGACY_IDS: IdRange = IdRange {
 };
 
 impl Uids {
-    /// Returns the range for the image stores in `directory`.
+    /// Resolves the setting to an ID range. `Auto` looks for existing image stores in `directory`.
     fn resolve(self, directory: &Path) -> Option<IdRange> {
         match self {
             Uids::Auto => {

@@ -1,7 +1,7 @@
 //! The agent's flags, and their validation into a [`Config`].
 //!
 //! Precedence: flag > environment (`PROFFER_AGENT_…`) > file > default. No other part of the agent reads flags or the
-//! environment. The flag parsers do all checks that do not depend on this host.
+//! environment. Checks that depend on this host run when the [`Config`] is built; all others run in the flag parsers.
 
 mod address;
 mod detect;

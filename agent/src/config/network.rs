@@ -91,8 +91,8 @@ impl NetworkArgs {
         std::env::split_paths(&self.cni_plugin_dir).filter(|path| !path.as_os_str().is_empty())
     }
 
-    /// Builds the settings of `proffer_network`. `table` names the agent's nftables table, and `listen` is its
-    /// address.
+    /// Builds the settings of `proffer_network`. `table` names the agent's nftables table, and `listen` is the address
+    /// on which the agent listens.
     pub(crate) fn settings(&self, records: PathBuf, runtime: PathBuf, table: String, listen: SocketAddr) -> Settings {
         Settings {
             records,

@@ -50,7 +50,7 @@ fn first_conflict(
     reserved: &[RangeInclusive<u64>],
 ) -> Option<u64> {
     let overlap = offered.iter().flat_map(|ports| {
-        // Bounds the iteration, whatever the ranges say.
+        // The cap at 65535 bounds the iteration even if a range is invalid.
         *ports.start().max(ephemeral.start())..=*ports.end().min(ephemeral.end()).min(&65_535)
     });
     overlap

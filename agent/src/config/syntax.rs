@@ -40,7 +40,7 @@ pub(super) fn resources(text: &str) -> Result<Vec<v1::Resource>, Error> {
         return Err(invalid(problem));
     }
     let mut resources = resources.to_wire();
-    // Parsing drops zero amounts, but `disk:0` must still disable detection.
+    // The parser drops zero amounts. They are added back, because `disk:0` must disable the auto-detection of `disk`.
     for name in resource_names(text) {
         if resources.iter().all(|resource| resource.name != name) {
             resources.push(match name.as_str() {

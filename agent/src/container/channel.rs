@@ -6,12 +6,12 @@ use std::os::fd::OwnedFd;
 use rustix::io::Errno;
 use tokio::io::unix::AsyncFd;
 
-/// One end of a stream.
+/// The agent's end of a pipe or a terminal.
 #[derive(Debug)]
 pub(crate) struct Channel(AsyncFd<OwnedFd>);
 
 impl Channel {
-    /// Must be called on the runtime.
+    /// Makes the descriptor non-blocking. Must be called within the Tokio runtime.
     #[allow(
         deprecated,
         reason = "the replacement is unsafe for borrowed descriptors; this one is owned"

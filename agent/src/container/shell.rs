@@ -24,7 +24,7 @@ pub(crate) fn argv_in(container: &ContainerSpec, command: &v1::CommandInfo) -> R
 ///
 /// # Errors
 /// Fails if the command itself sets a variable whose name is not a shell identifier, and the host has no bash to pass
-/// it on. Such a variable from another source is dropped silently.
+/// it on. If such a variable comes from anywhere but the command, it is dropped silently.
 pub(crate) fn argv(command: &v1::CommandInfo, environment: &[(String, String)]) -> Result<Vec<String>, String> {
     let value = command.value().to_owned();
     if command.shell() {
@@ -44,8 +44,8 @@ pub(crate) fn argv(command: &v1::CommandInfo, environment: &[(String, String)]) 
         .collect())
 }
 
-/// Builds `argv` to run the command line `value` with bash. `non_shell_name` is a variable of the command that needs
-/// bash. If `/bin/sh` is not bash, the option `xpg_echo` makes `echo` behave as in dash.
+/// Builds `argv` to run the command line `value` with bash. `non_shell_name` is the name of a variable that the command
+/// sets and only bash passes on. If `/bin/sh` is not bash, the option `xpg_echo` makes `echo` behave as in dash.
 fn bash_argv(non_shell_name: Option<&str>, value: String, shell: &Path, bash: &Path) -> Result<Vec<String>, String> {
     let text = |path: &Path| path.to_string_lossy().into_owned();
     let has_bash = bash.exists();

@@ -9,7 +9,7 @@ use proffer_proto::v1;
 
 use super::Core;
 
-/// The agent's resources are less than its running tasks use.
+/// The agent's resources do not cover its running tasks.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{total} is less than the {used} that running tasks use; restart the agent with its previous resources and let \

@@ -87,8 +87,8 @@ pub(super) fn exited(
     finish(core, now, name, container, with_output(draft, exit), effects);
 }
 
-/// Adds labels to the status with the number of output bytes that were stored and lost. The status carries them because
-/// a full disk could not hold them in the sandbox.
+/// Adds two labels to the status: how many bytes of the task's output were stored, and how many were lost. The counts
+/// are not written to the sandbox, because its disk may be full.
 fn with_output(mut draft: StatusDraft, exit: &Exit) -> StatusDraft {
     if let Some(loss) = exit.output_lost_bytes.map(output_labels::describe_loss) {
         draft.message = Some(match draft.message {

@@ -4,8 +4,8 @@
 //! to execute. The core does no I/O, reads no clock and draws no random numbers.
 //!
 //! State is durable before it is visible: the driver executes a step's effects only when the journal records of that
-//! step, and of all earlier steps, are on disk. The record of `TASK_RUNNING` is written but not synced, because no task
-//! survives a reboot anyway.
+//! step, and of all earlier steps, are on disk. The exception is the record of `TASK_RUNNING`, which is written without
+//! fsync: only a host crash could lose it, and the task would not survive that either.
 //!
 //! | module | subject |
 //! |---|---|
@@ -95,11 +95,12 @@ pub trait IdGenerator: Send {
 #[derive(Debug)]
 #[allow(clippy::large_enum_variant, reason = "inputs are moved once, and most are messages")]
 pub enum Input {
-    /// A stream to a master was opened.
+    /// A stream to a master was opened. The number identifies the stream.
     Connected(u64),
     /// The stream to the master was closed.
     Disconnected(u64),
-    /// The cluster ID of the master that admits the agent. It precedes that master's message.
+    /// The cluster ID of the master that accepts the agent's registration. This input arrives before the master's
+    /// acceptance message.
     Cluster(String),
     /// A message from the master, on the stream with this number.
     Message(u64, MasterMessage),

@@ -22,8 +22,8 @@ use crate::storage::checkpoint::record::{Boot, RecordBody};
 use crate::storage::checkpoint::state::{SavedState, SavedTask};
 
 impl Core {
-    /// Restores the core from the journal. Also returns the containers for which the driver must send
-    /// [`Input::Recovered`](super::Input::Recovered).
+    /// Restores the core from the journal. Also returns the containers that may still run: the agent's event loop must
+    /// report each with [`Input::Recovered`](super::Input::Recovered).
     pub fn recover(
         settings: Settings,
         ids: Box<dyn IdGenerator>,

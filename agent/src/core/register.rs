@@ -1,7 +1,8 @@
 //! Registration with the master. Each new connection to a master is a numbered *session*, and starts with a `Register`
 //! message that carries the agent's full state.
 //!
-//! For muted tasks, see [`Task::muted`](super::Task::muted).
+//! A *muted* task is being killed without status updates, because its framework was removed or this agent was marked as
+//! gone.
 
 mod size_limit;
 
@@ -29,8 +30,8 @@ pub(super) fn connected(core: &mut Core, now: Timestamp, session: u64, effects: 
     status_updates::remove_all_muted(core, now, effects);
     let has_terminating_tasks = !core.executors.is_empty() || core.tasks.values().any(|task| task.muted);
     if core.id.is_none() && has_terminating_tasks {
-        // The master has marked the previous agent ID as gone, and tasks from that time are still terminating. Their
-        // resources are not free yet, so the agent must not register under a new ID.
+        // The master has marked the previous agent ID as gone, and tasks launched under that ID are still terminating.
+        // Their resources are not free yet, so the agent must not register under a new ID.
         effects.push(Effect::Close(session));
         return;
     }

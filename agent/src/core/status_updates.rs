@@ -1,6 +1,7 @@
 //! Reliable delivery of status updates: in order, at least once, one in flight per task, retried with backoff.
 //!
-//! For muted tasks, see [`Task::muted`](super::Task::muted).
+//! A *muted* task is being killed without status updates, because its framework was removed or this agent was marked as
+//! gone.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -76,8 +77,8 @@ pub(super) fn push(core: &mut Core, now: Timestamp, name: &TaskName, draft: Stat
     push_status(core, now, name, status, effects);
 }
 
-/// Tells the master that a task's resources are free, ahead of its terminal update. Unlike that update, the message
-/// need not wait for the journal.
+/// Tells the master that a task's resources are free. This message arrives before the task's terminal update, which
+/// must first be written to the journal.
 pub(super) fn report_resources_freed(core: &Core, name: &TaskName, effects: &mut Vec<Effect>) {
     let Session::Registered(session) = core.session else {
         return;

@@ -16,7 +16,7 @@ pub struct Task {
     pub info: v1::TaskInfo,
     pub container: ContainerId,
     pub phase: Phase,
-    /// When the agent accepted it.
+    /// When the agent accepted the task.
     pub launched_at: Timestamp,
     /// The unacknowledged updates, oldest first. The first is in flight.
     pub updates: VecDeque<v1::TaskStatus>,
@@ -28,7 +28,8 @@ pub struct Task {
     pub executor: Option<String>,
     /// The ID of the first task of its group.
     pub group: Option<String>,
-    /// The UUIDs of its executor's recently acknowledged updates, for deduplication.
+    /// The UUIDs of recently acknowledged updates from the task's executor, to detect updates that the executor sends
+    /// again.
     pub(super) acknowledged_uuids: Vec<Vec<u8>>,
     /// True if its framework was removed or the master has marked this agent as gone. Its updates are then dropped, and
     /// the task is removed when it terminates.
@@ -53,9 +54,9 @@ pub enum Phase {
     Running { pid: u32 },
     /// It is being terminated.
     Terminating(Termination),
-    /// A custom executor runs it, inside the executor's container.
+    /// A custom executor runs the task inside the executor's container.
     Delegated {
-        /// Whether it was sent to the executor.
+        /// Whether the task was sent to the executor.
         sent: SentToExecutor,
         /// Set if it is being killed.
         killed: Option<Kill>,
@@ -66,9 +67,10 @@ pub enum Phase {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SentToExecutor {
-    /// It is queued until the executor subscribes.
+    /// The task is queued until the executor subscribes.
     No,
-    /// It was sent, or a previous agent process may have sent it. A resubscribing executor reports whether it has it.
+    /// The task was sent, or may have been sent before the agent restarted. An executor lists the tasks that it has
+    /// received when it resubscribes.
     Yes,
 }
 

@@ -1,6 +1,7 @@
 //! Task termination: kills, deadlines, framework removal and agent shutdown.
 //!
-//! For muted tasks, see [`Task::muted`](super::Task::muted).
+//! To *mute* a task is to kill it without status updates, because its framework was removed or this agent was marked as
+//! gone.
 
 use std::time::Duration;
 

@@ -1,10 +1,10 @@
 //! Persistent volumes: reconciles the volumes in the agent's journal with those that the master requests, and validates
 //! the volume mounts of tasks.
 //!
-//! A *layout* is the master's versioned list of all volumes that should exist on this agent, plus those that it has
+//! A *layout* is the master's versioned list of all volumes that should exist on this agent, plus the volumes that were
 //! destroyed. The master sends the layout after every change and at every registration. Versions are comparable only
-//! within one *admission*, the period since the master last admitted this agent to the cluster. The protocol calls the
-//! admission `lineage`.
+//! within one *admission*: the period since the master last admitted this agent to the cluster. The layout's field
+//! `lineage` identifies the admission.
 //!
 //! A volume in the layout keeps its existing data, unless the layout also lists an earlier volume of that name as
 //! destroyed; then it is created empty. A volume that the layout does not mention keeps its data too. Data is thus
@@ -24,7 +24,7 @@ pub struct VolumesApplied {
     /// The volumes that the layout requested.
     pub desired: Volumes,
     pub failures: Vec<VolumeFailure>,
-    /// The volumes from `destroyed` whose data was removed.
+    /// The destroyed volumes whose data was removed.
     pub removed: Vec<Volume>,
 }
 

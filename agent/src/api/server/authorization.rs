@@ -111,7 +111,8 @@ impl CallerPermissions {
         }
     }
 
-    /// Authorizes a request by its path. API calls are authorized after their body is parsed.
+    /// Authorizes a request by its path. Calls to `/api/v1` or over gRPC are authorized later, once their body is
+    /// parsed.
     pub(super) fn authorize_path(&self, request: &Request) -> Result<(), Status> {
         let path = request.uri().path();
         let service = path.strip_prefix('/').and_then(|path| path.strip_prefix(SERVICE_NAME));

@@ -62,7 +62,7 @@ impl Api {
     }
 
     /// Lists the running containers of tasks and custom executors. A task that a custom executor runs has no container
-    /// of its own, and a pod is listed as its tasks.
+    /// of its own. A pod (task group) has one entry per task.
     pub(super) async fn running(&self) -> Result<Vec<ContainerSummary>, Status> {
         let running = self.inspect(|core| {
             let alive = core.tasks().filter(|(_, task)| task.is_alive() && !task.is_delegated());

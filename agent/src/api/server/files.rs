@@ -31,7 +31,7 @@ use crate::storage::sandbox::watch::Watch;
 
 /// The size of one read.
 const CHUNK_BYTES: u64 = 256 << 10;
-/// The polling interval of a followed file, in case no inotify watch is available.
+/// The polling interval of a followed file, which is the fallback if inotify is unavailable.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The minimum interval between reads of a file that changes constantly.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(5);
@@ -39,9 +39,9 @@ const POLL_INTERVAL_MIN: Duration = Duration::from_millis(5);
 #[derive(Debug, serde::Deserialize)]
 pub(super) struct QueryParameters {
     path: String,
-    /// A negative offset returns only the file's length, as in Mesos.
+    /// The first byte to read. If it is negative, only the file's length is returned, as in Mesos.
     offset: Option<i64>,
-    /// A negative length means no limit.
+    /// The maximum number of bytes to read; negative for no limit.
     length: Option<i64>,
     /// True if a download must start exactly at `offset`. If false, offset 0 means the oldest byte that log rotation
     /// has retained, and the offset may be beyond the end of the file.

@@ -58,8 +58,8 @@ impl Api {
         Ok(sessions::follow(containerizer, target.container, spec.sandbox))
     }
 
-    /// Returns the agent's ID for the container if `id` names a task in a pod. Such an ID has a parent, like that of an
-    /// exec session.
+    /// If `id` names the container of a task in a pod, returns the agent's internal ID for that container. The API IDs
+    /// of pod tasks and of exec sessions look alike: both have a parent.
     pub(super) fn pod_task_container(&self, id: &v1::ContainerId) -> Option<ContainerId> {
         let container = ContainerId(id.to_string());
         let exists = id.parent.is_some() && self.launcher.containerizer.contains(&container);

@@ -24,8 +24,8 @@ use crate::monitor::usage::allocation_role;
 pub(super) async fn get_state(State(api): State<Api>, Extension(permissions): Extension<CallerPermissions>) -> Reply {
     let snapshot = api.inspect(StateSnapshot::collect).await.map_err(error_response)?;
     let mut value = snapshot.to_json(&api);
-    // This endpoint requires only the `list` permission, but the flags require `operate`. A scoped token has just one
-    // permission, so the flags are omitted.
+    // `/state` requires the `list` permission, but the flags require `operate`. A token from the masters grants only
+    // one permission, so its holder does not get the flags.
     if matches!(permissions, CallerPermissions::ScopedToken(_)) {
         value["flags"] = json!({});
     }

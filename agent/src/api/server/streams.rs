@@ -49,7 +49,8 @@ pub(super) fn has_streaming_response(call: &Call) -> bool {
     )
 }
 
-/// Responds with a RecordIO stream, encoded as `Message-Accept` or else `Accept` says. The default is JSON.
+/// Responds with a RecordIO stream. The header `Message-Accept`, or else `Accept`, selects the encoding of the records.
+/// The default is JSON.
 pub(super) async fn handle_http_output(api: &Api, headers: &HeaderMap, call: Call) -> HttpResponse {
     let encoding = match encoding_of_messages(headers) {
         Ok(encoding) => encoding,

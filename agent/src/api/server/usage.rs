@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 use super::containers::ContainerSummary;
 use super::{Api, Reply, error_response};
 
-/// Selects a task, whose whole history is then returned. Without `task_id`, only the latest point of each container is
-/// returned.
+/// An optional filter by framework and task. With `task_id`, the response has the task's whole history; without it,
+/// only the latest sample of each container.
 #[derive(Debug, Default, serde::Deserialize)]
 pub(super) struct QueryParameters {
     framework_id: Option<String>,

@@ -1,4 +1,5 @@
-//! The agent token: the secret in `--token-file`. It authorizes exec, attach, and any call from inside a container.
+//! The agent token: the secret in `--token-file`. It authorizes exec, attach, and operator API calls that come from
+//! inside a container.
 //!
 //! The token is needed because a task can reach the agent's port like any local process. Only root can read the token
 //! file.

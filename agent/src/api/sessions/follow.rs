@@ -17,10 +17,10 @@ const CHUNK_BYTES: u64 = 16 << 10;
 /// The minimum and maximum polling intervals.
 const POLL_INTERVALS: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(100));
 
-/// Follows a container's output until it exits or the reader disconnects.
+/// Streams a container's output until the container exits or the reader disconnects.
 pub(crate) fn follow(containerizer: Containerizer, container: ContainerId, sandbox: PathBuf) -> OutputStream {
     let (outbound, stream) = mpsc::channel(OUTPUT_QUEUE_MAX);
-    // Take the offsets before responding, so that no later output is missed.
+    // Record the files' current sizes before responding, so that the client misses no later output.
     let mut files = [(data::Type::Stdout, "stdout"), (data::Type::Stderr, "stderr")]
         .map(|(kind, name)| FollowedFile::new(kind, name, &sandbox));
     tokio::spawn(async move {
@@ -76,7 +76,7 @@ impl FollowedFile {
     /// Forwards new output, and returns true if there was any.
     async fn forward(&mut self, sandbox: &Path, outbound: &Sender) -> Result<bool, ReaderGone> {
         let mut forwarded = false;
-        // An unreadable file, such as a symlink in its place, counts as empty.
+        // If the file is unreadable, for example because a symlink replaced it, it counts as empty.
         while let Ok(chunk) = files::read_task_output(sandbox, self.name, self.offset, CHUNK_BYTES) {
             if chunk.size < self.offset {
                 // The file was truncated or replaced, so start over.

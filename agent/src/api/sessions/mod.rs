@@ -5,8 +5,8 @@
 //! WAIT_CONTAINER returns its exit status -> REMOVE_CONTAINER removes it, unless it was evicted
 //! ```
 //!
-//! A session is killed when its output stream closes. Unread output is not stored: the program blocks, as on a full
-//! pipe.
+//! A session is killed when its output stream closes. If the client reads slowly, the program blocks, as on a full
+//! pipe. Only the latest `EXITED_MAX` exited sessions are kept.
 
 pub(crate) mod agent_token;
 mod follow;
@@ -105,7 +105,7 @@ impl Session {
         self.program.wait().await
     }
 
-    /// Sends a signal. `SIGKILL` reaches all its processes.
+    /// Sends a signal to the session's program. `SIGKILL` goes to all processes of the session.
     pub(crate) fn signal(&self, signal: i32) -> Result<(), Status> {
         let sent = self.program.signal(signal);
         sent.map_err(|error| Status::internal(format!("failed to send the signal to the exec session: {error}")))
@@ -113,7 +113,7 @@ impl Session {
 }
 
 impl Sessions {
-    /// Starts a session and returns its output stream, which ends when it exits.
+    /// Starts a session and returns its output stream, which ends when the session exits.
     pub(crate) async fn launch(
         self: &Arc<Self>,
         launcher: &Launcher,

@@ -31,7 +31,7 @@ pub(super) async fn forward_output(
         tokio::join!(out, err);
         session.wait().await;
     };
-    // Pinned here, so that the pipes stay open until the program has exited.
+    // Pinning keeps the future, and the pipes that it owns, alive after `select!` until the program has exited.
     tokio::pin!(forwarded);
     tokio::select! {
         () = &mut forwarded => {}

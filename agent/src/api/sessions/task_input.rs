@@ -76,8 +76,8 @@ impl TaskInput {
         console.as_ref().map_or(Ok(()), |console| console.resize(size))
     }
 
-    /// Closes the agent's descriptor of the input, then that of the container's supervisor process, so that the task
-    /// reads EOF.
+    /// Closes the input so that the task reads EOF. The agent and the container's supervisor process each hold a
+    /// descriptor of it, and both are closed.
     pub(super) fn close(&self) {
         drop(self.console.lock().take());
         if let Err(error) = self.containerizer.close_input(&self.container) {

@@ -72,7 +72,7 @@ pub(super) fn check_command(command: &v1::CommandInfo, task: &v1::TaskInfo) -> R
     Ok(())
 }
 
-/// Returns pipes, or a terminal if one is requested.
+/// Selects the session's standard streams: a terminal if `container` requests one, otherwise pipes.
 pub(super) fn streams(container: Option<&v1::ContainerInfo>) -> Result<Streams, Status> {
     let Some(container) = container else {
         return Ok(Streams::Pipes);

@@ -23,8 +23,8 @@ pub(crate) enum JoinError {
     Status(Status),
 }
 
-/// Generates a key pair, gets a certificate for it from the master, and stores both durably in `file`. The token's
-/// *pin* is the fingerprint of the cluster's key, which authenticates the master.
+/// Generates a key pair, gets a certificate for it from the master, and stores both durably in `file`. The master is
+/// authenticated by `token.pin`, the fingerprint of the cluster's key.
 pub(super) async fn join(endpoint: &Endpoint, token: &Token, file: PathBuf) -> Result<Credential, JoinError> {
     let channel = tls::connect(endpoint, &client::settings(token.pin, None)).await;
     let channel = channel.map_err(|error| JoinError::Unreachable(error.reason))?;

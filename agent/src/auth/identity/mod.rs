@@ -1,4 +1,5 @@
-//! The agent's TLS identity: a certificate that it gets for a join token and stores in its work directory.
+//! The agent's TLS identity: a certificate that the agent gets in exchange for a join token, and stores in its work
+//! directory.
 //!
 //! An agent with a certificate connects to masters only over TLS, so an attacker cannot downgrade it to plaintext. An
 //! agent with neither certificate nor token uses plaintext, if its cluster allows that. A *pin* is the fingerprint of
@@ -25,9 +26,9 @@ use crate::auth::access::Access;
 pub(crate) struct Identity {
     file: PathBuf,
     credentials: Credentials,
-    /// A certificate under the cluster's next key, during a key rotation.
+    /// During a rotation of the cluster's key: a certificate signed by the next key.
     next: Option<Credential>,
-    /// The agent's server side, which is given each new certificate so that it can serve TLS.
+    /// The handle through which the agent's own server gets each new certificate, to serve TLS with.
     access: Access,
 }
 
@@ -37,7 +38,7 @@ enum Credentials {
     Anonymous,
     /// The agent has a join token, and exchanges it for a certificate as soon as it reaches a master.
     Joining(Box<Token>),
-    /// The agent has a certificate under the cluster key with this pin.
+    /// The agent has a certificate, signed by the cluster key with this pin.
     Certified(Pin, Arc<ClientConfig>),
 }
 
@@ -58,8 +59,8 @@ pub enum Error {
 }
 
 impl Identity {
-    /// Loads the certificate from `file`. If there is one, the join token is used only if it belongs to a new cluster
-    /// key. An expired token or a missing token file is then not an error.
+    /// Loads the certificate from `file`. If the file exists, the join token is ignored, even if it is expired or
+    /// unreadable. The exception is a token for a new cluster key, with which the agent joins again.
     ///
     /// # Errors
     /// Fails if the certificate is unusable, or if there is no certificate and the token is invalid.

@@ -1,8 +1,9 @@
 //! Certificate renewal during a rotation of the cluster's key.
 //!
-//! Two files accompany the agent's certificate. `certificate.next` holds a certificate under the cluster's next key,
-//! which is used as soon as a master presents that key. `certificate.earlier` lists the pins (fingerprints) of the keys
-//! that were replaced, so that an old join token in the agent's settings is not mistaken for a token of a new key.
+//! The agent stores two files next to its certificate. `certificate.next` holds a certificate signed by the cluster's
+//! next key; the agent switches to it as soon as a master uses that key. `certificate.earlier` lists the pins
+//! (fingerprints) of replaced cluster keys, so that the agent does not mistake an old join token in its settings for
+//! the token of a new key.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -25,7 +26,7 @@ fn replaced_pins_file(certificate: &Path) -> PathBuf {
     certificate.with_extension("earlier")
 }
 
-/// Reads the next certificate, if there is a readable one.
+/// Reads `certificate.next`. Returns `None` if it is missing or invalid.
 pub(super) fn read_next(certificate: &Path) -> Option<Credential> {
     Credential::from_pem(&fs::read_to_string(next_file(certificate)).ok()?).ok()
 }
@@ -42,8 +43,8 @@ pub(super) fn is_replaced_key(certificate: &Path, pin: Pin) -> bool {
     earlier.lines().any(|line| line.parse() == Ok(pin))
 }
 
-/// Requests a certificate under the cluster key with this pin, and stores it as `certificate.next`. If it cannot be
-/// stored, it is kept in memory until the agent stops.
+/// Requests a certificate signed by the cluster key with this pin, and stores it as `certificate.next`. The certificate
+/// is returned even if it cannot be stored.
 pub(super) async fn request_next(channel: Channel, pin: Pin, certificate: &Path) -> Result<Credential, String> {
     let key = MachineKey::generate();
     let public_key = key.public().to_vec();

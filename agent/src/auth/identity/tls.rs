@@ -13,7 +13,7 @@ use tonic::transport::{Channel, Endpoint};
 #[derive(Debug)]
 pub(super) struct ConnectError {
     pub(super) reason: String,
-    /// True if the master's certificate is under another cluster key than the agent's, as after a key rotation.
+    /// True if the master's certificate and the agent's are signed by different cluster keys, as after a key rotation.
     pub(super) is_other_cluster: bool,
 }
 
@@ -23,8 +23,7 @@ pub(super) async fn connect_plaintext(endpoint: &Endpoint) -> Result<Channel, St
         .map_err(|error| with_causes(&error))
 }
 
-/// Connects over TLS to a master of one cluster. The endpoint's timeout covers only the TCP connection; the handshake
-/// gets extra time.
+/// Connects to a master over TLS. The endpoint's timeout covers only the TCP connection; the handshake gets extra time.
 pub(super) async fn connect(endpoint: &Endpoint, settings: &Arc<ClientConfig>) -> Result<Channel, ConnectError> {
     let connect_timeout = endpoint.get_connect_timeout().unwrap_or(HANDSHAKE_TIMEOUT);
     let connector = Connector::to_masters(settings.clone());

@@ -63,13 +63,13 @@ impl Controller for Cpu {
     fn stat_files(&self) -> &'static [StatFile] {
         match self.hierarchy.version {
             Version::V1 => &[("cpu.stat", |text, usage| parse_throttling(text, usage))],
-            // On cgroup v2, `Unified` already reads `cpu.stat`.
+            // On cgroup v2, `Unified` (in `unified.rs`) already reads `cpu.stat`.
             Version::V2 => &[],
         }
     }
 }
 
-/// Parses `cpu.stat`. cgroup v1 reports nanoseconds.
+/// Parses the cgroup v1 `cpu.stat`, whose `throttled_time` is in nanoseconds.
 fn parse_throttling(text: &[u8], usage: &mut Usage) {
     for (key, value) in lines(text) {
         let value = number(value);

@@ -2,9 +2,9 @@
 //!
 //! By default, the kernel's cgroup lock makes forks cheap and moves between cgroups expensive: after an idle period,
 //! the first move waits for an RCU grace period, 10 ms or more. The mount option `favordynmods` (Linux 6.0,
-//! Documentation/admin-guide/cgroup-v2.rst) reverses that for the whole host, as long as any hierarchy has the option.
-//! So the agent creates an extra hierarchy with it, without controllers and attached nowhere. That hierarchy disappears
-//! when the agent exits, and the options of the host's own hierarchies stay unchanged.
+//! Documentation/admin-guide/cgroup-v2.rst) reverses this trade-off for the whole host, as long as any hierarchy has
+//! the option. So the agent creates an extra hierarchy with the option, which has no controllers and no mount point.
+//! That hierarchy disappears when the agent exits, and the options of the host's own hierarchies stay unchanged.
 
 use std::io;
 use std::os::fd::OwnedFd;

@@ -18,8 +18,8 @@ use crate::storage::file_modes::subdirectories;
 /// The systemd unit whose cgroup is delegated to the agent for containers. It runs one idle process, so that systemd
 /// keeps the unit active.
 pub(super) const TASKS_UNIT: &str = "proffer-tasks.service";
-/// The name prefix of the child cgroups of programs that operators exec in a container. They are removed with the
-/// container's cgroup.
+/// The name prefix of exec cgroups. A program that an operator execs in a container gets such a child cgroup, which is
+/// removed with the container's cgroup.
 const EXEC_PREFIX: &str = "enter-";
 /// How long a cgroup may stay busy after its last process has exited.
 const REMOVE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -45,11 +45,12 @@ pub struct Hierarchy {
 }
 
 impl Hierarchy {
-    /// Creates the agent's root cgroup. On cgroup v2, also enables `controllers` down to it.
+    /// Creates the agent's root cgroup. On cgroup v2, also enables `controllers` in that cgroup and in all its
+    /// ancestors.
     pub fn open(version: Version, mount: &Path, root: &str, controllers: &[&str]) -> Result<Self, Error> {
         let path = mount.join(root);
         let failed = |verb: &str| file_error(verb.to_owned(), &path);
-        // Another agent that stops may remove a shared parent concurrently.
+        // Retries, because another agent that is stopping may remove a shared parent directory concurrently.
         let created = (0..10).find_map(|_| match std::fs::create_dir_all(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             result => Some(result),
@@ -78,7 +79,7 @@ impl Hierarchy {
         })
     }
 
-    /// Returns the absolute path of a container's cgroup file, for the shim.
+    /// Returns the absolute path of a container's cgroup file, for the container's supervisor process.
     pub fn path(&self, container: &ContainerId, file: &str) -> String {
         format!("{}/{}/{file}", self.root.display(), container.cgroup())
     }

@@ -20,7 +20,7 @@ impl Io {
         Io { hierarchy }
     }
 
-    /// Limits the container on each device.
+    /// Applies each disk's rate limits to the container.
     pub fn limit(&self, container: &ContainerId, limits: &[IoMax]) -> Result<(), Error> {
         for limit in limits {
             let rates = [

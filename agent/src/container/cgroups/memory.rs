@@ -17,8 +17,8 @@ const LIMIT_BYTES_MIN: u64 = 4 << 20;
 const MEMORY_AND_SWAP: &str = "memory.memsw.limit_in_bytes";
 /// The cgroup v2 limit on swap.
 const SWAP: &str = "memory.swap.max";
-/// When a limit is lowered, it stays above the current usage by this margin plus an eighth of the usage, because the
-/// program keeps allocating.
+/// A lowered limit leaves headroom above the current usage, because the program keeps allocating. The headroom is this
+/// margin plus an eighth of the usage.
 const MARGIN_BYTES: u64 = 16 << 20;
 
 #[derive(Debug)]
@@ -101,14 +101,15 @@ impl Memory {
         }
     }
 
-    /// cgroup v1 has limits for memory and for memory plus swap. The first must never exceed the second.
+    /// Sets both cgroup v1 limits: on memory, and on memory plus swap. The first must never exceed the second.
     fn set_v1(&self, container: &ContainerId, limit: &str) -> Result<(), Error> {
         const MEMORY: &str = "memory.limit_in_bytes";
         let write = |file: &str| self.hierarchy.write(container, file, limit);
         if !self.hierarchy.has_file(container, MEMORY_AND_SWAP) {
             return write(MEMORY);
         }
-        // This order lowers the limits; the reverse raises them.
+        // To lower the limits, the memory limit must be written first. To raise them, it must be written last; writing
+        // it first fails with `EINVAL`.
         match write(MEMORY) {
             Ok(()) => write(MEMORY_AND_SWAP),
             Err(Error::File { source, .. }) if source.raw_os_error() == Some(Errno::INVAL.raw_os_error()) => {

@@ -58,7 +58,8 @@ pub enum Error {
 pub enum UpdateOutcome {
     /// All limits were applied.
     Complete,
-    /// Some limits are still higher, because the container uses more than its new limit. Retry later.
+    /// Some limits could not be lowered fully, because the container uses more than the new limit. The caller should
+    /// retry later.
     Partial,
 }
 

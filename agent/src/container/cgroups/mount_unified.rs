@@ -1,8 +1,8 @@
 //! Mounts the unified hierarchy on a host that has mounted only cgroup v1.
 //!
-//! Every supported kernel has the unified (v2) hierarchy. It lacks the controllers that are bound to v1 hierarchies, so
-//! mounting it affects no other program. It is never unmounted, because the supervisor processes of containers outlive
-//! the agent and use its files.
+//! Every supported kernel has the unified (v2) hierarchy. Mounting it affects no other program, because controllers
+//! that are bound to v1 hierarchies stay there. It is never unmounted, because the supervisor processes of containers
+//! outlive the agent and use its files.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -79,7 +79,7 @@ pub struct Cgroups {
     pub io: Option<Arc<Io>>,
     /// The unified hierarchy, if the host has one.
     pub unified: Option<Arc<Unified>>,
-    /// Each hierarchy in use, once, even if it has several controllers.
+    /// All hierarchies in use, without duplicates: several controllers can share one hierarchy.
     all: Vec<Arc<Hierarchy>>,
     stat_files: StatReader,
     _favor_dynmods: Option<FavorDynMods>,

@@ -8,7 +8,7 @@ use super::stat_reader::StatFile;
 use super::{Controller, Error, Hierarchy};
 use crate::spec::{ContainerId, Resources};
 
-/// The `pids` controller, the same in both versions.
+/// The `pids` controller, which is the same in cgroup v1 and v2.
 #[derive(Debug)]
 pub struct Pids {
     hierarchy: Arc<Hierarchy>,

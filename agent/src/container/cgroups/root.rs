@@ -1,9 +1,9 @@
-//! The default cgroup root of an agent's containers.
+//! The default *cgroup root*: the parent cgroup of all containers of one agent.
 //!
-//! Under systemd, the root is in the cgroup that the separate unit `proffer-tasks.service` delegates. The agent's own
-//! unit cannot hold containers: systemd starts a service's process in the top cgroup of its unit, and cgroup v2 rejects
-//! a process in a cgroup whose children have controllers. The agent's unit would then fail to restart, with status
-//! 219/CGROUP, for as long as a task runs.
+//! Under systemd, the root is in the delegated cgroup of a separate unit, `proffer-tasks.service`. Containers in the
+//! agent's own unit would prevent that unit from restarting (status 219/CGROUP) for as long as a task runs: systemd
+//! starts a service's process in the top cgroup of its unit, and cgroup v2 rejects a process in a cgroup whose children
+//! have controllers.
 
 use std::path::PathBuf;
 
@@ -52,8 +52,8 @@ fn choose(mounts: &[PathBuf], agent_cgroups: &str, instance: &str) -> String {
     root
 }
 
-/// Returns the cgroup of the tasks unit, assuming it is in the agent's slice. `agent_cgroups` is `/proc/self/cgroup`
-/// (cgroups(7)).
+/// Returns the cgroup of `proffer-tasks.service`, assuming that unit is in the same systemd slice as the agent.
+/// `agent_cgroups` is the content of `/proc/self/cgroup` (cgroups(7)).
 fn tasks_unit(agent_cgroups: &str) -> Option<String> {
     let in_hierarchy = |name| agent_cgroups.lines().find_map(|line| Some(line.split_once(name)?.1));
     let agent_cgroup = in_hierarchy(":name=systemd:/").or_else(|| in_hierarchy("0::/"))?;

@@ -1,8 +1,8 @@
 //! Fast reading of the cgroup statistics of containers: the files stay open, and each is read with one system call and
 //! parsed in one pass.
 //!
-//! Opening a file costs several times as much as reading it. If the open file limit is too low for all containers, the
-//! remaining files are reopened on every read.
+//! Opening a file costs several times as much as reading it. If the process's open file limit is too low to keep all
+//! files open, the rest are reopened on every read.
 
 use std::collections::HashMap;
 use std::os::fd::OwnedFd;

@@ -65,10 +65,10 @@ fn cpu(text: &[u8], usage: &mut Usage) {
     }
 }
 
-/// One read of `cgroup.procs` returns at most a page of whole lines, so a result of this length may be incomplete.
+/// The length from which a read of `cgroup.procs` may be incomplete: one read returns at most a page of whole lines.
 const PROCESSES_BYTES_MAX: usize = 4000;
 
-/// Counts the lines; `None` if the list may be incomplete.
+/// Counts the processes in `cgroup.procs`. Returns `None` if the list may be incomplete.
 fn processes(text: &[u8]) -> Option<u64> {
     let lines = text.iter().filter(|byte| **byte == b'\n').count();
     (text.len() < PROCESSES_BYTES_MAX).then_some(lines as u64)

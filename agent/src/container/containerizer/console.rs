@@ -37,8 +37,8 @@ impl Console {
 
 impl Containerizer {
     /// Tells the supervisor of an attached container that the reader has received `stdout` or `stderr` up to `offset`.
-    /// The supervisor may then discard that output, and keeps the rest for at least `lease`. Does nothing if the
-    /// container is not attached or has exited.
+    /// The supervisor may then discard the output before `offset`, and keeps later output for at least the duration
+    /// `lease`. Does nothing if the container is not attached or has exited.
     pub fn acknowledge_output(
         &self,
         id: &ContainerId,
@@ -68,7 +68,7 @@ fn acknowledge(container: &Container, acknowledgement: Acknowledgement) -> io::R
     }
 }
 
-/// Returns `None` if the container has no standard input, or it was closed.
+/// Duplicates the container's standard input. Returns `None` if the container has none, or it was closed.
 pub(super) fn open(container: &Container) -> io::Result<Option<Console>> {
     Ok(duplicate_fd(container, CONSOLE)?.map(|input| Console {
         terminal: rustix::termios::isatty(input.as_fd()),

@@ -28,8 +28,8 @@ pub(super) struct Container {
     pub(super) exit: OnceCell<Exit>,
     /// Serializes resource updates.
     pub(super) updating: Mutex<()>,
-    /// The stop signal, if process 1 had no handler for it and the agent sent `SIGKILL` instead. The exit is then
-    /// reported as caused by the stop signal. See [`super::stop`].
+    /// The stop signal, if the agent had to emulate it with `SIGKILL` because the main process, as pid 1, had no
+    /// handler for it. The exit status then names this signal instead of `SIGKILL`. See [`super::stop`].
     pub(super) reported_stop_signal: OnceLock<i32>,
 }
 

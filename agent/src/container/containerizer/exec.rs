@@ -1,9 +1,9 @@
 //! Exec: runs an additional program in a running container.
 //!
 //! The program joins the container's cgroups and namespaces and drops the same privileges as the container's own
-//! program. Like a container, it gets a supervisor process. Its descendants are tracked in a child cgroup of the
-//! container's cgroup, if the unified hierarchy exists. It is not recorded in the journal, and terminates with the
-//! agent.
+//! program. Like a container, it gets a supervisor process. If the host has cgroup v2, the program and its descendants
+//! are tracked in a child cgroup of the container's cgroup. An exec is not recorded in the agent's journal, and is
+//! terminated when the agent exits.
 
 use std::ffi::CString;
 use std::fs::File;
@@ -45,7 +45,7 @@ pub enum Streams {
 pub struct ExecProcess {
     /// The write end of the program's standard input. To close the input, take the descriptor and drop it.
     pub input: Option<OwnedFd>,
-    /// Standard output, or both output streams of a terminal.
+    /// Standard output. With a terminal, it also carries standard error.
     pub output: Option<OwnedFd>,
     /// Standard error; `None` with a terminal.
     pub errors: Option<OwnedFd>,
@@ -118,7 +118,7 @@ impl ExitWatcher {
         container::reap(&self.supervisor);
         if let Some(cgroup) = self.cgroup {
             let removed = tokio::task::spawn_blocking(move || {
-                // The next containerizer removes it with the container's cgroup.
+                // The agent is shutting down. After a restart, this cgroup is removed together with the container's.
                 let Some(inner) = inner.upgrade() else { return Ok(()) };
                 // A killed supervisor leaves its processes behind.
                 inner.kill_remaining(&cgroup)?;

@@ -1,7 +1,7 @@
 //! The containerizer, which launches, monitors and destroys containers.
 //!
-//! Each container has its own supervisor, a `proffer-shim` process that outlives the agent. The life cycle of a
-//! container:
+//! Each container has its own supervisor, a `proffer-shim` process that outlives the agent. The methods are called in
+//! this order for each container:
 //!
 //! ```text
 //! launch -> (update, signal, usage)* -> wait returns, by itself or after destroy -> the caller checkpoints the exit -> forget
@@ -120,7 +120,7 @@ struct Inner {
     cgroups: Arc<Cgroups>,
     containers: Mutex<HashMap<ContainerId, Arc<Container>>>,
     logs: LogLimits,
-    /// The last applied resources of each pod.
+    /// The last applied resources of each pod (a group of containers under one parent cgroup).
     pods: Mutex<HashMap<ContainerId, Resources>>,
 }
 

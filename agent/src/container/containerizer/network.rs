@@ -54,7 +54,8 @@ pub(super) fn mount_files(inner: &Inner, spec: &ContainerSpec, steps: &mut Steps
     Ok(())
 }
 
-/// Returns the network's files, except those without a mount point in the host's `/etc`.
+/// Returns the network's files, each with its slot. A file is skipped if the host's `/etc` has no file of that name to
+/// mount it on.
 fn files(spec: &ContainerSpec) -> impl Iterator<Item = (u32, &Path)> {
     let files = spec.network.iter().flat_map(|network| &network.files);
     let files = files.map(PathBuf::as_path).filter(|file| mount_point(file).exists());

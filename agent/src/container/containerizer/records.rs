@@ -21,8 +21,8 @@ use proffer_shim::record::{EXIT_FILE, Exit, STATE_FILE, State};
 use crate::spec::ContainerId;
 use crate::storage::file_lock;
 
-/// Older agents kept directories with this name prefix for reuse. They are removed at startup. Container IDs never
-/// start with a dot.
+/// The name prefix of spare directories, which older agents kept for reuse. They are removed at startup. No container
+/// ID starts with a dot.
 const SPARE_PREFIX: &str = ".spare-";
 /// The number of attempts to remove a directory. A live supervisor can add at most four entries meanwhile: its two
 /// files, each under a temporary and a final name.
@@ -66,7 +66,7 @@ impl StateFiles {
         self.containers.join(id.as_str())
     }
 
-    /// Returns the directory of bind mounts that pin network namespaces without a process.
+    /// Returns the directory of the bind mounts that keep network namespaces alive while no process is in them.
     pub(super) fn networks(&self) -> PathBuf {
         self.containers.with_file_name("networks")
     }
@@ -100,9 +100,8 @@ impl StateFiles {
         Ok(self.read(id, STATE_FILE)?.and_then(|text| State::parse(&text)))
     }
 
-    /// Prevents a container that has no state file from ever starting. It creates an empty state file, which a
-    /// supervisor that is still starting cannot replace, so that supervisor gives up. Returns false if the state file
-    /// already exists.
+    /// Prevents a container that has no state file from ever starting, by creating an empty state file. A supervisor
+    /// that is still starting cannot replace that file, and gives up. Returns false if the state file already exists.
     pub(super) fn prevent_start(&self, id: &ContainerId) -> io::Result<bool> {
         let path = self.directory(id).join(STATE_FILE);
         match OpenOptions::new().write(true).create_new(true).open(path) {

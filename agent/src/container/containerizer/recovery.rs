@@ -47,8 +47,8 @@ fn recover_one(inner: &Inner, id: &ContainerId) -> Result<Recovered, Error> {
         FoundContainer::Exited(exit) => Recovered::Exited(exit),
         FoundContainer::Unknown => Recovered::Unknown,
     };
-    // Kills any remaining processes. A container in an unknown state must leave none behind. An exited one can have
-    // some if its supervisor was killed and it had no pid namespace.
+    // Kills any remaining processes. A container in an unknown state may have some. So may an exited container, if its
+    // supervisor was killed and it had no pid namespace.
     inner.kill_remaining(id)?;
     match &recovered {
         Recovered::Exited(exit) => inner.insert(Container::exited(id, exit.clone())),

@@ -18,7 +18,8 @@ const _: () = assert!(
      again"
 );
 
-/// Returns true if the hexadecimal `digits`, the launch plan format of the embedded shim, equal the agent's `format`.
+/// Returns true if the embedded shim and the agent use the same format for launch plans, the instructions that the
+/// agent sends to a shim. `digits` is the shim's format ID in hexadecimal, and `format` is the agent's.
 const fn matches_plan_format(digits: &[u8], format: u64) -> bool {
     let (mut index, mut number) = (0, 0);
     while index < digits.len() {
@@ -44,8 +45,8 @@ pub(super) fn install(runtime_dir: &Path, fallback_shim_dir: &Path) -> io::Resul
     Ok(None)
 }
 
-/// Unpacks the shim under its content hash, so a running binary is never overwritten. Older versions are unlinked,
-/// which does not affect running supervisors.
+/// Writes the shim to a file named by its content hash, so a running binary is never overwritten. Older versions are
+/// unlinked, which does not affect running supervisors.
 fn unpack(runtime_dir: &Path) -> io::Result<PathBuf> {
     let path = runtime_dir.join(NAME);
     if fs::read(&path).is_ok_and(|existing| existing == BINARY) {

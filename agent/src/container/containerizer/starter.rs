@@ -35,7 +35,7 @@ pub(super) struct StarterSettings {
 /// Sends requests to the starter process, and respawns it if it was killed.
 #[derive(Debug)]
 pub(super) struct Starter {
-    /// Declared first so that it is dropped before the starter process, which may still be forking it.
+    /// This field is declared first so that it is dropped before `process`, which may still be forking the standby.
     standby: Mutex<Option<StandbySupervisor>>,
     settings: StarterSettings,
     process: Mutex<StarterProcess>,
@@ -51,7 +51,7 @@ impl Starter {
         })
     }
 
-    /// Forks a standby supervisor for the next container with a pid namespace, unless there is one.
+    /// Forks a standby supervisor, unless one exists. Only containers with their own pid namespace use the standby.
     pub(super) fn prefork(&self) {
         let mut standby = self.standby.lock();
         if standby.is_none() {
@@ -72,7 +72,8 @@ impl Starter {
         })
     }
 
-    /// Requests a container and returns its supervisor's report pipe, which stays open while the supervisor lives.
+    /// Requests the launch of a container. Returns the pipe on which its supervisor reports, which stays open while the
+    /// supervisor lives.
     pub(super) fn request_launch(&self, private_pids: bool, plan: &File) -> io::Result<File> {
         let kind = if private_pids { ORDER_OWN_PIDS } else { ORDER_HOST_PIDS };
         let standby = if private_pids { self.standby.lock().take() } else { None };

@@ -1,12 +1,12 @@
-//! Delivery of the stop signal.
+//! Delivery of the stop signal (usually `SIGTERM`) to a container.
 //!
 //! If the container's main process is process 1 of its pid namespace and handles the signal, only that process gets the
 //! signal, and it stops its own workers. In every other case the whole process group gets the signal.
 //!
-//! The kernel drops a signal that process 1 does not handle (pid_namespaces(7)). The agent then emulates the signal's
-//! default action, so that such a program does not run on until its grace period ends. It cannot kill process 1 at
-//! once, because that would kill every process in the namespace. So it suspends process 1, signals the group, and kills
-//! process 1 when the rest of the group has exited.
+//! The kernel drops a signal that process 1 does not handle (pid_namespaces(7)), so such a program would keep running
+//! until its grace period ends. The agent therefore emulates the signal's default action. Killing process 1 at once
+//! would kill every process in the namespace, so the agent suspends process 1, signals the group, and kills process 1
+//! when the rest of the group has exited.
 
 use std::io;
 use std::sync::Arc;
@@ -26,11 +26,11 @@ enum Delivery {
     Group,
     /// To process 1 alone.
     MainProcess,
-    /// To the process group, with the default action applied to process 1.
+    /// To the process group. Process 1 has no handler, and is killed once the rest of the group has exited.
     DefaultAction,
 }
 
-/// Sends the stop signal. Must be called on the runtime.
+/// Sends the stop signal. Must be called within the Tokio runtime.
 pub(super) fn stop(container: Arc<Container>, signal: i32) -> io::Result<()> {
     let Some(main) = container.task() else { return Ok(()) };
     let read = |file: &str| std::fs::read_to_string(format!("/proc/{}/{file}", container.task_pid()));
@@ -55,7 +55,9 @@ pub(super) fn stop(container: Arc<Container>, signal: i32) -> io::Result<()> {
     }
 }
 
-/// Decides from the main process's `status` and `syscall` files (proc_pid_status(5), proc_pid_syscall(5)).
+/// Chooses the delivery from the main process's `/proc` files `status` and `syscall`. The caller reads `syscall` before
+/// and after `status`, and passes `None` if the two reads differ, because `status` may then belong to either system
+/// call.
 fn delivery(status: &str, syscall: Option<&str>, signal: i32) -> Delivery {
     let field = |name: &str| status.lines().find_map(|line| line.strip_prefix(name));
     let has_signal = |name: &str| {
@@ -65,7 +67,8 @@ fn delivery(status: &str, syscall: Option<&str>, signal: i32) -> Delivery {
     if field("NSpid:").and_then(|pids| pids.split_whitespace().last()) != Some("1") {
         return Delivery::Group;
     }
-    // tini and dumb-init wait in sigtimedwait(2), which hides the blocked signals. A process that is running may be about to leave it.
+    // Init programs such as tini block signals and receive them with sigtimedwait(2). During that call, `SigBlk` omits
+    // the awaited signals. If the system call is unknown, the process may have been in sigtimedwait too.
     let number = syscall.and_then(|text| text.split_whitespace().next()?.parse::<libc::c_long>().ok());
     let may_wait_for_signals = number.is_none_or(|number| number == libc::SYS_rt_sigtimedwait);
     if has_signal("SigCgt:") || has_signal("SigBlk:") || may_wait_for_signals {

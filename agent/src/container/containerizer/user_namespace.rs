@@ -1,4 +1,5 @@
-//! The user namespace of containers with images, whose root is an unprivileged user on the host.
+//! The user namespace for containers that have an image. It maps the image's root user to an unprivileged user on the
+//! host.
 //!
 //! The namespace is created when the first container needs it, and all such containers share it. Joining it takes
 //! microseconds. It exists while the agent holds a descriptor of it or a container is in it.

@@ -6,14 +6,14 @@ use proffer_proto::v1;
 
 const SHELL: &str = "/bin/sh";
 
-/// Builds `argv` by the rules of Mesos:
+/// Builds `argv` from the task's `CommandInfo` and the image, by the rules of Mesos:
 ///
 /// | command | result |
 /// |---|---|
 /// | a `value` with `shell` | the image's shell, running `value` |
 /// | a `value` | that program with `arguments`, the first of which is its own name |
-/// | neither, and the image has an entry point | the entry point with `arguments`, or else with the image's command |
-/// | neither, and no entry point | the image's program with `arguments`, or else with its own |
+/// | no `value`; the image has an entry point | the entry point with `arguments`, or else with the image's `Cmd` |
+/// | no `value`; no entry point | the image's `Cmd`, whose arguments `arguments` replaces if set |
 ///
 /// # Errors
 /// Fails if neither the task nor the image names a program.

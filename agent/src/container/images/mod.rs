@@ -1,4 +1,5 @@
-//! The images of containers: resolves a task's image and user, and pins the image while the container needs it.
+//! The images of containers: resolves a task's image and user, and protects the image from garbage collection while the
+//! container needs it.
 //!
 //! The merged settings of image and task are checkpointed in `<work dir>/layers/containers/<container id>.json` before
 //! the container starts. A restarted agent reads them to exec into the container and to learn which images are in use.
@@ -54,7 +55,7 @@ pub(crate) struct ImageSettings {
     ids: Option<IdRange>,
 }
 
-/// A container's image settings, and the reference that pins the image.
+/// A container's image settings, and a reference that protects the image from garbage collection.
 #[derive(Debug, Default)]
 pub(crate) struct ContainerImage {
     pub(crate) settings: ImageSettings,

@@ -4,7 +4,8 @@ use proffer_images::{ImageRequest, Source};
 use proffer_proto::v1::container_info::{DockerInfo, Type};
 use proffer_proto::{redact, secrets, v1};
 
-/// Returns the pull request and the display name of a container's image, or `None` without an image.
+/// Returns the request to pull a container's image, and the image's display name. Returns `None` if the container has
+/// no image.
 pub(crate) fn parse(container: &v1::ContainerInfo) -> Result<Option<(ImageRequest, String)>, String> {
     let image = container.mesos.as_ref().and_then(|mesos| mesos.image.as_ref());
     match (container.r#type(), &container.docker, image) {

@@ -5,15 +5,15 @@
 pub(super) struct ImageUser {
     pub(super) uid: u32,
     pub(super) gid: u32,
-    /// The supplementary groups. If a user is named, they include the primary group. Otherwise a program could escape a
-    /// file's group restrictions by switching its primary group.
+    /// The supplementary groups. If a user was requested, they include the primary group. Otherwise a program could
+    /// drop that group by switching its primary group, and so gain access to a file that denies the group.
     pub(super) groups: Vec<u32>,
     pub(super) name: String,
     pub(super) home: String,
 }
 
-/// Resolves `name` or `uid`, optionally followed by `:group`. An empty string means root. Without a group, the user's
-/// own groups apply.
+/// Resolves `requested`, a user name or uid with an optional `:group`. An empty string means root. Without `:group`,
+/// the user gets the groups that the image's files list.
 ///
 /// # Errors
 /// Fails if the image has no such user or group.

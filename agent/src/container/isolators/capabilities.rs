@@ -1,5 +1,5 @@
-//! The `capabilities` isolator: a task has no capabilities, except those that it requests and the operator allows, and
-//! cannot gain any.
+//! The `capabilities` isolator: a task has only the Linux capabilities that it requests and the operator allows, and
+//! cannot gain others.
 
 use proffer_shim::plan::Step;
 
@@ -68,11 +68,12 @@ impl Isolator for CapabilitiesIsolator {
     }
 }
 
-/// The capabilities of an image's root (capabilities(7)): CHOWN, DAC_OVERRIDE, FOWNER, FSETID, KILL, SETGID, SETUID,
-/// SETPCAP, NET_BIND_SERVICE, SYS_CHROOT, SETFCAP. They apply only within the user namespace of images.
+/// The capabilities of the root user in a container with an image (capabilities(7)): CHOWN, DAC_OVERRIDE, FOWNER,
+/// FSETID, KILL, SETGID, SETUID, SETPCAP, NET_BIND_SERVICE, SYS_CHROOT, SETFCAP. They apply only within the container's
+/// user namespace.
 const IMAGE_ROOT_CAPABILITIES: u64 = 0b11 | 0b1_1111 << 3 | 1 << 8 | 1 << 10 | 1 << 18 | 1 << 31;
 
-/// Returns the capabilities of a program in the user namespace of images.
+/// Returns the effective capabilities of a container that has an image and runs in a user namespace.
 pub(super) fn image_capabilities(container: &ContainerSpec) -> u64 {
     let is_root = container
         .image

@@ -97,7 +97,7 @@ impl DevicesIsolator {
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
         for pid in self.unified.hierarchy().processes(container)? {
             let root = rustix::fs::open(format!("/proc/{pid}/root"), flags, Mode::empty());
-            // Checked after the open, to rule out pid reuse.
+            // The pid is checked again after the open, in case it was reused meanwhile.
             if let Ok(root) = root
                 && self.unified.hierarchy().processes(container)?.contains(&pid)
             {

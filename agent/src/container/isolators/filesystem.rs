@@ -62,7 +62,7 @@ impl FilesystemIsolator {
                 "the kernel lacks mount_setattr; Linux 5.14 or newer is needed".into(),
             ));
         }
-        // A new /proc is useful only with a new pid namespace.
+        // A private /proc is useful only if the `namespaces` isolator gives the container its own pid namespace.
         let private_proc = config.isolation.iter().any(|name| name == "namespaces");
         let exists = |path: &&CStr| path.to_str().is_ok_and(|path| Path::new(path).exists());
         let sensitive_proc_paths = SENSITIVE_PROC_PATHS.into_iter().filter(exists).collect();

@@ -101,7 +101,8 @@ impl Isolator for LandlockIsolator {
         };
         let write_rights = WRITE_FILE | REMOVE | CREATE | REFER | TRUNCATE;
         if container.image.is_some() {
-            // The root is the container's own, and read-only mounts protect the rest.
+            // With an image, the root file system is private to the container, so all of it may be written. Host paths
+            // in it are protected by read-only mounts.
             allow(c"/", write_rights | IOCTL_DEVICE);
             plan.confinement.push(&Step::NoNewPrivileges);
             plan.confinement.push(&Step::EnforceRuleset);

@@ -25,7 +25,7 @@ pub(super) struct NetworkIsolator {
     unified: Arc<Unified>,
     programs: Vec<OwnedFd>,
     map: Arc<OwnedFd>,
-    /// See [`socket_matching_warning`].
+    /// A warning if this host may not match sockets to their container's cgroup; see [`socket_matching_warning`].
     warning: Option<&'static str>,
     /// Each container's counter map and cgroup ID.
     counters: Mutex<HashMap<ContainerId, (Arc<OwnedFd>, u64)>>,

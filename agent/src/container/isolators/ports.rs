@@ -23,7 +23,7 @@ use crate::spec::{ContainerId, ContainerSpec, EnforcementNote, Resources};
 
 const HOOKS: [Hook; 2] = [Hook::Inet4Bind, Hook::Inet6Bind];
 const PROGRAM_NAME: &str = "proffer_ports";
-/// A program may have 4096 instructions on every kernel; a range takes four.
+/// The maximum number of port ranges. Each takes four BPF instructions, and older kernels allow 4096 per program.
 const RANGES_MAX: usize = 1000;
 /// The BPF return value that allows the bind even without `CAP_NET_BIND_SERVICE` (Linux 5.12).
 const ALLOW_PRIVILEGED: i32 = 3;
@@ -34,9 +34,9 @@ pub(super) struct PortsIsolator {
     unified: Arc<Unified>,
     /// The BPF return value for an allocated port: [`ALLOW_PRIVILEGED`] if the kernel supports it, or else [`ALLOW`].
     allow: i32,
-    /// The cookie of the host's network namespace, if the kernel reports it.
+    /// The cookie (the kernel's unique ID) of the host's network namespace, if the kernel reports it.
     host_cookie: Option<u64>,
-    /// See [`socket_matching_warning`].
+    /// A warning if this host may not match sockets to their container's cgroup; see [`socket_matching_warning`].
     warning: Option<&'static str>,
     /// The BPF programs that all containers without ports share. Sharing keeps the number of the agent's descriptors
     /// low, which matters because every process spawn copies and closes them all.

@@ -4,7 +4,7 @@
 //! - A call that requires a capability is allowed if the task has that capability.
 //! - New namespaces are denied, because a user namespace grants every capability.
 //! - `clone3`, whose arguments a filter cannot read, fails with `ENOSYS`, so programs fall back to `clone`.
-//! - Sockets are limited to Unix, internet and netlink ones. SCTP is denied because it bypasses the port check.
+//! - Only Unix, internet and netlink sockets are allowed. SCTP is denied because it bypasses the `ports` isolator.
 //! - `ioctl`s that would take files out of the sandbox's disk quota are denied.
 //! - 32-bit programs do not run.
 
@@ -39,7 +39,7 @@ const BPF: u64 = 1 << 39;
 /// the number in `asm-generic/unistd.h`.
 const KEXEC_FILE_LOAD: c_long = if cfg!(target_arch = "x86_64") { 320 } else { 294 };
 
-/// The denied system calls, each with the capabilities that allow it.
+/// The denied system calls. Each has a mask of the capabilities that exempt a task from the denial.
 ///
 /// `adjtimex` and `clock_adjtime` are not listed: programs use them to read the clock's state, and the kernel already
 /// requires a capability to change it.
@@ -106,7 +106,7 @@ const DENIED: &[(c_long, u64)] = &[
 #[derive(Debug)]
 pub(super) struct SeccompIsolator {
     unconfined_allowed: bool,
-    /// A cache of filters, keyed by the relevant capabilities.
+    /// A cache of compiled filters, keyed by the task's capabilities that affect the filter.
     filters: Mutex<HashMap<u64, Arc<Vec<u8>>>>,
 }
 

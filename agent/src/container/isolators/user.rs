@@ -39,7 +39,7 @@ impl Isolator for UserIsolator {
                 format!("{} groups exceed the limit of {GROUPS_MAX}", user.groups.len()),
             );
         }
-        // Maps host IDs to those in the joined user namespace.
+        // Converts a host ID to the ID inside the container's user namespace.
         let inner = |id: u32| container.image.as_ref().map_or(id, |image| image.id_in_image(id));
         let groups: Vec<u8> = user
             .groups

@@ -1,8 +1,9 @@
 //! The `volumes` isolator: mounts host paths, sandbox directories, persistent volumes and secrets into a container.
 //!
-//! A volume's source is opened before the container's mounts change, and is mounted after all other mounts. In between,
-//! it is kept in a numbered *slot* of the launch plan. A secret is written to a file in the runtime directory, which
-//! only root can enter, and is removed with the container.
+//! The mounts are steps of the *launch plan*, which runs in the new container before its program. One step opens a
+//! volume's source into a numbered *slot* while the host's mounts are visible; another mounts it after all other
+//! mounts. A secret is written to a file in the runtime directory, which only root can enter, and is removed with the
+//! container.
 
 use std::ffi::CString;
 use std::fs::File;
@@ -108,7 +109,8 @@ fn resolve_on_host(allowed: &Path, path: &Path) -> io::Result<PathBuf> {
     Ok(canonical.strip_prefix(allowed).map_err(io::Error::other)?.to_owned())
 }
 
-/// Makes a directory of a pod writable for all its tasks, whose images have different users, and closes it to the host's users.
+/// Makes a pod's shared volume writable for all of the pod's tasks, whose images may have different users. The parent
+/// directory `shared` becomes inaccessible to other users of the host.
 fn share_in_pod(shared: &Path, path: &Path) -> io::Result<()> {
     let shared = File::open(shared)?;
     rustix::fs::fchmod(&shared, Mode::RWXU)?;
@@ -118,7 +120,7 @@ fn share_in_pod(shared: &Path, path: &Path) -> io::Result<()> {
         OFlags::RDONLY | OFlags::DIRECTORY,
         Mode::empty(),
     )?);
-    // Any other mode was set by a task.
+    // 0755 is the initial mode. Any other mode was set by a task, and is kept.
     if directory.metadata()?.mode() & 0o7777 == 0o755 {
         rustix::fs::fchmod(&directory, Mode::from_raw_mode(0o777))?;
     }

@@ -11,8 +11,8 @@ use proffer_proto::v1::value::Type;
 pub(crate) use request::{group_request, hostname, needs_plugins, task_port_mappings, task_request};
 pub(crate) use status::{infos, with_labels};
 
-/// Returns the agent's attributes: those that the operator `configured`, plus those that tell frameworks which networks
-/// are available and why the default network is not. Blocks while it inspects the host.
+/// Returns the agent's attributes: the `configured` ones, plus generated ones that list the available networks and, if
+/// the default network is unavailable, give the reason. Blocks while it inspects the host.
 pub(crate) fn attributes(configured: &[v1::Attribute], networks: &Networks) -> Vec<v1::Attribute> {
     let available = networks.availability();
     let mut attributes = configured.to_vec();

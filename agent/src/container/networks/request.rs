@@ -67,8 +67,9 @@ pub(crate) fn group_request(
     }))
 }
 
-/// Returns the port mappings for an executor whose tasks have these resources: each port mapped to itself. Returns none
-/// if the executor's network already maps a port to a different number, because its mappings are then explicit.
+/// Returns the port mappings to add to an executor's network for tasks with these resources: each port is mapped to
+/// itself. Returns no mappings if the network already maps some port to a different number, which shows that the
+/// framework chose the mappings explicitly.
 pub(crate) fn task_port_mappings(network: &Network, resources: &[&[v1::Resource]]) -> Vec<PortMapping> {
     let mut mappings = network.joined.iter().flat_map(|joined| &joined.ports);
     match mappings.all(|port| port.host == port.container) {

@@ -51,8 +51,8 @@ pub enum Probe {
 }
 
 impl Probe {
-    /// Redirects the probe to the container's first address, if it has its own network. A mapped host port is
-    /// translated to the container port.
+    /// Redirects the probe to the container's first IP address, if the container has its own network. If the probe
+    /// names a mapped host port, the corresponding container port is used.
     pub(super) fn in_networks(mut self, networks: &[v1::NetworkInfo]) -> Self {
         let address = match &mut self {
             Probe::Http { address, .. } | Probe::Tcp { address } | Probe::Grpc { address, .. } => address,

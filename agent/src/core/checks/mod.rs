@@ -6,8 +6,8 @@
 //! Until a check first succeeds, the task counts as starting and is checked more often. Checks stop when the task is
 //! being killed.
 //!
-//! Changed results reach the framework as `TASK_RUNNING` updates. The journal holds the last result and the task's
-//! start time, so a restarted agent still reports that result and does not start the grace period again.
+//! A changed result reaches the framework as a `TASK_RUNNING` update. The journal holds the last result and the task's
+//! start time, so a restarted agent still reports that result and does not restart the grace period.
 
 mod definition;
 #[cfg(test)]
@@ -32,8 +32,8 @@ const UNACKNOWLEDGED_UPDATES_MAX: usize = 8;
 
 /// The check interval of a task that is starting.
 const STARTING_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a general check, which has no grace period, treats a task as starting. Equals the default grace period of
-/// health checks.
+/// How long after its start a task counts as starting for a general check. A health check uses its grace period
+/// instead, whose default is the same.
 const STARTING_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

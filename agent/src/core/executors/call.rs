@@ -62,7 +62,7 @@ pub(in crate::core) fn call(core: &mut Core, now: Timestamp, incoming: ExecutorC
     }
 }
 
-/// Handles a call. On success it also emits the response; on an error, [`call`] does.
+/// Handles a call, and emits the response if the call succeeds. [`call`] emits error responses.
 fn dispatch(
     core: &mut Core,
     now: Timestamp,

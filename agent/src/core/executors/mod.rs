@@ -48,7 +48,7 @@ pub struct Timeouts {
     pub registration: Duration,
     /// The time to resubscribe after an agent restart.
     pub reregistration: Duration,
-    /// The time to resubscribe after a broken stream. Executors give up after the same time.
+    /// The time to resubscribe after the executor's event stream breaks. Executors stop trying after the same time.
     pub recovery: Duration,
     /// The default grace period of a shutdown.
     pub shutdown_grace: Duration,

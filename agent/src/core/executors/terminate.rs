@@ -1,6 +1,7 @@
 //! Executor shutdown, and the termination of tasks that depend on an executor or a task group.
 //!
-//! See the [parent module](super) for custom executors and pods. The tasks of a custom executor are *delegated*.
+//! A *custom executor* is a framework's own program; the tasks that it runs are *delegated*. A *pod* is the containers
+//! of a task group on the built-in default executor.
 
 use std::time::Duration;
 

@@ -1,9 +1,9 @@
-//! Size limit of the `Register` message.
+//! The size limit of the `Register` message, in which the agent sends its full state to a master.
 //!
-//! The master rejects oversized tasks at launch, but statuses, many small tasks, or tasks from an older version can
-//! still exceed the message limit together. The largest entries are then *abridged*: stripped of their bulky metadata.
-//! Every task and executor is still listed with its state and resources, and pending updates are sent in full
-//! afterwards.
+//! The master rejects a single oversized task at launch. The message can still exceed its limit because of large
+//! statuses, many small tasks, or tasks from an older version. The largest entries are then *abridged*: stripped of
+//! their bulky metadata. Every task and executor is still listed with its state and resources, and pending updates are
+//! sent in full afterwards.
 
 use proffer_proto::limits::{INTERNAL_DECODED_BYTES_MAX, LINK_MESSAGE_BYTES_MAX};
 use proffer_proto::link::Register;
@@ -12,7 +12,8 @@ use prost::Message as _;
 
 /// The space left for the message that encloses `Register`.
 const MARGIN_BYTES: usize = 1 << 10;
-/// Entries above each of these sizes are abridged in turn, until the registration fits.
+/// Size thresholds, largest first. All entries above one threshold are abridged, then those above the next, until the
+/// message fits.
 const THRESHOLDS: [usize; 4] = [1 << 20, 64 << 10, 4 << 10, 0];
 
 /// Abridges a registration as far as is necessary.

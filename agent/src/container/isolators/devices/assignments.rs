@@ -13,7 +13,7 @@ use crate::container::isolators::{Error, system_error};
 use crate::spec::{ContainerId, DeviceUnit};
 
 /// How long a launch waits for devices to become free. A container's exit is reported before its devices are released,
-/// so the next task for them may arrive early.
+/// so the next task that needs them may arrive before they are free.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]

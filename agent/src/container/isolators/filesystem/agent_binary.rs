@@ -1,7 +1,7 @@
 //! Keeps the agent's binary visible to tasks when it is under `/tmp`, which containers replace.
 //!
-//! The workers of streaming jobs and the example frameworks run the agent's own binary as their task, and a binary that
-//! was built for a quick test may be in `/tmp`.
+//! The workers of streaming jobs and the tasks of the example frameworks run the same binary as the agent. A binary
+//! that was built for a quick test may be in `/tmp`.
 
 use std::io;
 use std::path::{Path, PathBuf};

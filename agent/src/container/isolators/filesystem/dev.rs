@@ -3,9 +3,9 @@
 //! A container with an image, with devices, or running as root gets its own tmpfs, in which root can create files such
 //! as `/dev/log`.
 //!
-//! Other containers cannot write to `/dev` anyway. They get a read-only copy of one shared mount, which costs two
-//! system calls instead of fifteen and a new file system. Before Linux 6.15, which cannot copy a detached mount, they
-//! get their own tmpfs too.
+//! Other containers cannot write to `/dev` anyway. They get a read-only copy of one shared mount, which takes two
+//! system calls, whereas a new tmpfs takes fifteen. Kernels before Linux 6.15 cannot copy a detached mount, so on them
+//! every container gets its own tmpfs.
 
 use std::ffi::{CStr, CString, OsStr};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -44,7 +44,7 @@ const SIZE: &CStr = c"64k";
 /// The group `tty`.
 const TTY_GID: u32 = 5;
 
-/// Builds the launch plan steps for `/dev`.
+/// Builds the steps that set up `/dev`. The steps run in the new container before its program is executed.
 #[derive(Debug)]
 pub(super) struct Dev {
     shared: Option<OwnedFd>,

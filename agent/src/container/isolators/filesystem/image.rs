@@ -1,9 +1,10 @@
 //! The root file system of a container with an image: an overlay of the image's layers and a writable layer in the
 //! sandbox.
 //!
-//! `/sys`, the host's name resolution files (both read-only) and the sandbox are opened before the root changes, and
-//! mounted afterwards. In between, each is kept in a numbered *slot* of the launch plan. Their mount points are
-//! resolved within the image, so the image's symlinks cannot point outside it.
+//! This module adds steps to the *launch plan*, which runs in the new container before its program. The steps open
+//! `/sys`, the host's name resolution files and the sandbox, keep each in a numbered *slot*, change the root, and then
+//! mount them (all but the sandbox read-only). Mount points are resolved within the image, so the image's symlinks
+//! cannot point outside it.
 
 use std::ffi::CStr;
 use std::path::Path;
@@ -57,14 +58,14 @@ pub(super) fn change_root(container: &ContainerSpec, image: &ImageRoot, plan: &m
 /// Adds the steps that mount the overlay.
 fn mount(container: &ContainerSpec, image: &ImageRoot, root: &CStr, plan: &mut LaunchPlan) -> Result<(), Error> {
     let layer_directory = |name: &str| escaped(&container.sandbox.join(ImageRoot::LAYER_DIRECTORY).join(name));
-    // `volatile` skips the sync at unmount; the overlay is never mounted again.
+    // `volatile` skips the sync at unmount, which is safe because the overlay is never mounted again.
     let options = format!(
         "lowerdir={},upperdir={},workdir={},volatile",
         image.layers.join(":"),
         layer_directory("upper"),
         layer_directory("work")
     );
-    // Relative layer names keep the options short.
+    // Changing to the layers' directory allows relative layer names, which keep the mount options short.
     let layers = c_string("image", image.directory.as_os_str().as_encoded_bytes())?;
     plan.mounts.push(&Step::WorkingDirectory(&layers));
     plan.mounts.push(&Step::Mount {

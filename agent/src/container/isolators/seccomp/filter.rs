@@ -26,7 +26,7 @@ const ARCHITECTURE: u32 = 0xc000_003e;
 const ARCHITECTURE: u32 = 0xc000_00b7;
 #[cfg(target_arch = "riscv64")]
 const ARCHITECTURE: u32 = 0xc000_00f3;
-/// On x86-64, numbers from here on belong to the x32 ABI.
+/// On x86-64, system call numbers from this one upwards belong to the x32 ABI.
 const NUMBERS_END: u32 = 0x4000_0000;
 
 /// Offsets in `struct seccomp_data`.
@@ -47,8 +47,8 @@ const RETURN_ERRNO: u32 = 0x0005_0000;
 /// All `CLONE_NEW*` flags except `CLONE_NEWTIME`, whose bit has another meaning in `clone`.
 const NEW_NAMESPACES: u32 = 0x7e02_0000;
 /// `ioctl`s with which a file's owner could escape the disk quota. `FS_IOC_FSSETXATTR` and `FS_IOC_SETFLAGS` change a
-/// file's project or its inheritance. `SNAP_CREATE`, `SUBVOL_CREATE` and their V2 forms create btrfs subvolumes, which
-/// have no limit.
+/// file's quota project ID, or whether new files inherit it. `SNAP_CREATE`, `SUBVOL_CREATE` and their V2 forms create
+/// btrfs subvolumes, which have no limit.
 const QUOTA_ESCAPES: [u32; 6] = [
     0x401c_5820,
     0x4008_6602,
@@ -93,7 +93,7 @@ fn program(rules: &[(u32, Action)]) -> Vec<Instruction> {
     program
 }
 
-/// Converts rules to intervals, each given by its first number.
+/// Converts rules to consecutive ranges of system call numbers, each given by its first number and its action.
 fn intervals(rules: &[(u32, Action)]) -> Vec<(u32, Action)> {
     let mut intervals = vec![(0, Action::Allow)];
     for (number, action) in rules {
