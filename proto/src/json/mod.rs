@@ -1,14 +1,14 @@
-//! The JSON mapping of the v1 messages, which is older than and differs from proto3's.
+//! The JSON mapping of the v1 API's protobuf messages. It follows Mesos, and differs from the standard proto3 mapping.
 //!
-//! Field names are those of the .proto files. 64-bit integers are written as numbers and read from numbers or numeric
-//! strings; bytes are base64 strings; enums go by name (an unknown name is dropped where the field is optional and an
-//! error where it is required); doubles also accept `"Infinity"`, `"-Infinity"` and `"NaN"`; `null` means unset; unknown
-//! fields are ignored; a missing required field is an error that names it. Empty lists are left out; an unset optional
-//! field that has a default and is not deprecated is written with its default. The names of Mesos 0.x, such as `slave_id`, are
-//! read as their successors.
+//! Field names are those of the .proto files. 64-bit integers are written as numbers, and read from numbers or strings.
+//! Bytes are base64 strings, and enums are names. Doubles also accept `"Infinity"`, `"-Infinity"` and `"NaN"`.
 //!
-//! All messages share the same reading and writing code. That code transcodes between JSON and protobuf with a table
-//! that is generated from the .proto files, so no code is generated for each type.
+//! On reading, `null` means unset, and Mesos 0.x names such as `slave_id` are accepted. Unknown fields are ignored, as
+//! are unknown enum names in optional fields. A required field that is missing or has an unknown enum name is an error.
+//! On writing, empty lists are omitted, and an unset optional field gets its default, unless it has none or is
+//! deprecated.
+//!
+//! One transcoder between JSON and protobuf serves all message types. It uses a table generated from the .proto files.
 
 #![allow(
     deprecated,
@@ -50,7 +50,7 @@ pub trait NamedEnum: Copy + Into<i32> + TryFrom<i32> {
 /// Decodes a v1 message from JSON. For other types that contain such messages, use [`from_slice`].
 ///
 /// # Errors
-/// See [`from_slice`]. Also a request that is too large ([`expansion::check`]).
+/// See [`from_slice`]. Also fails if the decoded request would use too much memory: see [`expansion::check`].
 pub fn decode<T: Message + Name + Default>(text: &[u8]) -> Result<T, Rejection> {
     decode_by(text, |encoded| T::decode(bytes::Bytes::from(encoded)))
 }
@@ -105,7 +105,8 @@ impl Form {
         out
     }
 
-    /// Appends several messages, separated by commas. This is faster than separate calls if neighbours share fields.
+    /// Appends the JSON of several messages, separated by commas. Faster than separate calls if neighbours share
+    /// values.
     pub fn write_all(self, encoded: &[&[u8]], out: &mut Vec<u8>) {
         text::write(self.0, encoded, Escape::Necessary, out);
     }

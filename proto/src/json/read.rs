@@ -81,13 +81,12 @@ impl<'de> Visitor<'de> for Fields<'_> {
     }
 }
 
-/// Looks up a field by name, starting after the previous field.
+/// Looks up a field by its JSON key. The search starts after the previous match, and wraps around.
 struct FieldLookup {
     fields: &'static [Field],
     search_start: usize,
 }
 
-/// The index of a field in its message.
 struct FieldMatch {
     index: usize,
     is_legacy_name: bool,

@@ -1,4 +1,4 @@
-//! JSON Schemas of messages, for OpenAPI documents.
+//! JSON Schemas of protobuf messages, for OpenAPI documents.
 
 use std::collections::BTreeMap;
 

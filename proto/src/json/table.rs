@@ -1,4 +1,4 @@
-//! Generated schema tables of the messages that have a JSON form.
+//! Tables that describe the fields of each protobuf message with a JSON form. They are generated from the .proto files.
 
 pub(super) struct Message {
     /// The full name, including the package.
@@ -68,7 +68,7 @@ pub(super) fn find_message(name: &str) -> Option<&'static Message> {
 /// Returns the name of an enum value, or `None` for an unknown number.
 pub(super) fn enum_name(names: u16, number: i32) -> Option<&'static str> {
     let names = ENUMS[usize::from(names)];
-    // Most enums count from 0.
+    // Most enums number their values consecutively from 0, so try the number as an index first.
     let candidate = usize::try_from(number).ok().and_then(|index| names.get(index));
     let found = candidate.filter(|(value, _)| *value == number);
     let found = found.or_else(|| names.iter().find(|(value, _)| *value == number))?;

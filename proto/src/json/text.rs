@@ -1,9 +1,9 @@
-//! Fast transcoding of encoded protobuf to compact JSON, with the same bytes as serde_json would write.
+//! Fast transcoding of encoded protobuf to compact JSON. The output is identical to that of serde_json.
 //!
-//! The state of a large cluster has about ten million fields, and offers are written for every scheduler. Most strings
-//! need no escaping, so they are scanned eight bytes at a time and copied. Numbers and other strings are left to
-//! serde_json. Neighbours in a list are similar, so a field that equals its previous value is copied from the earlier
-//! output.
+//! Speed matters: the state of a large cluster has about ten million fields, and offers are written for every
+//! scheduler. Most strings need no escaping, so they are scanned eight bytes at a time and copied. serde_json writes
+//! numbers and other strings. Adjacent list elements are similar, so a nested message that repeats is copied from
+//! earlier output.
 
 use std::ptr;
 
@@ -44,8 +44,7 @@ pub(super) fn write(message: &'static Message, values: &[&[u8]], escape: Escape,
 struct Writer<'a> {
     out: &'a mut Vec<u8>,
     escape: Escape,
-    /// The JSON that was most recently written for message-typed fields. The slot is chosen by the field's address in
-    /// the schema table.
+    /// A direct-mapped cache of the last JSON written for each field of message type, indexed by the field's address.
     cache: [Option<CachedField<'a>>; CACHE_SLOTS],
 }
 

@@ -6,13 +6,12 @@ use super::table::{Field, Kind, Label, Message, Value};
 pub(super) enum FieldContent<'a> {
     /// The field is unset, and is written with its default.
     Default(&'static Value),
-    /// One value.
     Singular(Part<'a>),
     /// All values of a repeated field or of a map.
     Repeated(Cursor<'a>),
 }
 
-/// Iterates over the fields to write, in order of their numbers, which is also prost's order.
+/// Iterates over the fields to write as JSON. It relies on prost encoding fields in the order of their numbers.
 pub(super) fn fields<'a>(
     message: &'static Message,
     bytes: &'a [u8],
@@ -23,7 +22,7 @@ pub(super) fn fields<'a>(
         if next != Some(field.number) {
             let content = match &field.label {
                 Label::Default(value) => FieldContent::Default(value),
-                // prost writes all required fields, except for a map value whose fields are all zero.
+                // A required field is absent only inside a map value whose fields are all zero, which prost omits.
                 Label::Required => FieldContent::Singular(Part::Number(0)),
                 Label::Optional | Label::Repeated => return None,
             };

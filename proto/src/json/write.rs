@@ -1,5 +1,5 @@
-//! Serde serialization of encoded messages, for types that contain messages. [`text`](super::text) writes standalone
-//! messages.
+//! Implements serde's `Serialize` for encoded protobuf messages, so that they can be fields of other types that are
+//! written as JSON. A protobuf message on its own is written by the faster [`text`](super::text) module.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -10,7 +10,7 @@ use serde::ser::{SerializeMap, Serializer};
 use super::table::{Field, Kind, MESSAGES, Message, Value, enum_name};
 use super::wire::{Cursor, FieldContent, Part, fields};
 
-/// An encoded message, as prost encodes it: its fields in the order of their numbers.
+/// A protobuf message and its schema. `bytes` must come from prost, which encodes fields in the order of their numbers.
 pub(super) struct Encoded<'a> {
     pub(super) message: &'static Message,
     pub(super) bytes: &'a [u8],
@@ -45,7 +45,7 @@ impl Serialize for Value {
     }
 }
 
-/// All values of a repeated field.
+/// A repeated field, serialized as a JSON array.
 struct List<'a> {
     field: &'static Field,
     values: Cursor<'a>,
@@ -60,7 +60,7 @@ impl Serialize for List<'_> {
     }
 }
 
-/// All entries of a map.
+/// A map field, serialized as a JSON object. `entry` is the index of its entry type in [`MESSAGES`].
 struct Entries<'a> {
     field: &'static Field,
     entry: u16,
@@ -77,7 +77,7 @@ impl Serialize for Entries<'_> {
     }
 }
 
-/// One value.
+/// A singular field, or one element of a repeated field or map.
 struct Single<'a> {
     kind: Kind,
     value: Part<'a>,

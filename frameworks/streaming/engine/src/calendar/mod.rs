@@ -45,7 +45,6 @@ pub enum Unit {
 }
 
 impl Unit {
-    /// All units, with their SQL names.
     pub(crate) const ALL: [(&'static str, Unit); 9] = [
         ("MILLISECOND", Unit::Millisecond),
         ("SECOND", Unit::Second),
@@ -58,7 +57,7 @@ impl Unit {
         ("YEAR", Unit::Year),
     ];
 
-    /// Returns the length in milliseconds or, as `Err`, in months.
+    /// Returns the length in milliseconds as `Ok`. A month, quarter or year has its length in months, as `Err`.
     pub(crate) fn length(self) -> Result<i64, i64> {
         Ok(match self {
             Unit::Millisecond => 1,
@@ -77,7 +76,7 @@ impl Unit {
 /// A field of a timestamp, as EXTRACT returns it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Part {
-    /// The number of the unit within the next larger one. Weeks follow ISO 8601.
+    /// The position within the next larger unit, such as the hour of the day. Weeks follow ISO 8601.
     Of(Unit),
     /// The day of the week: Sunday is 0.
     DayOfWeek,
@@ -92,7 +91,6 @@ pub enum Part {
 }
 
 impl Part {
-    /// All fields, with their SQL names.
     pub(crate) const ALL: [(&'static str, Part); 14] = [
         ("YEAR", Part::Of(Unit::Year)),
         ("QUARTER", Part::Of(Unit::Quarter)),

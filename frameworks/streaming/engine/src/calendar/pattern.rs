@@ -28,7 +28,6 @@ const DAYS: [&str; 7] = [
     "Saturday",
     "Sunday",
 ];
-/// The length of an abbreviated name.
 const ABBREVIATION_LEN: usize = 3;
 
 /// An element of a pattern.
@@ -39,7 +38,6 @@ enum Field {
     Number(Unit, usize),
     /// The hour on a 12-hour clock.
     Hour12(usize),
-    /// AM or PM.
     AmPm,
     Month {
         short: bool,
@@ -47,7 +45,7 @@ enum Field {
     Weekday {
         short: bool,
     },
-    /// `+0000` or, with `letter`, `Z`.
+    /// The UTC offset, formatted as `+0000`, or as `Z` if `letter` is true.
     Zone {
         letter: bool,
     },

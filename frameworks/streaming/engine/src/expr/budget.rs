@@ -1,8 +1,9 @@
 //! The memory and work budget for planning one SQL script.
 //!
-//! A short script can expand without bound: CASE, BETWEEN and NULLIF copy an operand, views and predicate pushdown inline
-//! expressions, and constant folding builds large values. So every expression node holds a [`Charge`], which counts it wherever it
-//! is built or cloned. `Clone` cannot fail, so an exhausted budget unwinds the planning thread to [`with_budget`].
+//! A short script can expand without bound: CASE, BETWEEN and NULLIF copy an operand, views and predicate pushdown
+//! inline expressions, and constant folding builds large values. So every expression node holds a [`Charge`], which
+//! counts the node's memory whenever it is built or cloned. `Clone` cannot return an error, so an exhausted budget
+//! unwinds the stack, and [`with_budget`] catches that.
 //!
 //! Outside of [`with_budget`] nothing is counted.
 
@@ -89,7 +90,6 @@ pub(crate) fn disable() {
     BUDGET.set(None);
 }
 
-/// Returns true if memory is being counted.
 pub(super) fn is_active() -> bool {
     BUDGET.get().is_some()
 }
@@ -111,7 +111,7 @@ pub(crate) fn retain(bytes: usize) {
     }
 }
 
-/// Checks the size of a type. Nested types share their parts, so `ROW(r, r)` doubles a type without taking memory.
+/// Limits the number of fields in a type. Nested types share memory, so `ROW(r, r)` doubles a type almost for free.
 pub(super) fn check_type(data_type: &DataType) {
     fn fields(data_type: &DataType) -> usize {
         match data_type {

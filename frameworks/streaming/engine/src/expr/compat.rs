@@ -1,16 +1,16 @@
 //! Planner versions. A stored job is one that a scheduler accepted earlier. After an upgrade it must get the same plan
-//! as before, or it cannot find its state. So the planner keeps its old behaviour under a version number.
+//! as before, or it cannot find its state. So the planner keeps each old behaviour under a version number.
 //!
-//! Planning runs on its own thread, so the version is thread-local and holds until that thread ends. A parameter would
-//! have to pass through the public constructors of `Expr`. Operators must not read it: every difference between planner
-//! versions is written into the plan.
+//! Each script is planned on its own thread, and the version is a thread-local of that thread. As a parameter, it would
+//! have to pass through the public constructors of `Expr`. Operators must not read the version at run time: every
+//! difference between versions is expressed in the plan.
 
 use std::cell::Cell;
 
 /// A version of the planner. State is identified by node names, so a job keeps the version that it was submitted with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PlannerVersion {
-    /// The plans of the releases 324af63 and 2a75d4a.
+    /// Produces the same plans as the releases built from commits 324af63 and 2a75d4a.
     V1 = 1,
     /// Tables keep their key through views, subqueries are decorrelated uniformly, and the planner orders joins.
     V2 = 2,
@@ -37,7 +37,7 @@ thread_local! {
     static VERSION: Cell<PlannerVersion> = const { Cell::new(PlannerVersion::CURRENT) };
 }
 
-/// Marks the script as that of a stored job. Unless it sets a planner version, it predates version 2.
+/// Marks the script as that of a stored job. Such a script gets version 1, unless it sets a version itself.
 pub(crate) fn mark_stored_job() {
     STORED.set(true);
     VERSION.set(PlannerVersion::V1);

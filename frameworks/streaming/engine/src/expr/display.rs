@@ -47,8 +47,8 @@ impl Expr {
                 }
                 Ok(())
             }
-            // The planner adds internal arguments to RAND(), UUID() and NOW(), which are not valid SQL: see
-            // `planner::volatile`.
+            // Omit the internal arguments that `planner::volatile` adds to RAND(), UUID() and NOW(): they are not valid
+            // SQL.
             (Function::Random | Function::Uuid, _) => write!(f, "{}()", function.sql_name()),
             (Function::Now, [stored]) => write!(f, "{stored}"),
             (Function::IsNull, [operand]) => write!(f, "{} IS NULL", Parenthesized(operand)),

@@ -68,7 +68,7 @@ pub enum Function {
     Case,
     /// The first argument that is not NULL.
     Coalesce,
-    /// The first argument, or NULL where the two are equal.
+    /// `NULLIF(a, b)`. The arguments are `a`, followed by `a` and `b` cast to their common type.
     NullIf,
     /// `GREATEST` if the flag is true, `LEAST` otherwise. NULL arguments are skipped.
     Greatest(bool),

@@ -12,9 +12,7 @@ const PATTERN_BYTES_MAX: usize = 1 << 20;
 /// A compiled pattern. Patterns are equal if their operators and source texts are.
 #[derive(Debug, Clone)]
 pub struct Matcher {
-    /// The SQL operator.
     pub(super) operator: &'static str,
-    /// The source text.
     pub(super) text: String,
     strategy: Strategy,
 }
@@ -108,7 +106,7 @@ enum LikeToken {
     Character(char),
 }
 
-/// A pattern with `%` only at its ends needs no regular expression.
+/// Returns a plain string comparison if the pattern has no `_`, and has `%` only at its ends.
 fn literal_strategy(tokens: &[LikeToken]) -> Option<Strategy> {
     let (start, rest) = match tokens {
         [LikeToken::Any, rest @ ..] => (true, rest),

@@ -78,7 +78,7 @@ impl Expr {
         }
     }
 
-    /// A column reference that is not part of a schema yet.
+    /// Builds a column reference without looking the column up in a schema.
     pub(crate) fn column_of(index: usize, name: &str, data_type: DataType, nullable: bool) -> Expr {
         let name = name.to_owned();
         Expr::new(Kind::Column { index, name }, data_type, nullable)

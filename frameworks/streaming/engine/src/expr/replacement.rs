@@ -73,7 +73,7 @@ fn group(text: &str, regex: &Regex) -> Option<(usize, usize)> {
     let tail = &text[1..];
     let length = |predicate: fn(&char) -> bool| tail.chars().take_while(predicate).map(char::len_utf8).sum::<usize>();
     let digits = length(char::is_ascii_digit);
-    // Take the longest run of digits that is the number of an existing group. After a backslash, take only one digit.
+    // Take the longest prefix of the digits that numbers an existing group. After a backslash, take only one digit.
     let digits_max = if text.starts_with('\\') {
         digits.min(1)
     } else {

@@ -1,6 +1,6 @@
 //! Suggestions for an unknown function name.
 
-/// The equivalents of other engines' functions.
+/// Functions of other SQL engines, each with its equivalent in this engine.
 const EQUIVALENTS: &[(&str, &str)] = &[
     ("CHARINDEX", "POSITION"),
     ("COLLECT", "ARRAY_AGG(x)"),

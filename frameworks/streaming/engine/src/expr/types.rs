@@ -6,7 +6,7 @@ use crate::batch::{DataType, EVENT_TIME};
 
 /// The maximum precision of a DECIMAL.
 pub(super) const DIGITS_MAX: u8 = 38;
-/// The scale that is preserved when a result exceeds the maximum precision.
+/// When a result exceeds the maximum precision, its scale is reduced, but not below this value.
 const SCALE_PRESERVED: i16 = 6;
 
 /// The number of digits before and after the decimal point.
@@ -68,7 +68,7 @@ fn digits(data_type: &DataType) -> Option<Digits> {
     }
 }
 
-/// Returns the digits of an operand. An integer literal counts only the digits that it has.
+/// Like [`digits`], but an integer literal has only as many digits as its value, not as its type.
 fn digits_of(expr: &Expr) -> Option<Digits> {
     let integer = match expr.as_literal() {
         Some(Value::Int(value)) => i64::from(*value),
@@ -90,8 +90,8 @@ fn decimal((integer_digits, scale): Digits) -> DataType {
     DataType::Decimal128(precision as u8, scale as i8)
 }
 
-/// Returns the result type of arithmetic on DECIMALs and integers. It is exact unless that exceeds the maximum
-/// precision.
+/// Returns the result type of arithmetic on DECIMALs and integers. The scale is reduced if the precision would exceed
+/// 38.
 pub(super) fn decimal_result(function: &Function, left: &Expr, right: &Expr) -> Option<DataType> {
     let (left, right) = (digits_of(left)?, digits_of(right)?);
     let scale = left.1.max(right.1);

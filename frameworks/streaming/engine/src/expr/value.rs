@@ -21,7 +21,7 @@ use crate::encoding::text::{hex, time_text};
 /// A single value.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Value {
-    /// NULL. Its type is stored separately.
+    /// NULL. Its type is stored in the enclosing expression.
     Null,
     /// TRUE or FALSE.
     Boolean(bool),

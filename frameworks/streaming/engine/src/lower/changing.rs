@@ -1,4 +1,4 @@
-//! Lowering of the nodes that produce or consume changelogs.
+//! Lowering (translation of plan nodes to dataflow operators) of the nodes that produce or consume changelogs.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Sources whose records can delete rows: Debezium, and Kafka topics with tombstones.
+//! Lowering of sources whose records can delete rows: Debezium, and Kafka topics with tombstones.
 
 use std::sync::Arc;
 
@@ -13,8 +13,8 @@ use crate::operators::stateless::{Deletions, Filter, Project};
 use crate::operators::upsert::KeyChanges;
 use crate::plan::{DEBEZIUM, Kind, Node, SourceSpec, Step};
 
-/// Prepares reading from a source that can delete rows. Returns the columns to decode, the schema of the source's
-/// output, and the operators that convert the former to the latter. The output has the column [`DELETES`] after the
+/// Prepares reading from a source that can delete rows. Returns the columns to decode, the source's output schema, and
+/// the operators that convert decoded records to that schema. In the output, the Boolean column [`DELETES`] follows the
 /// record's columns.
 pub(super) fn records(spec: &SourceSpec, schema: &SchemaRef) -> (Columns, SchemaRef, Vec<Box<dyn Operator>>) {
     let deletes = Arc::new(Field::new(DELETES, DataType::Boolean, false));

@@ -22,7 +22,8 @@ pub struct Aggregate {
 pub enum Function {
     /// The number of rows: BIGINT.
     Count,
-    /// The sum: BIGINT for integers, 38 digits for DECIMALs, and NULL on overflow; DOUBLE for DOUBLEs.
+    /// The sum: BIGINT for integers, DECIMAL(38) for DECIMALs, and DOUBLE for DOUBLEs. An exact sum is NULL on
+    /// overflow.
     Sum,
     /// The minimum.
     Min,
@@ -30,9 +31,9 @@ pub enum Function {
     Max,
     /// The mean: DOUBLE.
     Avg,
-    /// The value with the earliest event time or, without event time, the first to arrive.
+    /// The value with the earliest event time. If rows have no event time, the first value to arrive.
     FirstValue,
-    /// The value with the latest event time or, without event time, the last to arrive.
+    /// The value with the latest event time. If rows have no event time, the last value to arrive.
     LastValue,
     /// The sample standard deviation, NULL for a single value: DOUBLE.
     StddevSample,
@@ -75,7 +76,7 @@ impl Statistic {
     /// The largest precision of a DECIMAL whose squares are summed exactly.
     pub(crate) const SQUARED_DIGITS_MAX: u8 = 28;
 
-    /// Returns the divisor for the squared deviations of `count` values.
+    /// Returns the divisor of the variance: `count - 1` for a sample, and `count` otherwise.
     pub(crate) fn divisor(self, count: i64) -> i64 {
         count - i64::from(matches!(self, Statistic::VarianceSample | Statistic::StddevSample))
     }

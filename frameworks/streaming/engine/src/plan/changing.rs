@@ -7,8 +7,8 @@ use super::{Aggregate, Descending, JoinKind, Node, Window};
 use crate::changes;
 use crate::expr::Expr;
 
-/// A node that produces or consumes a changelog. If its rows can be retracted, the last column of its schema is
-/// [`changes::OPERATION`].
+/// A node that produces or consumes a changelog. If its output rows can be retracted, their last column is
+/// [`changes::OPERATION`], which marks each row as an insertion or a retraction.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Changing {
     /// The operation.
@@ -76,13 +76,13 @@ pub enum Step {
     Settle,
     /// Turns the deletes of a table source into changelog rows.
     Deletions,
-    /// Like [`Step::Join`], for two append-only inputs of which at least one is bounded. The rows of one input are
-    /// stored only until the other, bounded input has ended, and they keep their event time. Unmatched rows are emitted
-    /// only if the opposite input is bounded, so nothing is retracted.
+    /// Like [`Step::Join`], for two append-only inputs of which at least one is bounded. The rows of an input are
+    /// stored only until the opposite input has ended. An unmatched row is emitted only after that end, so nothing is
+    /// retracted. Rows keep their event time.
     BoundedJoin {
         /// The columns of the left and of the right key.
         keys: [Vec<usize>; 2],
-        /// True for each input, left and right, whose end the join waits for.
+        /// For the left and the right input: true if it is bounded, so that the join waits for its end.
         bounded: [bool; 2],
         /// The join type.
         outer: JoinKind,

@@ -50,8 +50,8 @@ impl Kind {
 }
 
 impl Plan {
-    /// Returns the nodes that emit nothing until the job is drained, because they wait for the end of an unbounded
-    /// source.
+    /// Returns the nodes that wait for the end of an unbounded source. They emit nothing unless the user drains the
+    /// job, which ends its sources.
     pub fn endless(&self) -> Vec<Endless> {
         let mut sources: Vec<Option<&str>> = Vec::with_capacity(self.nodes.len());
         let mut found = Vec::new();

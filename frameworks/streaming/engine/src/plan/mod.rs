@@ -80,8 +80,8 @@ pub enum Kind {
     /// aggregates.
     ///
     /// A window is emitted when the watermark reaches its last millisecond, so the output's event time is window_end.
-    /// [`Window::Global`] and [`Window::All`] are emitted at the end of the input or, without aggregates (as for SELECT
-    /// DISTINCT), as soon as each group first appears.
+    /// [`Window::Global`] and [`Window::All`] are emitted at the end of the input. If there are no aggregates, as in
+    /// SELECT DISTINCT, they emit each group as soon as it first appears.
     Aggregate {
         /// The window.
         window: Window,
@@ -89,21 +89,23 @@ pub enum Kind {
         keys: Vec<usize>,
         /// The aggregates of each group.
         aggregates: Vec<Aggregate>,
-        /// The allowed lateness: how long after its end a window accepts late rows, each of which emits the window's
-        /// row again.
+        /// The allowed lateness: how long after its end a window accepts late rows. Each late row makes the window emit
+        /// an updated result.
         lateness_ms: i64,
         /// True if rows beyond the lateness go to a side output, which a [`Kind::Late`] reads.
         late: bool,
     },
     /// The late rows of an Aggregate, which is this node's input. They have the schema of the Aggregate's input.
     Late,
-    /// The records that its input, a Source, could not decode: see [`crate::dataflow::rejected_schema`].
+    /// The records that a Source could not decode. The Source is this node's input. See
+    /// [`crate::dataflow::rejected_schema`].
     Rejected,
     /// Joins rows of two streams with equal keys and event times within an interval. Output: the left columns, then the
     /// right ones. NULL keys never match, here and in all joins.
     ///
-    /// A pair is emitted as soon as both rows have arrived, and an unmatched row as soon as only a late row could match
-    /// it. A late row is joined with the rows that are still stored; on an outer side it is always emitted.
+    /// A pair is emitted as soon as both rows have arrived. An unmatched row is emitted once the watermark rules out a
+    /// match. A late row is joined with the rows that are still stored. A late row of an outer side is emitted even
+    /// without a match.
     IntervalJoin {
         /// The columns of the left key.
         left_keys: Vec<usize>,

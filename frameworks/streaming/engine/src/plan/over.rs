@@ -3,12 +3,12 @@
 use super::Function;
 use crate::batch::DataType;
 
-/// The emission time of an OVER node: the point at which the rows of a partition are sorted and emitted.
+/// The time at which an OVER node sorts and emits the rows of a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Due {
     /// When the watermark has passed the event time in this column.
     Time(usize),
-    /// At the end of the window whose end is in this column, which is part of the partition.
+    /// At the end of a window. This column holds the window's end, and is one of the partition keys.
     Window(usize),
     /// At the end of the input.
     End,
@@ -41,8 +41,8 @@ pub enum Frame {
         start: Bound,
         /// Its last row.
         end: Bound,
-        /// The index of the sort key to which the distance of a [`Bound::Range`] applies. The only key that can precede
-        /// it is the one that implements NULLS FIRST or NULLS LAST.
+        /// The index of the sort key that a [`Bound::Range`] is measured on. It is the first key, unless an extra key
+        /// that implements NULLS FIRST or NULLS LAST precedes it.
         key: usize,
     },
 }
@@ -54,16 +54,16 @@ pub enum Bound {
     Unbounded,
     /// In rows.
     Rows(i64),
-    /// In groups of peers, which are rows that are equal in the order.
+    /// In peer groups. Peers are rows with equal sort keys.
     Groups(i64),
-    /// In the smallest units of the key: milliseconds, days, or the last digit of a number.
+    /// In the smallest unit of the sort key's type: milliseconds, days, or the last decimal place of a number.
     Range(i64),
     /// Like [`Bound::Range`], for a DOUBLE key. Holds the bits of the distance.
     RangeOfDouble(u64),
 }
 
 impl Bound {
-    /// Returns true if, as the end of a frame, it lies after the current row and its peers.
+    /// Returns true if a frame that ends at this bound reaches past the current row and its peers.
     pub(crate) fn is_following(self) -> bool {
         match self {
             Bound::Unbounded => true,
@@ -103,9 +103,9 @@ pub enum OverFunction {
     Distinct(Function, Frame),
     /// NTILE: the row's bucket, from 1, among this many buckets whose sizes differ by at most one.
     Tile(u32),
-    /// The rank minus one, divided by the number of other rows: DOUBLE.
+    /// PERCENT_RANK: `(rank - 1) / (rows in the partition - 1)`, as a DOUBLE.
     PercentRank,
-    /// The share of the rows up to the last peer: DOUBLE.
+    /// CUME_DIST: the fraction of the partition's rows that precede the current row or are its peers, as a DOUBLE.
     CumulativeShare,
 }
 

@@ -1,21 +1,21 @@
 //! The update mode and the keys of every plan node, derived from those of its inputs.
 //!
-//! An upsert is a row that replaces an earlier row with the same key, without a retraction. The matches in this file
-//! are exhaustive, so a new kind of node must state how it treats upserts and which unique keys it has.
+//! An upsert is a row that replaces an earlier row with the same key, without a retraction. This file matches every
+//! kind of node by name, so a new kind does not compile until its upsert handling and its unique keys are defined.
 
 use super::{JoinKind, Kind, Node, Step, Window, any_join};
 use crate::capabilities;
 use crate::changes;
 use crate::expr::Expr;
 
-/// Limit on the keys that are tracked for one node. Joins multiply them.
+/// Limit on the unique keys that are tracked for one node, because each join multiplies their number.
 const KEYS_MAX: usize = 8;
 
 /// The columns of a unique key.
 pub(crate) type Key = Vec<usize>;
 
-/// The way in which the emitted rows of a node make up its result. A node with several inputs inherits the greatest of
-/// their modes, in the order of the variants.
+/// The kind of changes that a node emits, like Flink's changelog mode. A node with several inputs inherits the greatest
+/// of their modes, in the order of the variants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum UpdateMode {
     /// Rows are never changed.
@@ -23,10 +23,11 @@ pub(crate) enum UpdateMode {
     /// A row replaces an earlier one, which is not retracted. The records of a TABLE and the rows of a window with
     /// allowed lateness are upserts.
     Upsert {
-        /// True if a row can also disappear without a successor, through a delete or a filter.
+        /// True if a row can also disappear without a replacement, through a delete or a filter.
         deletes: bool,
     },
-    /// The result is final only at the end of the input. Where it is needed earlier, the planner makes the node retract.
+    /// The node emits its result only at the end of the input. If the result is needed earlier, the planner switches
+    /// the node to `Retract`.
     AtEnd,
     /// Rows carry [`changes::OPERATION`], and an update retracts the old row.
     Retract,
@@ -43,7 +44,7 @@ pub(crate) enum UpsertHandling {
     Miscounts,
     /// The node is a sink, whose options decide how upserts are written.
     Writes,
-    /// It reads a side output.
+    /// The node has no input, or reads a side output, so upserts do not reach it.
     Ignores,
 }
 
@@ -53,7 +54,7 @@ pub(crate) struct Properties {
     pub(crate) mode: UpdateMode,
     /// The unique keys of the result. For upserts, they are unique once the replaced rows are removed.
     pub(crate) keys: Vec<Key>,
-    /// A key for which each retraction is directly followed by the new row, in the same batch.
+    /// A key for which the retraction of an updated row is directly followed by the new row, in the same batch.
     pub(crate) adjacent_key: Option<Key>,
     /// The index of an unbounded source upstream of the node, if there is one.
     pub(crate) unbounded: Option<usize>,
@@ -100,7 +101,7 @@ impl Properties {
         derived
     }
 
-    /// The properties of the first node that `derived` does not cover.
+    /// Derives the properties of `nodes[derived.len()]`. `derived` holds those of all earlier nodes.
     pub(crate) fn derive_next(nodes: &[Node], derived: &[Properties]) -> Properties {
         let node = &nodes[derived.len()];
         let inputs: Vec<&Properties> = node.inputs.iter().map(|input| &derived[*input]).collect();

@@ -23,14 +23,13 @@ use crate::plan::{Aggregate, Kind, Window};
 pub(super) struct Grouped {
     pub(super) node: usize,
     pub(super) windows: Windows,
-    /// Each grouping key as a pair: the expression over the node's input, and the equivalent expression over its
-    /// output.
+    /// Each grouping key as a pair: its expression over the node's input, and its expression over the node's output.
     keys: Vec<(Expr, Expr)>,
     pub(super) aggregates: Vec<Expr>,
 }
 
 impl Grouped {
-    /// Records a key that this grouping set omits, so that it is NULL.
+    /// Records a key that this grouping set omits. The key is NULL in the set's rows.
     pub(super) fn omit_key(&mut self, key: Expr) {
         if self.keys.iter().all(|(existing, _)| *existing != key) {
             let null = Expr::null(key.data_type().clone());
@@ -93,8 +92,8 @@ struct WindowGrouping {
 pub(super) type NamedAggregate = (String, AggregateCall);
 
 impl Planner {
-    /// Groups a relation, by window too if `group_by` contains the window bounds. Without `group_by` there is one group, even for
-    /// empty input.
+    /// Adds the aggregate node for GROUP BY. If `group_by` contains the window bounds, rows are also grouped by window.
+    /// If `group_by` is `None`, there is one group, even for empty input.
     pub(super) fn group(
         &mut self,
         relation: &Relation,

@@ -67,8 +67,8 @@ impl<'a> Binder<'a> {
             Ast::TypedString(text) => {
                 let value = literal(&text.value.value, text.value.span)?;
                 let data_type = match text.data_type {
-                    // Planner version 1 typed DATE literals as TIMESTAMP, and existing state depends on that. Next to a
-                    // DATE, such a literal is converted back: see [`Expr::midnight_to_date`].
+                    // Planner version 1 typed DATE literals as TIMESTAMP, and stored state depends on that. If the
+                    // other operand is a DATE, [`Expr::midnight_to_date`] converts such a literal back.
                     SqlType::Date if compat::is_version_1() => EVENT_TIME,
                     ref other => self::data_type(other).at(text.value.span)?,
                 };

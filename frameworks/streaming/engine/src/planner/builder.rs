@@ -21,11 +21,12 @@ use crate::expr::{Expr, Function, Value, type_name};
 use crate::plan::{Kind, Node, Plan, SinkSpec, Window};
 
 const NODES_MAX: usize = 2_000;
-/// Limit on planned SELECTs. A subquery can be planned several times, and so can the subqueries within it.
+/// Limit on how often a SELECT is planned, in total. A subquery can be planned several times, and so can its own
+/// subqueries.
 const SELECTS_MAX: usize = 10_000;
 /// Limit on the columns of a table or query.
 const COLUMNS_MAX: usize = 1_000;
-/// A view's expression above this size is computed once in a projection instead of being inlined.
+/// A view's column with more expression nodes than this is computed once in a projection instead of being inlined.
 const INLINE_MAX: usize = 12;
 
 /// The setting for the time to live of state.
@@ -41,7 +42,6 @@ pub(super) enum SinklessQuery {
     Printed,
 }
 
-/// Builds a plan from the statements of a script.
 #[derive(Debug)]
 pub(super) struct Planner {
     pub(super) connectors: &'static dyn Connectors,
@@ -63,7 +63,7 @@ pub(super) struct Planner {
 #[derive(Debug)]
 pub(super) struct Sink {
     pub(super) spec: SinkSpec,
-    /// True if the sink was declared without columns, and has not yet taken the columns of its first query.
+    /// True if the sink was declared without columns, until the first query that writes to it supplies them.
     pub(super) infers_columns: bool,
     pub(super) inputs: Vec<usize>,
     /// The position in the script of each input, for errors.
@@ -71,7 +71,7 @@ pub(super) struct Sink {
 }
 
 impl Planner {
-    /// With `updates`, operators without windows emit a changelog. Without it, they emit at the end of their input.
+    /// If `updates` is true, operators without windows emit a changelog. Otherwise they emit at the end of their input.
     pub(super) fn new(updates: bool, connectors: &'static dyn Connectors) -> Planner {
         Planner {
             settings: ChangelogSettings {

@@ -18,8 +18,8 @@ const CALENDAR_USAGE: &str = "a calendar window must be one HOUR, DAY, WEEK, MON
  '1' DAY, zone => 'Europe/Vienna')";
 
 impl Planner {
-    /// Adds the nodes that assign rows to variable-length windows. Returns false if the window function `name` has
-    /// fixed-length or session windows. `arguments` are those after the table argument.
+    /// Adds the nodes that assign rows to variable-length windows. Returns false, and adds nothing, if the call of the
+    /// window function `name` defines fixed-length or session windows. `arguments` excludes the table argument.
     pub(super) fn variable_length_windows(
         &mut self,
         name: &str,
@@ -97,16 +97,16 @@ impl Planner {
         };
         let time = Expr::column(&node.schema, column);
         Ok(match is_window_end {
-            // The input rows are results of an earlier window. Use that window's last millisecond, because its end lies
-            // in the next window.
+            // The input rows are results of an upstream window, and their event time is its exclusive end. Subtract one
+            // millisecond, so that they do not fall into the next window.
             true => super::relation::last_millisecond(time),
             false => time,
         })
     }
 }
 
-/// Describes window bounds that are in the columns `start` and `end`. The shape `Session` stands for any windows whose
-/// ends are not evenly spaced.
+/// Describes window bounds that are in the columns `start` and `end`. `Shape::Session` is used for all windows whose
+/// ends are not evenly spaced, not only for sessions.
 fn bounds(start: usize, end: usize) -> Windows {
     Windows::Columns(Bounds {
         start: Some(start),

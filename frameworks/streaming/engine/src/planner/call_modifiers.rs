@@ -38,8 +38,8 @@ pub(super) fn check(name: &str, call: &Call) -> Result<(), PlanError> {
     };
     let (accepts_order, is_aggregate_call, nulls) = (is_ordered(name), is_aggregate(name), null_treatment(call));
     let is_positional = ["FIRST_VALUE", "LAST_VALUE", "NTH_VALUE"].contains(&name);
-    // Planner version 1, which jobs with older state keep, supports only the default NULL treatment of each function,
-    // and no DISTINCT with OVER.
+    // Planner version 1, which older jobs still use, supports only each function's default for IGNORE NULLS or RESPECT
+    // NULLS, and no DISTINCT with OVER.
     let is_version_1 = compat::is_version_1();
     let can_skip_nulls =
         is_positional || name == "ANY_VALUE" || ["LAG", "LEAD", "ARRAY_AGG"].contains(&name) && !is_version_1;

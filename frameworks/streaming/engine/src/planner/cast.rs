@@ -5,7 +5,7 @@ use sqlparser::ast::{CharacterLength, DataType as SqlType};
 
 use crate::expr::{CallError, Comparison, Expr, Function, Unit, Value};
 
-/// Applies the length, precision or range of `target_type` to a value that already has the corresponding engine type.
+/// Applies the length, precision or range of `target_type` to a value that is already cast to the matching Arrow type.
 pub(super) fn apply_type_modifiers(value: Expr, target_type: &SqlType) -> Result<Expr, CallError> {
     match target_type {
         SqlType::Varchar(length) | SqlType::Char(length) | SqlType::CharacterVarying(length) => match length {

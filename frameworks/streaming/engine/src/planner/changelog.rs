@@ -1,9 +1,10 @@
 //! Changelog planning: decides which nodes emit updates and retractions, and rejects the script unless all downstream
 //! nodes and sinks accept them.
 //!
-//! The old plan is translated node by node to a new one; a parameter `old` is an index into the old plan.
+//! The input plan ("old") is translated node by node to a new plan. A parameter `old` is a node index in the old plan.
 //!
-//! A node over bounded sources emits its rows once, at the end, unless a sink asks for every change.
+//! A node that reads only bounded sources emits its rows once, at the end, unless a sink is configured to write every
+//! change.
 
 mod upserts;
 mod windows;
@@ -27,9 +28,9 @@ pub(super) struct ChangelogSettings {
     /// True if nodes emit updates continuously. Otherwise they emit at the end of their input, as in jobs of earlier
     /// releases.
     pub(super) updates: bool,
-    /// The script position of each input of each sink.
+    /// For each sink, by name, the script positions of the statements that write to it.
     pub(super) positions: BTreeMap<String, Vec<Location>>,
-    /// The state TTL in milliseconds: the default, and the values for single sinks and views.
+    /// The default state TTL in milliseconds. `ttls_ms` overrides it for single sinks and views, by name.
     pub(super) ttl_ms: Option<i64>,
     pub(super) ttls_ms: BTreeMap<String, i64>,
 }
@@ -59,7 +60,7 @@ pub(super) fn time_to_live(text: &str) -> Option<i64> {
     number.parse::<i64>().ok()?.checked_mul(unit).filter(|ms| *ms > 0)
 }
 
-/// Rewrites a plan to use changelogs. Also returns the new indexes of `roots`.
+/// Rewrites a plan to use changelogs. `roots` are the nodes of queries without a sink; their new indexes are returned.
 pub(super) fn apply(
     plan: &Plan,
     roots: &[usize],
@@ -111,7 +112,7 @@ fn remove_unread_nodes(nodes: Vec<Node>, roots: Vec<usize>) -> (Plan, Vec<usize>
     )
 }
 
-/// Marks the nodes that feed a sink that asks for every change, through nodes that all accept changes.
+/// Returns true for each node that feeds a sink that writes every change, if all nodes in between accept changes.
 fn feeds_changelog_sink(plan: &Plan) -> Vec<bool> {
     let mut feeds_changelog_sink = vec![false; plan.nodes.len()];
     for (index, node) in plan.nodes.iter().enumerate().rev() {

@@ -1,5 +1,4 @@
-//! Column pruning: sources read, and joins store, only the columns that are used. It runs after duplicate nodes are
-//! merged and predicates are pushed down.
+//! Column pruning: sources read only the columns that are used downstream, and joins store only those.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,7 +8,8 @@ use crate::batch::{Field, Schema, SchemaRef};
 use crate::expr::Expr;
 use crate::plan::{Aggregate, Kind, Node, Plan, SourceSpec, Watermark, Window, any_join};
 
-/// Optimizes a plan. `roots` are the nodes whose output is needed besides the sinks; their new indexes are returned.
+/// Merges duplicate nodes, pushes predicates down and prunes columns. `roots` are the nodes of queries without a sink;
+/// their new indexes are returned.
 pub(super) fn trim(mut plan: Plan, roots: &[usize]) -> (Plan, Vec<usize>) {
     let mut roots: BTreeSet<usize> = roots.iter().copied().collect();
     merge_duplicates(&mut plan, &roots);
@@ -66,11 +66,10 @@ struct Pruning {
     is_used: Vec<bool>,
     /// True for each node whose event time is used downstream.
     uses_event_time: Vec<bool>,
-    /// The new plan.
     nodes: Vec<Node>,
     /// The new index of each node.
     new_indices: Vec<usize>,
-    /// The remaining columns of each node, in order.
+    /// For each node of the old plan, the columns that remain after pruning, in order.
     retained: Vec<Vec<usize>>,
 }
 
@@ -112,7 +111,7 @@ impl Pruning {
         pruning
     }
 
-    /// Propagates the requirements of a node to its inputs.
+    /// Marks the columns that a node needs from its inputs as required.
     fn inputs(&mut self, plan: &Plan, index: usize) {
         let node = &plan.nodes[index];
         if let (true, Some(time)) = (self.uses_event_time[index], node.event_time) {

@@ -1,10 +1,11 @@
 //! Decorrelation, after Neumann and Kemper, "Unnesting Arbitrary Queries" (BTW 2015).
 //!
 //! A correlated subquery uses values of the enclosing query's row, called outer values. It is planned once for all
-//! outer rows: each of its rows gets key columns with the outer values to which the row belongs. Its GROUP BY,
-//! DISTINCT, OVER and LIMIT are then evaluated per key. The keys are found in one of two ways:
+//! outer rows. Each row of the subquery gets extra key columns, which hold the outer values that the row was computed
+//! for. GROUP BY, DISTINCT, OVER and LIMIT are then evaluated per key. The keys are found in one of two ways:
 //! - If outer values appear only in equalities `inner = outer` of the subquery's WHERE, the inner sides are the keys.
-//! - Otherwise the subquery is joined with its domain, the distinct outer values, which become the keys: see `subquery_domain`.
+//! - Otherwise the subquery is joined with its domain, a table of the distinct outer values (see `subquery_domain`).
+//!   The domain's columns are the keys.
 
 use sqlparser::ast::{
     BinaryOperator, Distinct, Expr as Ast, GroupByExpr, Ident, NamedWindowDefinition, NamedWindowExpr, OrderBy,
@@ -88,7 +89,7 @@ impl Decorrelated {
 }
 
 impl KeyedRows {
-    /// Wraps a relation whose last `keys` columns are values of the subquery's domain.
+    /// Wraps a relation whose last `keys` columns come from the subquery's domain.
     pub(super) fn by_domain(relation: Relation, keys: usize) -> KeyedRows {
         KeyedRows {
             relation,
@@ -112,7 +113,8 @@ impl KeyedRows {
         values.map(|column| column.expr.data_type().clone()).collect()
     }
 
-    /// The join condition of the keys. `left` begins with the outer values, and `right` ends with the keys.
+    /// Returns the join condition that equates outer values and keys. `left` begins with the outer values, and `right`
+    /// ends with the keys.
     pub(super) fn condition(&self, left: &[Expr], right: &[Expr]) -> Result<Vec<Expr>, PlanError> {
         let pairs = left.iter().zip(&right[right.len() - self.keys..]);
         pairs
@@ -121,7 +123,6 @@ impl KeyedRows {
     }
 }
 
-/// Compares an outer value with a key.
 pub(super) fn same_key(outer: Expr, key: Expr, is_null_safe: bool) -> Result<Expr, PlanError> {
     Ok(match is_null_safe && outer.nullable() && key.nullable() {
         true => Expr::distinct(true, outer, key)?,

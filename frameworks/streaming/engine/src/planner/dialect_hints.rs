@@ -4,7 +4,6 @@ use sqlparser::tokenizer::{Location, Token, TokenWithSpan};
 
 use super::error::PlanError;
 
-/// The hint for each keyword.
 const HINTS: &[(&str, &str)] = &[
     ("EMIT", "remove EMIT: a window emits its row when it closes"),
     (
@@ -47,8 +46,8 @@ const HINTS: &[(&str, &str)] = &[
     ),
 ];
 
-/// The number of tokens before an error that are searched. An unknown keyword first parses as a name, so the error
-/// comes later.
+/// The number of tokens before an error that are searched for a keyword. An unknown keyword parses as an identifier, so
+/// the error is reported at a later token.
 const LOOKBEHIND_TOKENS: usize = 4;
 
 /// Appends a hint to a syntax error if a keyword of another dialect shortly precedes it.

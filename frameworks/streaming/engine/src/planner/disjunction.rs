@@ -40,8 +40,8 @@ pub(super) fn factored(conditions: Vec<Expr>) -> Vec<Expr> {
     result
 }
 
-/// Returns a weaker condition that has only those conjuncts of each branch that `keep` accepts. Returns `None` if no
-/// conjunct of some branch is accepted.
+/// Derives a weaker condition from the branches of an OR, by dropping the conjuncts that `keep` rejects. Returns `None`
+/// if a branch loses all of its conjuncts.
 pub(super) fn implied(branches: &[Vec<Expr>], keep: impl Fn(&Expr) -> bool) -> Option<Expr> {
     let kept = |branch: &Vec<Expr>| branch.iter().filter(|part| keep(part)).cloned().collect();
     any(branches.iter().map(kept).collect())

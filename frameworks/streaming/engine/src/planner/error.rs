@@ -20,7 +20,7 @@ pub struct SqlError {
     text: String,
 }
 
-/// The number of characters shown on each side of the position.
+/// The number of characters of the line that are shown on each side of the caret.
 const CONTEXT_CHARS: usize = 100;
 
 impl fmt::Display for SqlError {

@@ -1,7 +1,7 @@
 //! Translates the connector options of Flink, and of engines that follow its syntax, to native options.
 //!
-//! Options that are unnecessary in this engine are dropped: a job always restarts from its snapshots, and never fails
-//! because of a bad record. Options that would behave differently are rejected with a hint.
+//! Options that this engine does not need are dropped: for example, a job always restarts from its snapshots, and never
+//! fails because of a bad record. Options that would behave differently than in Flink are rejected with a hint.
 
 use sqlparser::ast::{DataType, TimezoneInfo};
 
@@ -17,14 +17,13 @@ pub(super) enum Role {
     Sink,
 }
 
-/// The translation of one option.
 enum Translation {
-    /// The native options that replace it.
+    /// These native options replace the Flink option.
     Options(Vec<(&'static str, String)>),
     Ignored,
-    /// It is not a Flink option.
+    /// The option is not a Flink option.
     Unchanged,
-    /// It has no equivalent. Holds the error message.
+    /// The option has no equivalent. Holds the error message.
     Unsupported(String),
 }
 
@@ -53,7 +52,7 @@ const RENAMED: [(&str, &str); 21] = [
     ("scan.startup.timestamp-millis", "start"),
 ];
 
-/// Options without an effect. An entry that ends with a dot or a hyphen is a prefix.
+/// Flink options that are accepted and ignored. An entry that ends with a dot or a hyphen is a prefix.
 const IGNORED: [&str; 33] = [
     "scan.parallelism",
     "sink.parallelism",
@@ -90,7 +89,7 @@ const IGNORED: [&str; 33] = [
     "byte-delimiter",
 ];
 
-/// Options of Flink before 1.11 without an effect.
+/// Options of Flink before 1.11 that are accepted and ignored.
 const LEGACY_IGNORED: [&str; 6] = [
     "connector.version",
     "connector.property-version",
@@ -100,7 +99,7 @@ const LEGACY_IGNORED: [&str; 6] = [
     "update-mode",
 ];
 
-/// Returns the declaration with native options.
+/// Returns a copy of the declaration in which native options replace Flink's.
 pub(super) fn translated(declaration: &Declaration, role: Role) -> Result<Declaration, PlanError> {
     let declaration = &rename_legacy_options(declaration);
     let mut native = declaration.clone();

@@ -1,4 +1,4 @@
-//! Planning of FROM and WHERE: tables, window functions, subqueries and their joins.
+//! Planning of FROM and WHERE: tables, windowing table functions such as TUMBLE, subqueries, and their joins.
 
 use sqlparser::ast::{Expr as Ast, FunctionArg, FunctionArgExpr, Join, Query, Select, Spanned, TableWithJoins};
 use sqlparser::tokenizer::Span;
@@ -65,7 +65,7 @@ impl Planner {
         Ok(relation)
     }
 
-    /// Plans the tables of a comma list, and how each is joined.
+    /// Plans each table of a FROM clause, and records its join type and condition.
     fn plan_items<'a>(
         &mut self,
         list: &'a [TableWithJoins],

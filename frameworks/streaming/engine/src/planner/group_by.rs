@@ -17,19 +17,18 @@ use super::select::whole_number;
 use super::window;
 use crate::expr::{Expr, Value, compat};
 
-/// The largest number of grouping sets in one SELECT.
+/// Limit on the grouping sets of one SELECT.
 const SETS_MAX: usize = 64;
 
-/// One grouping set of a SELECT.
 pub(super) struct GroupingSet {
     keys: Vec<Ast>,
     /// The keys of all grouping sets of the SELECT. A key that this set omits is NULL in its rows.
     all: Vec<Ast>,
-    /// True if it comes from GROUPING SETS, ROLLUP or CUBE.
+    /// True if the set comes from GROUPING SETS, ROLLUP or CUBE.
     pub(super) is_explicit: bool,
 }
 
-/// The bound keys of a grouping set.
+/// The keys of a grouping set, bound to typed expressions.
 pub(super) struct Keys {
     /// The keys of this set. `None` if all rows form one group, which exists even for empty input.
     pub(super) by: Option<Vec<Expr>>,

@@ -25,7 +25,8 @@ impl Planner {
         self.insert(relation, index, columns, sink, &scope)
     }
 
-    /// Returns the prefix for the node names of an INSERT: the sink's name, with a number from the second INSERT on.
+    /// Returns the prefix for the node names of an INSERT: `sink` for the first INSERT into a sink, then `sink.2` and
+    /// so on.
     fn insert_scope(&self, sink: &str, earlier_inserts: usize) -> String {
         match earlier_inserts {
             0 => sink.to_owned(),
@@ -44,7 +45,7 @@ impl Planner {
         ]);
         let mut query = query.clone();
         if let (None, Some(rows), Some(0)) = (&query.order_by, limit(&query), offset(&query)) {
-            // LIMIT without ORDER BY accepts any rows, so the sink prints the first to arrive.
+            // LIMIT without ORDER BY may return any rows, so the sink prints the first rows that arrive.
             options.insert(capabilities::ROWS_OPTION.to_owned(), rows.to_string());
             (query.limit_clause, query.fetch) = (None, None);
         }

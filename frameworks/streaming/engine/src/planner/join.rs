@@ -53,7 +53,6 @@ impl JoinSide {
     }
 }
 
-/// An analyzed join condition.
 #[derive(Debug, Default)]
 struct JoinCondition {
     /// The equi-join keys, as pairs of a left and a right expression.
@@ -64,7 +63,7 @@ struct JoinCondition {
     is_always_false: bool,
 }
 
-/// The minimum and maximum of the right row's event time minus the left row's.
+/// The bounds of an interval join: the minimum and maximum of `right event time - left event time`.
 #[derive(Debug, Clone, Copy, Default)]
 struct TimeBounds {
     lower_ms: Option<i64>,

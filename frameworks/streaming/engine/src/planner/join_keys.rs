@@ -1,4 +1,4 @@
-//! Hash keys for join conditions that are not plain equalities, and the rule for joins without any key.
+//! Hash keys for join conditions that are not plain equalities, and checks for joins without any key.
 
 use super::builder::Planner;
 use crate::batch::{DataType, EVENT_TIME};
@@ -14,8 +14,8 @@ pub(super) fn equality_operands(condition: &Expr) -> Option<(&Expr, &Expr)> {
     }
 }
 
-/// Rewrites `left IS NOT DISTINCT FROM right` to pairs of equi-join keys: the values with NULL replaced by a
-/// placeholder, and their IS NULL flags. Returns `None` if the type has no placeholder value.
+/// Rewrites `left IS NOT DISTINCT FROM right` to two pairs of equi-join keys: `COALESCE(x, placeholder)` and `x IS
+/// NULL`, for each side `x`. Returns `None` if the type has no placeholder value.
 pub(super) fn null_safe(left: Expr, right: Expr) -> Option<Vec<(Expr, Expr)>> {
     let placeholder = placeholder(left.data_type())?;
     if !left.nullable() || !right.nullable() {
@@ -38,8 +38,8 @@ fn placeholder(data_type: &DataType) -> Option<Expr> {
     Some(Expr::literal(value).cast_to(data_type))
 }
 
-/// Returns the key pair for a join without an equality: the same constant on both sides, or different ones if no pair
-/// can match.
+/// Returns constant keys for a join without an equality. They are equal if `can_match` is true, so that every pair of
+/// rows is compared, and differ otherwise.
 pub(super) fn constant(can_match: bool) -> (Expr, Expr) {
     let key = |number: i32| Expr::literal(Value::Int(number));
     (key(1), key(i32::from(can_match)))

@@ -1,8 +1,8 @@
 //! Join ordering: the order in which the tables of FROM are joined, and the join at which each condition is applied.
 //!
-//! Tables are joined in the written order, except that a table is deferred while another one has a more selective kind
-//! of condition, such as an equality, with the tables joined so far. The order depends only on the script, so a
-//! restarted job finds its state. No table moves across a RIGHT or FULL JOIN.
+//! Tables are joined in the written order, with one exception: a table goes first if it has a more selective kind of
+//! condition, such as an equality, with the tables joined so far. The order depends only on the script, so a restarted
+//! job gets the same plan and finds its state. No table moves across a RIGHT or FULL JOIN.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -71,9 +71,9 @@ impl FromItem<'_> {
 struct Numbering {
     /// The columns for name resolution. USING hides columns, and adds one in a FULL JOIN.
     columns: Vec<Column>,
-    /// The exclusive end of each table's column numbers.
+    /// For each table, the number after that of its last column.
     ends: Vec<usize>,
-    /// The index in `columns` at which the last item of the comma list starts.
+    /// The index in `columns` of the first column after the most recent comma of FROM.
     list_item_start: usize,
 }
 
@@ -112,7 +112,7 @@ impl Numbering {
         Ok(on)
     }
 
-    /// Returns the names for a NATURAL JOIN: those that the columns from `start` on share with the left side.
+    /// Returns the column names of a NATURAL JOIN: those on both sides. The right side's columns begin at `start`.
     fn common_names(&self, start: usize, span: Span) -> Vec<Ident> {
         let shown = |range: Range<usize>| self.columns[range].iter().filter(|column| !column.hidden);
         let is_common = |column: &&Column| {

@@ -53,7 +53,7 @@ fn constructor(parser: &mut Parser<'_>, dialect: &dyn Dialect) -> Result<Ast, Pa
 
 /// Parses the key of an object member, in one of the forms `[KEY] key VALUE`, `key:` or `key,`.
 fn key(parser: &mut Parser<'_>, dialect: &dyn Dialect) -> Result<Ast, ParserError> {
-    // The word `key` may also be a column name, so it is a keyword only if a key expression follows.
+    // `KEY` may also be a column name, so it counts as a keyword only if an expression follows.
     let starts_key = match &parser.peek_nth_token_ref(1).token {
         Token::Word(word) => word.keyword != Keyword::VALUE,
         other => matches!(other, Token::SingleQuotedString(_) | Token::LParen),
@@ -99,7 +99,7 @@ fn call(name: Ident, arguments: Vec<Ast>, on_null: Option<JsonNullClause>) -> As
 }
 
 impl Binder<'_> {
-    /// Binds the output of [`parse`]. By default an object keeps NULLs, and an array omits them.
+    /// Binds a call that [`parse`] produced. By default, JSON_OBJECT keeps NULLs and JSON_ARRAY omits them.
     pub(super) fn json_constructor(&mut self, name: &str, call: &Call) -> Result<Expr, PlanError> {
         let FunctionArguments::List(list) = &call.args else {
             return plan_err!(call.name.span(), "{name} requires an argument list in parentheses");

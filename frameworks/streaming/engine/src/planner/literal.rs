@@ -30,7 +30,7 @@ pub(super) fn literal(value: &SqlValue, span: Span) -> Result<Expr, PlanError> {
     }))
 }
 
-/// Parses an integer, a DECIMAL with the written precision and scale, or, with an exponent, a DOUBLE.
+/// Parses a number. It is a DOUBLE if it has an exponent, and otherwise an integer or a DECIMAL of the written scale.
 fn number(text: &str) -> Option<Value> {
     if let Ok(number) = text.parse() {
         return Some(integer_value(number));

@@ -70,7 +70,7 @@ use crate::expr::budget::{self, Exceeded, LIVE_BYTES_MAX, Limit, TYPE_FIELDS_MAX
 use crate::expr::compat;
 use crate::plan::Plan;
 
-/// Planning is recursive, with large frames in a debug build, so it runs on its own stack instead of the caller's.
+/// The stack size of the planning thread. Planning is recursive, and its frames are large in a debug build.
 const STACK_BYTES: usize = 64 << 20;
 
 /// Identifies the function of [`crate::sql`] that was called: `plan`, `plan_printed`, `plan_accepted` or `plan_at_end`.

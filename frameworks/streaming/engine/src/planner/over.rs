@@ -1,7 +1,7 @@
 //! Window functions (OVER): binding of the calls, and the nodes that compute them.
 //!
-//! The first ROW_NUMBER of a SELECT is deferred as a `Ranking`, because a later filter on it turns it into a cheaper
-//! top-N node.
+//! The first ROW_NUMBER of a SELECT gets no node at once, but is kept as a `Ranking`. If a filter such as `n <= 10`
+//! follows, the two become a top-N node, which is cheaper.
 
 mod frame;
 
@@ -34,7 +34,6 @@ const NAMES: [&str; 9] = [
     "NTH_VALUE",
 ];
 
-/// The OVER calls of a SELECT.
 #[derive(Debug)]
 pub(super) struct OverCalls {
     /// The named windows of the SELECT's WINDOW clause.
@@ -42,7 +41,6 @@ pub(super) struct OverCalls {
     pub(super) calls: Vec<BoundOver>,
 }
 
-/// A bound OVER call.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct BoundOver {
     pub(super) partition: Vec<Expr>,
@@ -55,7 +53,7 @@ pub(super) struct BoundOver {
 }
 
 impl BoundOver {
-    /// Converts a deferred ROW_NUMBER to an ordinary OVER call.
+    /// Converts a [`Ranking`] that no filter turned into a top-N to an ordinary OVER call.
     pub(super) fn number(ranking: Ranking) -> BoundOver {
         BoundOver {
             partition: ranking.partition,
@@ -100,8 +98,8 @@ impl Binder<'_> {
         result
     }
 
-    /// Binds a call whose window is already resolved to `spec`. `first` is the deferred ROW_NUMBER of the SELECT, if
-    /// there is one.
+    /// Binds a call whose window is already resolved to `spec`. `first` is the SELECT's first ROW_NUMBER, if it has
+    /// one.
     fn bind_over_call(
         &mut self,
         name: &str,

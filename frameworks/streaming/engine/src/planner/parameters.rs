@@ -14,9 +14,7 @@ enum LexicalContext {
     Statement,
     /// A string or identifier in these quotes.
     Quotes(char),
-    /// `-- ...`
     LineComment,
-    /// `/* ... */`
     BlockComment,
 }
 
@@ -33,7 +31,7 @@ enum LexicalContext {
 /// ```
 ///
 /// # Errors
-/// A parameter has no value, or a value is unused.
+/// A parameter has no value, or the script has no parameter for one of the values.
 pub fn substitute(script: &str, values: &BTreeMap<String, String>) -> Result<String, SqlError> {
     let (mut text, mut used) = (String::with_capacity(script.len()), BTreeSet::new());
     let (mut context, mut at, mut rest) = (LexicalContext::Statement, Location::new(1, 1), script);

@@ -51,7 +51,7 @@ impl Dialect for StreamingDialect {
         true
     }
 
-    /// Parses CAST with the same type syntax as DDL, and the JSON constructors.
+    /// Parses JSON_OBJECT, JSON_ARRAY and CAST. CAST accepts the same type syntax as DDL.
     fn parse_prefix(&self, parser: &mut Parser<'_>) -> Option<Result<Expr, ParserError>> {
         let kind = match &parser.peek_token_ref().token {
             Token::Word(word) if word.keyword == Keyword::CAST => CastKind::Cast,
@@ -85,7 +85,6 @@ pub(super) enum Statement {
     Source(Declaration),
     /// CREATE SINK, with its AS query if it has one.
     Sink(Declaration, Option<Box<Query>>),
-    /// CREATE VIEW.
     View {
         name: Ident,
         columns: Vec<Ident>,
@@ -94,7 +93,6 @@ pub(super) enum Statement {
     },
     /// SET, which applies to the whole script.
     Set(Setting),
-    /// INSERT INTO.
     Insert {
         sink: Ident,
         columns: Vec<Ident>,

@@ -9,15 +9,14 @@ use super::volatile::{is_random, is_volatile};
 use crate::expr::{Expr, compat};
 use crate::plan::{JoinKind, Kind, Node, Plan};
 
-/// Inlining a projection can double the size of a condition. Pushdown stops before it exceeds this many expression
-/// nodes.
+/// Limit on the expression nodes of a pushed condition. Each projection that is inlined into it can double its size.
 const INLINED_NODES_MAX: usize = 1_000;
 
-/// Pushes the filters of a plan down. Node indexes may change; `roots` are updated.
+/// Pushes the filters of a plan down. This renumbers the nodes, so the node indexes in `roots` are updated.
 pub(super) fn push(plan: Plan, roots: &mut BTreeSet<usize>) -> Plan {
     let mut pushdown = Pushdown { nodes: plan.nodes };
     let mut index = 0;
-    // A pushed filter is appended as a new node, so the loop visits it again.
+    // A pushed filter is appended as a new node, so the loop reaches it later and pushes it further.
     while index < pushdown.nodes.len() {
         pushdown.filter(index);
         index += 1;
@@ -81,7 +80,7 @@ impl Pushdown {
         }
     }
 
-    /// Adds a filter on an input of a node.
+    /// Inserts a filter before input `port` of `node`. The new node is named after the node `filter`.
     fn add_filter(&mut self, filter: usize, node: usize, port: usize, conditions: Vec<Expr>) {
         let mut parts = Vec::new();
         conditions
@@ -108,8 +107,8 @@ impl Pushdown {
         let node = &self.nodes[index];
         let uses_only = |columns: &dyn Fn(usize) -> bool| !uses(condition, |column| !columns(column));
         let width = |port: usize| self.nodes[node.inputs[port]].schema.fields().len();
-        // Do not push down a condition that calls RAND() or UUID(), because it would sample different rows. Do not
-        // inline a volatile column either, because it must be computed only once.
+        // Do not push down a condition that calls RAND() or UUID(), because it would sample different rows. Nor push
+        // one that reads a column computed by RAND(), UUID() or NOW(), because that would evaluate the call twice.
         let is_volatile = |column: usize| matches!(&node.kind, Kind::Project(exprs) if is_volatile(&exprs[column]));
         if (is_random(condition) || uses(condition, is_volatile)) && !compat::is_version_1() {
             return Vec::new();

@@ -1,9 +1,9 @@
-//! Relations: the planner's representation of a query, source or view. A relation is a plan node and named column
-//! expressions over its output. The expressions become a projection only when that is needed, so a subquery by itself
-//! adds no nodes.
+//! Relations: the planner's representation of a query, source or view. A relation is a plan node plus a list of named
+//! columns, each an expression over the node's output. A projection node is added only when one is needed, so a
+//! subquery by itself adds no nodes.
 //!
-//! Values that no node computes yet are referenced as placeholder columns, whose indexes lie far above those of real
-//! columns.
+//! Some values, such as aggregates and window bounds, are used in expressions before the node that computes them
+//! exists. Until then they are placeholder columns, whose indexes lie far above those of real columns.
 
 use sqlparser::ast::Ident;
 use sqlparser::tokenizer::Span;
@@ -27,7 +27,6 @@ pub(super) const FIRST_OVER_COLUMN: usize = 1 << 41;
 /// The first placeholder column for subqueries in expressions.
 pub(super) const FIRST_SUBQUERY_COLUMN: usize = 1 << 42;
 
-/// A node and the named columns that are computed from it.
 #[derive(Debug, Clone)]
 pub(super) struct Relation {
     pub(super) node: usize,
@@ -64,8 +63,8 @@ impl Column {
 #[derive(Debug, Clone)]
 pub(super) enum Windows {
     None,
-    /// Deferred until the rows are grouped or the bounds are used. Until then, the bounds are the columns
-    /// [`WINDOW_START`] and [`WINDOW_END`].
+    /// No node assigns the windows yet. One is added when the rows are grouped or the bounds are used. Until then, the
+    /// bounds are the placeholders [`WINDOW_START`] and [`WINDOW_END`].
     Pending(Box<Pending>),
     /// The bounds are columns of the node.
     Columns(Bounds),
@@ -106,7 +105,7 @@ impl Bounds {
 pub(super) enum Shape {
     /// Windows of a fixed size. Their ends are `end_ms` plus multiples of `slide_ms`.
     Fixed { size_ms: i64, slide_ms: i64, end_ms: i64 },
-    /// The ends are not aligned.
+    /// Sessions, or any other windows whose ends are not evenly spaced.
     Session,
 }
 

@@ -1,9 +1,9 @@
-//! Subqueries in expressions: scalar subqueries, and placeholders for EXISTS and IN.
+//! Subqueries in expressions: scalar subqueries, EXISTS and IN.
 //!
-//! A subquery is planned before the enclosing expression is bound, and is represented in that expression by a
-//! placeholder. The placeholder's arguments are the values of the enclosing query that the subquery uses, so grouping
-//! and windows rewrite them like any other argument. Finally the subquery is left-joined, and its result replaces the
-//! placeholder.
+//! A subquery is planned first. While the enclosing expression is bound, a placeholder expression stands for the
+//! subquery's result. The placeholder's arguments are the outer values: the values of the enclosing query that the
+//! subquery uses. So GROUP BY and windows rewrite them like the arguments of any function. Finally the subquery is
+//! left-joined to the enclosing query, and its result column replaces the placeholder.
 
 use sqlparser::ast::{Expr as Ast, Query, Spanned};
 use sqlparser::tokenizer::Span;
@@ -23,7 +23,8 @@ use crate::batch::DataType;
 use crate::expr::{Comparison, Expr, Function, Nested, Value};
 use crate::plan::{JoinKind, Kind, Window};
 
-/// The name prefix of the hidden columns that map the text of a subquery to its placeholder.
+/// Each planned subquery is declared to the binder as a hidden column, whose expression is the placeholder. The
+/// column's name is this prefix followed by the subquery's usage and SQL text, so the binder can look it up.
 const DECLARATION: &str = "subquery: ";
 
 /// A subquery that the binder found and that is not planned yet.
@@ -49,8 +50,8 @@ fn is_declaration(column: &Column) -> bool {
     column.hidden && column.name.starts_with(DECLARATION)
 }
 
-/// Builds a placeholder as the expression `ROW(subquery, arguments...).subquery`, which has the subquery's type and
-/// keeps the arguments.
+/// Builds a placeholder as `ROW(subquery, arguments...).subquery`. This expression has the type of the subquery's
+/// result, and carries the arguments along. `subquery` is a column that identifies the subquery.
 fn placeholder(subquery: Expr, arguments: impl IntoIterator<Item = Expr>) -> Expr {
     let data_type = subquery.data_type().clone();
     let arguments = arguments.into_iter().map(|argument| (String::new(), argument));
@@ -64,8 +65,8 @@ fn placeholder(subquery: Expr, arguments: impl IntoIterator<Item = Expr>) -> Exp
     field.unwrap_or_else(|| Expr::null(data_type))
 }
 
-/// Matches a placeholder. Returns its identifying column and its arguments: the outer values, then the left operand of
-/// IN or ANY.
+/// If `expr` is a placeholder, returns the column that identifies its subquery, and its arguments: the outer values,
+/// then the left operand of IN or ANY.
 fn as_placeholder(expr: &Expr) -> Option<(&Expr, &[Expr])> {
     let (Function::Nested(Nested::Field(0)), [row]) = expr.as_call()? else {
         return None;
@@ -80,7 +81,7 @@ fn as_placeholder(expr: &Expr) -> Option<(&Expr, &[Expr])> {
     }
 }
 
-/// Collects the placeholders that contain no other placeholder. Returns true if the expression has any.
+/// Collects the placeholders that contain no other placeholder. Returns true if `expr` contains any placeholder.
 fn collect_innermost(expr: &Expr, found: &mut Vec<Expr>) -> bool {
     let mut nested = false;
     for argument in expr.as_call().into_iter().flat_map(|(_, arguments)| arguments) {

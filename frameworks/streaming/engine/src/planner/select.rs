@@ -114,8 +114,8 @@ impl Planner {
         Ok(in_scope)
     }
 
-    /// Plans `ORDER BY ... LIMIT n OFFSET m`. If `keys` is not zero, the limit applies separately to each value of the
-    /// relation's last `keys` columns, as a correlated subquery requires.
+    /// Plans `ORDER BY ... LIMIT n OFFSET m`. In a correlated subquery, the relation's last `keys` columns identify the
+    /// outer row, and the limit applies per outer row. Elsewhere `keys` is 0.
     pub(super) fn apply_limit(
         &mut self,
         relation: Relation,

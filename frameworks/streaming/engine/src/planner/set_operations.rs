@@ -22,7 +22,7 @@ impl Planner {
         let (op, set_quantifier, sides) = match body {
             SetExpr::Select(select) => return self.select(select, &[], ctes, scope),
             SetExpr::Query(query) => return self.query(query, ctes, scope),
-            // ROW(...) and VALUE are only alternative spellings.
+            // The ignored fields only record the spellings `ROW(...)` and `VALUE`.
             SetExpr::Values(Values {
                 explicit_row: _,
                 value_keyword: _,
@@ -82,7 +82,8 @@ impl Planner {
                 .map_err(|error| error.or_at(body.span()))?;
             relation.columns.retain(|column| !column.hidden);
             if all {
-                // With ALL, the n-th duplicate matches the n-th duplicate of the other side.
+                // With ALL, number the duplicates of each row, so that the nth one matches the nth one of the other
+                // side.
                 let by = relation.columns.iter().map(|column| column.expr.clone()).collect();
                 relation.columns.push(Column::new("number", number()));
                 self.rank(&mut relation, by, Vec::new(), usize::MAX, scope)?;

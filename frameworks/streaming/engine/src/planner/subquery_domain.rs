@@ -40,7 +40,7 @@ pub(super) struct DependentSubquery {
     has_lookup: bool,
 }
 
-/// Makes a value usable as a key: arrays and rows become JSON.
+/// Converts a value to a type that can be a key: ARRAY and ROW values become JSON text.
 pub(super) fn encode_key(value: &Expr) -> Expr {
     match is_nested(value.data_type()) {
         true => value.clone().cast_to(&DataType::Utf8),
@@ -72,7 +72,8 @@ pub(super) fn outer_column<'a>(outer: &'a [Column], error: &PlanError) -> Result
     })
 }
 
-/// Returns the keys of the innermost domain in `ctes`. Their names differ from those of enclosing domains.
+/// Returns references to the key columns of the innermost domain in `ctes`. The keys are the first half of a domain's
+/// columns, and their names are unique across nested domains.
 fn domain_keys(ctes: &Ctes) -> Vec<Ast> {
     let Some((_, domain)) = ctes.last().filter(|(name, _)| name == DOMAIN) else {
         return Vec::new();
@@ -110,7 +111,7 @@ pub(super) fn check_aggregates(
 }
 
 impl Planner {
-    /// Finds the outer columns that a subquery uses. `error` is the error from planning it alone.
+    /// Finds the outer columns that a subquery uses. `error` is the error from planning it without any outer column.
     pub(super) fn dependent(
         &mut self,
         query: &Query,

@@ -1,6 +1,6 @@
-//! Subqueries that are planned as a direct join, so that the rows of the enclosing (outer) query are neither stored
-//! forever nor retracted. There are two cases: primary key lookups in a TABLE, and NOT EXISTS within an event-time
-//! interval.
+//! Subqueries that are planned as a direct join, without general decorrelation. The rows of the enclosing (outer) query
+//! are then neither stored forever nor retracted. There are two cases: primary key lookups in a TABLE, and NOT EXISTS
+//! within an event-time interval.
 
 use sqlparser::ast::{GroupByExpr, Ident, Query, Select, SelectItem, SetExpr, Spanned};
 
@@ -16,8 +16,8 @@ use super::table_factor::{self, TableRef};
 use crate::expr::{Comparison, Expr, Function, common_type, compat};
 use crate::plan::Kind;
 
-/// A subquery that filters a single table. In `conditions` and `values`, the first `outer` column indexes refer to
-/// values of the outer query, and the table's columns follow. `values` is the select list.
+/// A subquery that filters a single table. `conditions` is its WHERE, and `values` is its select list. In both, column
+/// indexes below `outer` refer to values of the outer query, and the table's columns follow.
 #[derive(Debug)]
 pub(super) struct Lookup {
     pub(super) table: Relation,
@@ -26,12 +26,12 @@ pub(super) struct Lookup {
     values: Vec<Expr>,
     /// A column of the table that is never NULL in a matching row, so that NULL after a left join means no match.
     key: usize,
-    /// True if the left operand of IN supplies a part of the key.
+    /// True for `x IN (SELECT key ...)`, where `x` supplies a primary key column that WHERE leaves open.
     is_by_operand: bool,
 }
 
 impl Lookup {
-    /// Maps a column of the table's node to its index among the table's columns.
+    /// Converts a column index of the table's plan node to an index into `table.columns`.
     fn index_of(&self, column: usize) -> Option<usize> {
         let mut columns = self.table.columns.iter();
         columns.position(|other| other.expr.as_column() == Some(column))
@@ -49,7 +49,7 @@ impl Lookup {
         })
     }
 
-    /// Renumbers an expression so that the table's columns follow `arguments`.
+    /// Shifts the table's column indexes in `expr`, so that they start at `arguments.len()` instead of `self.outer`.
     fn shifted(&self, expr: &Expr, arguments: &[Expr]) -> Expr {
         expr.remap(&|column| match column < self.outer {
             true => column,
@@ -71,7 +71,7 @@ impl Lookup {
         operands.zip(&self.values).map(compare).collect()
     }
 
-    /// The join condition under which the predicate is TRUE.
+    /// Returns the join condition that a table row must meet to make EXISTS or ANY true.
     pub(super) fn match_condition(&self, usage: SubqueryUsage, arguments: &[Expr]) -> Result<Vec<Expr>, PlanError> {
         Ok([self.comparisons(usage, arguments)?, self.conditions(arguments)].concat())
     }

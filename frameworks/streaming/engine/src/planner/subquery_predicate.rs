@@ -1,8 +1,8 @@
 //! EXISTS, and IN, ANY and ALL with a subquery.
 //!
 //! Each of these predicates reduces to `EXISTS` or `x op ANY`, possibly negated. As top-level conjuncts of WHERE they
-//! become semi joins and anti joins. Elsewhere they become mark joins, which add their truth value to each row. `x op
-//! ANY` is TRUE if a row matches, else NULL if a comparison is NULL, else FALSE.
+//! become semi joins and anti joins. Elsewhere they become mark joins, which add the predicate's value to each row as a
+//! column. `x op ANY` is TRUE if a row matches, else NULL if a comparison is NULL, else FALSE.
 
 use sqlparser::ast::{BinaryOperator, Expr as Ast, InTarget, Query, Spanned, UnaryOperator};
 use sqlparser::tokenizer::Span;
@@ -19,7 +19,6 @@ use crate::batch::DataType;
 use crate::expr::{Comparison, Expr, Function, Value, compat};
 use crate::plan::JoinKind;
 
-/// A predicate with a subquery.
 pub(super) struct SubqueryPredicate<'a> {
     ast: &'a Ast,
     pub(super) usage: SubqueryUsage,
@@ -76,7 +75,7 @@ pub(super) fn predicate(ast: &Ast) -> Option<SubqueryPredicate<'_>> {
             right,
         } => {
             let Ast::Subquery(query) = &**right else { return None };
-            // `x < ALL` is `NOT x >= ANY`.
+            // `x < ALL (query)` is equivalent to `NOT (x >= ANY (query))`.
             let is_all = matches!(ast, Ast::AllOp { .. });
             let (any, opposite) = comparisons(compare_op)?;
             let usage = SubqueryUsage::Any(if is_all { opposite } else { any });

@@ -1,5 +1,5 @@
-//! Table references and join operators in FROM, converted from the parser's AST. Every AST field is either used or
-//! rejected: no pattern here has `..`, except for a kind of item that is rejected as a whole.
+//! Table references and join operators in FROM, converted from the parser's AST. The patterns in this file list every
+//! AST field, so that each one is either used or rejected. Only wholly unsupported variants are matched with `..`.
 
 use sqlparser::ast::{
     Expr as Ast, FunctionArguments, Ident, Join, JoinConstraint, JoinOperator, Query, Spanned, TableAlias,
@@ -15,7 +15,6 @@ use super::select::unquoted_name;
 use crate::expr::compat;
 use crate::plan::JoinKind;
 
-/// An item of FROM.
 pub(super) struct TableRef<'a> {
     pub(super) rows: Rows<'a>,
     pub(super) alias: Option<Alias<'a>>,
@@ -38,7 +37,7 @@ pub(super) enum Rows<'a> {
         query: &'a Query,
         lateral: bool,
     },
-    /// The elements of an array; with `number`, WITH ORDINALITY.
+    /// `UNNEST(array)`. `number` is true for WITH ORDINALITY.
     Unnest {
         array: &'a Ast,
         number: bool,

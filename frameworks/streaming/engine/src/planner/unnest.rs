@@ -13,17 +13,16 @@ use crate::batch::{DataType, Field, Schema};
 use crate::expr::{Expr, type_name};
 use crate::plan::Kind;
 
-/// An UNNEST in FROM.
 #[derive(Debug)]
 pub(super) struct UnnestClause<'a> {
     pub(super) array: &'a Ast,
     pub(super) alias: Option<&'a Alias<'a>>,
-    /// WITH ORDINALITY
+    /// True for WITH ORDINALITY.
     pub(super) number: bool,
 }
 
 impl Planner {
-    /// Adds an unnest node. With `outer`, a row without elements is kept.
+    /// Adds an unnest node. If `outer` is true, as in a LEFT JOIN, a row whose array has no elements is kept.
     pub(super) fn unnest(
         &mut self,
         mut relation: Relation,

@@ -1,10 +1,10 @@
-//! Upsert normalization. An upsert is a row that replaces an earlier row with the same key; TABLEs and windows with
-//! allowed lateness produce upserts. A node such as an aggregate would count the replaced rows too. So the nodes
-//! between it and the upsert source are copied, and the copies read from a [`Kind::Latest`], which keeps only the
-//! current row of each key.
+//! Upsert normalization, like Flink's ChangelogNormalize. An upsert is a row that replaces an earlier row with the same
+//! key. TABLEs and windows with allowed lateness produce upserts. A consumer such as an aggregate would count the
+//! replaced rows too, so it must read from a [`Kind::Latest`] node, which keeps only the current row of each key. The
+//! nodes between the upsert source and that consumer are copied, and the copies read from `Latest`.
 //!
-//! The `Latest` node directly follows the table or window. A later projection may drop the key, and a new row that a
-//! later filter drops must still remove the row that it replaces.
+//! `Latest` must directly follow the table or window. After a projection, the key might be missing. After a filter, a
+//! new row that fails the filter could no longer remove the row that it replaces.
 
 mod view;
 
@@ -51,7 +51,7 @@ impl UpsertSources {
         match (kind.upserts(port), kind) {
             (UpsertHandling::Miscounts, _) => Some(UpsertSources::All),
             (UpsertHandling::Writes, Kind::Sink(spec)) => Some(UpsertSources::for_sink(spec, input)),
-            // A join sees one row for each key of a table, on either side.
+            // Normalize tables on the left side too, so that the join sees one row for each key on both sides.
             (UpsertHandling::Forwards, Kind::TableJoin { .. } | Kind::VersionJoin { .. }) => {
                 Some(UpsertSources::Tables)
             }
@@ -62,8 +62,8 @@ impl UpsertSources {
         }
     }
 
-    /// An append-only sink gets every upsert as a row. A sink that materializes a result gets a changelog wherever
-    /// upserts would leave stale rows in it.
+    /// Returns the upsert sources to normalize for a sink. An append-only sink gets every upsert as a row. A sink that
+    /// applies updates gets a changelog if upserts alone would leave stale rows in it.
     fn for_sink(spec: &SinkSpec, input: &Properties) -> UpsertSources {
         let needs_changes = match (capabilities::accepts(&spec.schema, &spec.options), input.mode) {
             (Accepts::Rows, _) => false,
@@ -77,8 +77,8 @@ impl UpsertSources {
         }
     }
 
-    /// Like [`UpsertSources::required`], for planner version 1. Its jobs normalize fewer inputs, and have no state for
-    /// further nodes.
+    /// Like [`UpsertSources::required`], for planner version 1, which normalized fewer inputs. Its jobs have no stored
+    /// state for additional `Latest` nodes.
     fn required_by_version_1(kind: &Kind, port: usize) -> Option<UpsertSources> {
         match kind {
             kind if kind.emits_at_end() => Some(UpsertSources::Tables),
@@ -90,7 +90,7 @@ impl UpsertSources {
     }
 }
 
-/// Returns true if replacing a row at this input replaces the rows that the node derived from it.
+/// Returns true if an update at this input passes through the node, as an update of the rows derived from it.
 fn passes_updates(kind: &Kind, port: usize) -> bool {
     match kind {
         Kind::Join { .. } => true,

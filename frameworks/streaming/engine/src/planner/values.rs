@@ -59,7 +59,7 @@ impl Planner {
         ))
     }
 
-    /// Adds a source of `rows` rows. Returns it and its column of row numbers, from 0.
+    /// Adds a generator source of `rows` rows. Returns its node, and its column of row numbers, which start at 0.
     fn sequence_source(&mut self, rows: usize, scope: &str) -> Result<(usize, Expr), PlanError> {
         let schema = Arc::new(Schema::new(vec![Field::new("number", DataType::Int64, false)]));
         let count = rows.to_string();

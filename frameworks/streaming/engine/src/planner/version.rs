@@ -1,8 +1,8 @@
 //! The choice of a planner version: by `SET planner_version`, or by the state that a job resumes from. Versions produce
 //! different plans, and state only fits the plan that wrote it.
 //!
-//! A program plans its script before the job's snapshot is read, so the state's version is not known yet. Therefore a
-//! plan carries its script, and [`for_state`] makes `Plan::graph` plan the script again if the state has another
+//! A program plans its script before the job's snapshot is read, when the state's version is not known yet. Therefore a
+//! plan carries its script. Inside [`for_state`], `Plan::graph` plans the script again if the state has another
 //! version.
 
 use std::cell::Cell;
@@ -17,8 +17,8 @@ use crate::expr::compat::{self, PlannerVersion};
 use crate::plan::{Kind, Plan};
 
 pub(super) const SETTING: &str = "planner_version";
-/// The metadata key under which an [`Origin`] is stored in the output schema of a sink node. `Plan` is public and
-/// cannot get a new field, and a sink emits no rows that the metadata could affect.
+/// The metadata key under which an [`Origin`] is stored in the output schema of a sink node. It is stored there because
+/// the public struct `Plan` cannot get a new field, and because a sink has no output rows to affect.
 const ORIGIN: &str = "proffer.origin";
 
 /// A script was planned with a different version than the job's state.
@@ -63,8 +63,9 @@ pub fn pin_version(script: &str, version: PlannerVersion) -> String {
     format!("{script}\n;SET {SETTING} = {};", version.number())
 }
 
-/// Builds the graph of a job whose state has this planner version; `None` for a job without state. All scripts that `build` plans
-/// or lowers get that version. Also returns the version that the job's next snapshots have.
+/// Calls `build`, which builds a job's graph. `state` is the planner version of the job's state, or `None` for a job
+/// without state. All scripts that `build` plans or lowers get that version. Returns the result of `build`, and the
+/// version to record in the job's next snapshots.
 ///
 /// ```
 /// use proffer_stream_engine::sql::{self, PlannerVersion};
@@ -78,7 +79,7 @@ pub fn pin_version(script: &str, version: PlannerVersion) -> String {
 /// ```
 ///
 /// # Errors
-/// A script names another version, or a plan of another version was modified, so that it cannot be planned again.
+/// A script sets a different version, or a plan of a different version was modified and so cannot be planned again.
 pub fn for_state<T>(
     state: Option<PlannerVersion>,
     build: impl FnOnce() -> T,
@@ -93,7 +94,7 @@ pub fn for_state<T>(
     scope.mismatch.map_or(Ok((built, version)), Err)
 }
 
-/// Selects the version for all statements: that of the first such setting, or else that of the job's state.
+/// Selects the planner version of a script: that of its first `SET planner_version`, or else that of the job's state.
 pub(super) fn select(statements: &[Statement]) -> Result<(), PlanError> {
     let setting = statements.iter().find_map(|statement| match statement {
         Statement::Set(setting) if setting.key == SETTING => Some(setting),

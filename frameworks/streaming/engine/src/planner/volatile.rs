@@ -1,7 +1,8 @@
 //! Volatile functions: RAND(), UUID() and NOW() return a different result on each evaluation.
 //!
-//! The planner copies expressions: a column of a view is inlined wherever it is named, and BETWEEN compares its operand twice. To give
-//! each call one value for each row, the call is computed into a column before it is copied. Two forms of a call support this:
+//! The planner copies expressions: a column of a view is inlined wherever it is named, and BETWEEN compares its operand
+//! twice. All copies of a call must have the same value in a row, so the call is computed into a column before it is
+//! copied. For this, the planner gives calls an internal argument:
 //! - `RAND(n)` and `UUID(n)` carry the call's position in the script, so that only copies of one call are equal.
 //! - `NOW(column)` returns the clock reading that is stored in the column. Windows, OVER and FOR SYSTEM_TIME AS OF
 //!   still recognize it as processing time.
@@ -15,7 +16,7 @@ use crate::batch::{Field, SchemaRef};
 use crate::expr::{Expr, Function, Value, compat};
 use crate::plan::{SourceSpec, Window};
 
-/// Gives a call of RAND() or UUID() its identity. Other expressions stay as they are.
+/// If `expr` is a call of RAND() or UUID(), adds its script position as an argument, which identifies the call.
 pub(super) fn with_call_identity(expr: Expr, at: Span) -> Expr {
     match expr.as_call() {
         Some((Function::Random | Function::Uuid, [])) if !compat::is_version_1() => {
@@ -26,8 +27,8 @@ pub(super) fn with_call_identity(expr: Expr, at: Span) -> Expr {
     }
 }
 
-/// Returns true if two expressions are equal except for the identity of their calls. This matches SELECT items to GROUP
-/// BY keys.
+/// Compares two expressions, ignoring the script positions in RAND() and UUID(). Used to match SELECT items to GROUP BY
+/// keys.
 pub(super) fn equals_ignoring_identity(left: &Expr, right: &Expr) -> bool {
     let without_identity = |expr: &Expr| {
         expr.transform(&mut |subexpr| is_random_call(subexpr).then(|| subexpr.with_arguments(Vec::new())))

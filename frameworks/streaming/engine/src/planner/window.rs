@@ -1,4 +1,4 @@
-//! The window functions TUMBLE, HOP and SESSION: in FROM with a table as the first argument, and in GROUP BY without.
+//! The window functions TUMBLE, HOP and SESSION. In FROM their first argument is a table; in GROUP BY it is omitted.
 
 use sqlparser::ast::{Expr as Ast, FunctionArg, FunctionArgExpr, Ident, Spanned};
 use sqlparser::tokenizer::Span;
@@ -22,7 +22,7 @@ pub(super) fn is_window(name: &str) -> bool {
     ["TUMBLE", "HOP", "SESSION"].contains(&name)
 }
 
-/// Returns the window bound for a function such as TUMBLE_START.
+/// Returns the expression for a function such as TUMBLE_START, or `None` if `name` is no such function.
 pub(super) fn bound(name: &str) -> Option<Expr> {
     let (window, bound) = name.split_once('_')?;
     match bound {

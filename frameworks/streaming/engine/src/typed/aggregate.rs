@@ -84,7 +84,7 @@ impl<T: Record> Of<T> {
         self.aggregate(Function::Avg, value)
     }
 
-    /// The approximate percentile at a fraction from 0 to 1, within a few percent. `None` if no value is a number.
+    /// The approximate percentile at a fraction from 0 to 1, accurate to a few percent. `None` if no value is a number.
     pub fn percentile<V: Number, F: FnMut(&T) -> V + 'static>(
         &self,
         fraction: f64,
@@ -112,7 +112,7 @@ pub struct Count;
 pub trait Aggregates<T>: 'static {
     /// The input values of the aggregates.
     type Arguments: Record;
-    /// Their results.
+    /// The results of the aggregates.
     type Results: Record;
 
     /// Extracts the input values from a record.

@@ -1,4 +1,5 @@
-//! Dead letters of the typed API: rows that a step rejected, and records that a source could not decode.
+//! Dead letters of the typed API: records that a source could not decode, and rows that a step (an operation such as
+//! `try_map`) rejected.
 
 use super::nodes::DEAD_LETTER_PORT;
 use super::record::Rows;
@@ -8,7 +9,7 @@ use crate::operators::Output;
 /// A record that could not be decoded, or a row that a step rejected.
 #[derive(Debug, Clone, PartialEq, Eq, Record)]
 pub struct DeadLetter {
-    /// The source or the step.
+    /// The name of the source or step.
     pub source: String,
     /// The reason. It is the same text for all errors of one kind.
     pub reason: String,

@@ -70,9 +70,9 @@ impl<T: Record> Destination<T> {
         Destination::custom(move |_| Ok(Box::new(sink)))
     }
 
-    /// Calls `write` with an id and the records of an epoch, once the snapshot that contains them is committed. After a
-    /// failure it may be called again with the same id and records, so deduplicating by id gives *exactly once*. An
-    /// error is retried later.
+    /// Calls `write` with an id and the records between two snapshots, once the later snapshot is committed. After a
+    /// job failure, `write` may be called again with the same id and records, so deduplicating by id gives *exactly
+    /// once*. If `write` fails, it is retried later.
     ///
     /// Until the commit, the records are stored in the job's snapshots. So this sink suits small results whose record
     /// type does not change.

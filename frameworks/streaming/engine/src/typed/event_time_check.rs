@@ -1,4 +1,4 @@
-//! Validation that every step that needs event time gets it.
+//! Checks that event time reaches every step (operator) of a typed job that needs it.
 //!
 //! A source without event time has no watermark, so a step that waits for the watermark would wait until the end of the
 //! input. The table of a lookup join is exempt: it does not hold back the watermark.
@@ -53,7 +53,8 @@ pub(super) fn check_event_times(
     Ok(names.collect())
 }
 
-/// Collects the upstream sources without event time, except tables of lookup joins.
+/// Collects the sources without event time upstream of `vertex`. `tables` are the lookup joins, whose table input is
+/// skipped.
 fn sources_without_time(
     vertices: &[(Vertex, bool)],
     tables: &HashSet<usize>,

@@ -9,7 +9,6 @@ use super::{Key, Record, Side, State, Timed, Timestamp};
 use crate::operators::aggregate::slices::Slices;
 use crate::state::codec::{Reader, put_bytes};
 
-/// An open window of a key.
 struct OpenWindow<A> {
     start: i64,
     end: i64,
@@ -108,7 +107,8 @@ where
         record: &T,
     ) -> (Vec<i64>, i64) {
         let (mut start, mut end) = (time, time.saturating_add(gap_ms));
-        // A session lasts until one gap after its last record, and absorbs sessions that start by then.
+        // A session ends `gap_ms` after its last record. Merge all sessions that overlap or touch that of the new
+        // record.
         let first = windows.partition_point(|window| window.end < start);
         let last = windows[first..].iter().take_while(|window| window.start <= end).count() + first;
         let mut merged = windows.drain(first..last);

@@ -50,7 +50,7 @@ pub enum JobError {
     /// A window definition is invalid.
     #[error("{0}")]
     Window(&'static str),
-    /// A side output is read that its step does not have, or that has another record type.
+    /// The job reads a side output that the step does not have, or reads it with the wrong record type.
     #[error("{0}: the step has no such side output of this type; create one with Windowed::late or Context::emit_to")]
     Side(String),
 }
@@ -107,8 +107,8 @@ impl fmt::Debug for Job {
 }
 
 impl Job {
-    /// Creates a job whose steps `build` defines. `build` is called on each worker and after each restart, and must be
-    /// deterministic: anything that varies belongs in a source.
+    /// Creates a job whose steps `build` defines. `build` is called on each worker and after each restart, and must
+    /// define the same steps every time. Data that can change must come from a source.
     pub fn new(name: impl Into<String>, build: impl Fn(&Flow) + Send + Sync + 'static) -> Job {
         Job {
             name: name.into(),

@@ -72,8 +72,8 @@ impl<K: Key, T: Timed, F: FnMut(&T) -> K + 'static> Keyed<K, T, F> {
             lower_ms: -millis(before),
             upper_ms: millis(after),
         };
-        // A joined pair can be older than the record that completed it by up to this delay, so the output watermark
-        // lags by as much.
+        // A joined pair's event time can be up to `delay_ms` before that of its later record, so the output watermark
+        // is delayed by as much.
         let delay_ms = bounds.upper_ms.max(-bounds.lower_ms);
         let shape = Shape {
             inputs: [schema::<KeyedAndTimed<K, T>>(), schema::<KeyedAndTimed<K, R>>()],
@@ -105,7 +105,8 @@ impl<K: Key, T: Timed, F: FnMut(&T) -> K + 'static> Keyed<K, T, F> {
 }
 
 impl<K: Key, T: Record, F: FnMut(&T) -> K + 'static> Keyed<K, T, F> {
-    /// A lookup join: pairs each record with the latest record of `table` for its key on arrival, or with `None`.
+    /// A lookup join: pairs each arriving record with the latest record of `table` that has the same key, or with
+    /// `None`.
     pub fn look_up<R: Record, G: FnMut(&R) -> K + 'static>(self, table: Keyed<K, R, G>) -> Stream<(T, Option<R>)> {
         let (left, right) = (self.with_key(), table.with_key());
         let keys: Vec<usize> = (0..K::WIDTH).collect();

@@ -20,7 +20,7 @@ use crate::dataflow::Route;
 use crate::operators::aggregate::WindowAggregate;
 use crate::plan;
 
-/// A record that can be a key. `f64` cannot, because values that are computed differently are rarely equal.
+/// A record that can be a key. `f64` cannot, because rounding makes equality of floats unreliable.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be a key",
     note = "a key must be a record that is Eq and Clone: i32, i64, bool, String, Timestamp, tuples of these, or \

@@ -14,8 +14,8 @@
 //!                            Windowed ── count, aggregate, reduce, fold ────────────────────────┘
 //! ```
 //!
-//! The closure that builds a job runs once on each worker and must be deterministic. Its steps then have the same names
-//! everywhere, and these names identify state after a restart.
+//! The closure that builds a job runs once on each worker and must be deterministic. Each operation, called a step,
+//! then has the same name on all workers. These names identify state after a restart.
 
 mod aggregate;
 mod dead_letters;

@@ -1,8 +1,8 @@
-//! The steps of a typed job, and their translation to a dataflow graph. Stateless steps are chained into the vertex
-//! that feeds them.
+//! The steps (sources, operations and sinks) of a typed job, and their translation to a dataflow graph. Stateless steps
+//! are chained into the vertex that feeds them.
 //!
-//! State is identified by vertex names. An unnamed step is named after the preceding named or stateful step and its own
-//! kind (`bids/count`), so adding or removing stateless steps does not change the names.
+//! State is identified by vertex names. An unnamed step gets the name of the last named or stateful step before it,
+//! plus its own kind, as in `bids/count`. So adding or removing stateless steps does not change the names.
 
 use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
@@ -25,18 +25,16 @@ pub(super) const DEAD_LETTER_PORT: usize = 1;
 /// Creates an operator, given the name of its step.
 pub(super) type OperatorFactory = Box<dyn FnOnce(&str) -> Box<dyn Operator>>;
 
-/// An output of a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct StepOutput {
     pub(super) node: usize,
     pub(super) port: usize,
 }
 
-/// One step.
 pub(super) struct Node {
     /// The kind of step, which is part of generated names.
     pub(super) kind: &'static str,
-    /// The name that the user gave it.
+    /// The name that the user gave the step.
     pub(super) name: Option<String>,
     pub(super) inputs: Vec<(StepOutput, Route)>,
     /// The output schema. Empty for a sink.
@@ -74,10 +72,10 @@ pub(super) enum Step {
     /// Processes each batch independently. It has one input, on the same worker.
     Stateless {
         make: OperatorFactory,
-        /// True if it can emit dead letters.
+        /// True if the step can emit dead letters.
         rejects: bool,
     },
-    /// Has state, or several inputs.
+    /// A step with state, or with several inputs.
     Operator {
         make: OperatorFactory,
         sides: Rc<Sides>,
@@ -107,7 +105,6 @@ impl TimeSettings {
     }
 }
 
-/// All steps of a program.
 #[derive(Default)]
 pub(super) struct Nodes {
     nodes: Vec<Node>,

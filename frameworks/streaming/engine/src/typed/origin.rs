@@ -15,8 +15,8 @@ use crate::dataflow::OpenSource;
 
 /// A source of records, with its bound on out-of-orderness.
 ///
-/// Watermarks use the first `#[record(event_time)]` field on the way downstream: that of the source's record type, or
-/// else that of a record type to which stateless steps convert it.
+/// Watermarks are generated from the `#[record(event_time)]` field of the source's record type. If that type has none,
+/// they come from the first record type with such a field that stateless steps convert the records to.
 pub struct Origin<T> {
     from: SourceKind,
     disorder: Duration,
@@ -72,8 +72,8 @@ impl<T: Record> Origin<T> {
         self
     }
 
-    /// Sets how much older a record may be than the latest one of its file or partition without being late. Results are
-    /// delayed by this much. The default is 1 s.
+    /// Sets the maximum out-of-orderness: how much older than the newest record of its file or partition a record may
+    /// be without being late. Results are delayed by this much. The default is 1 s.
     pub fn disorder(self, disorder: Duration) -> Origin<T> {
         Origin { disorder, ..self }
     }
@@ -97,9 +97,9 @@ impl<T: Record> Origin<T> {
         })
     }
 
-    /// A source of named splits, such as files or partitions, each read by one worker at a time. `open` returns an
-    /// iterator over a split's records, each with the position after it, and resumes after the given position. This
-    /// makes the source exactly-once.
+    /// A source of named splits, such as files or partitions, each read by one worker at a time. `open` gets a split's
+    /// name and the position to resume from, if any. It returns an iterator over the records, each paired with the
+    /// position after it. Resuming from positions makes the source exactly-once.
     ///
     /// The source stops reading when the job is drained. The iterator must not block: to wait for data, implement
     /// [`Source`] and use [`Origin::custom`].

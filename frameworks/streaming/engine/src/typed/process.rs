@@ -74,7 +74,7 @@ pub trait Process<K, T>: 'static {
     /// Processes a record.
     fn record(&mut self, record: &T, state: &mut Self::State, context: &mut Context<'_, K, Self::Output>);
 
-    /// How far output records may lag behind the watermark. Downstream windows wait this long for them.
+    /// The maximum time by which output records lag behind the watermark. Downstream windows wait this long for them.
     fn delay(&self) -> Duration {
         Duration::ZERO
     }
@@ -85,12 +85,12 @@ pub trait Process<K, T>: 'static {
     }
 }
 
-/// A timer of a key. A key can have any number of timers, but equal ones are merged.
+/// A timer of a key. A key can have any number of timers, but setting the same timer twice has no further effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Timer {
     /// Fires when the watermark reaches this event time. All such timers fire at the end of the input.
     Event(Timestamp),
-    /// Fires at this processing time. Timers that are still pending at the end of the input are not waited for.
+    /// Fires at this processing time. The job does not wait for such timers at the end of the input.
     Clock(Timestamp),
 }
 

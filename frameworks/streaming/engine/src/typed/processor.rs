@@ -1,9 +1,10 @@
-//! The operator that runs a [`Process`]: it holds the state and timers of each key, and snapshots the keys that
-//! changed.
+//! The operator that runs a [`Process`]: it holds the state and timers of each key. A snapshot stores the keys that
+//! changed, in blocks of this format:
 //!
 //! ```text
-//! block: kind of the key u32 · entries of one key group
-//! entry: hash u64 · there is one u8 · key · (state with its length · timers u32 · each: clock u8, time i64)
+//! block: fingerprint of the key type u32 · entries of one key group
+//! entry: hash u64 · is present u8 (0 for a deleted key) · key · if present: length-prefixed state · timers
+//! timers: count u32 · for each timer: kind u8 (0 event time, 1 processing time) · time i64
 //! ```
 
 use std::collections::BTreeSet;
@@ -27,7 +28,7 @@ use crate::operators::{Operator, OperatorError, Output};
 use crate::state::codec::{Reader, put_bytes};
 use crate::state::{Part, Writer};
 
-/// Limit on the timers that other timers may set after the end of the input.
+/// Limit on the timers that timer callbacks may set after the end of the input, which stops an endless chain.
 const TIMERS_AFTER_END_MAX: u64 = 1_000_000;
 
 const KEY_TYPE_CHANGED: &str = "the type of the key has changed";

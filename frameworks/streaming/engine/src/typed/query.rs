@@ -20,11 +20,11 @@ pub(super) struct PlannedQuery {
     pub(super) rows: Edge,
     /// The names of the query's sources that do not hold back the watermark, such as lookup tables.
     pub(super) timeless: Vec<String>,
-    /// The lookup joins.
+    /// The names of the query's lookup joins.
     pub(super) look_ups: Vec<String>,
 }
 
-/// Plans a query whose rows are `T`s. Its steps are prefixed with `name`.
+/// Plans a query whose rows are records of type `T`. The names of its vertices get the prefix `name`.
 pub(super) fn plan<T: Record>(name: &str, script: &str) -> Result<(PlannedQuery, ColumnMapping), JobError> {
     let query_error = |what: String| JobError::Query {
         name: name.to_owned(),
@@ -75,7 +75,7 @@ pub(super) fn plan<T: Record>(name: &str, script: &str) -> Result<(PlannedQuery,
 #[derive(Debug, Clone)]
 pub(super) struct ColumnMapping {
     columns: Vec<usize>,
-    /// The nullable columns whose fields are required.
+    /// The nullable query columns that map to record fields that are not an `Option`.
     required: Vec<usize>,
     schema: SchemaRef,
 }

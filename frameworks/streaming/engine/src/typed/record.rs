@@ -1,7 +1,7 @@
 //! The `Record` trait: conversion between Rust values and Arrow columns.
 //!
-//! Records compose: a struct of its fields, a tuple of its elements. Their columns are flattened, so every record is a
-//! row of plain columns that SQL and connectors understand.
+//! A struct or tuple of records is itself a record. The columns of its fields are flattened, so every record is a row
+//! of plain columns that SQL and connectors understand.
 
 use arrow_array::{ArrayRef, RecordBatch, RecordBatchOptions};
 use std::sync::Arc;
@@ -11,8 +11,8 @@ use crate::batch::{Field, ROWS_MAX, Schema, SchemaRef};
 use crate::operators::Output;
 use crate::state::codec::Reader as Bytes;
 
-/// A value that is stored in the columns of a row. Numbers, strings, `bool`, [`Timestamp`], and `Option`s and tuples of
-/// records are records. `#[derive(Record)]` implements the trait for a struct.
+/// A value that is stored in the columns of a row. The trait is implemented for numbers, strings, `bool` and
+/// [`Timestamp`], and for `Option`s and tuples of records. `#[derive(Record)]` implements it for a struct.
 ///
 /// An `Option` of several columns is read as `None` if all of them are NULL.
 #[diagnostic::on_unimplemented(
@@ -20,16 +20,16 @@ use crate::state::codec::Reader as Bytes;
     note = "put #[derive(Record)] on a struct; its fields may be i32, i64, f64, bool, String, Timestamp, Option and records"
 )]
 pub trait Record: Sized + 'static {
-    /// The reader of its columns.
+    /// The reader of the record's columns.
     type Reader<'columns>;
-    /// The builder of its columns.
+    /// The builder of the record's columns.
     type Writer: Default;
     /// The number of columns.
     const WIDTH: usize;
 
-    /// Appends its columns. `name` is the name of a single column, or the prefix of several.
+    /// Appends the record's Arrow fields. `name` is the name of a single column, or the name prefix of several.
     fn fields(name: &str, nullable: bool, fields: &mut Vec<Field>);
-    /// Creates a reader. `columns` must match its width and types.
+    /// Creates a reader. `columns` must have the number and the types of the record's columns.
     fn reader(columns: &[ArrayRef]) -> Self::Reader<'_>;
     /// Reads the value in a row.
     fn read(reader: &Self::Reader<'_>, row: usize) -> Self;

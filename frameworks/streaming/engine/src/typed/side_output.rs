@@ -80,12 +80,11 @@ pub(super) struct Named {
 
 /// The side outputs of one step.
 pub(super) enum Sides {
-    /// None.
     Nothing,
     /// The outputs of a process function: first the dead letters, then each side output that has a reader.
     Named(RefCell<Vec<Named>>),
-    /// The late rows of a window. They have the window's key, time and argument columns, followed by the original
-    /// record's columns if the side output has a reader.
+    /// The late rows of a window. Each row starts with `prefix_columns` columns for the key, the time and the
+    /// aggregates' arguments. The original record's columns follow if the job reads the side output.
     Late {
         schema: SchemaRef,
         side: Option<(&'static str, TypeId)>,

@@ -2,10 +2,10 @@
 //! JSON, it supports NaN and keys that are not strings.
 //!
 //! ```text
-//! value: tag u8 · by tag
-//!   unsigned, negative: varint (of the number, of its complement)      float: f64, little-endian
-//!   text, bytes: length varint · bytes                                   some: value
-//!   sequence: values · end        map, struct: keys and values in turn · end        variant: name as text · value
+//! value: tag u8 · payload. The payload of each tag (other tags have none):
+//!   UNSIGNED: varint                       NEGATIVE: varint of the complement     FLOAT: f64, little-endian
+//!   TEXT, BYTES: length varint · bytes     SOME: value                            VARIANT: name as TEXT · value
+//!   SEQUENCE: values · END                 MAP (also structs): alternating keys and values · END
 //! ```
 
 use std::fmt;
@@ -28,7 +28,6 @@ const SEQUENCE: u8 = 11;
 const MAP: u8 = 12;
 const VARIANT: u8 = 13;
 
-/// A serialization or deserialization error.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub(super) struct FormatError(String);

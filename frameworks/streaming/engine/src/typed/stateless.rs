@@ -88,7 +88,7 @@ where
     }
 }
 
-/// Prepends columns that a closure computes to each row, or replaces the row by them.
+/// Computes a `U` from each row. The output has the columns of the `U`, followed by the input's if `schema` is wider.
 pub(super) struct Prepare<T, U: Record, F> {
     make: F,
     rows: Rows<U>,

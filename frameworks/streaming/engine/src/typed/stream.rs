@@ -113,8 +113,8 @@ impl<T: Record> Stream<T> {
         Keyed::new(self, key)
     }
 
-    /// Names the step that produces this stream. The name identifies its state across restarts, so the program around a
-    /// named step can change. Names must be unique.
+    /// Names the step that produces this stream. The name identifies the step's state across restarts, so the state
+    /// survives changes to the rest of the program. Names must be unique.
     pub fn named(self, name: &str) -> Stream<T> {
         self.nodes.borrow_mut().name(self.output.node, name);
         self

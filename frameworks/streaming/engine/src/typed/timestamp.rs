@@ -29,7 +29,7 @@ impl Timestamp {
         self.0
     }
 
-    /// The time elapsed since `earlier`, or zero if that is later.
+    /// The time elapsed since `earlier`, or zero if `earlier` is after `self`.
     pub fn since(self, earlier: Timestamp) -> Duration {
         Duration::from_millis(u64::try_from(self.0.saturating_sub(earlier.0)).unwrap_or(0))
     }

@@ -90,8 +90,8 @@ macro_rules! number {
 
             #[inline]
             fn read(reader: &Self::Reader<'_>, row: usize) -> Self {
-                // The row is always in range. An index that could panic would keep the compiler from dropping unused
-                // reads.
+                // The row is always in range. `get` cannot panic, unlike indexing, so the compiler can remove reads of
+                // unused fields.
                 $from(reader.values.get(row).copied().unwrap_or_default())
             }
 

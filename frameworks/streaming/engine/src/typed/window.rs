@@ -118,8 +118,8 @@ impl<K: Record, T: Timed, F: FnMut(&T) -> K + 'static> Windowed<K, T, F> {
         }
     }
 
-    /// Sets the allowed lateness: how long after its end a window accepts late records, each of which emits the result
-    /// again. Not supported for sessions, [`Windowed::fold`] and [`Windowed::reduce`].
+    /// Sets the allowed lateness: how long after its end a window accepts late records. Each late record makes the
+    /// window emit an updated result. Not supported for sessions, [`Windowed::fold`] and [`Windowed::reduce`].
     pub fn lateness(self, lateness: Duration) -> Windowed<K, T, F> {
         Windowed { lateness, ..self }
     }

@@ -8,8 +8,7 @@ use crate::expr::value::{INTERVAL, Value, type_name};
 use crate::expr::{Expr, compat};
 
 impl Expr {
-    /// Binds an arithmetic operator, [`Function::Add`] to [`Function::Modulo`]. Two integer constants fold to the
-    /// smallest type that holds the result.
+    /// Binds `+`, `-`, `*`, `/` or `%`. Two integer constants are folded, to the smallest type that holds the result.
     ///
     /// # Errors
     /// The types are incompatible, or a constant result overflows or divides by zero.

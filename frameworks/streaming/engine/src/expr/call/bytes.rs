@@ -5,7 +5,7 @@ use crate::expr::function::{Change, Function};
 use crate::expr::types::is_integer;
 use crate::expr::{CallError, Expr, Value};
 
-/// Binds a function of BYTES. Returns `None` if no argument is BYTES, or if the function has no form for them.
+/// Binds a string function. Returns `None` if no argument is BYTES, or if the function has no BYTES variant.
 pub(in crate::expr) fn call(name: &str, arguments: &[Expr]) -> Option<Result<Expr, CallError>> {
     let index = arguments.iter().position(|argument| has_bytes(&argument.data_type))?;
     match name {
@@ -33,7 +33,7 @@ fn has_bytes(data_type: &DataType) -> bool {
     }
 }
 
-/// Rejects PostgreSQL's literal `'\x00ff'`, which would silently become the UTF-8 of its characters.
+/// Rejects a cast of PostgreSQL's `'\x00ff'` to BYTES, which would silently yield the UTF-8 of those six characters.
 pub(in crate::expr) fn check_cast(value: &Expr, data_type: &DataType) -> Result<(), CallError> {
     match (value.as_literal(), data_type) {
         (Some(Value::Text(text)), DataType::Binary) if text.starts_with("\\x") => Err(CallError::at(
@@ -44,7 +44,7 @@ pub(in crate::expr) fn check_cast(value: &Expr, data_type: &DataType) -> Result<
     }
 }
 
-/// A function whose first argument is BYTES, and whose others are integers.
+/// Binds a function whose first argument is BYTES, and whose other arguments are integers.
 fn bytes_function(name: &str, arguments: &[Expr]) -> Option<Expr> {
     let (bytes, numbers) = arguments.split_first()?;
     let is_number = |number: &Expr| is_integer(&number.data_type) || number.data_type == DataType::Null;

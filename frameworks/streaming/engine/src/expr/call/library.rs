@@ -15,8 +15,7 @@ use crate::expr::{Expr, Value};
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub enum Library {
-    /// Returns its Boolean argument. A filter that contains it fails the job with this message if the argument is not
-    /// TRUE.
+    /// Returns its Boolean argument. In a filter, it fails the job with this message if the argument is not TRUE.
     Assert(String),
     /// Builds an object from alternating keys and JSON texts.
     JsonObject {
@@ -96,7 +95,7 @@ impl UrlPart {
     }
 }
 
-/// For each function: its name, its minimum and maximum number of arguments, and their description.
+/// For each function: its name, its minimum and maximum number of arguments, and its parameter list for errors.
 const SIGNATURES: [(&str, usize, usize, &str); 13] = [
     ("ARRAY_DISTINCT", 1, 1, "ARRAY"),
     ("DECODE", 2, 2, "VARCHAR, 'base64'"),
@@ -117,7 +116,7 @@ pub(in crate::expr) fn names() -> impl Iterator<Item = &'static str> {
     SIGNATURES.iter().map(|(name, ..)| *name)
 }
 
-/// Binds a function, if it belongs to this module.
+/// Binds a library function. Returns `None` for any other name.
 pub(in crate::expr) fn call(name: &str, arguments: &[Expr]) -> Option<Result<Expr, CallError>> {
     let (_, min, max, usage) = SIGNATURES.iter().find(|(entry, ..)| *entry == name)?;
     Some(match (min..=max).contains(&&arguments.len()) {

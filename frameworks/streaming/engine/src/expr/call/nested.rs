@@ -69,7 +69,7 @@ pub(crate) fn list_of(element: DataType) -> DataType {
     DataType::List(Arc::new(Field::new_list_field(element, true)))
 }
 
-/// Binds a function, if it belongs to this module.
+/// Binds an ARRAY or ROW function. Returns `None` for any other name.
 pub(in crate::expr) fn call(name: &str, arguments: &[Expr]) -> Option<Result<Expr, CallError>> {
     NAMES.contains(&name).then(|| bind(name, arguments))
 }

@@ -23,7 +23,7 @@ impl Expr {
         ))
     }
 
-    /// `left IS DISTINCT FROM right` or, with `not`, IS NOT DISTINCT FROM. NULL equals NULL.
+    /// Binds `left IS DISTINCT FROM right`, or IS NOT DISTINCT FROM if `not` is true. NULL equals NULL.
     pub fn distinct(not: bool, left: Expr, right: Expr) -> Result<Expr, CallError> {
         let (left, right) = comparable(left, right)?;
         Ok(Expr::new_call(

@@ -59,7 +59,7 @@ pub(super) fn call(name: &str, mut args: impl Iterator<Item = Expr>) -> Result<E
 }
 
 impl Expr {
-    /// `self LIKE pattern`, or ILIKE with `any_case`.
+    /// Binds `self LIKE pattern`, or ILIKE if `any_case` is true.
     ///
     /// # Errors
     /// The operand is not a VARCHAR, or the pattern is not a valid string literal.

@@ -6,7 +6,8 @@ use crate::expr::function::{Function, Part, Unit};
 use crate::expr::value::{INTERVAL, Value, type_name};
 use crate::expr::{CallError, Expr};
 
-/// Binds a function of a TIME. Returns `None` if no argument is a TIME, or if the function treats all types alike.
+/// Binds a function with a TIME argument. Returns `None` if there is none, or if the function has no special rule for
+/// TIME.
 pub(in crate::expr) fn call(name: &str, arguments: &[Expr]) -> Option<Result<Expr, CallError>> {
     if !arguments.iter().any(|argument| argument.data_type == TIME) {
         return None;

@@ -61,7 +61,7 @@ fn push_key(key: &str, out: &mut String) -> Option<()> {
     Some(())
 }
 
-/// Serializes values as JSON, in the same way as array elements.
+/// Serializes values as JSON: wraps each in an array of one element, serializes that, and strips the brackets.
 pub(super) fn serialized(values: &ArrayRef) -> ArrayRef {
     let item = Arc::new(Field::new_list_field(values.data_type().clone(), true));
     let offsets = OffsetBuffer::from_lengths(std::iter::repeat_n(1, values.len()));

@@ -1,5 +1,5 @@
-//! Arithmetic kernels. Integer arithmetic first computes all rows and notes if any of them overflowed. Only in that
-//! rare case does a second pass find the rows, which become NULL.
+//! Arithmetic kernels. Integer arithmetic first computes all rows and records whether any overflowed. Only in that rare
+//! case does a second pass find the overflowed rows and set them to NULL.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use super::Operand;
 use crate::batch::{DataType, EVENT_TIME};
 use crate::expr::function::{Function, Math};
 
-/// Integer arithmetic. Each operation also returns true on overflow or division by zero.
+/// Integer arithmetic. Each operation returns its result, and a flag that is true on overflow or division by zero.
 trait CheckedInteger: Copy {
     fn add(self, y: Self) -> (Self, bool);
     fn subtract(self, y: Self) -> (Self, bool);
@@ -99,7 +99,7 @@ fn zip_with<T: Copy, U: Copy, R>(
     }
 }
 
-/// Combines the null masks of the operands. Scalar NULLs are handled by the caller.
+/// Combines the null masks of the array operands. The caller handles scalar NULLs.
 fn nulls(operands: &[Operand]) -> Option<NullBuffer> {
     let items = operands
         .iter()

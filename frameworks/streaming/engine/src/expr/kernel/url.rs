@@ -44,7 +44,7 @@ fn split(text: &str, delimiter: char) -> (&str, Option<&str>) {
         .map_or((text, None), |(before, after)| (before, Some(after)))
 }
 
-/// The first value of a parameter of a query, not decoded.
+/// Returns the first value of the parameter `name` in a query string, without decoding it.
 pub(super) fn parameter<'a>(query: &'a str, name: &str) -> Option<&'a str> {
     let mut pairs = query.split('&');
     pairs.find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))
@@ -57,7 +57,7 @@ pub(super) fn encode(text: &str, out: &mut String) {
     }
 }
 
-/// Returns `None` if a `%` lacks its two digits, or the result is not UTF-8.
+/// Appends the decoded text. Returns `None` if a `%` lacks its two hex digits, or the result is not UTF-8.
 pub(super) fn decode(text: &str, out: &mut String) -> Option<()> {
     let is_escape = |rest: &str| rest.len() >= 2 && rest.as_bytes()[..2].iter().all(u8::is_ascii_hexdigit);
     text.split('%').skip(1).all(is_escape).then_some(())?;

@@ -26,8 +26,8 @@ impl ChangelogPlanner<'_> {
         self.plan.nodes.iter().any(reads)
     }
 
-    /// Adds a window with lateness that retracts its old row before it emits a corrected one. Returns a node without
-    /// the retractions, for append-only sinks.
+    /// Adds a window with allowed lateness, which retracts its old row before it emits a corrected one. Returns a
+    /// downstream node that filters out the retractions, for append-only sinks.
     pub(super) fn retracting_window(&mut self, old: usize, window: Node) -> usize {
         let (name, row_schema, event_time) = (window.name.clone(), Arc::clone(&window.schema), window.event_time);
         let schema = changes::with(&row_schema);
@@ -55,7 +55,8 @@ impl ChangelogPlanner<'_> {
         })
     }
 
-    /// Keeps the latest row of each key: as a changelog with `emits_updates`, and otherwise at the end of the input.
+    /// Adds a node that keeps the latest row of each key. It emits a changelog if `emits_updates` is true, and
+    /// otherwise emits at the end of the input.
     pub(super) fn latest(&mut self, node: Node, keys: Vec<usize>, emits_updates: bool) -> usize {
         let input = self.changelog(node.inputs[0]);
         match self.plan.nodes[origin(self.plan, node.inputs[0])].kind {
@@ -69,8 +70,8 @@ impl ChangelogPlanner<'_> {
         }
     }
 
-    /// Returns a variant of node `old` that also emits the deletes or retractions of the table or window upstream.
-    /// Returns the plain node if there are none.
+    /// Returns a variant of node `old` that also emits the deletes or retractions of the upstream table or window. If
+    /// there are no deletes or retractions, returns the ordinary translation of `old`.
     pub(super) fn changelog(&mut self, old: usize) -> usize {
         if let Some(cached) = self.changelogs.get(&old) {
             return *cached;
@@ -99,7 +100,7 @@ impl ChangelogPlanner<'_> {
     }
 
     /// Plans a lookup join whose left input is a changelog. Both sides are stored, because a retraction must be joined
-    /// with the same table row as the original row was.
+    /// with the same table row as the row that it retracts.
     pub(super) fn updating_lookup(&mut self, index: usize) -> Result<usize, PlanError> {
         let node = self.plan.nodes[index].clone();
         let Kind::TableJoin {

@@ -51,8 +51,8 @@ pub(super) fn resolve_window_spec(
             order_by,
             window_frame,
         } = definition(index);
-        // Planner version 1 did not follow a reference from one named window to another, and the state of its jobs is
-        // partitioned accordingly.
+        // Planner version 1 ignored a reference from one named window to another. Keep that for its jobs, whose state
+        // is partitioned without the referenced window's keys.
         spec.window_name = window_name.filter(|_| !compat::is_version_1());
         spec.partition_by.splice(..0, partition_by);
         spec.order_by.splice(..0, order_by);

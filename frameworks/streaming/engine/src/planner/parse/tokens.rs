@@ -10,11 +10,11 @@ use crate::planner::error::PlanError;
 /// Limit on the nesting of parentheses and operators.
 const DEPTH_MAX: usize = 250;
 
-/// Limit on the list entries at one level of parentheses. The planner compares columns and keys pairwise.
+/// Limit on the entries of one comma-separated list, because the planner compares columns and keys pairwise.
 const ENTRIES_MAX: usize = 5_000;
 
-/// Counts a token against the memory budget of planning: two copies of the token, one whitespace token, and an estimate
-/// of its share of the syntax tree.
+/// Counts a token against the memory budget of planning. The estimate covers two copies of the token, the whitespace
+/// token after it, and the token's share of the syntax tree.
 pub(super) fn charge_budget(token: TokenWithSpan) -> TokenWithSpan {
     let tree_bytes = match &token.token {
         Token::Whitespace(_) => return token,
@@ -28,10 +28,10 @@ pub(super) fn charge_budget(token: TokenWithSpan) -> TokenWithSpan {
     token
 }
 
-/// The nesting that one level of parentheses contributes.
+/// The depth that one level of parentheses adds to the syntax tree.
 #[derive(Debug, Clone, Copy, Default)]
 struct NestingLevel {
-    /// The parenthesis itself, and the operators since the last comma. Each operator nests its left operand.
+    /// One for the parenthesis, plus the operators since the last comma: each makes its left operand one level deeper.
     operators: usize,
     /// The set operators, such as UNION.
     set_operators: usize,
@@ -77,7 +77,7 @@ pub(super) fn check_nesting_depth(tokens: &[TokenWithSpan]) -> Result<(), PlanEr
     Ok(())
 }
 
-/// Rejects a list with too many entries. The values of IN and ARRAY are limited only by the budget.
+/// Rejects a list with too many entries. The lists of IN and ARRAY are exempt: only the memory budget limits them.
 pub(super) fn check_list_lengths(tokens: &[TokenWithSpan]) -> Result<(), PlanError> {
     // The number of commas at each open level, or `None` where they are not counted.
     let mut levels = vec![Some(0)];

@@ -15,7 +15,6 @@ use crate::planner::over::{BoundOver, OverCalls};
 use crate::planner::relation::{self, Column, Ranking, Relation, uses};
 use crate::planner::scalar_subquery::Subquery;
 
-/// An item of the select list.
 pub(super) struct Item {
     name: String,
     expr: Expr,
@@ -115,8 +114,9 @@ impl SelectList {
         })
     }
 
-    /// Splits the select list for GROUPING SETS. OVER calls need the rows of all sets, so the returned part is computed
-    /// over their union. The items that remain are computed per set: the largest subexpressions without OVER.
+    /// Splits the select list for GROUPING SETS, because OVER calls need the rows of all sets. Returns the part that is
+    /// computed over the union of the sets. `self` keeps the largest subexpressions without OVER, which are computed
+    /// per set.
     pub(super) fn split_off_outer(&mut self) -> Outer {
         let mut outer = Outer {
             items: std::mem::take(&mut self.items),

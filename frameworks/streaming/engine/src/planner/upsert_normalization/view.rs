@@ -1,8 +1,8 @@
 //! Views of a TABLE: filters and projections over it, which still have one row for each primary key.
 //!
 //! A lookup join with such a view is rewritten to read the table itself. The view's filters become join conditions, and
-//! its projections are computed after the join. Both then see only the current row of each key, with deletes and
-//! partial updates already applied.
+//! its projections are computed after the join. So the filters and projections see only the current row of each key,
+//! with deletes and partial updates already applied.
 
 use std::sync::Arc;
 
@@ -14,7 +14,8 @@ use crate::planner::error::PlanError;
 use crate::planner::relation::{Relation, Windows, inlined};
 use crate::planner::volatile::is_random;
 
-/// Inlining can double an expression at each node. A view with a larger expression is joined like any other query.
+/// Limit on a view's expressions after inlining, which can double their size at each projection. A view that exceeds it
+/// is joined like any other query.
 const INLINED_NODES_MAX: usize = 1_000;
 
 /// The filters and projections of a view, as expressions over the columns of its table.
@@ -39,7 +40,7 @@ impl Planner {
         }
     }
 
-    /// Returns the TABLE that a node is a view of.
+    /// If a node only filters and projects a TABLE, returns that table's source node.
     pub(super) fn base_table(&self, mut index: usize) -> Option<usize> {
         loop {
             match &self.nodes[index].kind {
@@ -50,7 +51,8 @@ impl Planner {
         }
     }
 
-    /// Expresses a node as a view of its table, if `accepts` holds for all resulting expressions.
+    /// Inlines the filters and projections between a node and its table. Returns `None` if `accepts` rejects an
+    /// expression.
     fn view(&self, index: usize, accepts: impl Fn(&Expr) -> bool) -> Option<View> {
         let table = self.base_table(index)?;
         let chain = std::iter::successors(Some(index), |step| self.nodes[*step].inputs.first().copied());
@@ -73,7 +75,7 @@ impl Planner {
         Some(view)
     }
 
-    /// Makes every lookup in a view read the table itself.
+    /// Rewrites every lookup join with a view to a lookup join with the view's table.
     pub(super) fn hoist_views(&mut self) -> Result<(), PlanError> {
         for index in 0..self.nodes.len() {
             let node = &self.nodes[index];
