@@ -22,7 +22,7 @@ pub(crate) enum Event {
     },
     /// The oldest pending change of an executor container's resource limits has completed.
     Resized,
-    /// Runs a function that reads the core's state, between two steps.
+    /// Runs a function that reads the core's state, after the current event has been handled.
     Inspect(Box<dyn FnOnce(&Core) + Send>),
     /// Stop the agent and leave the tasks running for the next agent process.
     Stop,

@@ -31,7 +31,6 @@ const REGISTER_TIMEOUT: Duration = Duration::from_secs(15);
 /// as status updates.
 const OUTBOUND_MAX: usize = 4096;
 
-/// The reason why a stream ended.
 struct Disconnect {
     failure: MasterFailure,
     reason: String,
@@ -46,7 +45,7 @@ pub(crate) async fn run(
     events: mpsc::Sender<Event>,
 ) {
     let mut search = LeaderSearch::new(masters, SearchPolicy::LOW_LOAD);
-    // The connection to a master that is not the leader is reused while that master knows no leader.
+    // The connection to a follower is kept, to ask that follower again as long as it knows no leader.
     let mut cached_channel: Option<(String, Channel)> = None;
     // The last logged failure of each master.
     let mut logged: BTreeMap<String, String> = BTreeMap::new();
@@ -85,7 +84,8 @@ pub(crate) async fn run(
     }
 }
 
-/// Connects to the candidate. An agent with a join token joins first.
+/// Connects to the master that `search` proposes. An agent with a join token first exchanges the token for a
+/// certificate.
 async fn connect(search: &LeaderSearch, identity: &mut Identity) -> Result<Channel, Disconnect> {
     let (master, timeout) = (search.candidate(), search.connect_timeout());
     let endpoint = Endpoint::from_shared(format!("http://{master}"))

@@ -16,7 +16,7 @@ pub(crate) const LEVEL_MAX: u32 = 2;
 /// Installs a new filter, and returns true on success.
 type Reload = Box<dyn Fn(EnvFilter) -> bool + Send + Sync>;
 
-/// Unset if a program that embeds the agent set up logging.
+/// The logging state. It is unset if a program that embeds the agent has set up logging itself.
 static LOG: OnceLock<Log> = OnceLock::new();
 
 struct Log {
@@ -87,7 +87,7 @@ pub(crate) fn set_level(level: u32, duration: Duration) -> bool {
 }
 
 impl Log {
-    /// Applies a level and returns the number of the change.
+    /// Applies a level. Returns the new value of `Level::changes`, or `None` on failure.
     fn change(&self, current: u32) -> Option<u64> {
         let mut level = self.level.lock();
         let extra_directives = ["", ",proffer=debug", ",proffer=trace"].get(current as usize)?;

@@ -78,7 +78,7 @@ pub struct User {
     pub groups: Vec<u32>,
 }
 
-/// A revocable CPU gets this fraction of the normal weight, about as in Mesos (10 shares instead of 1024).
+/// A revocable CPU gets the normal weight divided by this number. Mesos is similar, with 10 shares instead of 1024.
 const REVOCABLE_WEIGHT_DIVISOR: u64 = 100;
 
 /// The upper limit of a resource.
@@ -94,14 +94,14 @@ pub enum Limit {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Resources {
-    /// CPU in thousandths of one: weight and, unless `cpus_limit` says otherwise, quota.
+    /// The requested CPUs, in thousandths. They set the CPU weight, and also the quota if `cpus_limit` is `Requested`.
     pub cpus_thousandths: u64,
-    /// The revocable part of the CPUs. It has almost no weight, so it gets only idle time.
+    /// The part of `cpus_thousandths` that is revocable. It adds almost no weight, so it gets only idle CPU time.
     #[serde(default)]
     pub cpus_revocable_thousandths: u64,
     /// The quota, in thousandths of a CPU.
     pub cpus_limit: Limit,
-    /// Memory requested; the hard limit unless `memory_limit` says otherwise.
+    /// The requested memory. It is also the hard limit if `memory_limit` is `Requested`.
     pub memory_bytes: u64,
     /// The hard limit, in bytes.
     pub memory_limit: Limit,

@@ -1,7 +1,7 @@
 //! Detection of a full disk under the work directory, and the launches that wait for free space.
 //!
-//! A failed journal write cannot reveal a full disk in time, because the journal writes to preallocated space. So the
-//! free space is polled.
+//! Free space is polled. Waiting for a journal write to fail would detect a full disk too late, because the journal
+//! writes to preallocated space.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -13,8 +13,8 @@ use crate::core::LaunchRequest;
 use crate::spec::ContainerId;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// A disk with less free space than this, or fewer free inodes, counts as full. It counts as full until twice as much
-/// is free.
+/// The disk counts as full once its free space or its free inodes fall below these limits, and until twice as much is
+/// free again.
 const FREE_BYTES_MIN: u64 = 1 << 20;
 const FREE_INODES_MIN: u64 = 32;
 
@@ -36,7 +36,7 @@ impl FullDisk {
         self.waiting.extract_if(.., |_| !is_full).collect()
     }
 
-    /// Returns the launch, unless it has to wait.
+    /// Returns the launch if it may start now. If the disk is full, queues the launch and returns `None`.
     pub(super) fn admit(&mut self, launch: Launch) -> Option<Launch> {
         if self.is_full != Some(true) {
             return Some(launch);
@@ -79,8 +79,8 @@ pub(super) async fn watch(work_dir: PathBuf, changes: mpsc::Sender<bool>) {
     }
 }
 
-/// Checks the space available to tasks, which excludes root's reserve. A file system without a limit reports a total of
-/// 0.
+/// Returns true if the disk is full for tasks, which cannot use the space reserved for root. A total of 0 blocks or
+/// inodes means that the file system has no such limit.
 fn is_full(directory: &Path, was_full: bool) -> Option<bool> {
     let status = rustix::fs::statvfs(directory).ok()?;
     let factor = if was_full { 2 } else { 1 };

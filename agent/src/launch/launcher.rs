@@ -88,8 +88,8 @@ impl Launch {
 }
 
 impl Launcher {
-    /// Launches a container in the background and reports the result to the driver. The program starts only after `gate` fires,
-    /// when the launch is in the journal. Must be called on the runtime.
+    /// Launches a container in the background and reports the result on `events`. The program starts only after `gate`
+    /// signals that the launch is in the journal. Must be called within the Tokio runtime.
     pub(crate) fn launch(
         self: Arc<Self>,
         request: Box<LaunchRequest>,
@@ -119,7 +119,8 @@ impl Launcher {
                 tokio::task::spawn_blocking(work);
                 return;
             }
-            // A slow server must not occupy the runtime's small pool of blocking threads.
+            // The launch gets its own thread, so that a slow download does not occupy the runtime's small pool of
+            // blocking threads.
             let thread = std::thread::Builder::new().name("fetch".into()).stack_size(1 << 20);
             if let Err(error) = thread.spawn(work) {
                 self.cancellations.lock().remove(&container);

@@ -1,9 +1,8 @@
 //! Persistent volumes on disk: creation, resizing, mounting and removal.
 //!
-//! A *layout* is the master's versioned list of the volumes that should exist on this agent. (The type `Layout` is
-//! unrelated: it builds the paths of the work directory.) A volume's path includes the version that created it, so a
-//! recreated volume can never get the data of an earlier one, even after state was lost. Volume directories that are
-//! not in the journal are logged at startup and left alone.
+//! A volume's path includes a version number that the master assigned when it created the volume. A recreated volume
+//! can therefore never get the data of an earlier one, even after state was lost. Volume directories that are not in
+//! the agent's journal are logged at startup and left alone.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -26,7 +25,8 @@ use crate::storage::disk::{Choice, Disk};
 
 /// The mode of a volume that is mounted by a task without an image.
 const MODE: u32 = 0o750;
-/// The mode of a new volume before its first use, and of a volume's parent directory once an image has used the volume.
+/// The mode of a new volume before its first use. A volume's parent directory also gets this mode once a container with
+/// an image has used the volume.
 const ROOT_ONLY: u32 = 0o700;
 
 #[derive(Debug)]
@@ -91,7 +91,7 @@ impl PersistentVolumes {
                 format!("the volume was destroyed, but its data could not be removed from {volume_path}: {error}")
             })?,
         }
-        // Removes its empty parents.
+        // Removes the volume's parent directories if they are empty.
         let _guard = self.change_lock.lock();
         for parent in path.ancestors().skip(1).take(2) {
             if std::fs::remove_dir(parent).is_err() {

@@ -39,7 +39,7 @@ fn privileges(linux: &v1::LinuxInfo, policy: &Policy) -> Result<Confinement, Lau
             "container.linux_info.{field}: not supported yet; leave it unset"
         )));
     }
-    // The deprecated field stands for the effective capabilities.
+    // The deprecated `capability_info` is the old name of `effective_capabilities`.
     #[allow(deprecated)]
     let effective = linux.effective_capabilities.as_ref().or(linux.capability_info.as_ref());
     let effective = effective.map(|info| capability_mask("effective_capabilities", info));

@@ -23,7 +23,6 @@ pub(crate) struct HostContext<'a> {
     pub role: &'a str,
     pub sandbox: &'a Path,
     pub user: &'a User,
-    /// The name of that user.
     pub user_name: &'a str,
     /// True if tasks may run as root.
     pub root_allowed: bool,
@@ -107,7 +106,7 @@ pub(crate) fn variables(
     variables
 }
 
-/// Adds the image's variables. The agent's override them, except for `PATH` and `HOME`.
+/// Adds the image's variables. The agent's own variables take precedence, except for `PATH` and `HOME`.
 fn add_image(variables: &mut Vec<(String, String)>, image: &ContainerImage) {
     let declared: Vec<_> = image.environment().collect();
     let declares = |name: &str| declared.iter().any(|(declared, _)| declared == name);

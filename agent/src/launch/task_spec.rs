@@ -69,7 +69,6 @@ fn input(container: &v1::ContainerInfo) -> ContainerInput {
     }
 }
 
-/// Converts a terminal size from the v1 API.
 pub(crate) fn window(size: &v1::tty_info::WindowSize) -> WindowSize {
     let to_u16 = |number: u32| u16::try_from(number).unwrap_or(u16::MAX);
     WindowSize {
@@ -89,7 +88,8 @@ fn resources(task: &v1::TaskInfo, devices: &[DeviceUnit]) -> Result<Resources, S
     with_limits(resources, &task.limits)
 }
 
-/// Returns the allocation role of the resources, or else the framework's only role. Empty if it has several.
+/// Returns the role that the resources are allocated to, or else the framework's role. Returns an empty string if the
+/// resources name no role and the framework has several.
 #[allow(deprecated, reason = "frameworks without MULTI_ROLE have their role there")]
 pub(crate) fn role<'a>(resources: &'a [v1::Resource], framework: &'a v1::FrameworkInfo) -> &'a str {
     let allocated = resources
@@ -103,7 +103,7 @@ pub(crate) fn role<'a>(resources: &'a [v1::Resource], framework: &'a v1::Framewo
     })
 }
 
-/// Sums the resources of an executor and its tasks. One unlimited share makes the sum unlimited.
+/// Sums the resources of an executor and its tasks. If any of them has no limit on a resource, neither has the sum.
 pub(crate) fn sum(shares: &[ResourceShare], pids_max: u64, devices: &[DeviceUnit]) -> Result<Resources, String> {
     let mut sum = Resources::default();
     let mut limits = (Some(0), Some(0));

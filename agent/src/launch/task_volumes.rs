@@ -45,7 +45,6 @@ fn parse_volume(volume: &v1::Volume, policy: &Policy, in_pod: bool) -> Result<Vo
         return Err(invalid("image: is not supported yet; leave it unset".into()));
     }
     let source = source(volume, policy, in_pod)?;
-    // Secrets are always read-only.
     let read_only = volume.mode() == v1::volume::Mode::Ro || matches!(source, VolumeSource::Secret(_));
     Ok(Volume {
         source,

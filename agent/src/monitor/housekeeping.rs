@@ -19,7 +19,8 @@ use crate::storage::disk::du::{self, INTERVAL};
 use crate::storage::sandbox::gc;
 
 const GC_INTERVAL: Duration = Duration::from_secs(60);
-/// The pause after a disk scan is this many times the scan's duration, which bounds the share of time spent scanning.
+/// The pause after a disk scan lasts this many times as long as the scan, which bounds the share of time spent
+/// scanning.
 const SCAN_DUTY_DIVISOR: u32 = 10;
 
 /// Removes the sandboxes of finished containers: periodically, and when an image pull needs their space.
@@ -33,8 +34,8 @@ struct SandboxCollector {
 }
 
 impl SandboxCollector {
-    /// Removes the sandboxes that are too old for a disk of which the fraction `used` is full, and stops early when
-    /// `is_enough` returns true. Returns their number, or `None` if the agent is stopping. Blocks.
+    /// Removes old sandboxes, until `is_enough` returns true. `used` is the fraction of the disk that is full; the
+    /// higher it is, the lower the age limit. Returns the number removed, or `None` if the agent is stopping. Blocks.
     fn remove(&self, used: f64, is_enough: &dyn Fn() -> bool) -> Option<u64> {
         let _guard = self.removal_lock.lock();
         let (reply, response) = oneshot::channel();
@@ -106,7 +107,7 @@ fn log_disk_state(work_dir: &Path, is_full: bool) {
 fn collect(launcher: &Launcher, sandboxes: &SandboxCollector) -> Option<f64> {
     launcher.persistent.reserve_all(&launcher.layout);
     let measured = gc::used(launcher.layout.work_dir()).ok();
-    // Nothing is removed early from a disk that cannot be measured.
+    // A disk that cannot be measured counts as empty, so that nothing is removed early.
     let used = measured.unwrap_or(0.0);
     let age_max = gc::age_max(launcher.config.gc_delay, launcher.config.gc_headroom, used);
     match launcher.images.remove_old(age_max) {

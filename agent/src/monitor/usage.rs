@@ -20,7 +20,6 @@ use crate::spec::ContainerId;
 
 pub(crate) use history::History;
 
-/// A container's sandbox and role.
 #[derive(Clone, Debug)]
 pub(crate) struct Sandbox {
     pub(crate) path: PathBuf,
@@ -35,7 +34,6 @@ impl Sandbox {
     }
 }
 
-/// Returns the role that the resources are allocated to.
 pub(crate) fn allocation_role<'a>(resources: impl IntoIterator<Item = &'a v1::Resource>) -> Option<&'a str> {
     let mut resources = resources.into_iter();
     resources.find_map(|resource| resource.allocation_info.as_ref()?.role.as_deref())
@@ -61,7 +59,7 @@ pub(crate) struct UsageHistory {
     pub(crate) total: History<UsageSample>,
     /// The host's pressure.
     pub(crate) pressure: History<HostPressure>,
-    /// Each current container.
+    /// The history of each existing container.
     pub(crate) containers: BTreeMap<ContainerId, History<UsageSample>>,
 }
 
@@ -72,7 +70,7 @@ pub(crate) struct UsageSample {
     mem_bytes: u64,
 }
 
-/// The host's pressure stall percentages (`some`, over ten seconds).
+/// The host's pressure stall information (PSI): the `some avg10` percentages.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub(crate) struct HostPressure {
     cpu: f64,

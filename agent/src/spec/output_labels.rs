@@ -5,12 +5,11 @@ use proffer_proto::v1;
 
 /// The task label that enables output backpressure, with the value `true`.
 pub const ATTACHED: &str = "output_attached";
-/// The label of an attached task's terminal status, with the stored bytes of both streams.
+/// The status label with the number of bytes of `stdout` and `stderr` that an attached task has stored.
 pub const BYTES: &str = "output_bytes";
 /// The label of a task's terminal status, with the bytes that could not be stored.
 pub const LOST_BYTES: &str = "output_lost_bytes";
 
-/// Parses a numeric label of a status.
 pub fn count(status: &v1::TaskStatus, key: &str) -> Option<u64> {
     value(status.labels.as_ref(), key)?.parse().ok()
 }

@@ -63,7 +63,6 @@ impl ConfinedDirectory {
         Ok(rustix::fs::fchmod(file, Mode::from_raw_mode(mode & 0o777))?)
     }
 
-    /// Removes a file or link.
     pub(crate) fn remove(&self, path: &Path) -> io::Result<()> {
         let (parent, name) = self.parent(path)?;
         Ok(rustix::fs::unlinkat(parent, name, AtFlags::empty())?)

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 
-/// How long to wait for a lock that may outlive its agent: a child process that the agent was spawning when it died
-/// holds the descriptor until its `execve`.
+/// How long to wait for a lock. A lock can briefly outlive its agent: a child process that the agent was spawning when
+/// it died holds the descriptor until its `execve`.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_INTERVAL: Duration = Duration::from_millis(5);
 

@@ -26,9 +26,9 @@ pub(crate) fn set_umask() {
 /// Resets the modes of existing files and directories at startup, because an older agent version may have left them too
 /// permissive.
 ///
-/// `hide_sandboxes` is true if each container sees only its own sandbox; the parents of sandboxes are then closed to
-/// other users. The parents of the `running` containers' sandboxes stay traversable: an older agent may have started
-/// these containers without a mount of their sandbox, so they reach it by its host path.
+/// If `hide_sandboxes` is true, each container sees only its own sandbox, and the parent directories of sandboxes are
+/// made inaccessible to other users. Those of `running` containers stay traversable: an older agent may have started
+/// them without mounting their sandbox, so they reach it by its host path.
 pub(crate) fn repair_modes(layout: &Layout, runtime: &Path, running: &HashSet<ContainerId>, hide_sandboxes: bool) {
     for directory in [layout.work_dir(), runtime] {
         log_failure(directory, modes::deny_writing(directory));
@@ -104,7 +104,8 @@ fn log_failure(path: &Path, result: io::Result<()>) {
 /// of `path` below `allowed` are checked. File permissions alone do not protect this data, because the tasks of
 /// different teams may run as the same Unix user.
 ///
-/// A work directory is recognized by its contents. That covers the other agents of this host, and bind mounts of it.
+/// An agent's work directory is recognized by its contents, not its path, so the check also covers bind mounts and the
+/// other agents of this host.
 ///
 /// # Errors
 /// The path is in such a directory.

@@ -78,7 +78,8 @@ impl<'a> From<&'a LaunchRequest> for SpecRequest<'a> {
 }
 
 impl Launcher {
-    /// Builds a container's spec, without its persistent volumes, from the image and the networks that it has so far.
+    /// Builds a container's spec, without its persistent volumes. An image that is not pulled yet is represented by a
+    /// placeholder.
     pub(crate) fn container_spec(&self, request: SpecRequest<'_>) -> Result<ContainerSpec, LaunchFailure> {
         let SpecRequest {
             container,

@@ -28,7 +28,7 @@ pub(super) fn chown_sandbox(spec: &ContainerSpec) -> Result<(), LaunchFailure> {
 }
 
 impl Launcher {
-    /// Pulls the task's image and returns the open `fetch.log`, to which it writes the progress. That file is in the
+    /// Pulls the task's image, writes the progress to `fetch.log`, and returns that open file. The file is in the
     /// sandbox, so the sandbox is created first, from a spec with a placeholder for the image.
     pub(super) fn pull_image(&self, launch: &Launch) -> Result<Option<File>, LaunchFailure> {
         let request = &*launch.request;
@@ -58,7 +58,8 @@ impl Launcher {
         Ok(log)
     }
 
-    /// Pins the task's cached image for its container. Idempotent; does nothing for a task without an image.
+    /// Protects the task's cached image from garbage collection while its container exists. Idempotent; does nothing
+    /// for a task without an image.
     pub(super) fn acquire_image(&self, request: &LaunchRequest) -> Result<(), LaunchFailure> {
         let container = request.task.container.as_deref();
         if !images::has_image(container) {

@@ -11,7 +11,8 @@ use crate::container::networks;
 use crate::core::{Input, LaunchFailure, LaunchRequest, Start};
 use crate::spec::ContainerId;
 
-/// Returns the network requests of the container and its pod; empty for the host network. The image must be acquired first.
+/// Returns the network requests of the container and its pod; empty for the host network. `executor.size` holds the
+/// container ID and the resources of the pod or custom executor. The task's image must already be in `images`.
 fn requests<'a>(launch: &'a LaunchRequest, images: &Images) -> Result<Vec<(&'a ContainerId, Request)>, LaunchFailure> {
     let mut all_requests = Vec::new();
     if let Some(executor) = &launch.executor {
@@ -30,12 +31,13 @@ fn requests<'a>(launch: &'a LaunchRequest, images: &Images) -> Result<Vec<(&'a C
             let last_part = container.as_str().rsplit('.').next();
             request.hostname = last_part.unwrap_or_default().to_owned();
         }
-        // A pod has no process that would keep its network namespace alive, so the namespace must be pinned.
+        // A pod has no process that would keep its network namespace alive, so a bind mount must pin the namespace.
         request.is_pinned = **container != launch.container;
     }
     Ok(all_requests)
 }
 
+/// Returns true if the task asks to stay in the host's network unless its image exposes a port.
 fn is_only_if_exposed(launch: &LaunchRequest) -> bool {
     let infos = launch
         .task
@@ -78,7 +80,7 @@ impl Launcher {
         network.or_else(|| self.networks.get(container.pod()?.as_str()))
     }
 
-    /// Reports the networks to the core, which puts them in status updates.
+    /// Reports the container's networks to the agent's state machine, which puts them in status updates.
     pub(super) fn report_networks(&self, launch: &Launch) {
         let container = &launch.request.container;
         for container in [Some(container.clone()), container.pod()].into_iter().flatten() {

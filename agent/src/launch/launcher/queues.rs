@@ -19,7 +19,6 @@ use crate::storage::sandbox::gc;
 /// still uses more than its new limits.
 const RESIZE_BACKOFF: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(300));
 
-/// Resizes the containers of executors.
 #[derive(Debug)]
 pub(crate) struct ResizeQueue(sync_mpsc::Sender<ResizeRequest>);
 
@@ -59,7 +58,6 @@ impl ResizeQueue {
     }
 }
 
-/// A container or pod to clean up.
 #[derive(Debug)]
 pub(crate) enum Cleanup {
     Container(ContainerId),
@@ -67,7 +65,6 @@ pub(crate) enum Cleanup {
     Pod(ContainerId),
 }
 
-/// Cleans up exited containers and pods.
 #[derive(Debug)]
 pub(crate) struct CleanupQueue {
     cleanup: sync_mpsc::Sender<(Cleanup, Option<PathBuf>)>,
@@ -88,7 +85,7 @@ impl CleanupQueue {
         Self { cleanup, done }
     }
 
-    /// Queues a cleanup. The sandbox's age for garbage collection starts then.
+    /// Queues a cleanup. The sandbox's age for garbage collection counts from when the cleanup runs.
     pub(crate) fn push(&self, cleanup: Cleanup, sandbox: Option<PathBuf>) {
         let _ = self.cleanup.send((cleanup, sandbox));
     }

@@ -35,7 +35,7 @@ impl Launcher {
         }
     }
 
-    /// Runs a request, and returns it if it must be retried.
+    /// Attempts a resize. Returns the request if it was applied only partially and must be retried.
     pub(super) fn try_resize(&self, request: ResizeRequest) -> Option<ResizeRequest> {
         match self.resize(&request) {
             Ok(UpdateOutcome::Complete) => None,

@@ -27,7 +27,6 @@ use crate::launch::launcher::Launcher;
 /// Limits the number of concurrent command probes, which would otherwise delay each other and task launches. The wait
 /// for a permit does not count towards a check's timeout.
 static COMMAND_PROBES: Semaphore = Semaphore::const_new(16);
-/// Limits concurrent network probes.
 static NETWORK_PROBES: Semaphore = Semaphore::const_new(256);
 /// The size limit of a check's message, and of its output.
 const MESSAGE_BYTES_MAX: usize = 1024;

@@ -30,7 +30,6 @@ fn client_config(provider: Arc<CryptoProvider>) -> ClientConfig {
         .with_no_client_auth()
 }
 
-/// Accepts every certificate.
 #[derive(Debug)]
 struct NoVerification(Arc<CryptoProvider>);
 

@@ -43,7 +43,6 @@ impl<T: Copy> History<T> {
         }
     }
 
-    /// Returns a history with only the last point.
     pub(crate) fn latest(&self) -> Self {
         Self(self.0.back().copied().into_iter().collect())
     }

@@ -8,9 +8,10 @@
 //! `durable` the journal length that was known to be on disk when the frame was written; the frame's checksum covers
 //! `durable` and the record.
 //!
-//! These two lengths distinguish a torn tail from corruption, because a crash can damage only data that was not durable
-//! yet. A damaged frame is normally truncated, with all that follows it. But if it lies before `initial_len`, or a
-//! later valid frame marks it as durable, then synced data was destroyed, and the journal is rejected.
+//! These two lengths distinguish a torn tail (an append that a crash interrupted) from corruption, because a crash can
+//! damage only data that was not durable yet. The journal is normally truncated at the first damaged frame. But if that
+//! frame lies before `initial_len`, or before the `durable` of a later valid frame, then synced data was destroyed, and
+//! opening the journal fails.
 //!
 //! A full disk is not fatal: the failed append can be retried when there is space. A journal that cannot be compacted
 //! for lack of space is used as it is.
@@ -33,10 +34,11 @@ use super::state::SavedState;
 use crate::faults;
 
 const MAGIC: &[u8; 8] = b"PROFFERk";
-/// The magic, `initial_len` and its checksum.
+/// The size of the file header: the magic, `initial_len` and its checksum.
 const FILE_HEADER_BYTES: usize = 20;
 const FRAME_HEADER_BYTES: usize = 16;
-/// A record holds part of one message from a master or an executor, so it cannot be larger.
+/// The size limit of a record. A record holds part of one message from a master or an executor, so the message limit
+/// applies.
 const RECORD_BYTES_MAX: usize = proffer_proto::limits::LINK_MESSAGE_BYTES_MAX;
 /// The preallocation step.
 const CHUNK_BYTES: u64 = 1 << 20;
@@ -51,11 +53,9 @@ pub enum Error {
         path: PathBuf,
         source: io::Error,
     },
-    /// The file is not a journal.
     #[error("{} is not a journal of this version: it does not start with {:?}; restore it, or move it away to start \
      with a new agent ID, which kills the tasks that run here", path.display(), String::from_utf8_lossy(MAGIC))]
     Magic { path: PathBuf },
-    /// Durable data is damaged.
     #[error("{} is corrupt: synced data at byte {offset} is damaged; restore the file, or move it away to start with a \
      new agent ID, which kills the tasks that run here", path.display())]
     Corrupt {
@@ -112,7 +112,7 @@ impl Journal {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => return Err(io_error("open", &path)(error)),
         }
-        // Compacting drops the torn tail and bounds the duration of the next start.
+        // Compaction drops the torn tail, and bounds the time that the next startup needs to replay the journal.
         let (file, len, allocated) = match (write_compacted(&saved, &path, &temporary_path), existing) {
             (Err(error), Some(existing)) if error.is_full() => {
                 tracing::error!(%error, "the disk is full: using the journal without compaction");

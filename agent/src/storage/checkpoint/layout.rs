@@ -44,7 +44,6 @@ pub const SHARED: &str = "shared";
 /// Longest name of a directory entry on Linux, in bytes.
 pub(crate) const NAME_BYTES_MAX: usize = 255;
 
-/// An ID that is not a valid directory name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{field} `{}` cannot name a directory: it must have 1 to {NAME_BYTES_MAX} bytes, contain no `/` or control \
  characters, and not be `.` or `..`", value.escape_debug())]
@@ -59,7 +58,6 @@ pub struct Layout {
 }
 
 impl Layout {
-    /// Creates the layout of the work directory `work`.
     pub fn new(work: impl Into<PathBuf>) -> Self {
         Self { work: work.into() }
     }
@@ -104,7 +102,6 @@ impl Layout {
         self.work.join("launcher")
     }
 
-    /// The fetcher's cache.
     pub fn fetch_cache(&self) -> PathBuf {
         self.work.join("fetched")
     }

@@ -1,12 +1,13 @@
 //! Checkpointing: state is durable before the agent acts on it.
 //!
-//! [`Checkpoint`] owns the journal and its writer thread. The caller appends records in batches, each with a sequence
-//! number, its *ticket*. The ticket is sent back when the batch is as durable as requested. Batches that arrive during
-//! a sync share the next sync (group commit), so hundreds of launches per second need only a few dozen syncs.
+//! [`Checkpoint`] owns the journal (a write-ahead log) and its writer thread. The caller appends records in batches,
+//! each with a sequence number, its *ticket*. The ticket is sent back when the batch is as durable as requested.
+//! Batches that arrive during a sync share the next sync (group commit), so hundreds of launches per second need only a
+//! few dozen syncs.
 //!
-//! Some records must survive an agent crash but not a reboot, so they need no sync. If the writer thread has no
-//! backlog, the caller writes them directly, which is cheaper than waking the thread. They are synced with the next
-//! batch, or shortly after.
+//! Some records need to survive only an agent crash, not a reboot, so they need not wait for a sync. If the writer
+//! thread has no backlog, the caller writes them directly, which is cheaper than waking the thread. They are synced
+//! with the next batch, or shortly after.
 //!
 //! While the disk is full, the thread retries, and everything that needs the journal waits. No task starts and no
 //! update is sent, but nothing is lost, and the agent resumes by itself.
@@ -43,10 +44,8 @@ const FULL_LOG_INTERVAL: u32 = 20;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A directory or file could not be created.
     #[error("failed to create {path} in the work directory")]
     Prepare { path: String, source: io::Error },
-    /// Another process holds the work directory.
     #[error("another agent uses the work directory {path}: stop it, or give this one a --work-dir of its own")]
     InUse { path: String },
     #[error(transparent)]

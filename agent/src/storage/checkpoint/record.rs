@@ -6,7 +6,7 @@ use proffer_proto::v1;
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Record {
-    /// Unset if a newer version wrote a kind that this one does not know.
+    /// Unset if the record is of an unknown kind, written by a newer version of the agent.
     #[prost(oneof = "RecordBody", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 20, 60")]
     pub body: Option<RecordBody>,
 }
@@ -17,7 +17,7 @@ pub enum RecordBody {
     /// The agent ID from the master; empty after the agent was marked gone.
     #[prost(message, tag = "1")]
     Agent(Agent),
-    /// The boot in which the following records were written.
+    /// The host's boot ID, which applies to all following records.
     #[prost(message, tag = "2")]
     Boot(Boot),
     /// A framework that has tasks here, or its updated info.
@@ -26,10 +26,10 @@ pub enum RecordBody {
     /// A task was accepted; its container may be started from now on.
     #[prost(message, tag = "4")]
     Launch(Launch),
-    /// An update was appended to the task's queue.
+    /// A status update was appended to the task's queue.
     #[prost(message, tag = "5")]
     Update(Update),
-    /// The head of the task's queue was acknowledged.
+    /// The task's oldest queued status update was acknowledged.
     #[prost(message, tag = "6")]
     Acknowledged(TaskName),
     /// The task is being terminated.
@@ -61,7 +61,7 @@ pub enum RecordBody {
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Agent {
-    /// Unset when the agent has none.
+    /// Unset if the agent has no ID.
     #[prost(message, optional, tag = "1")]
     pub id: Option<v1::AgentId>,
     /// The cluster ID; unset until a master has sent it.
@@ -73,7 +73,8 @@ pub struct Agent {
 /// exist.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Volumes {
-    /// Identifies the master's admission of this agent (`lineage` on the wire). Versions are comparable only within one.
+    /// The ID of the *admission*: the period since the master last admitted this agent to the cluster. Versions are
+    /// comparable only within one admission.
     #[prost(int64, required, tag = "1")]
     pub admission: i64,
     #[prost(uint64, required, tag = "2")]

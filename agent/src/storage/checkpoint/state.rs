@@ -17,7 +17,7 @@ pub const ACKNOWLEDGED_UUIDS_MAX: usize = 64;
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct SavedState {
     pub agent: Agent,
-    /// The boot in which the agent last ran.
+    /// The host's boot ID when the agent last ran.
     pub boot: Option<String>,
     pub frameworks: BTreeMap<String, v1::FrameworkInfo>,
     /// The tasks that were not removed.

@@ -76,14 +76,14 @@ impl BackEnd for Btrfs {
         let (parent, name) = parent_and_name(sandbox)?;
         let subvolume_id = btrfs::number(open_directory(sandbox)?.as_fd())?;
         match btrfs::destroy(parent.as_fd(), &name) {
-            // It contains a nested subvolume.
+            // The sandbox contains a nested subvolume.
             Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => {
                 super::remove::remove(sandbox)?;
             }
             result => result?,
         }
-        // Newer kernels remove the quota group themselves; older ones allow it only after cleanup. A leftover entry is
-        // harmless.
+        // Removes the quota group. Newer kernels do this themselves, and older ones refuse until they have cleaned up
+        // the subvolume. A leftover group is harmless.
         let _ = btrfs::forget(parent.as_fd(), subvolume_id);
         Ok(())
     }

@@ -1,5 +1,5 @@
-//! The `du` back end for disk limits, used where the kernel can enforce none: scans sandboxes and volumes periodically,
-//! so that a task beyond its limit can be killed.
+//! The `du` back end for disk limits, used where the kernel cannot enforce them. It scans sandboxes and volumes
+//! periodically, so that a task beyond its limit can be killed.
 
 use std::collections::HashSet;
 use std::io;
@@ -15,9 +15,9 @@ use super::{BackEnd, Limit, Unusable, create_plain};
 use crate::storage::confined_path;
 
 pub(super) const NAME: &str = "du";
-/// A block of `st_blocks`.
+/// The unit of `st_blocks`.
 const BLOCK_BYTES: u64 = 512;
-/// The scan interval, unless scans are too slow for it.
+/// The interval between scans. It is extended if scans take long.
 pub(crate) const INTERVAL: Duration = Duration::from_secs(5);
 /// A directory tree that is deeper than this counts as exceeding every limit.
 const DEPTH_MAX: u32 = 256;

@@ -1,4 +1,4 @@
-//! Tools and geometry of the ext4 images that hold sandboxes and persistent volumes.
+//! Formatting, sizing and cleanup of the ext4 disk images that hold sandboxes and persistent volumes.
 
 use std::fs::{DirBuilder, OpenOptions};
 use std::io;
@@ -68,8 +68,8 @@ pub(super) fn used(directory: &Path) -> io::Result<Option<u64>> {
     Ok(Some((status.f_blocks - status.f_bfree) * status.f_frsize))
 }
 
-/// Frees an image's space before its removal, by punching a hole. Other containers may still hold a copy of the mount,
-/// and with it the file.
+/// Frees an image's space by punching a hole. Deleting the file may not free it, because other containers may still
+/// hold a copy of the mount, which keeps the file open.
 pub(super) fn free_space(image: &Path) {
     let freed = OpenOptions::new().write(true).open(image).and_then(|file| {
         let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;

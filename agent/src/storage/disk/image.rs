@@ -1,13 +1,13 @@
-//! The image back end, which works on any file system: a loop-mounted ext4 image for each sandbox. Writes beyond its
-//! size fail with `ENOSPC`, even for root.
+//! The `image` back end for disk limits, which works on any file system: a loop-mounted ext4 image for each sandbox.
+//! Writes beyond its size fail with `ENOSPC`, even for root.
 //!
-//! The image is sparse and returns freed space to the host (`discard`). The file system is larger than the limit to
-//! hold its metadata, and the surplus is reserved (`reserved_clusters`), so the limit is exact.
+//! The image is sparse and returns freed space to the host (`discard`). Its file system is larger than the limit, to
+//! hold ext4's metadata. The unused surplus is reserved (`reserved_clusters`), so the limit is exact.
 //!
 //! An image is mounted while its container runs. Afterwards it is mounted read-only when someone reads the sandbox's
 //! files, and the most recently read images stay mounted.
 //!
-//! Images are created ahead of time in a [`pool`]. An image gets its sandbox's name only when it is complete.
+//! Images are created ahead of time in a [`pool`]. An image file is named after its sandbox only once it is complete.
 
 pub(super) mod loop_mount;
 mod pool;
@@ -55,7 +55,8 @@ impl SandboxImages {
         }
     }
 
-    /// Returns the path of a sandbox's image. Container IDs are unique; task IDs in a pod are unique only within it.
+    /// Returns the path of a sandbox's image, which is named after the container ID. For a task in a pod, the name is
+    /// the pod's ID and the task ID.
     fn image(&self, sandbox: &Path) -> PathBuf {
         let file_name = sandbox.file_name().unwrap_or_default();
         let mut name = OsString::new();
@@ -69,7 +70,8 @@ impl SandboxImages {
         if let Some(pod) = parent.and_then(Path::parent).and_then(Path::file_name) {
             name.push(pod);
             name.push(".");
-            // A task ID alone can reach the maximum length of a file name.
+            // A task ID can be as long as the longest file name. If the name would be too long, the ID's checksum is
+            // used.
             if name.len() + file_name.len() + SUFFIX.len() > NAME_BYTES_MAX {
                 name.push(".");
                 name.push(checksum::of(file_name.as_encoded_bytes()).to_string());

@@ -24,7 +24,6 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{Mode, OFlags};
 use rustix::mount::UnmountFlags;
 
-/// Names of the back ends, in the order in which they are tried.
 pub const BACK_ENDS: [&str; 5] = ["xfs", "ext4", "btrfs", "image", "du"];
 
 /// The reason why a back end is unusable, with advice for the operator. It is empty if the back end is for another kind
@@ -36,13 +35,14 @@ trait BackEnd: Send + Sync + fmt::Debug {
     /// The name in `--disk-isolation`.
     fn name(&self) -> &'static str;
 
-    /// Checks whether it works under this existing directory, and describes how it enforces limits.
+    /// Checks that the back end works in the existing directory `sandboxes`, and returns a description of how it
+    /// enforces limits.
     fn probe(&self, sandboxes: &Path) -> Result<String, Unusable>;
 
     /// Creates a sandbox with a limit, owned by the agent. May fail with `NotFound` if the parent is missing.
     fn create(&self, sandbox: &Path, limit: Limit) -> io::Result<()>;
 
-    /// Returns true if its directories cannot be renamed. `create` must then be atomic.
+    /// Returns true if the back end's directories cannot be renamed. `create` must then be atomic.
     fn creates_in_place(&self) -> bool {
         false
     }
@@ -50,7 +50,7 @@ trait BackEnd: Send + Sync + fmt::Debug {
     /// Changes a sandbox's limit, up to the `bytes_max` that it was created with.
     fn resize(&self, sandbox: &Path, bytes: u64) -> io::Result<()>;
 
-    /// Returns true if it created this sandbox.
+    /// Returns true if this back end created the sandbox.
     fn owns(&self, sandbox: &Path) -> bool;
 
     /// Returns the sandbox's usage, if that is known without a scan.

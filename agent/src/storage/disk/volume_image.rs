@@ -1,10 +1,10 @@
-//! The image back end for persistent volumes: a loop-mounted ext4 image for each. Writes beyond its size fail with
-//! `ENOSPC`, even for root.
+//! The `image` back end for the disk limits of persistent volumes: a loop-mounted ext4 image for each volume. Writes
+//! beyond its size fail with `ENOSPC`, even for root.
 //!
-//! The file system is larger than the limit to hold its metadata, and the surplus is reserved (`reserved_clusters`), so
-//! the limit is exact. Unlike a sandbox's file system, it has a journal and stays mounted. The image grows and shrinks
-//! only while no container uses it. If a reduction is small or cannot be made, the image keeps its size and more of it
-//! is reserved. An image is removed only with its volume.
+//! The file system is larger than the limit, to hold ext4's metadata. The unused surplus is reserved
+//! (`reserved_clusters`), so the limit is exact. The file system has a journal and stays mounted. The image grows and
+//! shrinks only while no container uses it. If a reduction is small or fails, the image keeps its size and more of it
+//! is reserved.
 //!
 //! The image is preallocated (fallocate(2)), because writes to a loop device succeed in the page cache and would be
 //! lost silently on a full host disk. Sparse images of older agents are preallocated as soon as there is space.
@@ -29,8 +29,8 @@ use super::{BackEnd, Limit, Unusable, create_plain, is_mounted, is_writable, sha
 
 /// The smallest journal that ext4 allows.
 const JOURNAL_BYTES: u64 = 4 << 20;
-/// An image shrinks only if that frees at least this much. Some slack remains, because resize2fs(8) may drop the last
-/// block group.
+/// An image shrinks only if that frees at least this much. It keeps `SHRINK_SLACK_BYTES` extra, because resize2fs(8)
+/// may drop the last block group.
 const SHRINK_BYTES_MIN: u64 = 64 << 20;
 const SHRINK_SLACK_BYTES: u64 = 16 << 20;
 /// How long to wait for a starting or exiting container to release a loop device.
@@ -113,7 +113,7 @@ impl BackEnd for VolumeImages {
             unmount(volume)?;
         }
         if !is_mounted(volume)? {
-            // After a reboot, or an agent restart in another mount namespace.
+            // The volume is not mounted after a reboot, or after an agent restart in another mount namespace.
             shared_mount::ensure(&self.volumes)?;
             repair_if_needed(&image)?;
             attach(&image, volume, 0)?;

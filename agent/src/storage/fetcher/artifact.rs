@@ -26,7 +26,6 @@ pub(crate) struct Artifact {
     pub(crate) executable: bool,
     /// The archive format to extract, if any.
     pub(crate) unpack: Option<Format>,
-    /// True to use the fetcher's cache.
     pub(crate) cache: bool,
     pub(crate) checksum: Option<Checksum>,
 }

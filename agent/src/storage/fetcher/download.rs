@@ -15,8 +15,7 @@ use super::progress::Progress;
 
 /// The maximum number of attempts without progress.
 const ATTEMPTS_MAX: u32 = 5;
-/// The maximum number of attempts if a cached version exists to fall back on, and the server has not started to send a
-/// newer one.
+/// The lower limit on attempts that applies if a cached copy can be used instead and no new data has arrived yet.
 const CACHED_ATTEMPTS_MAX: u32 = 2;
 
 /// The HTTP cache validators of a file.
@@ -43,7 +42,6 @@ pub(super) struct DownloadRequest<'a> {
     pub(super) allow_http_redirects: bool,
 }
 
-/// A partial download.
 struct PartialDownload<'a> {
     file: &'a mut File,
     hasher: Hasher,
@@ -53,7 +51,7 @@ struct PartialDownload<'a> {
     validator: Option<String>,
 }
 
-/// Returns `None` if the cached version is current.
+/// Downloads the file. Returns `None` if the server reports that the cached copy is current.
 pub(super) async fn download(
     settings: &Settings,
     spec: DownloadRequest<'_>,

@@ -1,8 +1,7 @@
 //! Artifacts from the agent's host.
 //!
-//! The agent runs as root, so it checks on behalf of the task's user that the mode bits of the file and of all its
-//! ancestors allow reading. Files of other tasks are always denied, and so is `/proc`, which exposes their
-//! environments.
+//! The agent runs as root, so it checks the mode bits itself: the task's user must be able to read the file and to
+//! traverse its ancestors. Files of other tasks are always denied, and so is `/proc`, which exposes their environments.
 
 use std::fs::{File, Metadata};
 use std::io;

@@ -71,13 +71,12 @@ pub(crate) struct FetcherMetrics {
     pub(crate) succeeded: u64,
     pub(crate) failed: u64,
     pub(crate) bytes: u64,
-    /// The size of the cache.
     pub(crate) cache: CacheUsage,
 }
 
 pub(crate) struct FetchRequest<'a> {
     pub(crate) uris: &'a [Uri],
-    /// Its sandbox, which exists.
+    /// The task's sandbox, which must exist.
     pub(crate) sandbox: &'a Path,
     pub(crate) user: &'a User,
     pub(crate) disk_bytes: Option<u64>,
@@ -90,7 +89,7 @@ pub(crate) struct FetchRequest<'a> {
 /// Creates the fetch log in a sandbox.
 ///
 /// # Errors
-/// It exists, or cannot be created.
+/// Fails if the file exists or cannot be created.
 pub(crate) fn open_log(sandbox: &Path, user: &User) -> io::Result<File> {
     let destination = ConfinedDirectory::open(sandbox, user)?;
     let log = destination.create(Path::new(LOG_FILE))?;
@@ -118,7 +117,6 @@ impl Fetcher {
         })
     }
 
-    /// Returns the semaphore that limits concurrent fetches.
     pub(crate) fn permits(&self) -> Arc<Semaphore> {
         Arc::clone(&self.permits)
     }

@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 use proffer_units::format_bytes;
 
 pub(crate) const FILE: &str = "fetch.log";
-/// The interval between progress lines.
 const INTERVAL: Duration = Duration::from_secs(2);
 
 /// Writes log lines with the seconds since the fetch started. Write errors are ignored.

@@ -29,29 +29,22 @@ const LIST_MAX: usize = 10_000;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
-    /// The path is not in a sandbox.
     #[error("path: `{}` is not /frameworks/<framework>/executors/<task>/runs/<container or latest>/<file>", .0.escape_debug())]
     Path(String),
-    /// An ID in the path is invalid.
     #[error("path: {0}")]
     Id(#[from] InvalidId),
-    /// There is no such sandbox or file.
     #[error("path: `{}` does not exist on this agent", .0.escape_debug())]
     NotFound(String),
     /// It is a FIFO, a device, or a link that escapes the sandbox.
     #[error("path: `{}` cannot be read: {reason}; only regular files and directories inside the sandbox are served", path.escape_debug())]
-    Unreadable {
-        /// The virtual path.
-        path: String,
-        reason: String,
-    },
+    Unreadable { path: String, reason: String },
 }
 
 #[derive(Debug)]
 pub(crate) struct FileChunk {
     /// The file's size. For task output, the total ever written.
     pub(crate) size: u64,
-    /// The first retained offset of task output, if it is after the requested one.
+    /// If log rotation has removed the requested offset: the first later offset that still exists.
     pub(crate) kept_from: Option<u64>,
     /// The bytes. Output that was rotated away reads as zeros.
     pub(crate) data: Vec<u8>,
@@ -86,7 +79,6 @@ pub(crate) fn read(layout: &Layout, path: &str, offset: u64, length: Option<u64>
     })
 }
 
-/// Lists a directory of a sandbox.
 pub(crate) fn list(layout: &Layout, path: &str) -> Result<Vec<v1::FileInfo>, Error> {
     let (sandbox, relative) = resolve(layout, path)?;
     let directory = open_any(&sandbox, Path::new(relative), OFlags::RDONLY | OFlags::DIRECTORY, path)?;

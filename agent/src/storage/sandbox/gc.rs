@@ -49,7 +49,6 @@ pub(crate) struct DiskSpace {
     pub(crate) free_bytes: u64,
 }
 
-/// Returns the size and free space of a directory's file system.
 pub(crate) fn disk_space(directory: &Path) -> std::io::Result<DiskSpace> {
     let status = rustix::fs::statvfs(directory)?;
     Ok(DiskSpace {
@@ -113,7 +112,8 @@ fn remove(disk: &Disk, run: &Path) -> std::io::Result<()> {
     disk.remove(run)
 }
 
-/// Skips recently changed directories, which may be about to get a sandbox.
+/// Removes a directory if it is empty. Skips a recently changed directory, in which a sandbox may be about to be
+/// created.
 fn remove_empty(directory: &Path, delay: Duration) {
     if age(directory).is_some_and(|age| age >= delay.max(Duration::from_secs(60))) {
         let _ = std::fs::remove_dir(directory);

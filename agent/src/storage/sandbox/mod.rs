@@ -57,17 +57,17 @@ pub(crate) fn create(
     chown_to(&directory, user).map_err(failed("set the owner of", sandbox))
 }
 
-/// Lets every user inside a container enter its sandbox, while keeping the host's other users out. Only for a container
-/// with an image, which reaches its sandbox through a mount, so the parent directory can be closed.
+/// Lets every user inside a container enter its sandbox, while keeping the host's other users out. The container must
+/// have an image: it then reaches its sandbox through a mount, so the parent directory can be made inaccessible.
 pub(crate) fn share(spec: &ContainerSpec) -> io::Result<()> {
     let chmod = |path: &Path, mode| rustix::fs::chmod(path, Mode::from_raw_mode(mode));
     let Some(pod) = spec.shared.as_deref().and_then(Path::parent) else {
         chmod(spec.sandbox.parent().ok_or(io::ErrorKind::NotFound)?, 0o700)?;
         return Ok(chmod(&spec.sandbox, 0o755)?);
     };
-    // In a pod, the parent must stay open, because the pod's other tasks reach their sandboxes through it. Only the
-    // pod's group can enter the pod's directory. If that is not this task's group, the mode denies that group and
-    // admits all other users.
+    // In a pod, the parent must stay traversable, because the pod's other tasks reach their sandboxes through it. On
+    // the host, only the pod's Unix group can enter the pod's directory. If this task has another group, mode 0705
+    // locks out the pod's group and admits all other users.
     let group = std::fs::metadata(pod)?.gid();
     if group == spec.user.gid {
         return Ok(chmod(&spec.sandbox, 0o755)?);
@@ -114,7 +114,7 @@ pub(crate) fn create_pod(
     disk: &Disk,
     limit: Option<Limit>,
 ) -> Result<(), Error> {
-    // Running tasks of a pod from an older agent may need the path's current mode.
+    // Leaves the parent of an existing private pod unchanged: tasks that an older agent started may depend on its mode.
     if let Some(directory) = sandbox.parent().filter(|_| parent == Parent::Open || !sandbox.exists()) {
         std::fs::create_dir_all(directory).map_err(failed("create the parent of", sandbox))?;
         set_parent(sandbox, parent, user).map_err(failed("set the mode of the parent of", sandbox))?;

@@ -76,8 +76,7 @@ pub(super) fn read<E>(
 /// A rotation can happen at any time:
 /// 1. `stdout.1` is renamed to `stdout.2`, and `stdout` to `stdout.1`. In between, one name is missing, possibly
 ///    `stdout`.
-/// 2. A new `stdout` is created. The scan may then have seen a file twice or stopped at a second gap, so it is
-///    repeated.
+/// 2. A new `stdout` is created. The scan may then have seen a file twice or missed one, so it is repeated.
 fn open_files<E>(name: &str, oldest_offset: u64, open: &impl Fn(&Path) -> Result<File, E>) -> Result<Vec<LogFile>, E> {
     let open_numbered = |number: u32| match number {
         0 => open(Path::new(name)),

@@ -15,7 +15,7 @@ const EVENTS_BYTES: usize = 1024;
 pub(crate) struct Watch(AsyncFd<OwnedFd>);
 
 impl Watch {
-    /// Creates an empty watch. Must be called on the runtime.
+    /// Creates an empty watch. Must be called within the Tokio runtime.
     #[allow(
         deprecated,
         reason = "the replacement is unsafe for borrowed descriptors; this one is owned"
@@ -27,7 +27,7 @@ impl Watch {
 
     /// Adds a file. Idempotent.
     pub(crate) fn add(&self, file: &File) -> io::Result<()> {
-        // By descriptor, because a task may have replaced the name.
+        // The file is named by its descriptor, because a task may have put another file at its path.
         let path = format!("/proc/self/fd/{}", file.as_raw_fd());
         inotify::add_watch(self.0.get_ref(), path, WatchFlags::MODIFY | WatchFlags::MOVE_SELF)?;
         Ok(())

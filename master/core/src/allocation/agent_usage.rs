@@ -1,11 +1,12 @@
 //! Resource accounting per agent.
 //!
 //! For every agent, offered + allocated + free = total. Resources of executors and orphaned tasks count as allocated.
-//! Resources held for a pending operation or a waiting gang count as offered. Revocable resources are not part of the
-//! total: the resources that back them are counted instead, see [`crate::allocation::revocable::backing`].
+//! *Parked* resources, which are withheld for a pending operation or a waiting gang, count as offered. Revocable
+//! resources are not part of the total. The real resources that are set aside for them (their *backing*) are counted
+//! instead.
 //!
-//! An agent may reregister with less than is in use on it, or with two tasks on one port. Its usage is then recomputed
-//! at every change, and an overcommitted resource has nothing free.
+//! An agent may reregister with a total below its usage, or with two tasks on one port. Its usage is then recomputed at
+//! every change, and none of an overcommitted resource is free.
 
 use std::collections::BTreeSet;
 
@@ -44,8 +45,8 @@ pub(crate) fn release(allocation: &mut Allocation, slot: AgentSlot, resources: &
     refresh(allocation, slot);
 }
 
-/// Recomputes the agent's free resources, passes them to the allocator, and marks the agent for the next gang and
-/// revocable scans.
+/// Recomputes the agent's free resources and passes them to the allocator. Also marks the agent as changed, so that
+/// gang scheduling and the lending of revocable resources revisit it.
 pub(crate) fn refresh(allocation: &mut Allocation, slot: AgentSlot) {
     let total = &allocation.base.agents[slot].total;
     let usage = &mut allocation.agent_usage[slot];

@@ -1,8 +1,8 @@
 //! The allocation cycle, which runs at the end of every step of the master. It offers free resources, rescinds offers
 //! that a framework holds for too long (*hoarded* offers), and preempts revocable resources.
 //!
-//! The functions that rescind or preempt never offer the resources that they free. They return true, and this module
-//! then makes the offers.
+//! The functions that rescind or preempt only free resources, and return true if they did. This module then offers the
+//! resources again.
 
 use crate::allocation::offers::{self, NewOffers};
 use crate::allocation::{Allocation, evacuation, gangs, offer_hoarding, optimistic, quota, revocable};
@@ -13,8 +13,8 @@ use crate::state::{scheduler_events, send};
 /// Larger batches are split into several events, because schedulers limit the message size.
 const OFFERS_IN_EVENT_MAX: usize = 512;
 
-/// Serves gangs first, then all frameworks in policy order. Then reassigns hoarded and lent resources to the frameworks
-/// that wait for them.
+/// Serves waiting gangs (tasks that must launch together) first, then all frameworks in policy order. Then reassigns
+/// hoarded and revocable resources to the frameworks that wait for them.
 pub(crate) fn run(allocation: &mut Allocation, step: &mut Step<'_>) {
     evacuation::update_inverse_offers(allocation, step);
     quota::relax_limits(allocation, step);
@@ -37,8 +37,8 @@ pub(crate) fn run(allocation: &mut Allocation, step: &mut Step<'_>) {
             make_offers(allocation, step, &mut new_offers);
         }
         if revocable::lend(allocation, step, &scan, &mut new_offers) {
-            // Lending may have changed which ports or set items fit into the quota of other frameworks. Their offer
-            // filters do not cover the new selection, so it must be offered.
+            // Lending removes free ports or set items, so an offer that is cut to a quota limit may now contain
+            // different ones. Existing offer filters do not cover that new selection, so it must be offered.
             make_offers(allocation, step, &mut new_offers);
         }
         revocable::end_scan(allocation, step);

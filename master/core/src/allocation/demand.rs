@@ -11,7 +11,6 @@ use crate::allocation::allocator::{Quantities, Shape};
 use crate::allocation::{Allocation, framework_roles};
 use crate::state::slots::{AgentSlot, FrameworkRoleSlot, FrameworkSlot};
 
-/// The declared demand of one framework.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Demand {
     requests: Vec<RequestedShape>,

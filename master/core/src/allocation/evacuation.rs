@@ -1,5 +1,5 @@
 //! Agent evacuation before maintenance. Every framework with tasks on the agent gets one *inverse offer*, a request to
-//! vacate the agent. A framework that declines gets another when the filter of its response expires.
+//! vacate the agent. A framework that declines gets another one after the `refuse_seconds` of its response.
 
 use std::collections::{BTreeMap, BTreeSet};
 

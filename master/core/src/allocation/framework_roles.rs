@@ -14,7 +14,6 @@ use crate::state::framework::FrameworkRole;
 use crate::state::sequence_numbers::OfferNumber;
 use crate::state::slots::{FrameworkRoleSlot, FrameworkSlot};
 
-/// The allocation state of one framework.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct FrameworkAllocation {
     pub(crate) offers: BTreeSet<OfferNumber>,
@@ -103,7 +102,6 @@ pub(crate) fn update_active(allocation: &mut Allocation, slot: FrameworkSlot) {
     optimistic::update_participation(allocation, slot);
 }
 
-/// Removes the offer filters of a framework role.
 pub(crate) fn revive(allocation: &mut Allocation, framework_role: FrameworkRoleSlot) {
     allocation.allocator.revive(framework_role);
 }

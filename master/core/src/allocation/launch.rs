@@ -24,7 +24,8 @@ pub(crate) struct Launcher {
     pub(crate) remaining: Resources,
     /// True if a task was launched or an operation was applied.
     pub(crate) launched: bool,
-    /// Set for backfill offers: the lease, and the time of the ACCEPT.
+    /// Set for backfill offers, whose resources a waiting gang lends for a limited time: the lease, and the time of the
+    /// ACCEPT.
     pub(crate) backfill: Option<(BackfillLease, Timestamp)>,
 }
 

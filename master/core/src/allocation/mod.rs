@@ -69,7 +69,7 @@ pub(crate) struct Allocation {
     optimistic: OptimisticOffers,
     /// The resources of the agents that have not reregistered since the election.
     recovered_capacity: RecoveredCapacity,
-    /// A reused buffer.
+    /// A buffer for the allocator's decisions, reused to avoid memory allocations.
     decisions: Vec<Decision>,
 }
 
@@ -103,7 +103,6 @@ impl Allocation {
         }
     }
 
-    /// Returns the allocator, for EXPLAIN and other queries.
     pub(crate) fn allocator(&self) -> &HierarchicalAllocator {
         &self.allocator
     }

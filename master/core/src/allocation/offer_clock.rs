@@ -1,6 +1,6 @@
 //! The clock that ages offers. It excludes the time that offers and responses spend queued in the master.
 //!
-//! The *driver*, the I/O loop around this state machine, sends probes along the same path as a scheduler's response:
+//! To measure that time, the master's I/O loop sends *probes* to itself along the same path as a scheduler's response:
 //! through the transport's runtime and the request queue. It sends each probe one interval after the previous one
 //! arrived. Each probe advances this clock by that interval, however long the probe took. So the clock follows real
 //! time on an idle master, and stops while the master is paused or overloaded.
@@ -42,8 +42,8 @@ impl OfferClock {
         (config.probes && self.reading <= self.needed_until).then(|| interval(config))
     }
 
-    /// Returns true if more than `age` has passed since an earlier reading. Always true without probes, where only real
-    /// time counts.
+    /// Returns true if the clock has advanced by more than `age` from the reading `since`. Always true if probes are
+    /// disabled, so that only the caller's real-time check counts.
     pub(crate) fn has_passed(&self, config: &Config, since: Duration, age: Duration) -> bool {
         !config.probes || self.reading.saturating_sub(since) > age
     }

@@ -3,8 +3,8 @@
 //! A responsive scheduler answers an offer within milliseconds. After `contended_offer_timeout`, an offer is rescinded
 //! as soon as another framework waits for it. A framework *waits* if the allocator would grant it the offer's
 //! resources, it is not penalized, and it hoards no offer itself. An offer for which no framework waits lasts until its
-//! deadline. The holder's weight, guarantee and share do not protect its offer. Quota protects the offer only if it
-//! keeps all other frameworks from getting the resources.
+//! deadline. The holder's weight, quota and fair share do not protect its offer, unless quota keeps all other
+//! frameworks from getting the resources.
 //!
 //! A framework whose offer is rescinded this way is penalized: it is served last, and gets only what no other framework
 //! wants.
@@ -15,10 +15,10 @@
 //! ```
 //!
 //! After the penalty comes a *trial*: the framework is offered one contended agent at regular priority. Each failed
-//! trial doubles the time allowed for the next one, up to 32 times the timeout, and the next penalty is 30 times that
-//! allowance. So a hoarding framework blocks one agent for less than 1/30 of the time, while a scheduler that is merely
-//! slow still gets offers. Trials are also rate-limited, so that all trials together block less than 1/30 of the
-//! cluster.
+//! trial doubles the time allowed to answer in the next one, up to 32 times the timeout. The next penalty lasts 30
+//! times as long as that allowed time. So a hoarding framework blocks one agent for less than 1/30 of the time, while a
+//! scheduler that is merely slow still gets offers. Trials are also rate-limited, so that all trials together block
+//! less than 1/30 of the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;

@@ -24,12 +24,10 @@ pub(crate) struct SubscriptionOptions {
     pub(crate) raw_constraints: Option<scheduler::OfferConstraints>,
 }
 
-/// Returns the roles named in a `FrameworkInfo`.
 pub(crate) fn roles_of(info: &v1::FrameworkInfo) -> BTreeSet<String> {
     framework_roles(info).map(str::to_owned).collect()
 }
 
-/// Compiles offer constraints for the allocator.
 pub(crate) fn compile(
     raw_constraints: &scheduler::OfferConstraints,
     roles: &BTreeSet<String>,

@@ -42,14 +42,14 @@ pub(crate) type NewOffers = BTreeMap<FrameworkSlot, Vec<v1::Offer>>;
 
 pub(crate) enum OfferLookup {
     Open(OfferNumber),
-    /// The id is plausible, but the offer has ended.
+    /// The id is well-formed, but the offer has ended.
     Stale,
     /// No such offer was made to this framework.
     Unknown,
 }
 
-/// Creates an offer of free resources that the allocator has already added to the framework role's allocation.
-/// `is_trial` is true if this is the one trial offer of a framework that was penalized for hoarding.
+/// Creates an offer from an allocator decision, whose resources are already charged to the framework role. `is_trial`
+/// is true if this is the one trial offer of a framework that was penalized for holding offers too long.
 pub(crate) fn create(
     allocation: &mut Allocation,
     step: &Step<'_>,

@@ -1,8 +1,8 @@
 //! Optimistic offers: frameworks that opt in are offered the same resources, and the first to accept wins.
 //!
-//! The first of these frameworks in allocation order gets an ordinary offer, which withholds the resources from the
-//! frameworks that did not opt in. Every other eligible framework gets a *copy* of the offer, which withholds no
-//! resources.
+//! Of the frameworks that opted in, the first in allocation order gets an ordinary offer, which withholds the resources
+//! from all frameworks that did not opt in. Every other eligible framework that opted in gets a *copy* of the offer,
+//! which withholds no resources.
 //!
 //! - If a framework accepts a copy, the original offer is rescinded, and the part that the framework may use becomes an
 //!   ordinary offer to it. The original and the other copies are then *lost*. An ACCEPT of a lost offer fails, unless a
@@ -32,7 +32,7 @@ use crate::state::{scheduler_events, send};
 
 /// The number of lost offers and copies that are remembered.
 const LOST_MAX: usize = 10_000;
-/// The maximum number of eligibility checks that run immediately when demand changes.
+/// The largest number of eligibility checks for which a scan runs immediately after demand has changed.
 const CHECKS_MAX: usize = 2048;
 /// A scan that needs more than `CHECKS_MAX` checks runs at most once in this interval.
 const SCAN_INTERVAL: Duration = Duration::from_millis(250);
@@ -101,7 +101,6 @@ impl OptimisticOffers {
         }
     }
 
-    /// The numbers of a framework's copies.
     fn copies_of(&self, slot: FrameworkSlot) -> Vec<OfferNumber> {
         let copies = self.copies.iter().filter(|(_, copy)| copy.framework == slot);
         copies.map(|(number, _)| *number).collect()

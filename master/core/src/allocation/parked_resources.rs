@@ -1,5 +1,5 @@
 //! Parked resources: resources that are withheld from offers until an operation, such as RESERVE, is committed to the
-//! registry, or until all members of a gang are placed.
+//! registry, or until a gang (tasks that must launch together) can launch.
 //!
 //! A task that follows such an operation in the same ACCEPT waits for the commit, and is reported as staging meanwhile.
 //! If it is killed while it waits, it is never launched.

@@ -103,8 +103,8 @@ pub(crate) fn allocation_role(resources: &Resources) -> Option<String> {
     roles.next().map(str::to_owned)
 }
 
-/// Returns the role for a task or executor that an agent reports: that of its resources, or else one of the
-/// framework's.
+/// Returns the role for a task or executor that an agent reports: the allocation role of its resources, or else the
+/// framework's first role.
 pub(crate) fn role_of(allocation: &Allocation, framework: FrameworkSlot, allocated: Option<String>) -> String {
     allocated
         .or_else(|| offer_preferences::roles_of(&allocation.frameworks[framework].info).pop_first())

@@ -5,8 +5,9 @@
 //! pool does not outlive the agent: the kernel releases unattached mounts, and the files are removed at the next start
 //! at the latest.
 //!
-//! The kernel serializes the creation and removal of files in a directory, and each takes about a millisecond in a
-//! large one. The pool therefore has its own directory, and a launch uses that directory only if its bucket is empty.
+//! The kernel serializes the creation and removal of files in a directory, and each such operation takes about a
+//! millisecond in a large directory. The pool therefore has its own directory, and a launch creates a file there only
+//! if its bucket is empty.
 
 use std::fs::OpenOptions;
 use std::io;
@@ -57,7 +58,6 @@ struct Bucket {
     ready: Vec<PooledImage>,
 }
 
-/// The thread that refills buckets.
 #[derive(Debug)]
 struct Filler {
     requests: mpsc::Sender<(ImageSize, PooledImage)>,
@@ -93,7 +93,8 @@ impl ImagePool {
         taken
     }
 
-    /// Schedules a replacement for `used`, and the removal of its name in the pool.
+    /// Schedules the creation of a replacement for the image `used`, and the removal of that image's file name from the
+    /// pool's directory.
     pub(super) fn refill(&self, size: ImageSize, used: PooledImage) {
         let mut filler = self.filler.lock();
         if filler.is_none() {
@@ -102,7 +103,8 @@ impl ImagePool {
             let thread = std::thread::Builder::new().name("disk-stock".into()).spawn(move || {
                 let mut next = incoming.recv().ok();
                 while let Some((size, used)) = next {
-                    // Leaves the CPU to the launch that took the image, unless more launches follow.
+                    // Waits briefly, so that the refill does not compete for the CPU with the launch that took the
+                    // image. Another request ends the wait.
                     let next_request = incoming.recv_timeout(REFILL_DELAY);
                     drop(used);
                     shared.fill(size);

@@ -14,7 +14,7 @@ const INODES_MAX: u64 = 16 << 20;
 /// The size of an empty root directory.
 const ROOT_BYTES: u64 = BLOCK_BYTES;
 
-/// The limit that an image is created for. Images with the same limit are interchangeable.
+/// The size class of an image: the disk limit that it is created for. Images with the same limit are interchangeable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ImageSize(pub(super) Limit);
 

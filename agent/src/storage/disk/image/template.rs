@@ -21,8 +21,8 @@ pub(super) struct Template {
 }
 
 impl Template {
-    /// Reads a freshly formatted image. Returns `None` if it has too much data, as it seems to when the host's file
-    /// system does not report holes.
+    /// Reads a freshly formatted image. Returns `None` if it has more than `BYTES_MAX` of data, as happens when the
+    /// host's file system does not report holes.
     pub(super) fn read(image: &File) -> io::Result<Option<Self>> {
         let length = image.metadata()?.len();
         let mut blocks = Vec::new();

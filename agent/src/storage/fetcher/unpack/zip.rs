@@ -110,7 +110,8 @@ impl Entry {
         Ok(entry)
     }
 
-    /// Applies the Zip64 extra field, which holds the values that exceed 32 bits, in this order.
+    /// Applies the Zip64 extra field. It holds the uncompressed size, the compressed size and the offset, in this
+    /// order, but only those that exceed 32 bits.
     fn apply_zip64(&mut self, mut extra: &[u8]) {
         while let (Some(header), Some(rest)) = (extra.get(..4), extra.get(4..)) {
             let length = usize::from(u16_at(header, 2)).min(rest.len());

@@ -10,7 +10,7 @@ use v1::scheduler::offer_constraints::RoleConstraints;
 
 use super::AgentDescription;
 
-/// The limit per role, because every constraint is evaluated for every agent.
+/// The maximum number of constraints per role. The limit exists because every constraint is evaluated for every agent.
 const CONSTRAINTS_MAX: usize = 256;
 /// The size limit of one compiled regular expression.
 const REGEX_BYTES_MAX: usize = 1 << 18;

@@ -1,4 +1,4 @@
-//! Contention checks: a test of whether another framework would use the resources of an offer that is held too long. A
+//! Contention checks, which test whether another framework would use the resources of an offer that is held too long. A
 //! *framework role* is one framework in one of its roles, the recipient of offers.
 //!
 //! The check is a dry run of the allocator. It counts the offers as free, chooses a framework role, and restores the
@@ -10,7 +10,6 @@ use super::bitset::BitSet;
 use super::hierarchical::HierarchicalAllocator;
 use super::{AgentSlot, FrameworkRoleSlot, Slot};
 
-/// Selects the framework roles that are considered.
 #[derive(Debug)]
 pub(super) enum CandidateFilter {
     /// The framework roles that are served in the order of the allocation policy.
@@ -35,9 +34,9 @@ impl CandidateFilter {
 }
 
 impl HierarchicalAllocator {
-    /// Handles a framework role that was chosen for the agent. The priority `Once` allows one offer of contended
-    /// resources. So if the framework role has that priority, and another framework role would also take the resources,
-    /// this demotes it to `Last` and returns true.
+    /// Called when a framework role is chosen for the agent. A framework role with the priority `Once` may get only one
+    /// offer that another framework role would also take. If this is that offer, demotes the framework role to `Last`
+    /// and returns true.
     pub(super) fn consume_once(&mut self, slot: AgentSlot, framework_role: FrameworkRoleSlot, all_roles: bool) -> bool {
         if !self.once.contains(framework_role.index()) {
             return false;
@@ -101,8 +100,8 @@ impl HierarchicalAllocator {
         for (framework_role, resources) in offers {
             self.charge(*framework_role, resources);
         }
-        // The dry run may have relaxed quota limits. Mark the affected framework roles for the next allocation, which
-        // finds their limits unchanged.
+        // The dry run may have recorded that quota limits have more room. The affected framework roles are marked
+        // dirty, which is harmless: the next allocation finds their limits unchanged.
         self.roles.take_relaxed_limits(&mut self.dirty_roles);
         self.roles.set_headroom_grew(headroom_grew);
         result

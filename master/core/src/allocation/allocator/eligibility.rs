@@ -25,7 +25,6 @@ pub(super) enum Grant {
     Part(Resources),
 }
 
-/// The reason why nothing may be offered; see [`Reason`].
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Ineligible {
     Reserved,
@@ -44,8 +43,8 @@ pub(super) struct FrameworkRole {
     pub(super) shapes: Option<Vec<(Option<AgentSlot>, ResourceVector)>>,
 }
 
-/// The resources to grant, and whether a quota limit or the headroom reduced them. The *headroom* is the amount that is
-/// kept free for unmet quota guarantees.
+/// The resources to grant, and whether a quota limit or the *headroom* (the amount kept free for unmet quota
+/// guarantees) reduced them.
 #[derive(Debug)]
 pub(super) struct Eligibility {
     pub(super) grant: Result<Grant, Ineligible>,

@@ -19,8 +19,8 @@ impl HierarchicalAllocator {
         amounts
     }
 
-    /// Returns true if the resources meet the framework role's minimum offer size, and fit one of the shapes that it
-    /// has requested. Ignores quota.
+    /// Returns true if the resources meet the framework role's minimum offer size, and fit one of the task sizes
+    /// (*shapes*) that it has requested. Ignores quota.
     pub fn meets_preferences(&self, framework_role: FrameworkRoleSlot, resources: &Resources) -> bool {
         let Some(framework_role) = self.framework_role(framework_role) else {
             return false;

@@ -1,5 +1,5 @@
-//! Allocator queries for gang placement: the capacity available to a framework role outside of offers. A *framework
-//! role* is one framework in one of its roles, the recipient of offers.
+//! Allocator queries for placing a *gang* (tasks that are launched together or not at all): which free resources a
+//! framework role may use without an offer. A *framework role* is one framework in one of its roles.
 
 use proffer_proto::resources::Resources;
 
@@ -55,7 +55,7 @@ impl HierarchicalAllocator {
         self.part(framework_role, &free, bound)
     }
 
-    /// Returns the active ones of these framework roles, in the current allocation order.
+    /// Sorts the framework roles in the current allocation order, and drops the inactive ones.
     pub fn sort_by_rank(&mut self, framework_roles: &[FrameworkRoleSlot]) -> Vec<FrameworkRoleSlot> {
         self.roles.refresh();
         let mut candidates = BitSet::default();

@@ -53,7 +53,6 @@ pub(super) struct Agent {
     /// Reserved amounts, by role.
     reserved: Vec<(String, ResourceVector)>,
     pub(super) active: bool,
-    /// True if the agent has GPUs.
     pub(super) gpus: bool,
     /// The agent is in a different region than the masters.
     pub(super) remote: bool,

@@ -34,8 +34,8 @@ impl HierarchicalAllocator {
     }
 
     /// Returns the agent's free resources that may be lent: reservations and headroom that their owners do not want
-    /// now. An owner is assumed to want its resources if its offer filter on the agent expires before `until`, or if it
-    /// is in `returning`, the recently disconnected framework roles.
+    /// now. An owner counts as wanting them if its offer filter on the agent expires before `until`, or if it is in
+    /// `returning` (recently disconnected).
     pub fn lendable(&self, slot: AgentSlot, until: Timestamp, returning: &[FrameworkRoleSlot]) -> Resources {
         let Some(agent) = self.agent(slot).filter(|agent| agent.active) else {
             return Resources::new();

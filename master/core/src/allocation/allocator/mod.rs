@@ -1,9 +1,9 @@
 //! The allocator: decides which framework is offered which resources.
 //!
-//! It tracks agents, roles, offer filters and *framework roles*. A framework role is one role of one framework, with
-//! its preferences and its allocation. The caller reports every change, and the allocator remembers which decisions it
-//! may affect. `allocate` revisits only those, so a step without changes costs nothing. A decision is charged to its
-//! framework role immediately.
+//! It tracks agents, roles, offer filters and *framework roles*. A framework role is one framework in one of its roles,
+//! the recipient of offers. The caller reports every change. `allocate` revisits only the agents and framework roles
+//! that a change may affect, so it costs nothing if nothing has changed. The resources of a decision count towards the
+//! recipient's allocation immediately.
 //!
 //! Some items are public only for the benchmark and for replaying decisions. Use [`Master::step`](crate::Master::step)
 //! to drive a master.
@@ -15,7 +15,7 @@
 //!
 //! - the preferences exclude it (GPUs, region, offer constraints);
 //! - its free resources are below the minimum offer size;
-//! - no shape of the declared demand fits;
+//! - the framework has requested specific task sizes (*shapes*), and none of them fits;
 //! - an offer filter covers its free resources.
 //!
 //! # Quota
@@ -26,8 +26,8 @@
 //!
 //! - *Limit*: no offer takes a role's consumption above its limit. Offers are cut to fit.
 //! - *Guarantee*: the unmet part of every guarantee is kept free as *headroom*. Framework roles under an unmet
-//!   guarantee are served first, but get only the guaranteed amount of guaranteed kinds. The rest is then shared
-//!   fairly.
+//!   guarantee are served first. Of a resource kind with a guarantee, they get only the guaranteed amount. The rest is
+//!   then shared fairly.
 
 mod bitset;
 mod constraints;
@@ -70,12 +70,11 @@ const MEM_MIN: u64 = 32_000;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Decision {
     pub agent: AgentSlot,
-    /// The recipient of the offer.
     pub framework_role: FrameworkRoleSlot,
     /// The resources, without an allocation role.
     pub resources: Resources,
-    /// True if the recipient had the priority `Once` and lost it with this decision, because another framework role
-    /// would have taken some of the resources.
+    /// True if this was the recipient's one trial offer after a penalty (priority `Once`): another framework role would
+    /// have taken some of the resources.
     pub consumed_priority: bool,
 }
 

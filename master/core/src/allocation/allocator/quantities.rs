@@ -55,7 +55,6 @@ impl Quantities {
         amounts.all(|(name, amount)| self.0.get(name).is_some_and(|available| *available >= amount))
     }
 
-    /// The amount of one kind.
     pub fn get(&self, name: &str) -> Scalar {
         Scalar::from_thousandths(self.0.get(name).copied().unwrap_or(0))
     }

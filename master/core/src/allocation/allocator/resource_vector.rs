@@ -10,7 +10,6 @@ use proffer_proto::resources::{Entry, Resources};
 
 /// The index of CPUs in every vector.
 pub(super) const CPUS: usize = 0;
-/// The index of memory.
 pub(super) const MEM: usize = 1;
 const BUILTIN_KINDS: [&str; 5] = ["cpus", "mem", "disk", "gpus", "ports"];
 /// The number of kinds that are stored without a heap allocation.

@@ -1,4 +1,5 @@
-//! Accumulates resources for gang members incrementally, to prevent starvation.
+//! Incremental accumulation of resources for the members of a *gang* (tasks that are launched together or not at all),
+//! which prevents starvation.
 //!
 //! If smaller tasks keep starting and finishing, the resources for a whole gang member are never free at once. So each
 //! unplaced member picks one agent, and holds the resources that it needs on that agent as they become free. A gang
@@ -10,9 +11,9 @@ use proffer_proto::resources::Resources;
 use super::Member;
 use super::placement::Remaining;
 
-/// Assigns the agent's remaining resources first to the members that already accumulate on this agent, and then, if
-/// `may_grow` is set, to the members that have no agent yet. `capacity` is the part of the agent's total resources that
-/// the gang may use.
+/// Assigns the agent's remaining resources to unplaced members. Members that already accumulate on this agent come
+/// first. If `may_grow` is set, members without an agent follow. `capacity` is the part of the agent's total resources
+/// that the gang may use.
 pub(super) fn accumulate(members: &mut [Member], remaining: &mut Remaining, capacity: &Resources, may_grow: bool) {
     let placements = members.iter().filter_map(|member| member.placement.as_ref());
     let local = placements.filter(|placement| placement.agent == remaining.agent);

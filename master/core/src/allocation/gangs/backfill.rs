@@ -1,9 +1,9 @@
-//! Backfill: lends the resources of a waiting gang to short tasks.
+//! Backfill: lends the resources of a waiting *gang* (tasks that are launched together or not at all) to short tasks.
 //!
 //! The resources that a gang holds on an agent are offered, with an end time, to frameworks with the BACKFILL
-//! capability. Such an offer accepts only tasks whose `max_completion_time` ends earlier, so everything is free before
-//! the gang's deadline. Once the gang needs only the lent resources to launch, it preempts them: offers are rescinded
-//! and tasks are killed. So backfill delays a gang by at most the time to kill a task.
+//! capability. Only tasks whose `max_completion_time` ends earlier may use such an offer, so everything is free before
+//! the gang's deadline. Once the lent resources are all that the gang lacks, it preempts them: offers are rescinded and
+//! tasks are killed. So backfill delays a gang by at most the time to kill a task.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Launches all placed members of a gang in one step.
+//! The launch of a *gang* (tasks that are launched together or not at all), once enough of its members are placed.
 
 use std::collections::BTreeMap;
 

@@ -114,7 +114,7 @@ pub(crate) struct MemberShape {
 pub(crate) struct Placement {
     pub(crate) agent: AgentSlot,
     resources: Resources,
-    /// False if some of the resources are lent to backfill.
+    /// False if some of the resources are still lent to backfill tasks.
     pub(crate) held: bool,
 }
 

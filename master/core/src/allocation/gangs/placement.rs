@@ -1,9 +1,9 @@
-//! Places gang members, one agent at a time.
+//! Placement of the members of *gangs* (tasks that are launched together or not at all), one agent at a time.
 //!
 //! To place members on an agent, all gangs release what they hold on that agent, and then reacquire it, oldest gang
 //! first. Each gang keeps its existing placements while there is room, and then places more members. So an older gang
-//! can take resources from a younger one. A placement may use resources that are lent to backfill tasks. It counts as
-//! held only once those resources have returned.
+//! can take resources from a younger one. A placement may include resources that are lent to short (*backfill*) tasks,
+//! but counts as held only once those are free.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Rescinds unanswered offers that block a gang.
+//! Rescinds unanswered offers that block a *gang* (tasks that are launched together or not at all).
 
 use std::collections::BTreeSet;
 
@@ -39,7 +39,8 @@ fn rescind_for(allocation: &mut Allocation, step: &mut Step<'_>, number: GangNum
     }
 }
 
-/// Returns the agent's offers that have been outstanding for a while. Backfill offers are preempted separately.
+/// Returns the agent's offers that are older than `AGE_MIN`. Backfill offers (resources that a gang lends to short
+/// tasks) are preempted separately.
 fn stale_offers(allocation: &Allocation, step: &Step<'_>, agent: AgentSlot) -> Vec<OfferNumber> {
     let offers = allocation.agent_usage[agent].offers.iter();
     let is_old = |number: &&OfferNumber| {

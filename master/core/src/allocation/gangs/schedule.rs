@@ -1,4 +1,5 @@
-//! The gang scheduling pass. It runs at the end of every step, before offers are made.
+//! The scheduling pass for *gangs* (tasks that are launched together or not at all). It runs at the end of every step
+//! of the master, before offers are made.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,10 +13,11 @@ use crate::state::timers::Timer;
 
 /// The interval of full scans while a gang waits. Limits, constraints and filters can change without freeing resources.
 const FULL_SCAN_INTERVAL: Duration = Duration::from_secs(1);
-/// The maximum number of placement rounds per step, for gangs that lose placements.
+/// The maximum number of placement rounds per step. Another round runs when a gang has lost a placement.
 const ROUNDS_MAX: usize = 4;
 
-/// Gives freed resources to the gangs, launches those that are ready, and backfills the rest.
+/// Gives freed resources to the gangs, and launches those that are ready. The resources of the others are lent to short
+/// tasks (backfill).
 pub(crate) fn schedule_gangs(allocation: &mut Allocation, step: &mut Step<'_>) {
     if allocation.gangs.waiting.is_empty() {
         allocation.gangs.changed.clear();

@@ -1,4 +1,4 @@
-//! The status of waiting gangs, for reconciliation and EXPLAIN.
+//! The status of waiting *gangs* (tasks that are launched together or not at all), for reconciliation and EXPLAIN.
 
 use proffer_proto::resources::Resources;
 use proffer_proto::v1::task_status::Reason;

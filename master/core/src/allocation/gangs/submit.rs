@@ -1,4 +1,5 @@
-//! Gang submission: a new gang launches immediately if it fits, and waits otherwise.
+//! Submission of a *gang* (tasks that are launched together or not at all): it launches immediately if it fits, and
+//! waits otherwise.
 
 use std::time::Duration;
 
@@ -32,7 +33,6 @@ pub(crate) struct GangSubmission {
     pub(crate) filter_duration: Duration,
 }
 
-/// Launches or enqueues a gang.
 pub(crate) fn submit(allocation: &mut Allocation, step: &mut Step<'_>, submission: GangSubmission) {
     let GangSubmission {
         offers,

@@ -33,7 +33,7 @@ pub(crate) struct RecoveredCapacity {
 }
 
 impl RecoveredCapacity {
-    /// Returns true if the resources of the missing agents have fallen more than a tenth below the subtracted amounts.
+    /// Returns true if `sum` has fallen more than a tenth below `subtracted`, so that the limits should be raised.
     fn is_stale(&self) -> bool {
         let mut amounts = self.subtracted.iter();
         amounts.any(|(name, subtracted)| match self.sum.get(name) {
@@ -80,7 +80,7 @@ pub(crate) fn agent_resolved(allocation: &mut Allocation, slot: AgentSlot) {
     }
 }
 
-/// Relaxes the limits as agents return. Runs after every step.
+/// Raises the allocator's limits towards the configured ones as agents reregister. Runs after every step.
 pub(crate) fn relax_limits(allocation: &mut Allocation, step: &mut Step<'_>) {
     if allocation.recovered_capacity.subtracted.is_empty() || !allocation.recovered_capacity.is_stale() {
         return;

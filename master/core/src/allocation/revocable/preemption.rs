@@ -2,8 +2,8 @@
 //!
 //! Outstanding revocable offers are rescinded first. If that is not enough, the most recently launched tasks are chosen
 //! as *victims* until they cover the need. Their frameworks get inverse offers, which ask them to stop the tasks, and
-//! the tasks are killed after the grace period. The resources count towards the allocation of the *preemptor*, the
-//! framework that wants them, immediately, so that it does not also preempt the same amount on another agent.
+//! the tasks are killed after the grace period. The *preemptor* is the framework that wants the resources. They count
+//! towards its allocation immediately, so that it does not also preempt the same amount on another agent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -34,7 +34,7 @@ pub(super) struct Preemption {
     pub(super) killed: bool,
     /// The preemptors, each with the resources that it will get. These already count towards its allocation.
     pub(super) promised: Vec<(FrameworkRoleSlot, Resources)>,
-    /// The victims. The ids are kept because a slot may be reused.
+    /// The victims. Their ids are stored because a slot may be reused for another task.
     tasks: BTreeMap<TaskSlot, (v1::FrameworkId, v1::TaskId)>,
 }
 

@@ -43,7 +43,6 @@ pub(crate) fn loans_on(allocation: &Allocation, agent: AgentSlot) -> Loans {
     }
 }
 
-/// Answers GET_LOANS.
 pub(crate) fn status(allocation: &Allocation) -> GetLoans {
     let lending = allocation.revocable.lending.iter();
     let agents = lending.filter_map(|slot| Some((*slot, allocation.agents.get(*slot)?)));

@@ -58,7 +58,8 @@ pub(crate) fn accept(
     if let Err(rejection) = size_limits::check_accept(leader, step, slot, &mut call) {
         return step.effects.answer(request, Answer::Rejected(rejection));
     }
-    // A framework with optimistic offers may name copies of offers, which must first become ordinary offers.
+    // An optimistic offer shares its resources with other frameworks. Those that the call names must first become
+    // exclusive offers.
     let converted_offers = optimistic::convert_copies(leader, step, slot, &mut call);
     if let Some(gang) = call.gang.take() {
         return gang::accept(leader, step, slot, request, &call, &gang, converted_offers);

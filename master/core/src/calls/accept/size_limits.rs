@@ -1,7 +1,7 @@
 //! Size limits for tasks, executors and ACCEPT calls.
 //!
-//! A task's *metadata* is the part that listings show, and that its agent sends with every registration: name, labels,
-//! discovery, container and health check. An executor's metadata is its whole `ExecutorInfo`. Metadata is *large* if it
+//! A task's *metadata* is its name, labels, discovery, container and health check. Listings show it, and the agent
+//! sends it with every registration. An executor's metadata is its whole `ExecutorInfo`. Metadata is *large* if it
 //! exceeds `SMALL_METADATA_BYTES_MAX`. Only large metadata counts towards an agent's limit, so that one framework
 //! cannot keep the ordinary tasks of other frameworks off the agent.
 

@@ -26,7 +26,7 @@ use crate::state::input::RequestId;
 use crate::state::registry::{Access, Registry};
 use crate::state::step::Step;
 
-/// The registry level that added principals.
+/// The first feature level (registry format version) that supports principals.
 const LEVEL: u32 = 4;
 /// The maximum number of tokens per principal, including expired ones. The oldest are dropped.
 const TOKENS_MAX: usize = 8;

@@ -89,7 +89,7 @@ pub fn operator(kind: master::call::Type) -> RequiredPermission {
         | Type::GetLoans
         | Type::GetEvents
         | Type::GetSubjects
-        // Further checks depend on the HTTP method of the forwarded request.
+        // `Ask` forwards an HTTP request to a scheduler. Further checks depend on its HTTP method.
         | Type::Ask
         | Type::Explain
         | Type::Subscribe

@@ -44,7 +44,7 @@ use crate::state::input::{RequestId, StreamId};
 use crate::state::registry::Access as RegistryAccess;
 use crate::state::step::Step;
 
-/// The leader's authorization state besides the registry.
+/// The leader's in-memory authorization state. The rest is in the registry.
 #[derive(Debug, Default)]
 pub(crate) struct Access {
     admin_queue: admin_calls::AdminQueue,

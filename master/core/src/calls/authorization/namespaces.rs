@@ -58,8 +58,8 @@ pub(crate) fn authorize_watch(
 
 /// Checks that the caller may read (`Right::Read`) or write (`Right::Manage`) keys of a namespace.
 ///
-/// Only administrators pass this check for the namespace that holds secrets. So no other caller can watch that
-/// namespace, or request a task token for it.
+/// The namespace of secrets requires the `admin` permission, so no other caller can watch it or request a task token
+/// for it.
 pub(super) fn may_use(
     step: &Step<'_>,
     caller: &Caller,

@@ -2,9 +2,9 @@
 //!
 //! The checks use only the data that the masters have stored about the framework, and never trust the data in the call.
 //!
-//! A framework's owner is stored as a principal name, and an administrator can give a removed principal's name to a new
-//! principal. So a principal that was created after the framework owns it only while it has the `run` permission for
-//! every role that the framework uses.
+//! A framework's owner is stored as a principal name. An administrator can remove that principal and create another
+//! with the same name. So the name alone does not prove ownership: the principal must also have the `run` permission
+//! for every role that the framework uses.
 
 use std::collections::BTreeSet;
 

@@ -32,7 +32,6 @@ impl<'a> Permissions<'a> {
         }
     }
 
-    /// Returns true unless the caller is unrestricted.
     pub fn is_limited(&self) -> bool {
         !matches!(self, Permissions::All)
     }
@@ -52,9 +51,8 @@ impl<'a> Permissions<'a> {
         self.satisfies(|principal| principal.grants.may_all(right))
     }
 
-    /// Returns true if the caller has this principal name, and has the `run` permission for some role. The name may
-    /// have belonged to another principal before, so callers of this function must also check the `run` permission for
-    /// the role concerned.
+    /// Returns true if the caller is named `principal` and has the `run` permission for some role. Principal names can
+    /// be reused, so the `run` permission for the role concerned must be checked separately.
     pub fn owns(&self, principal: &str) -> bool {
         self.satisfies(|caller| caller.name == principal && caller.grants.has(Right::Run))
     }

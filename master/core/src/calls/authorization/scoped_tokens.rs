@@ -20,8 +20,8 @@ use crate::state::registry::Registry;
 use crate::state::slots::FrameworkSlot;
 use crate::state::step::Step;
 
-/// Authorizes a request for a scoped token. For an authenticated caller, the response contains the id of the agent's
-/// certificate (`credential`), which identifies the agent that the token is for.
+/// Authorizes a request for a scoped token. For an authenticated caller, the response's `credential` is the id of the
+/// agent's certificate, which binds the token to that agent.
 pub(super) fn check(
     leader: &LeaderState,
     step: &Step<'_>,

@@ -1,4 +1,5 @@
-//! Lists recent unauthenticated callers, which an administrator must know before requiring authentication.
+//! The list of recent unauthenticated callers. It shows an administrator who would be locked out if the cluster
+//! required authentication.
 
 use std::time::Duration;
 
@@ -13,8 +14,8 @@ use crate::state::time::Timestamp;
 /// Callers last seen longer ago are not listed.
 const RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Returns the unauthenticated frameworks and agents of the last day. `seen` lists the other unauthenticated callers,
-/// which the servers have recorded, and is appended.
+/// Returns the unauthenticated frameworks and agents of the last day, followed by `seen`: the other unauthenticated
+/// callers, which the HTTP and gRPC servers have recorded.
 pub(super) fn list(leader: &LeaderState, step: &Step<'_>, seen: &[UnknownCaller]) -> Vec<UnknownCaller> {
     let now = step.now;
     let frameworks = leader.frameworks.iter().filter_map(|(_, framework)| {

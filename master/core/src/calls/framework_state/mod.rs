@@ -100,8 +100,8 @@ fn check(registry: &crate::state::registry::Registry, call: wire::Call) -> Resul
     checked.map(|()| (call.namespace, body))
 }
 
-/// Returns true if the leader can apply this change although it did not propose it, because no leader state is derived
-/// from the change.
+/// Returns true if the leader can apply this registry change even if it did not propose the change, because none of its
+/// in-memory state depends on it.
 pub(crate) fn is_independent(change: &registry::Change) -> bool {
     match &change.body {
         Some(Body::PutMember(_) | Body::RemoveMember(_) | Body::RaiseLevel(_) | Body::WriteState(_)) => true,

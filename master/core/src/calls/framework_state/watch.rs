@@ -30,7 +30,7 @@ struct Watch {
 #[derive(Debug, Default)]
 pub(super) struct Watches {
     streams: BTreeMap<StreamId, Watch>,
-    /// The watches that have begun.
+    /// The started watches, by namespace.
     by_namespace: BTreeMap<String, BTreeSet<StreamId>>,
 }
 

@@ -1,9 +1,9 @@
 //! The role tree: hierarchical weighted fair sharing, like the DRF sorter of Mesos. A *framework role* is one framework
 //! in one of its roles, the recipient of offers.
 //!
-//! The tree has a node for each role, and a leaf for each framework role. The leaves of a role hang under one extra
-//! node, which is a sibling of the role's child roles. Every node except the root has a rank among its siblings. Under
-//! dominant resource fairness (DRF), the rank is the subtree's dominant share divided by its weight. Under strict
+//! The tree has a node for each role, and a leaf for each framework role. The leaves of a role are grouped under one
+//! extra node, which is a sibling of the role's child roles. Every node except the root has a rank among its siblings.
+//! Under dominant resource fairness (DRF), the rank is the subtree's dominant share divided by its weight. Under strict
 //! priority, the weight is compared first.
 //!
 //! Each node keeps its active children sorted by rank. A walk down the tree finds the next framework role, and a change

@@ -1,9 +1,10 @@
 //! Quota in the role tree: guarantees, headroom and limits.
 //!
-//! A role's *need* is its guarantee minus its consumption, but at least the sum of its children's needs. Its *own need*
-//! is its need minus its children's needs. The *headroom* is the sum of all own needs: the amount that must stay free
-//! so that every guarantee can be met. A framework role is *entitled* to the own needs of the roles on its path to the
-//! root, because allocating that amount to it lowers the headroom by the same amount.
+//! Definitions, for each resource kind:
+//! - A role's *need* is its guarantee minus its consumption, but at least the sum of its children's needs.
+//! - A role's *own need* is its need minus its children's needs.
+//! - The *headroom* is the sum of all own needs: the amount that must stay free so that every guarantee can be met.
+//! - A *framework role* (one framework in one role) is *entitled* to the own needs of its role and all ancestors.
 //!
 //! A framework role is subject to the limits of all roles on its path to the root, so the limit with the least room
 //! applies.
