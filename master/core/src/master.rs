@@ -28,7 +28,6 @@ use crate::state::time::Timestamp;
 use crate::state::timers::Timer;
 use crate::state::{BaseState, Counters};
 
-/// A master's state machine.
 #[derive(Debug)]
 pub struct Master {
     pub(crate) config: Config,
@@ -40,7 +39,7 @@ pub struct Master {
     now: Timestamp,
     /// The number of proposals so far.
     proposed: u64,
-    /// The number of leadership checks so far.
+    /// The number of leadership checks (confirmations by a majority, for linearizable reads) so far.
     leadership_checks: u64,
     /// The leader's state. `None` on followers.
     pub(crate) leader: Option<Box<LeaderState>>,
@@ -119,7 +118,8 @@ impl Master {
         leader.frameworks[*slot].caller.as_ref()
     }
 
-    /// Returns the registry level. Changes from a higher level must not be proposed.
+    /// Returns the registry level, the format version of the replicated state. Changes that need a higher level must
+    /// not be proposed.
     pub fn level(&self) -> u32 {
         self.registry.level()
     }

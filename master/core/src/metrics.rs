@@ -41,7 +41,6 @@ pub struct ClusterMetrics {
     pub tasks_launched: u64,
     /// Tasks completed (terminal and acknowledged) since the election, by state.
     pub tasks_ended: BTreeMap<TaskState, u64>,
-    /// Outstanding offers.
     pub offers: u64,
     /// Offers made since the election.
     pub offers_made: u64,
@@ -65,7 +64,6 @@ pub struct AgentCounts {
     pub disconnected: u64,
     /// Not reregistered since the election.
     pub recovered: u64,
-    /// Marked unreachable.
     pub unreachable: u64,
     /// Deactivated by an operator.
     pub deactivated: u64,

@@ -77,7 +77,7 @@ fn find_task(leader: &LeaderState, step: &Step<'_>, call: &v1::master::call::Kil
     }
 }
 
-/// Returns the rejection for a task that is not running, or is hidden from the caller.
+/// Returns the rejection for a task that is not running, or that the caller may not see.
 pub(crate) fn unknown_task(task: &v1::TaskId) -> Rejection {
     let problem = format!("is {:?}, which is not a running task of the framework", task.value);
     Rejection::new("task_id", problem, "the id of a task that has not ended")

@@ -1,4 +1,5 @@
-//! The top layer of the core: validates, authorizes and dispatches scheduler calls, operator calls and agent messages.
+//! The top layer of the master's state machine: validates, authorizes and dispatches scheduler calls, operator calls
+//! and agent messages.
 
 pub(crate) mod accept;
 pub(crate) mod agent_messages;

@@ -35,7 +35,8 @@ fn dispatch(
         return Err(Rejection::missing("type"));
     };
     let Ok(kind) = Type::try_from(number) else {
-        // Released versions of the command-line client look for "no type of call" to detect a master that lacks a call.
+        // Do not reword: released command-line clients match the text "no type of call" to detect that a master lacks a
+        // call.
         let problem = format!("is {number}, which is no type of call");
         return Err(Rejection::new("type", problem, "a type of the operator API"));
     };

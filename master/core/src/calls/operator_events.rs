@@ -46,7 +46,8 @@ pub(crate) fn subscribe(
     if let Err(denial) = authorization::authorize_operator_stream(leader, step, caller, stream) {
         return step.effects.answer(request, denial);
     }
-    // Flush first: existing subscribers still need the changes that the new snapshot already contains.
+    // Publish pending changes before adding the stream: existing subscribers need them, but the new subscriber's
+    // snapshot already contains them.
     publish(leader, step);
     step.effects.answer(request, Answer::Accepted);
     leader.subscribers.0.insert(stream);

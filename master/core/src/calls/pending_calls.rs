@@ -16,7 +16,7 @@ use crate::state::registry::Applied;
 use crate::state::slots::AgentSlot;
 use crate::state::step::Step;
 
-/// The purpose of a change that a call proposed.
+/// A call that waits for the commit of the change that it proposed.
 #[derive(Debug)]
 pub(crate) enum Pending {
     /// Operations change the reservations or volumes of this agent.
@@ -99,7 +99,6 @@ pub(crate) fn resume_deferred(leader: &mut LeaderState, step: &mut Step<'_>) {
     }
 }
 
-/// Returns all requests that have no response yet.
 pub(crate) fn unanswered_requests(leader: &LeaderState) -> impl Iterator<Item = RequestId> {
     let proposed = leader.pending.values().filter_map(Pending::request);
     proposed

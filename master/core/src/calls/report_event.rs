@@ -20,7 +20,7 @@ const SUBJECT_BYTES_MAX: usize = 255;
 const MESSAGE_BYTES_MAX: usize = 1024;
 
 const BURST: u32 = 100;
-/// The interval at which one more event is allowed.
+/// The rate limit: one event per interval, after a burst of up to `BURST` events.
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns true if the rate limit allows an event now, and counts the event. `idle_at` is the limiter's state: the time

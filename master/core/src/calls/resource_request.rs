@@ -14,7 +14,7 @@ use crate::state::input::RequestId;
 use crate::state::slots::FrameworkSlot;
 use crate::state::step::Step;
 
-/// The limit per framework, because every shape is checked against every agent.
+/// The maximum number of shapes per framework. The limit exists because every shape is checked against every agent.
 const SHAPES_MAX: usize = 64;
 
 pub(crate) fn request(

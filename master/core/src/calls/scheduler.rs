@@ -19,7 +19,6 @@ use crate::state::send;
 use crate::state::slots::{FrameworkRoleSlot, FrameworkSlot};
 use crate::state::step::Step;
 
-/// Handles any call except SUBSCRIBE.
 pub(crate) fn call(
     leader: &mut LeaderState,
     step: &mut Step<'_>,
@@ -64,8 +63,8 @@ fn calling_framework(
     Ok(slot)
 }
 
-/// Runs the handler of a call. On success the handler has sent the response, or will send it. On an error the caller
-/// must send the response.
+/// Runs the handler of a call. On success, the handler sends the response, now or later. On an error, the caller of
+/// this function must send it.
 fn dispatch(
     leader: &mut LeaderState,
     step: &mut Step<'_>,

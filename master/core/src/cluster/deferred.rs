@@ -24,7 +24,7 @@ pub(crate) enum Deferred {
     Continue(Continuation),
 }
 
-/// A deferred call. The `calls` module resumes it, because this module may not depend on that one.
+/// A deferred API call. The `calls` module resumes it, because `cluster` must not depend on `calls`.
 #[derive(Debug)]
 pub(crate) enum Continuation {
     /// The remaining operations of an ACCEPT. Its offered resources are withheld from other offers (*parked*)
@@ -84,7 +84,6 @@ impl<K: Copy + Ord, T> Queues<K, T> {
         queue.remove(index)
     }
 
-    /// Removes and returns the whole queue of a key.
     pub(crate) fn take(&mut self, key: K) -> VecDeque<T> {
         self.0.remove(&key).unwrap_or_default()
     }

@@ -15,7 +15,6 @@ use crate::state::step::Step;
 /// The size limit of a list of names in one event, in bytes.
 const NAMES_BYTES_MAX: usize = 200;
 
-/// Creates an event with the current time.
 pub(crate) fn event(step: &Step<'_>, kind: &str, subject: impl Into<String>) -> Event {
     Event {
         at_ms: step.now.as_millis_i64(),

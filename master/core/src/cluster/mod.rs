@@ -59,8 +59,8 @@ pub(crate) struct Cluster {
     draining: BTreeMap<AgentSlot, Draining>,
     maintenance: Maintenance,
     reregistration: ReregistrationCount,
-    /// No agent or framework times out before this time. It is set after the master process itself was paused, so that
-    /// they have time to reconnect.
+    /// No agent or framework times out before this time. It gives them time to reconnect after the master process was
+    /// paused.
     timeouts_resume_at: Timestamp,
 }
 

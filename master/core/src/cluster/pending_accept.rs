@@ -25,8 +25,9 @@ pub(crate) struct PendingAccept {
     pub(crate) filter_duration: Duration,
     /// The remaining operations, with their indices in the call.
     pub(crate) operations: VecDeque<(usize, Operation)>,
-    /// The offered resources, if the call has reservation or volume operations. Only unused resources among these get
-    /// an offer filter. New reservations and volumes get none, because the scheduler is waiting for their offer.
+    /// The offered resources, if the call has reservation or volume operations. Only the unused part of these gets an
+    /// offer filter. Newly created reservations and volumes get none, because the scheduler is waiting to be offered
+    /// them.
     pub(crate) offered: Option<Resources>,
 }
 

@@ -1,6 +1,6 @@
 //! Proposed registry changes, and what happens when each is committed or *dropped*, that is, fails to commit.
 //!
-//! Each agent and each framework has at most one pending change, or two if one follows from the other. Further requests
+//! Each agent and each framework has at most one pending change, or two if one request needs both. Further requests
 //! wait in a queue for that agent or framework, so a handler never sees a registry entry that is about to change.
 
 use std::time::Duration;
@@ -78,7 +78,6 @@ pub(crate) fn record_event(cluster: &mut Cluster, step: &mut Step<'_>, event: wi
     cluster.proposals.insert(id, Proposal::NoFollowUp);
 }
 
-/// Continues after a proposal was committed.
 pub(crate) fn on_committed(cluster: &mut Cluster, step: &mut Step<'_>, proposal: Proposal) {
     match proposal {
         Proposal::Admit(registration, info) => agents::on_admitted(cluster, step, *registration, info),

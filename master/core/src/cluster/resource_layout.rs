@@ -1,8 +1,8 @@
 //! An agent's resource layout: its dynamic reservations and persistent volumes.
 //!
 //! The registry stores the layout. The agent itself reports only its *declared* resources, which have no dynamic
-//! reservations or volumes. So an agent that reregisters with different declared resources does not change the layout.
-//! Any part of the layout that no longer fits into them is unavailable until the agent has enough resources again.
+//! reservations or volumes. Reregistering with different declared resources does not change the layout. Any part of the
+//! layout that no longer fits into them is unavailable until the agent has enough resources again.
 
 use proffer_proto::link::master_message::Body as ToAgent;
 use proffer_proto::link::{self};
@@ -73,7 +73,7 @@ pub(crate) fn apply_conversions(agent: &Agent, step: &Step<'_>, conversions: &[&
     })
 }
 
-/// Returns the operations whose frameworks still exist, and so may acknowledge them.
+/// Returns the layout's unacknowledged operations, except those whose framework was removed.
 fn live_operations<'a>(agent: &'a Agent, step: &'a Step<'_>) -> impl Iterator<Item = &'a wire::Operation> {
     let operations = agent.layout.operations.iter();
     operations.filter(|operation| step.registry.frameworks.contains_key(&operation.framework_id))

@@ -107,8 +107,8 @@ pub(crate) fn on_resources_freed(cluster: &mut Cluster, agent: AgentSlot, freed:
     }
 }
 
-/// Handles an update for a task that is not active on this agent. For a completed task, the acknowledgement was lost,
-/// so it is resent. Any other update goes to the framework.
+/// Handles an update for a task that is not active on this agent. If the task has completed, the agent missed the
+/// acknowledgement, which is resent. Any other update goes to the framework.
 fn handle_unknown_task(
     cluster: &Cluster,
     step: &mut Step<'_>,

@@ -53,7 +53,7 @@ pub(crate) fn orphan_all(cluster: &mut Cluster, framework: FrameworkSlot) {
     }
 }
 
-/// Terminates a task on the master's authority, and notifies the framework.
+/// Gives a task a terminal status without a report from its agent, and notifies the framework.
 fn terminate(cluster: &mut Cluster, step: &mut Step<'_>, slot: TaskSlot, termination: Termination) {
     let base = &mut cluster.base;
     let task = &mut base.tasks[slot];

@@ -30,7 +30,7 @@ pub(crate) struct UpdateReplay {
     implicit: Option<TaskCursor>,
     /// True if another implicit reconciliation was requested during the current pass.
     repeat_implicit: bool,
-    /// True while waiting for `Input::Continue`.
+    /// True while waiting for the scheduler to read the previous batch, which `Input::Continue` signals.
     is_paused: bool,
 }
 
@@ -69,7 +69,6 @@ pub(crate) fn resend_unacknowledged(cluster: &mut Cluster, step: &mut Step<'_>, 
     send_batch(cluster, step, slot);
 }
 
-/// Starts an implicit reconciliation.
 pub(crate) fn start_implicit(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot) {
     let replay = cluster.replays.entry(slot).or_default();
     if replay.implicit.is_some() {
@@ -92,7 +91,6 @@ pub(crate) fn check_capacity(cluster: &Cluster, slot: FrameworkSlot, count: usiz
     ))
 }
 
-/// Queues an explicit reconciliation.
 pub(crate) fn queue_explicit(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot, tasks: Vec<Task>) {
     cluster.replays.entry(slot).or_default().explicit.extend(tasks);
     send_batch(cluster, step, slot);

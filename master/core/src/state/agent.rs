@@ -13,7 +13,6 @@ use crate::state::slots::TaskSlot;
 use crate::state::task::Orphans;
 use crate::state::time::Timestamp;
 
-/// An agent that is in the registry.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Agent {
     pub(crate) id: v1::AgentId,
@@ -44,8 +43,8 @@ pub(crate) struct Agent {
     pub(crate) reregistered: Option<Timestamp>,
     /// The deactivation and drain state that operators have set, as in the registry.
     pub(crate) drain_state: wire::Standing,
-    /// The time at which the agent was admitted. It distinguishes this agent's layouts from those of an earlier agent
-    /// with the same id.
+    /// The time at which the agent was admitted. It distinguishes `layout` from the layout of an earlier agent with the
+    /// same id.
     pub(crate) layout_epoch: i64,
     /// The agent's *layout*: its dynamic reservations and persistent volumes, as stored in the registry.
     pub(crate) layout: wire::Layout,
@@ -54,7 +53,7 @@ pub(crate) struct Agent {
     /// The layout version that the agent has applied. `failures` lists the volumes that failed.
     pub(crate) applied_layout_version: u64,
     pub(crate) failures: Vec<link::VolumeFailure>,
-    /// The container usage from the agent's last pong.
+    /// The usage of its containers, from the agent's last reply to a ping.
     pub(crate) usage: Option<link::Usage>,
 }
 

@@ -6,7 +6,6 @@ use proffer_proto::Rejection;
 
 use crate::state::effect::Answer;
 
-/// The reason why a call is not carried out.
 #[derive(Debug)]
 pub(crate) enum CallError {
     /// The call is invalid in any state.

@@ -6,7 +6,6 @@ use proffer_proto::v1::{AgentId, FrameworkId, FrameworkInfo, Task, TaskStatus};
 use crate::state::BaseState;
 use crate::state::slots::TaskSlot;
 
-/// A change that subscribers are notified of.
 #[derive(Debug, PartialEq)]
 pub(crate) enum TrackedChange {
     /// A task was added. The string is its role.

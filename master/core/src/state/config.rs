@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use proffer_proto::v1;
 
-/// The settings of the master's state machine. `Config::default()` has the documented defaults.
 #[derive(Debug, Clone)]
 pub struct Config {
     /// The response to GET_VERSION.
@@ -32,9 +31,11 @@ pub struct Config {
     /// If true, offer timeouts use a clock that only `Input::Probe` advances, so offers do not expire while the master
     /// is overloaded. If false, they use real time.
     pub probes: bool,
-    /// Reserved resources are lent to other roles only if their owner has declined them for at least this much longer.
+    /// Reserved resources are lent to other roles only if their owner has declined them, and that offer filter will
+    /// stay in effect for at least this long from now.
     pub idle_after: Duration,
-    /// The time between a preemption's inverse offer and the kill.
+    /// The grace period of a preemption: the time from asking a framework to stop its revocable tasks until they are
+    /// killed.
     pub revocable_grace: Duration,
     /// The maximum time that a gang (a group of tasks that launch all at once or not at all) may wait for resources.
     pub gang_wait_max: Duration,
@@ -52,7 +53,7 @@ pub struct Config {
     pub statuses_per_step_max: usize,
     /// The size limit of the framework state. An entry counts as its namespace, key and value, plus 64 bytes.
     pub state_bytes_max: u64,
-    /// The highest registry level whose changes this master may propose.
+    /// The highest *registry level* (format version of the replicated state) whose changes this master may propose.
     pub level: u32,
     /// A deliberate bug, to test that the checkers detect it.
     #[cfg(feature = "planted-bugs")]
@@ -67,7 +68,7 @@ pub enum PlantedBug {
     RescindLeaksResources,
     /// Offer numbers restart when no offer is outstanding.
     OfferIdsReused,
-    /// Tasks are launched on the other agents, too.
+    /// Tasks are also launched on agents other than the one that was offered.
     LaunchedEverywhere,
     /// An agent's tasks are marked lost as soon as it disconnects.
     TasksLostOnDisconnect,

@@ -42,13 +42,15 @@ pub enum Effect {
         stream: StreamId,
         event: Box<master::Event>,
     },
-    /// Send `Input::Continue` once the scheduler has read most of this stream's backlog, unless the stream ends first.
+    /// Send `Input::Continue` to the state machine once the scheduler has read most of this stream's backlog, unless
+    /// the stream ends first.
     Continue { stream: StreamId },
     /// Close the stream of a scheduler or a watch after all earlier events.
     CloseStream { stream: StreamId },
     /// Respond to a call. Every `RequestId` gets exactly one response, possibly in a later step.
     Answer { request: RequestId, answer: Answer },
-    /// Send `Input::Tick` at this time. The driver has one timer, so this replaces the previous time.
+    /// Send `Input::Tick` to the state machine at this time. The driver has one timer, so this replaces the previous
+    /// time.
     Wake { at: Timestamp },
 }
 
@@ -96,7 +98,7 @@ impl Effects {
         Self::default()
     }
 
-    /// Removes the effects in order, keeping the allocation.
+    /// Removes and returns the effects in order. The buffer keeps its capacity.
     pub fn drain(&mut self) -> std::vec::Drain<'_, Effect> {
         self.list.drain(..)
     }

@@ -3,7 +3,7 @@
 
 use crate::state::step::Step;
 
-/// Like `check_at`, for level 2.
+/// Checks that a feature of registry level 2 may be used; see `check_at`.
 pub(crate) fn check(step: &Step<'_>, feature: &str) -> Result<(), String> {
     check_at(step, 2, feature)
 }

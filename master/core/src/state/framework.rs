@@ -15,7 +15,6 @@ use crate::state::task_index::TaskIndex;
 use crate::state::time::Timestamp;
 use crate::state::workloads::Workloads;
 
-/// A framework that is in the registry.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Framework {
     pub(crate) id: v1::FrameworkId,
@@ -23,7 +22,6 @@ pub(crate) struct Framework {
     pub(crate) phase: Phase,
     /// The caller that subscribed. `None` if there was no subscription since the election.
     pub(crate) caller: Option<Caller>,
-    /// The API dialect of the connected scheduler.
     pub(crate) dialect: Dialect,
     /// True once its removal is proposed. It gets no more offers.
     pub(crate) removing: bool,
@@ -39,14 +37,14 @@ pub(crate) struct Framework {
     pub(crate) reregistered: Option<Timestamp>,
     /// The time of its last disconnection from this master.
     pub(crate) disconnected_at: Timestamp,
-    /// True if the registry records the framework as disconnected. False if it is only away because of a master
-    /// failover.
+    /// True if the registry records the framework as disconnected. False if it lost its connection only through a
+    /// master failover.
     pub(crate) disconnection_recorded: bool,
     /// The rate limiter for reported events: the time at which the full burst is available again.
     pub(crate) reports_idle_at: Timestamp,
-    /// The workloads that its scheduler has published.
+    /// The services and jobs that its scheduler has published.
     pub(crate) workloads: Arc<Workloads>,
-    /// True if its scheduler handles forwarded requests.
+    /// True if its scheduler handles the HTTP requests that masters forward from operators.
     pub(crate) takes_requests: bool,
 }
 

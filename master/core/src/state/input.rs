@@ -22,7 +22,7 @@ macro_rules! id_type {
 }
 
 id_type!(
-    /// Identifies an agent's link stream. Assigned by the driver and never reused.
+    /// Identifies the stream between an agent and this master. Assigned by the driver and never reused.
     ConnectionId,
     "c"
 );
@@ -38,13 +38,13 @@ id_type!(
     "r"
 );
 id_type!(
-    /// Identifies a proposed registry change. Assigned by the core and never reused by the same core.
+    /// Identifies a proposed registry change. Assigned by the state machine, which never reuses one.
     ProposalId,
     "p"
 );
 
 id_type!(
-    /// Identifies a leadership check for linearizable reads. Assigned by the core and never reused by the same core.
+    /// Identifies a leadership check for linearizable reads. Assigned by the state machine, which never reuses one.
     ReadId,
     "g"
 );
@@ -60,14 +60,14 @@ pub enum Dialect {
     Mesos,
 }
 
-/// One event for the core.
+/// One event for the state machine.
 // The large variant is rare, and is moved only once.
 #[allow(clippy::large_enum_variant)]
 #[derive(Debug, Clone)]
 pub enum Input {
     /// A registry change was committed. Leaders and followers apply it in log order. The driver may itself propose
-    /// changes to members, levels and framework state. If any other change was not proposed by this leader, the leader
-    /// closes all streams and rebuilds its state from the registry.
+    /// changes to the list of masters, the registry's format version and the framework state. If a leader gets any
+    /// other change that it did not propose, it closes all streams and rebuilds its state from the registry.
     Committed {
         /// The log index, which must increase.
         index: u64,
@@ -109,7 +109,6 @@ pub enum Input {
     Subscribe {
         request: RequestId,
         stream: StreamId,
-        /// The API dialect of this subscription.
         dialect: Dialect,
         caller: Caller,
         /// The call. The core checks its type.

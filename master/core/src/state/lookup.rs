@@ -1,4 +1,4 @@
-//! A hash map without hash-order iteration, which keeps the core deterministic.
+//! A hash map that cannot be iterated in hash order, which keeps the master's state machine deterministic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::Hash;

@@ -1,5 +1,5 @@
-//! The lowest layer of the core: the registry, inputs and effects, ids, timers, and the records of agents, frameworks
-//! and tasks.
+//! The lowest layer of the master's state machine: the registry, inputs and effects, ids, timers, and the records of
+//! agents, frameworks and tasks.
 
 pub(crate) mod agent;
 pub(crate) mod agent_info;
@@ -94,7 +94,7 @@ macro_rules! deref_to {
 pub(crate) use deref_to;
 
 impl BaseState {
-    /// Creates empty tables. `counters` continues the id sequences of the incarnation.
+    /// Creates empty tables. New ids start with `incarnation`, and are numbered from `counters` on.
     pub(crate) fn new(incarnation: String, counters: Counters, elected: Timestamp) -> Self {
         BaseState {
             incarnation,

@@ -22,7 +22,6 @@ use crate::state::input::RequestId;
 use crate::state::registry::{Applied, WriteResult, cost};
 use crate::state::step::Step;
 
-/// A namespace and a key.
 type EntryKey = Arc<(String, String)>;
 
 /// A proposed write.
@@ -38,7 +37,7 @@ pub(crate) struct Write {
 #[derive(Debug, Default)]
 pub(crate) struct PendingWrites {
     by_key: BTreeMap<EntryKey, u32>,
-    /// The sum of their possible growth, in bytes.
+    /// The sum of the bytes that these writes may add.
     pub(crate) growth: u64,
 }
 
@@ -101,7 +100,7 @@ fn max_growth(leader: &LeaderState, step: &Step<'_>, name: &EntryKey, value: Opt
     cost(namespace, key, value).saturating_sub(replaced)
 }
 
-/// Responds to a write that the log entry `index` has applied.
+/// Responds to a write once its log entry, at `index`, has been applied.
 pub(crate) fn on_written(leader: &mut LeaderState, step: &mut Step<'_>, write: &Write, index: u64, applied: &Applied) {
     leader.state.pending_writes.end(write);
     let (namespace, key) = &*write.name;

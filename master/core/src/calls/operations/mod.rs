@@ -40,7 +40,7 @@ use crate::state::slots::AgentSlot;
 use crate::state::step::Step;
 use convert::Requester;
 
-/// The registry level that added layouts.
+/// The first registry level (format version) that supports layouts.
 const LEVEL: u32 = 3;
 
 /// A batch of proposed operations, and the call that waits for their commit. `parked` identifies the resources that are
@@ -71,7 +71,7 @@ impl PendingConversion {
 }
 
 impl PendingAccept {
-    /// Removes and returns the next operation if it is a conversion.
+    /// Removes and returns the next operation if it changes reservations or volumes.
     fn next_conversion(&mut self) -> Option<(usize, Operation)> {
         let (_, next) = self.operations.front()?;
         is_conversion(next).then(|| self.operations.pop_front()).flatten()

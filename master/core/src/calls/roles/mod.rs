@@ -31,7 +31,7 @@ use crate::state::feature_level;
 use crate::state::input::RequestId;
 use crate::state::step::Step;
 
-/// The registry level that added quotas and weights.
+/// The first registry level (format version) that supports quotas and weights.
 const LEVEL: u32 = 3;
 
 /// The leader's pending role updates.

@@ -16,7 +16,7 @@ use crate::state::registry::Roles;
 /// Resources that come only in whole units.
 const INTEGER_RESOURCES: [&str; 2] = ["ports", "gpus"];
 
-/// The common form of the three calls.
+/// A quota update from any of the three calls.
 #[derive(Debug)]
 pub(crate) struct QuotaUpdate {
     pub(super) requested: Vec<RequestedQuota>,

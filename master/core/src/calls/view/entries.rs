@@ -14,7 +14,7 @@ use crate::state::slots::{AgentSlot, FrameworkSlot, TaskSlot};
 use crate::state::task::Task;
 use crate::state::task_record::TaskRecord;
 
-/// An upper estimate of a typical entry's encoded size.
+/// A generous estimate of the encoded size of a typical entry.
 const ENTRY_BYTES: usize = 512;
 
 /// A list in the responses of the operator API.

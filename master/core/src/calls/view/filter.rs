@@ -1,5 +1,5 @@
-//! Applies a [`Visibility`] to messages. Hidden objects are omitted. Resources of hidden roles are included without the
-//! role's name.
+//! Applies a caller's [`Visibility`] (which roles and frameworks it may see) to API responses. Hidden objects are
+//! omitted. Resources of hidden roles are included without the role's name.
 
 use proffer_proto::access::Right;
 use proffer_proto::permissions::is_shared;

@@ -1,4 +1,4 @@
-//! Builds complete list responses from a view.
+//! Builds complete list responses of the operator API from a *view*, a read-only snapshot of the cluster.
 
 use proffer_proto::v1::master::response::{
     GetAgents, GetExecutors, GetFrameworks, GetSubjects, GetTasks, get_subjects,

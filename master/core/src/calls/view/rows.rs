@@ -1,4 +1,5 @@
-//! Typed accessors for the agents, frameworks, tasks and offers of a view, which avoid building protobuf messages.
+//! Typed accessors for the agents, frameworks, tasks and offers of a *view*, a read-only snapshot of the cluster. They
+//! avoid building protobuf messages.
 
 use proffer_proto::resources::Resources;
 use proffer_proto::v1::master::response::{get_agents, get_frameworks};

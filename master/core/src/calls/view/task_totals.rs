@@ -1,7 +1,7 @@
 //! Task counts and resources per agent and per framework role.
 //!
-//! The tasks of a large cluster are scattered in memory, so cache misses dominate the cost. A view therefore computes
-//! all totals in one pass.
+//! The tasks of a large cluster are scattered in memory, so CPU cache misses dominate the cost of visiting them. All
+//! totals are therefore computed in one pass.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,6 @@ pub(super) struct TaskTotals {
     framework_roles: BTreeMap<FrameworkRoleSlot, TaskTotal>,
 }
 
-/// The totals of one group of tasks.
 #[derive(Debug, Default)]
 pub(super) struct TaskTotal {
     /// The resources that the tasks hold.

@@ -11,8 +11,8 @@ use crate::calls::authorization::Permissions;
 use crate::state::caller::Caller;
 use crate::state::registry::Access;
 
-/// The permissions that determine what a response shows. Callers with equal visibility get equal responses, and so can
-/// share them.
+/// The permissions that determine what a response shows. Callers with equal visibility get equal responses, so one
+/// response can serve them all.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Visibility {
     /// The caller's `list`, `read` and `run` permissions, with sorted roles. Other permissions do not affect
@@ -105,7 +105,7 @@ impl Visibility {
         self.owner.as_deref() == Some(info.principal()) && offer_preferences::roles_of(info).iter().all(may_run)
     }
 
-    /// Returns how much is visible of a role's tasks and executors in another principal's framework.
+    /// Returns how much the caller may see of a role's tasks and executors, in a framework that it does not own.
     pub(super) fn detail(&self, role: &str) -> Detail {
         match (self.grants.may(Right::Read, role), self.may_list(role)) {
             (true, _) => Detail::Full,
@@ -114,7 +114,8 @@ impl Visibility {
         }
     }
 
-    /// Returns the parts of these role subtrees for which the caller has the `list` or the `run` permission.
+    /// Narrows `subtrees` (roles with their descendants) to the roles for which the caller has the `list` or the `run`
+    /// permission.
     pub(super) fn within(&self, subtrees: &[&str]) -> Vec<String> {
         let granted = || self.grants.roles(Right::List).chain(self.grants.roles(Right::Run));
         let fully_visible = subtrees.iter().copied().filter(|subtree| self.knows(subtree));

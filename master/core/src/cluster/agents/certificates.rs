@@ -11,15 +11,15 @@ use super::Registration;
 use crate::cluster::Cluster;
 use crate::state::step::Step;
 
-/// The registry level that added agent certificates.
+/// The first registry level (format version) that supports agent certificates.
 const LEVEL: u32 = 4;
-/// The length of the prefix of a certificate id that identifies the signing cluster key.
+/// A certificate id starts with this many characters that identify the cluster key which signed it.
 const KEY_LENGTH: usize = 8;
 
 /// Checks that a registration may use the agent id.
 ///
 /// # Errors
-/// The rejection message for the agent.
+/// Returns the rejection message to send to the agent.
 pub(super) fn check(
     cluster: &Cluster,
     step: &Step<'_>,
@@ -42,8 +42,8 @@ pub(super) fn check(
     }
 }
 
-/// Returns the id of the certificate that is bound to the agent. After a rotation of the cluster key, a binding is
-/// ignored if the presented certificate is signed by a different key than the bound one.
+/// Returns the id of the certificate that is bound to the agent. Returns `None` if the presented certificate is signed
+/// by a different cluster key than the bound one, as happens after a key rotation.
 fn bound_certificate<'a>(step: &Step<'a>, id: &AgentId, presented: Option<&str>) -> Option<&'a String> {
     let bound = step.registry.agents.get(id)?.credential.as_ref()?;
     let has_same_key = presented.is_none_or(|presented| presented.get(..KEY_LENGTH) == bound.get(..KEY_LENGTH));

@@ -119,7 +119,7 @@ pub(crate) fn check_timeout(cluster: &mut Cluster, step: &mut Step<'_>, slot: Ag
     );
 }
 
-/// Notifies the frameworks once the unreachable mark is committed.
+/// Notifies the frameworks once the registry records the agent as unreachable.
 pub(crate) fn on_marked_unreachable(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
     let agent = &mut cluster.agents[slot];
     let since = step

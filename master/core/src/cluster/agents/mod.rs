@@ -8,7 +8,8 @@
 //! ```
 //!
 //! An agent is *attached* while it has an open stream to this master. *Recovered* means that a new leader knows the
-//! agent only from the registry. When an agent registers, its list of tasks overrides the master's.
+//! agent only from the registry. When an agent registers, the tasks that it reports replace the master's list of its
+//! tasks.
 
 mod access_policy;
 mod certificates;

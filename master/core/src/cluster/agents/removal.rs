@@ -19,8 +19,8 @@ use crate::state::step::Step;
 use crate::state::timers::Timer;
 use crate::state::{scheduler_events, send};
 
-/// Proposes to mark an agent gone. `request` is the operator's MARK_AGENT_GONE call. It is `None` at the end of a drain
-/// with `mark_gone`, and for maintenance.
+/// Proposes to mark an agent as gone. `request` is the operator's MARK_AGENT_GONE call. It is `None` if the cause is
+/// maintenance, or a completed drain with the option `mark_gone`.
 pub(crate) fn mark_gone(cluster: &mut Cluster, step: &mut Step<'_>, id: &v1::AgentId, request: Option<RequestId>) {
     let slot = match super::find(cluster, id) {
         Ok(slot) => slot,

@@ -25,7 +25,6 @@ pub(crate) struct Update {
     options: SubscriptionOptions,
 }
 
-/// Handles UPDATE_FRAMEWORK for a framework that the caller has looked up.
 pub(crate) fn update(
     cluster: &mut Cluster,
     step: &mut Step<'_>,

@@ -53,7 +53,7 @@ pub(crate) fn apply_to_all_agents(cluster: &mut Cluster, step: &mut Step<'_>) {
     }
 }
 
-/// Applies the schedule to one agent, after the schedule or the agent's address changed.
+/// Applies the schedule to one agent, after a change of the schedule or of the agent's address.
 pub(crate) fn apply_to_agent(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
     let plan = &step.registry.maintenance;
     if plan.schedule.is_none() && cluster.evacuations.is_empty() {

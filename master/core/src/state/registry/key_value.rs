@@ -1,7 +1,7 @@
 //! The replicated key-value store for framework state, with namespaces and versions.
 //!
-//! A version is the index of the log entry that wrote the key, so it also increases across deletions. Readers and
-//! clones share the data instead of copying it.
+//! A key's version is the index of the log entry that wrote it, so the version increases even if the key is deleted and
+//! created again. Readers and clones share the data instead of copying it.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -15,7 +15,6 @@ use super::SharedMap;
 /// The per-entry overhead that counts towards the size limit.
 const OVERHEAD_BYTES: u64 = 64;
 
-/// The value and version of one key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub(crate) value: Bytes,

@@ -1,4 +1,4 @@
-//! The registry's list of masters, with their addresses and supported levels.
+//! The registry's list of masters, with their addresses and the registry format versions (*levels*) that they support.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -29,7 +29,7 @@ pub use roles::WEIGHT_DEFAULT;
 pub(crate) use shared_map::SharedMap;
 pub use snapshot::RegistrySnapshot;
 
-/// The level of a registry that has none recorded.
+/// The *level* (format version) of a registry that has none recorded.
 const LEVEL_FIRST: u32 = 1;
 /// The prefix of a framework's own state namespace. The framework id follows.
 pub const OWNED_PREFIX: &str = "framework/";

@@ -13,7 +13,7 @@ const CHUNK_MAX: usize = 64;
 #[derive(Debug, Clone)]
 pub(crate) struct SharedMap<K, V> {
     chunks: Vec<Arc<Vec<(K, V)>>>,
-    /// The separator key of every chunk after the first, so that a search reads only one chunk.
+    /// The lower bound of the keys in each chunk after the first, so that a search reads only one chunk.
     bounds: Vec<K>,
     len: usize,
 }

@@ -11,7 +11,6 @@ use proffer_proto::v1;
 
 use super::{Access, KeyValueStore, Members, Roles, SharedMap};
 
-/// A point-in-time copy of the registry.
 #[derive(Debug, Clone)]
 pub struct RegistrySnapshot {
     pub(super) agents: SharedMap<v1::AgentId, Arc<wire::Agent>>,
@@ -57,8 +56,8 @@ impl RegistrySnapshot {
         }
     }
 
-    /// Returns the message in pieces of one entry each, so that it is never in memory as a whole. The concatenated
-    /// encodings equal the encoded message.
+    /// Returns the registry as many small protobuf messages, so that it is never in memory as one message.
+    /// Concatenating their encodings gives the encoding of the whole registry.
     pub fn pieces(&self) -> impl Iterator<Item = wire::Registry> {
         let agents = split(self.agents.values(), |piece, agent| {
             piece.agents.push((**agent).clone())
@@ -79,7 +78,6 @@ impl RegistrySnapshot {
         self.completed.iter()
     }
 
-    /// The quotas and weights of roles.
     pub(crate) fn roles(&self) -> &Roles {
         &self.roles
     }
