@@ -5,10 +5,10 @@
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(crate) struct OfferNumber(pub(crate) u64);
 
-/// Identifies a parked call: one that waits for a pending registry change.
+/// Identifies resources that are withheld from offers (*parked*) for a pending operation or a waiting gang.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ParkedNumber(pub(crate) u64);
 
-/// Identifies a gang. Numbers follow the order of submission.
+/// Identifies a gang (tasks that are launched together or not at all). Numbers follow the order of submission.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct GangNumber(pub(crate) u64);

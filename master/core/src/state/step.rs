@@ -11,7 +11,6 @@ use crate::state::input::ProposalId;
 use crate::state::registry::Registry;
 use crate::state::time::Timestamp;
 
-/// The configuration, the registry, the current time and the effect buffer.
 pub(crate) struct Step<'a> {
     pub(crate) config: &'a Config,
     pub(crate) registry: &'a Registry,

@@ -35,7 +35,7 @@ pub(crate) struct Task {
     pub(crate) backfill: Option<BackfillState>,
     /// True if the task was killed to preempt its revocable resources.
     pub(crate) preempted: bool,
-    /// The task's gang, if the gang was submitted with `together`.
+    /// The task's gang, if the gang has the option `together`: it is killed as a whole if a member fails to start.
     pub(crate) gang: Option<GangNumber>,
 }
 

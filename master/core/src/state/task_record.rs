@@ -68,7 +68,6 @@ impl TaskRecord {
         Self::new(task)
     }
 
-    /// Decodes the message.
     pub(crate) fn task(&self) -> Task {
         // Decoding cannot fail, because the bytes were encoded here.
         let task = Task::decode(self.encoded.as_slice()).unwrap_or_default();
@@ -108,7 +107,6 @@ impl TaskRecord {
             + uuid.map_or(0, |uuid| prost::encoding::bytes::encoded_len(UUID_TAG, uuid))
     }
 
-    /// Returns the stored encoding.
     pub(crate) fn stored(&self) -> &[u8] {
         &self.encoded
     }

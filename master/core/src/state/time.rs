@@ -30,12 +30,12 @@ impl Timestamp {
         Duration::from_millis(self.0.saturating_sub(earlier.0))
     }
 
-    /// Converts to the registry's format.
+    /// Returns signed milliseconds, as the registry stores them.
     pub fn as_millis_i64(self) -> i64 {
         i64::try_from(self.0).unwrap_or(i64::MAX)
     }
 
-    /// Converts from the registry's format. Negative values become the epoch.
+    /// Converts from signed milliseconds. Negative values become the epoch.
     pub fn from_millis_i64(millis: i64) -> Self {
         Timestamp(u64::try_from(millis).unwrap_or(0))
     }

@@ -20,7 +20,7 @@ pub(crate) enum Timer {
     Heartbeat(FrameworkSlot),
     /// The failover deadline of a framework, or the retry of its proposal.
     FrameworkTimeout(FrameworkSlot),
-    /// The next offer deadline or hoarding check.
+    /// The next time at which an offer expires, or may be rescinded because another framework waits for it.
     Offers,
     /// The end of a framework's penalty for holding offers without responding to them.
     HoardingPenalty(FrameworkSlot),
@@ -88,8 +88,8 @@ impl Timers {
         self.queue.first().map(|(at, _)| *at)
     }
 
-    /// Returns the new time for the driver's timer if it must fire earlier. A timer that fires too early is set again
-    /// at its tick.
+    /// If the driver's timer must be set or moved earlier, returns the new time. It is never moved later: if it fires
+    /// too early, it is set again then.
     pub(crate) fn arm(&mut self) -> Option<Timestamp> {
         let next = self.next()?;
         if self.armed.is_some_and(|armed| armed <= next) {

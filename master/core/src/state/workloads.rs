@@ -73,7 +73,7 @@ impl Workloads {
     }
 
     /// Returns the role of the workload that a reported event names. Removed workloads are searched only if the event
-    /// is a removal. Any other event refers to a new workload of the same name, whose role may differ.
+    /// reports a removal, because any other event refers to a new workload of the same name, whose role may differ.
     pub(crate) fn role_of(&self, name: &str, is_removal: bool) -> Option<&str> {
         if let Some(published) = self.iter().find(|published| published.workload.name == name) {
             return published.workload.role.as_deref();
