@@ -1,7 +1,7 @@
 //! Proposed registry changes, and what happens when each is committed or *dropped*, that is, fails to commit.
 //!
-//! Each agent and each framework has at most one pending change, or two if one request needs both. Further requests
-//! wait in a queue for that agent or framework, so a handler never sees a registry entry that is about to change.
+//! Each agent and each framework has at most one pending change, or two if one follows from the other. Further
+//! requests wait in its queue, so a handler never sees a registry entry that is about to change.
 
 use std::time::Duration;
 

@@ -3,8 +3,8 @@
 //! The checks use only the data that the masters have stored about the framework, and never trust the data in the call.
 //!
 //! A framework's owner is stored as a principal name. An administrator can remove that principal and create another
-//! with the same name. So the name alone does not prove ownership: the principal must also have the `run` permission
-//! for every role that the framework uses.
+//! with the same name. So a principal that is newer than the framework owns it only while that principal has the
+//! `run` permission for every role that the framework uses.
 
 use std::collections::BTreeSet;
 
