@@ -106,7 +106,8 @@ pub(crate) async fn run(args: &DevArgs) -> Result<(), Failure> {
         eprintln!("  token   {} (for curl and other programs)", token.display());
     }
     let masters = cluster.masters().to_string();
-    // If the user has logged in to another cluster, commands would go there unless they name this one.
+    // If the user has logged in to another cluster, later commands go to that cluster unless `--master` selects the
+    // local one.
     let has_context = Contexts::load().is_ok_and(|all| all.current().is_some_and(|current| current.name != LOCAL));
     let mut flag = String::new();
     if masters != DEFAULT_MASTER || has_context {

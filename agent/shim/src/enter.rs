@@ -17,8 +17,8 @@ use crate::startup::{read_plan, stage_report};
 use crate::supervise::{self, supervise};
 use crate::syscalls::{self, Descriptor, Errno};
 
-/// Forks the supervisor into the container's pid namespace. The calling process (the starter) then switches back to
-/// `own_pid_namespace`.
+/// Forks the supervisor into the container's pid namespace. The caller, which is the shim's resident process (the
+/// *starter*), then switches back to `own_pid_namespace`.
 ///
 /// The supervisor's pid is reported to the agent before the supervisor continues. The agent must always reap the
 /// supervisor, or the container's pid namespace cannot terminate.

@@ -1,9 +1,9 @@
 //! The launch plan: the agent's instructions for one container, in a flat format that the shim reads without
 //! allocating.
 //!
-//! The shim's resident process, the *starter*, receives requests from the agent, which are called *orders* (`ORDER_*`).
-//! For each it forks a *supervisor*, the process that launches and watches one container. The supervisor tells the
-//! agent the outcome through the *report pipe*.
+//! The agent sends requests (`ORDER_*`) to the shim's resident process. For each request that process forks a
+//! *supervisor*, which launches and watches one container. The supervisor writes the result of the launch to the
+//! *report pipe*, which the agent reads.
 //!
 //! Integers are little-endian. A string is its length (u32), its bytes, and a NUL that the length does not count. The
 //! agent writes a plan with [`encode`] and [`Steps`]. The shim reads it with [`Plan::parse`], which checks every length
@@ -37,18 +37,18 @@ pub const FORMAT: u64 = hash_all(&[
 /// The marker by which the shim binary declares its [`FORMAT`].
 pub const FORMAT_MARK: [u8; FORMAT_MARK_PREFIX.len() + 8] = mark();
 const FORMAT_MARK_PREFIX: &[u8; 24] = b"proffer-shim plan-format";
-/// The order to start a container in its own pid namespace.
+/// The request to start a container in its own pid namespace.
 pub const ORDER_OWN_PIDS: u8 = 1;
-/// The order to start a container in the host's pid namespace.
+/// The request to start a container in the host's pid namespace.
 pub const ORDER_HOST_PIDS: u8 = 0;
-/// The order to run an additional program inside a running container. Its descriptors are the plan, the report pipe, a
-/// pidfd of the container's main process, and the three standard streams. The first message on the report pipe has the
-/// stage `Supervisor` and the supervisor's pid.
+/// The request to run an additional program inside a running container. It passes descriptors for the plan, the report
+/// pipe, a pidfd of the container's main process, and the three standard streams. The first message on the report pipe
+/// carries the supervisor's pid.
 pub const ORDER_ENTER: u8 = 2;
-/// The order to pre-fork a supervisor in its own pid namespace. Its descriptors are a socket over which the plan will
-/// arrive, and the report pipe. The first message on the report pipe is the same as for [`ORDER_ENTER`].
+/// The request to pre-fork a supervisor in its own pid namespace, which then waits for a plan. It passes a socket over
+/// which the plan will arrive, and the report pipe, whose first message carries the supervisor's pid.
 pub const ORDER_WAIT: u8 = 3;
-/// Standard input is a file.
+/// The task takes no interactive input: its standard input is a file, and the supervisor holds no pipe or terminal.
 pub const INPUT_NONE: u32 = 0;
 /// Standard input is a pipe. The supervisor holds the write end as [`CONSOLE`] until it receives `SIGUSR1`.
 pub const INPUT_PIPE: u32 = 1;

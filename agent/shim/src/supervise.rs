@@ -1,4 +1,5 @@
-//! The supervisor: starts the task, waits for the container to terminate, and writes the exit record.
+//! The supervisor, the shim process that watches one container: it starts the task, waits for the container to
+//! terminate, and writes the exit status to the `exit` file.
 //!
 //! When the task's main process exits, the remaining processes are killed. The exception is a graceful stop, which the
 //! agent announces with SIGUSR2: the whole process group then gets the grace period. The reason is that the main
@@ -22,8 +23,8 @@ pub(crate) struct Watch {
     signals: Descriptor,
     /// An eventfd for OOM notifications from cgroup v1.
     oom: Option<Descriptor>,
-    /// For an exec session, the pipe to the agent: when it closes, all processes are killed. `None` for a container,
-    /// which outlives the agent.
+    /// For an exec session (an additional program in a running container), the pipe to the agent. When the pipe closes,
+    /// the session's processes are killed. `None` for a container, which outlives the agent.
     pub(crate) agent: Option<Descriptor>,
 }
 

@@ -35,7 +35,8 @@ pub(crate) fn exit(code: libc::c_int) -> ! {
     unsafe { libc::_exit(code) }
 }
 
-/// Blocks every signal and resets its disposition, so that the program does not inherit signals that the agent ignores.
+/// Blocks every signal and resets its disposition, so that a task's program does not inherit the signals that the agent
+/// ignores.
 pub(crate) fn reset_signals() {
     // SAFETY: the set is initialised before it is used. The raw system call is needed because libc hides two signals.
     // It reads the kernel's `struct sigaction`, for which four zeroes mean `SIG_DFL`; the kernel rejects signals that
@@ -93,7 +94,7 @@ pub(crate) fn bound_capabilities(mask: u64) -> Result<(), Errno> {
         // SAFETY: a plain system call with numbers.
         match check(unsafe { libc::prctl(libc::PR_CAPBSET_DROP, capability, 0, 0, 0) }) {
             Ok(_) => {}
-            // Beyond the last capability that this kernel has.
+            // The capability number is above the highest one that this kernel supports.
             Err(libc::EINVAL) if capability > 0 => break,
             Err(errno) => return Err(errno),
         }

@@ -48,7 +48,6 @@ columns!(row: FrameworkRow {
     "ALLOCATED" => row.allocated,
 });
 
-/// Removes a framework.
 pub(crate) async fn run(command: FrameworksCommand) -> Result<(), Failure> {
     let FrameworksCommand::Rm {
         cluster,

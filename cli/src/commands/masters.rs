@@ -94,7 +94,7 @@ struct MasterRow {
     role: &'static str,
     leads: bool,
     version: String,
-    /// The format level of the registry (the replicated state) that the master supports.
+    /// The newest storage format version of the registry (the masters' replicated state) that this master supports.
     level: u32,
     /// This field and the next two are the replication status. They are `None` unless the leader answered.
     reachable: Option<bool>,

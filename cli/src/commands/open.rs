@@ -27,8 +27,8 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &OpenArgs) -> Result<(), Fa
         .ok_or_else(|| cluster.unreachable("no master is the leader"))?;
     let mut access = cluster.access();
     let code = match access.page_code().await {
-        // The code is a one-time login for the browser. The masters accepted our token above, so a rejection means an
-        // older master that issues no codes.
+        // The code is a one-time login for the browser. The masters accepted the caller's token in the request above,
+        // so a rejection means that the master is too old to issue codes.
         Err(CallError::Rejected(_)) => None,
         code => code.or_fail(cluster)?,
     };

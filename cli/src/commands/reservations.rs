@@ -112,8 +112,8 @@ pub(super) fn reserved(agent: Option<&Agent>, role: &str, id: Option<&str>) -> R
     })
 }
 
-/// Assigns to each resource in `wanted` the reservation that the resource of the same name has in `reserved`. Fails if
-/// there is none, or more than one.
+/// Gives each resource in `wanted` the reservation of the resource with the same name in `reserved`. Fails unless
+/// exactly one reservation matches.
 fn match_reservations(reserved: &Resources, wanted: &Resources) -> Result<Resources, Failure> {
     let mut matched = Resources::new();
     for entry in wanted {

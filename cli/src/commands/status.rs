@@ -1,5 +1,5 @@
-//! `proffer status`: reports cluster health. A finding is one detected problem; they are computed by the same code as
-//! in the web UI.
+//! `proffer status`: reports cluster health. A *finding* is one detected problem. The web UI computes its findings with
+//! the same code.
 
 use std::process::ExitCode;
 use std::time::Duration;

@@ -40,7 +40,6 @@ pub(crate) struct WebService {
 }
 
 impl DemoCluster {
-    /// Starts the cluster.
     pub(crate) async fn start(directory: Option<PathBuf>) -> Result<Self, Failure> {
         let directory =
             directory.unwrap_or_else(|| PathBuf::from(format!("/var/tmp/proffer-demo-{}", std::process::id())));

@@ -29,7 +29,7 @@ pub(super) struct ImageServiceReport {
     pub(super) is_healthy: bool,
 }
 
-/// Returns the agents' image directory.
+/// Returns the agents' image directory inside the demo's directory.
 pub(super) fn directory(demo: &Path) -> PathBuf {
     demo.join("images")
 }

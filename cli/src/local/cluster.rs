@@ -40,8 +40,8 @@ pub struct ClusterOptions {
     pub environment: Vec<(String, String)>,
     /// If true, a group of several masters is given a shared cluster key. Masters of older releases need none.
     pub has_key: bool,
-    /// If true, each process has its own process group, so that Ctrl-C reaches only this process, which then stops them
-    /// in order.
+    /// If true, each master and agent has its own process group. Ctrl-C then reaches only the parent process, which
+    /// stops them in order.
     pub own_process_group: bool,
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-/// The control groups whose names begin with `prefix`, in every hierarchy.
+/// Returns the cgroups whose names begin with `prefix`, at the top of every hierarchy.
 pub fn cgroups_left(prefix: &str) -> Vec<PathBuf> {
     let mounts = std::fs::read_to_string("/proc/self/mounts").unwrap_or_default();
     let hierarchies: BTreeSet<&str> = mounts

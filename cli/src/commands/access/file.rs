@@ -81,7 +81,7 @@ fn parse(file: &Path, text: &str) -> Result<PrincipalsFile, Failure> {
     entries.map(Option::unwrap_or_default)
 }
 
-/// Returns the line of the file's entry that a rejection refers to as `principals[INDEX]`.
+/// Returns the line number of the principal that the masters' rejection message refers to as `principals[INDEX]`.
 fn line_of(rejection: &str, names: &[String], text: &str) -> Option<usize> {
     let (_, rest) = rejection.split_once("principals[")?;
     let (index, _) = rest.split_once(']')?;

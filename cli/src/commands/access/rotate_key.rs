@@ -36,8 +36,8 @@ pub(super) async fn run(cluster: &ClusterArgs) -> Result<(), Failure> {
     Ok(output::text(&suggestion::text(&text))?)
 }
 
-/// Builds the failure for a rotation that got no response. It compares the fingerprint (pin) of the key that the
-/// masters use now with the one from before the rotation.
+/// Builds the error for a rotation that got no response. To find out whether the rotation took effect, it compares the
+/// fingerprint (`pin`) of the masters' current key with `old_pin`.
 async fn interrupted_failure(cluster: &ClusterArgs, old_pin: Option<String>, error: &CallError) -> Failure {
     let outcome = match cluster.access().whoami().await {
         Ok(identity) if identity.pin == old_pin => {

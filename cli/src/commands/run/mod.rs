@@ -1,8 +1,8 @@
 //! `proffer run`: runs one command as a task of the cluster.
 //!
-//! The command is a framework with one task. It subscribes, accepts the first offer that fits, and copies the task's
-//! output. Then it removes the framework and exits with the task's exit code. If this process dies, the masters remove
-//! the framework and its task.
+//! This process acts as a framework with one task. It subscribes, accepts the first offer that fits, and copies the
+//! task's output. Then it removes the framework and exits with the task's exit code. If this process dies, the masters
+//! remove the framework and its task.
 
 mod constraints;
 mod input;

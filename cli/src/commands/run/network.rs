@@ -1,4 +1,4 @@
-//! The network of the command: `--network` and `--publish`.
+//! The container network of a `proffer run` task: `--network` and `--publish`.
 
 use proffer_proto::networks::IF_EXPOSED_LABEL;
 use proffer_proto::v1::{Attribute, ContainerInfo, Label, Labels, NetworkInfo, container_info, network_info};

@@ -26,7 +26,7 @@ pub(super) struct Outcome {
 }
 
 impl Outcome {
-    /// Records the end of a stream.
+    /// Records the result of copying one of the task's output streams.
     pub(super) fn add(&mut self, result: Result<CopyResult, WriteError>) {
         match result {
             Ok(copied) => {

@@ -1,7 +1,8 @@
 //! Output of `proffer service ls`, `show`, `versions` and `plan`, built from the JSON responses of the services
 //! scheduler.
 //!
-//! A [`Dual`] field is a string in tables and in JSON, and a typed value in JSON Lines and YAML.
+//! A [`Dual`] field has two forms: a string for the output formats `table` and `json`, and a typed value for JSON Lines
+//! and YAML.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

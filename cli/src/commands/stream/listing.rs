@@ -97,7 +97,7 @@ fn problems(job: &JobStatus) -> impl Iterator<Item = String> {
 }
 
 /// Returns the last committed epoch, which is the number of the job's last completed snapshot. A job that has read all
-/// its input reports `u64::MAX`, which is shown as 0.
+/// its input reports `u64::MAX`, for which this function returns 0.
 fn epoch(job: &JobStatus) -> u64 {
     if job.committed == u64::MAX { 0 } else { job.committed }
 }

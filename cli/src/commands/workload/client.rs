@@ -42,15 +42,15 @@ const INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) struct SchedulerClient {
     args: SchedulerArgs,
     route: Route,
-    /// If the scheduler belongs to another user, the error to return for a request with a body. A body may hold
-    /// passwords.
+    /// If the scheduler belongs to another user, the error to return instead of sending a request with a body, because
+    /// a body may hold passwords.
     distrust_reason: Option<String>,
 }
 
 /// The route to a scheduler.
 #[derive(Debug)]
 enum Route {
-    /// The masters forward requests to it.
+    /// The masters forward requests to the scheduler of this framework.
     Masters(Mutex<OperatorClient>, FrameworkId),
     /// Directly, at the address of its control port.
     Control(String),

@@ -62,7 +62,7 @@ pub(crate) async fn tasks(
         true => Some(cluster.whoami().await?),
         false => None,
     };
-    // Any team can create a framework with this name and these task ids, so choose a trusted one.
+    // Any team can create a framework with the same name and task ids, so read only the tasks of a trusted scheduler.
     let choice = scheduler_choice::choose(&frameworks, &scheduler.framework, caller.as_ref())?;
     let id = choice.and_then(|choice| choice.framework.framework_info.id.as_ref());
     let existing = all_tasks(operator.get_tasks().await.or_fail(cluster)?);

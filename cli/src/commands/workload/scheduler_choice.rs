@@ -2,7 +2,8 @@
 //!
 //! Anyone who may run frameworks can give a framework any name, and the specification of a service or job can hold
 //! passwords. So a specification is not sent to a scheduler just because its name matches. A scheduler is *trusted* if
-//! an administrator set it up, or if its owner has all roles of the caller. The caller is described by [`Me`].
+//! an administrator set it up (it is *official*), or if its owner has all roles of the caller. [`Me`] holds the
+//! caller's name and permissions.
 
 use proffer_proto::access::{Me, Right};
 use proffer_proto::permissions::{ALL, covers, shell_word};
