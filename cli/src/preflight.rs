@@ -31,7 +31,7 @@ pub fn check() -> Vec<UnmetRequirement> {
     missing
 }
 
-/// Looks for the controllers in v1 hierarchies and in the unified one, and for the unified tree itself.
+/// Checks that the cgroup v2 tree is mounted, and that each controller is available in it or in a v1 hierarchy.
 fn check_cgroups(mounts: &str, controllers_of: impl Fn(&Path) -> String) -> Vec<UnmetRequirement> {
     let mut found: Vec<String> = Vec::new();
     let mut unified = None;

@@ -34,12 +34,12 @@ pub(crate) fn remember(matches: &ArgMatches, command_tree: fn() -> clap::Command
     FLAGS.get_or_init(|| Flags::of(matches, command_tree));
 }
 
-/// Adapts one command, such as `proffer tasks --all`.
+/// Adds this process's flags to one suggested command, such as `proffer tasks --all`.
 pub(crate) fn command(line: &str) -> String {
     FLAGS.get().map_or_else(|| line.to_owned(), |flags| flags.command(line))
 }
 
-/// Adapts the commands that a message has in backticks or double quotes.
+/// Adds this process's flags to each command that a message quotes in backticks or double quotes.
 pub(crate) fn text(message: &str) -> String {
     FLAGS
         .get()

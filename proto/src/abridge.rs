@@ -23,7 +23,7 @@ pub fn status(status: &mut TaskStatus) {
     }
 }
 
-/// Removes labels, discovery, container, health check, and all statuses but the last.
+/// Truncates a task: removes its labels, discovery, container, health check, and all statuses but the last.
 pub fn task(task: &mut Task) {
     task.name = shorten(std::mem::take(&mut task.name));
     task.user = task.user.take().map(shorten);
@@ -32,7 +32,7 @@ pub fn task(task: &mut Task) {
     task.statuses.iter_mut().for_each(status);
 }
 
-/// Keeps only the ids, the type and the resources.
+/// Truncates an executor to its ids, type and resources.
 pub fn executor(executor: &mut ExecutorInfo) {
     let original = std::mem::take(executor);
     *executor = ExecutorInfo {

@@ -23,8 +23,8 @@ const UNSCANNED_BYTES_MAX: usize = 16 << 10;
 const ALLOCATION_BYTES: usize = 16;
 /// The initial capacity of a `Vec`.
 const INITIAL_CAPACITY: usize = 4;
-/// The memory cost of each repeated occurrence of a singular field. The check of required fields keeps a list of such
-/// occurrences in order to merge them.
+/// The memory cost of each extra occurrence of a non-repeated field. Protobuf merges such occurrences, so the check for
+/// missing required fields keeps a list of them.
 const MERGE_BYTES: usize = 128;
 
 /// The fields of a message that allocate memory.
@@ -47,9 +47,9 @@ struct Field {
 enum Kind {
     /// Repeated numbers, packed or not.
     Numbers,
-    /// A string or bytes.
+    /// A protobuf `string` or `bytes`.
     Text,
-    /// An index into `LAYOUTS`.
+    /// A nested message, by its index in the generated table `LAYOUTS`.
     Message(usize),
 }
 
@@ -85,7 +85,8 @@ mod table {
         }
     }
 
-    /// A node of a `BTreeMap` has 11 slots, and may be half empty.
+    /// Estimates the bytes of one map entry. The factor is 3 because a `BTreeMap` node has 11 slots, and may be half
+    /// empty.
     const fn map_entry(value_bytes: usize) -> usize {
         3 * (size_of::<String>() + value_bytes)
     }

@@ -9,8 +9,8 @@ pub struct Rejection {
     pub field: String,
     /// The problem, as the rest of a sentence that begins with the field: `is NaN`.
     pub problem: String,
-    /// The accepted values. If they depend on who is calling, the text begins with the caller's name, as in `for anna:
-    /// web`.
+    /// The accepted values. If they depend on who is calling, the text begins with `for` and the caller's name, as in
+    /// `for anna: web`.
     pub accepted: String,
 }
 

@@ -48,8 +48,8 @@ pub fn is_reference(variable: &v1::environment::Variable) -> bool {
 /// Returns a secret's value.
 ///
 /// # Errors
-/// The secret has no inline value. The error text continues the path of the secret's field, as in `.value: must be
-/// set`.
+/// The secret has no inline value. The error text is meant to be appended to the path of the secret's field, as in
+/// `.value: must be set`.
 pub fn value(secret: &v1::Secret) -> Result<&[u8], String> {
     match secret.r#type() {
         Type::Value => match &secret.value {
@@ -67,8 +67,8 @@ pub fn value(secret: &v1::Secret) -> Result<&[u8], String> {
 /// Returns the value of an environment variable, which may come from its secret.
 ///
 /// # Errors
-/// The value is missing or invalid. The error text continues the path of the variable's field, as in `.secret: must be
-/// set …`.
+/// The value is missing or invalid. The error text is meant to be appended to the path of the variable's field, as in
+/// `.secret: must be set …`.
 pub fn variable(variable: &v1::environment::Variable) -> Result<&str, String> {
     use v1::environment::variable::Type as Kind;
     let text = match (variable.r#type(), &variable.secret) {

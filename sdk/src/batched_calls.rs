@@ -78,7 +78,7 @@ impl<A> Future for ResponseFuture<A> {
     }
 }
 
-/// The call stream to one master. The first call opens it, and dropping this closes it.
+/// The call stream to one master. The first call opens the stream, and dropping this value closes it.
 #[derive(Debug)]
 pub(crate) struct CallStream<P: CallProtocol> {
     protocol: Arc<P>,

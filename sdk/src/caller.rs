@@ -28,15 +28,15 @@ pub const HIDDEN: &str = "hidden";
 pub struct Caller {
     pub(crate) name: Option<String>,
     pub(crate) grants: Grants,
-    /// See [`Caller::reads`].
+    /// True if the caller may see the contents of every workload that the request can affect.
     pub(crate) reads: bool,
 }
 
 // `Eq` holds, because `Grants` contains no floating-point number.
 impl Eq for Caller {}
 
-/// The caller of a path that needs no credential. The wrapper hides it from handlers that look up the request extension
-/// [`Caller`] directly. The extractor still finds it.
+/// The caller of a path that needs no credential. Because of this wrapper, a handler that looks up the request
+/// extension [`Caller`] directly finds no caller. The axum extractor unwraps it.
 #[derive(Clone, Debug)]
 #[cfg_attr(not(feature = "program"), allow(dead_code))]
 pub(crate) struct AtOpenPath(pub(crate) Caller);
@@ -66,7 +66,7 @@ impl Caller {
         }
     }
 
-    /// Builds the caller from the `Ask` event of a request that the masters or the control port have authorized.
+    /// Builds the caller from an `Ask`, the event that carries an already authorized HTTP request to a scheduler.
     pub(crate) fn from_request_event(ask: &Ask) -> Self {
         let mut grants = Grants::read_from(ask);
         // The event repeats a role for each permission that implies `list`, so remove the duplicates.

@@ -1,4 +1,4 @@
-//! A channel to a master that attaches the cluster id and the caller's credential to every call.
+//! A gRPC channel to a master. The channel attaches the cluster id and the caller's credential to every call.
 //!
 //! The id is learned from the first leader that responds. Masters reject calls meant for another cluster, so a wrong
 //! address in the master list does no harm.

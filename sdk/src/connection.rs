@@ -96,7 +96,7 @@ impl Connector {
 
     /// Tries the masters until the leader accepts or rejects the subscription. Cancel safe: the next call resumes the
     /// search.
-    // Boxed, so that it is compiled once here instead of in every crate that awaits it.
+    // Boxed, so that the future is compiled once in this crate instead of in every crate that awaits it.
     pub(crate) fn connect(
         &mut self,
         subscribe: call::Subscribe,

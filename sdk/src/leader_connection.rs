@@ -35,7 +35,7 @@ struct Inner {
     next_attempt_at: Instant,
     /// The last error for each address, since a leader last responded.
     last_errors: BTreeMap<String, String>,
-    /// The addresses of the masters that have rejected the credential, since the last time that any master accepted it.
+    /// The addresses of the masters that have rejected the credential since any master last accepted it.
     denied_by: BTreeSet<String>,
     /// The masters whose last attempt failed because their cluster key does not match the credential.
     key_mismatches: BTreeSet<String>,
@@ -67,8 +67,8 @@ impl Connection {
         };
         result.map(Response::into_inner).map_err(|status| {
             let error = match status.code() {
-                // For a scheduler this code means "not subscribed". An operator has no subscription, so it means a
-                // rejection.
+                // In the scheduler API, this code means "not subscribed". An operator has no subscription, so the code
+                // means that the call was rejected.
                 Code::FailedPrecondition => CallError::Rejected(status.message().to_owned()),
                 _ => CallError::from_status(&status),
             };
@@ -93,7 +93,7 @@ impl Leader {
     }
 
     /// Returns the current connection, or connects to the next candidate. Waits indefinitely. Cancel safe.
-    // Boxed, so that it is compiled once here instead of in every crate that awaits it.
+    // Boxed, so that the future is compiled once in this crate instead of in every crate that awaits it.
     pub(crate) fn connection(&self) -> BoxFuture<'_, Connection> {
         Box::pin(async move {
             let mut inner = self.0.lock().await;

@@ -11,8 +11,8 @@
 //!
 //! A scheduler that was only slow, and has lost its lease, does no harm. It checks the lease after every write to the
 //! state, and acts on the write only if it still holds the lease. If a successor took over before that check, the old
-//! scheduler does not act, and the successor reads the write. The masters also reject the old scheduler's later calls,
-//! because the subscription belongs to the successor.
+//! scheduler does not act. If the successor took over later, it reads the write. The masters also reject the old
+//! scheduler's later calls, because the subscription belongs to the successor.
 //!
 //! A scheduler's life cycle:
 //!

@@ -6,8 +6,9 @@
 //! for the status of a task id that never existed. The master answers the probe once every agent has reregistered, and
 //! after all earlier explicit requests.
 //!
-//! One answer is not enough. The master sends a large task list in batches, and puts the answers to explicit requests
-//! at the start of each batch. The probe is therefore repeated until no task is reported between two of its answers.
+//! One answer to the probe does not prove that the list is complete. The master sends a large task list in batches, and
+//! puts the answers to explicit requests at the start of each batch. The probe is therefore repeated until no task is
+//! reported between two consecutive answers.
 
 use std::time::Duration;
 
@@ -83,7 +84,7 @@ impl OfferGate {
     pub(crate) fn observe(&mut self, status: &TaskStatus) -> ProbeOutcome {
         let is_answer = status.task_id == self.probe;
         let Some(probing) = &mut self.probing else {
-            // No probe is outstanding, so an answer to the probe is a duplicate.
+            // No probe is outstanding, so any answer to a probe is a duplicate.
             return if is_answer {
                 ProbeOutcome::Complete
             } else {

@@ -14,9 +14,9 @@ use crate::task::Task;
 /// Tasks that run together on one agent, launched with LAUNCH_GROUP on the default executor.
 ///
 /// The main task gets the ports, and any resources of the placement that the sidecars do not need. A sidecar added with
-/// [`beside`](Self::beside) joins the main task's group: if one of them fails or is killed, the agent kills the others.
-/// A sidecar added with [`apart`](Self::apart) shares the pod but terminates independently. A task that finishes
-/// successfully never kills the others, so the scheduler has to do that if it wants them stopped.
+/// [`beside`](Self::beside) joins the main task's group: if one task of the group fails or is killed, the agent kills
+/// the others. A sidecar added with [`apart`](Self::apart) shares the pod but terminates independently. When a task
+/// finishes successfully, the others keep running until the scheduler kills them.
 ///
 /// ```
 /// use proffer_sdk::offers::Matcher;

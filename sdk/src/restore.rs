@@ -62,9 +62,9 @@ impl KeyVersions {
 
 /// The latest value that this process wrote to each key. Clones share the cache.
 ///
-/// Keep the cache outside the scheduler, so that it survives a loss of leadership. The restored state names the
-/// scheduler that was active at the time of the backup. A scheduler that became active later therefore loses its
-/// leadership, and has to win it again.
+/// Keep the cache outside the scheduler, so that it survives a loss of leadership. A restore can cause such a loss: the
+/// restored state names as leader the scheduler that was active at the time of the backup. A scheduler that became
+/// active later has to win the election again.
 ///
 /// ```no_run
 /// # use proffer_sdk::restore::WriteCache;

@@ -37,7 +37,8 @@ pub struct Roles {
     subscribed: BTreeSet<String>,
     framework: Framework,
     masters: Masters,
-    /// The permissions of the scheduler's own credential. They count as unrestricted until the masters respond.
+    /// The permissions of the scheduler's own credential, in the form of a [`Caller`] to reuse its checks. They count
+    /// as unrestricted until the masters respond.
     permissions: Caller,
     /// The framework's Unix user. The masters fill it in and never change it.
     user: Option<String>,

@@ -98,9 +98,10 @@ pub fn check_limits(text: &str) -> Result<(), Rejection> {
     // The size of each anchored value, or `None` while it is still being parsed.
     let mut sizes: Vec<Option<Size>> = Vec::new();
     let mut anchors: HashMap<String, usize> = HashMap::new();
-    // After an anchor is redefined, `serde_yaml_ng` confuses it with the next one that is defined.
+    // The name of an anchor that was defined twice. `serde_yaml_ng` confuses such an anchor with the next anchor that
+    // is defined.
     let mut redefined: Option<String> = None;
-    // For each open list or map: its index in `sizes`, and the total before it.
+    // For each list or map that is still being parsed: its index in `sizes`, and the value of `total` at its start.
     let mut open: Vec<(Option<usize>, Size)> = Vec::new();
     for event in parser
         .encoding(Encoding::Utf8)

@@ -38,7 +38,8 @@ fn entry(key: &Value, value: &Value) -> Vec<String> {
     std::iter::once(head).chain(body).collect()
 }
 
-/// The lines of a value: the first after a marker of two columns, the others after spaces.
+/// Returns the lines of a value. The first is prefixed with `marker`, which is two columns wide, and the others with
+/// spaces.
 fn indented(marker: &str, value: &Value) -> Vec<String> {
     let prefixes = std::iter::once(marker).chain(std::iter::repeat("  "));
     let lines = prefixes.zip(lines(value));

@@ -71,7 +71,8 @@ pub fn encode<T: Message + Name>(message: &T) -> Vec<u8> {
     Form::of::<T>().to_vec(&message.encode_to_vec())
 }
 
-/// The JSON schema of one message type. Keep it to avoid the lookup that [`encode`] does for each call.
+/// The field table by which one protobuf message type is written as JSON. Keep it to avoid the lookup that [`encode`]
+/// does for each call.
 #[derive(Clone, Copy)]
 pub struct Form(&'static table::Message);
 

@@ -17,7 +17,7 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
 );
 
-/// Deserializes a message into its protobuf encoding.
+/// Deserializes a JSON object into the protobuf encoding of the given message type.
 #[derive(Clone, Copy)]
 pub(super) struct Reader(pub(super) &'static Message);
 
@@ -34,7 +34,7 @@ impl<'de> DeserializeSeed<'de> for Reader {
     }
 }
 
-/// Deserializes an object, and appends the encoded fields of its message.
+/// Deserializes a JSON object, and appends its fields to `out` in protobuf encoding.
 struct Fields<'a> {
     message: &'static Message,
     out: &'a mut Vec<u8>,

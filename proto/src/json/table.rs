@@ -65,7 +65,7 @@ pub(super) fn find_message(name: &str) -> Option<&'static Message> {
     Some(&MESSAGES[index])
 }
 
-/// Returns the name of an enum value, or `None` for an unknown number.
+/// Returns the name of an enum value, or `None` for an unknown number. `names` is the enum's index in [`ENUMS`].
 pub(super) fn enum_name(names: u16, number: i32) -> Option<&'static str> {
     let names = ENUMS[usize::from(names)];
     // Most enums number their values consecutively from 0, so try the number as an index first.

@@ -44,7 +44,8 @@ pub(super) fn write(message: &'static Message, values: &[&[u8]], escape: Escape,
 struct Writer<'a> {
     out: &'a mut Vec<u8>,
     escape: Escape,
-    /// A direct-mapped cache of the last JSON written for each field of message type, indexed by the field's address.
+    /// A direct-mapped cache of the JSON that was last written for each field that holds a nested message. The slot is
+    /// chosen by the address of the field's table entry.
     cache: [Option<CachedField<'a>>; CACHE_SLOTS],
 }
 

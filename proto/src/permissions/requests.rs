@@ -1,8 +1,8 @@
 //! Authorization of HTTP requests to a scheduler. The masters use it before they forward a request, and the scheduler
 //! uses it for requests that arrive directly at its own port.
 //!
-//! A *subject* is a workload, such as a service or a job, that the scheduler has published to the masters with its role
-//! and its URL path.
+//! The protocol calls a workload, such as a service or a job, a `Subject`; the word never means the caller. A scheduler
+//! publishes each of its workloads to the masters, with the workload's role and URL path.
 
 use super::{ALL, Scope, is_shared, refusal};
 use crate::access::{Grants, Right};
@@ -56,8 +56,10 @@ pub fn subject_role<'a>(subjects: impl Iterator<Item = &'a Subject>, path: &str)
 }
 
 impl Grants {
-    /// Authorizes an HTTP request to a scheduler. Returns the `Ask` event that carries the request to the scheduler,
-    /// filled in with the caller's name and permissions. `caller` is `None` for the administrator.
+    /// Authorizes an HTTP request to a scheduler; `self` is the caller's permissions, and `caller` is its name, or
+    /// `None` for the administrator. Nothing is sent. The result is an `Ask`, the scheduler event that carries an HTTP
+    /// request, with the caller's name and permissions. Its field `reads` is true if the caller may see workload
+    /// contents, such as environments.
     ///
     /// A [shared](super::SHARED_LABEL) scheduler accepts a request if the caller has the permission for any role that
     /// the scheduler serves. For any other scheduler, the caller needs the permission for the role of the request's

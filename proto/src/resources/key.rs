@@ -113,7 +113,7 @@ impl Key {
         self.reservations().last().map(|reservation| reservation.role.as_str())
     }
 
-    /// Returns true if an operation created it: it is dynamically reserved, or a persistent volume.
+    /// Returns true if an offer operation created the resource: it is dynamically reserved, or a persistent volume.
     pub fn is_converted(&self) -> bool {
         let dynamic = self
             .reservations()

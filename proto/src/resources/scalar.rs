@@ -28,7 +28,7 @@ impl Scalar {
         Self(value as u64 * 1000)
     }
 
-    /// An amount from the wire, rounded to the nearest thousandth.
+    /// Converts a protobuf scalar value, rounding to the nearest thousandth.
     ///
     /// # Errors
     /// NaN, an infinity, a negative number, or one above [`Scalar::ACCEPTED_MAX`].
@@ -51,7 +51,7 @@ impl Scalar {
         self.0
     }
 
-    /// The amount as the wire carries it.
+    /// The amount as a protobuf scalar value.
     pub fn as_f64(self) -> f64 {
         self.0 as f64 / 1000.0
     }

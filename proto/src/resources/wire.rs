@@ -1,4 +1,5 @@
-//! Conversion of resources from and to v1 messages, with validation of untrusted input.
+//! Conversion of resources from and to protobuf `Resource` messages (the "wire" form), with validation of untrusted
+//! input.
 
 use std::sync::Arc;
 
@@ -46,7 +47,7 @@ impl Resources {
         Ok(resources)
     }
 
-    /// Converts to messages, in key order. A shared volume appears once for each of its users.
+    /// Converts to protobuf messages, in key order. A shared volume appears once for each of its users.
     pub fn to_wire(&self) -> Vec<v1::Resource> {
         let mut list = Vec::with_capacity(self.entries.len());
         for entry in &self.entries {

@@ -1,5 +1,6 @@
 //! Scoped tokens, with which a client calls an agent in a cluster that requires authentication. The masters issue each
-//! token for one caller, one agent and one permission (`Right`). It is valid for one minute.
+//! token for one caller, one agent and one permission (`Right`). A token, which the protocol calls a *pass*, is valid
+//! for one minute.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

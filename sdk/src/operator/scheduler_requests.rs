@@ -11,7 +11,7 @@ use super::{OperatorClient, missing, submit_with_timeout};
 use crate::calls::CallError;
 use crate::gzip::{GZIP, decompress};
 
-/// The client waits this much longer than the timeout that it gives to the master, so that the master reports a timeout
+/// The margin that the client adds to the timeout that it passes to the master, so that the master's timeout expires
 /// first.
 const FORWARDING_ALLOWANCE: Duration = Duration::from_secs(5);
 
@@ -64,7 +64,6 @@ impl OperatorClient {
     }
 }
 
-/// Decompresses the body.
 fn decompress_response(answer: master::response::Ask) -> Result<master::response::Ask, CallError> {
     if answer.content_encoding() != GZIP {
         return Ok(answer);

@@ -13,8 +13,8 @@ use crate::scheduler::{ExitMode, Stopper};
 #[derive(Debug)]
 pub struct Handle<P: Program> {
     remote: P::Remote,
-    /// The program and its control port, kept so that the process can return to standby. `None` after the scheduler has
-    /// ended.
+    /// The program and its control port (its HTTP server), kept so that the process can return to standby. `None` after
+    /// the scheduler has ended.
     standby: Option<Standby<P>>,
     stopper: Stopper,
     scheduler: JoinHandle<SchedulerResult<P::Error>>,

@@ -4,7 +4,7 @@ use clap::Arg;
 
 /// Rewrites the help of `--role`, `--user` and `--failover-timeout` in a scheduler's own terms. Pass the result to clap's `mut_args`.
 ///
-/// Both names are plural, as in `workload_help("jobs", "workers")`.
+/// `workloads` and `tasks` are the plural nouns to use in the help, as in `workload_help("jobs", "workers")`.
 pub fn workload_help(workloads: &'static str, tasks: &'static str) -> impl Fn(Arg) -> Arg {
     move |flag| {
         let help = match flag.get_id().as_str() {

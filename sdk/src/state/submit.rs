@@ -40,7 +40,7 @@ enum Attempt {
 }
 
 impl State {
-    // Boxed, so that it is compiled once here instead of in every crate that awaits it.
+    // Boxed, so that the future is compiled once in this crate instead of in every crate that awaits it.
     pub(super) fn read(&self, body: call::Body) -> BoxFuture<'_, Result<answer::Body, StateError>> {
         Box::pin(async move {
             let call = self.call(body);
@@ -62,8 +62,8 @@ impl State {
     /// Sends a write, but only to a master that has already answered a read as the leader.
     ///
     /// A follower rejects a write with the same error as a leader that was deposed in the middle of the write. The
-    /// follower's rejection is harmless, but it would leave the write in doubt. Probing with a read first avoids
-    /// sending writes to followers.
+    /// client cannot tell the two apart, so a follower's rejection would leave the write in doubt although it had no
+    /// effect. Probing with a read first avoids sending writes to followers.
     pub(super) fn write(&self, body: call::Body) -> BoxFuture<'_, Result<WriteResponse, StateError>> {
         Box::pin(async move {
             let call = self.call(body);

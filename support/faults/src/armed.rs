@@ -2,8 +2,8 @@
 //! `name=action@hit`, with `;` between entries.
 //!
 //! The actions are `end` (kill the process with SIGKILL), `error(28)` (return this errno) and `wait(50)` (sleep for
-//! this many milliseconds). A *hit* is one pass through the failpoint. An action fires at the given hit, counted from
-//! 1, or at every hit if `@hit` is omitted.
+//! this many milliseconds). `@hit` is a number: the action fires only when the failpoint is reached for that time,
+//! counted from 1. Without `@hit` it fires every time.
 
 use std::io;
 use std::path::PathBuf;

@@ -37,8 +37,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// connection for all their calls, and cannot retry a call.
 const API_IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
 const TICK: Duration = Duration::from_secs(5);
-/// The tick of an HTTP/2 connection. It is longer to save wake-ups: a master has a connection for each agent, and after
-/// the first HTTP/2 request only the long idle timeouts apply.
+/// The timer tick of an HTTP/2 connection. It is longer than `TICK` to save wake-ups: a master has a connection for
+/// each agent, and after the first HTTP/2 request only the long idle timeouts apply.
 const HTTP2_TICK: Duration = Duration::from_secs(30);
 /// The smallest write that resets the idle timeout. Shorter writes, such as ping replies, do not count as progress.
 const PROGRESS_BYTES_MIN: usize = 256;

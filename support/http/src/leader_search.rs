@@ -95,7 +95,7 @@ pub struct LeaderSearch {
     tried: BTreeSet<String>,
     /// Some master was reachable in this round.
     reached: bool,
-    /// See [`LeaderSearch::is_leader_only`].
+    /// True if the next connection asks for the leader only. See [`LeaderSearch::is_leader_only`].
     leader_only: bool,
     /// Consecutive rounds in which no master was reachable.
     unreachable_rounds: u32,

@@ -22,8 +22,8 @@ struct Registry {
     count: usize,
     /// Each address's connections, oldest first.
     queues: BTreeMap<IpAddr, Queue>,
-    /// For each address: its number of connections, the id of its oldest one, and the address. The last entry is
-    /// evicted from first. It has the most connections, and among equals the oldest connection.
+    /// For each IP address: its number of connections, the id of its oldest connection, and the address. The next
+    /// eviction takes a connection from the last entry, which has the most connections and, in a tie, the oldest one.
     eviction_order: BTreeSet<(usize, Reverse<u64>, IpAddr)>,
 }
 

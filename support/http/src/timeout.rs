@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::error::Elapsed;
 
-/// The timeout is split into this many consecutive waits, so a pause can use up only one.
+/// The timeout is split into this many consecutive waits, so that a pause uses up only one of the waits.
 const PARTS: u32 = 4;
 
 /// As [`tokio::time::timeout`], but a pause of this process, however long, uses up at most a quarter of the limit.

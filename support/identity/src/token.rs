@@ -28,7 +28,7 @@ pub enum Kind {
     Agent,
     /// Joining masters.
     Master,
-    /// A user or a program with a name in the registry.
+    /// A principal: a user or a program whose name and permissions the masters store.
     Principal,
     /// Anyone who can read a master's work directory.
     Administrator,

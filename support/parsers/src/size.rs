@@ -38,7 +38,7 @@ fn to_bytes(number: &str, unit_bytes: u64) -> Option<u64> {
         return count.checked_mul(unit_bytes);
     }
     let bytes = number.parse::<f64>().ok()? * unit_bytes as f64;
-    // An `f64` represents all integers up to this one exactly.
+    // An `f64` represents all integers up to 2^53 exactly.
     let is_exact = unit_bytes > 1 && bytes < (1_u64 << 53) as f64;
     is_exact.then_some(bytes.round() as u64)
 }
