@@ -91,7 +91,6 @@ pub(crate) fn address(agent: &Agent) -> String {
     }
 }
 
-/// Drains, deactivates, reactivates or removes one agent.
 pub(crate) async fn run(command: AgentsCommand) -> Result<(), Failure> {
     let (cluster, agent) = match &command {
         AgentsCommand::Drain { cluster, agent, .. }

@@ -42,7 +42,6 @@ pub(crate) struct UnreserveArgs {
     id: Option<String>,
 }
 
-/// Reserves free resources of an agent.
 pub(crate) async fn reserve(cluster: &ClusterArgs, args: &ReserveArgs) -> Result<(), Failure> {
     let mut operator = cluster.operator();
     let agents = operator.get_agents().await.or_fail(cluster)?;
@@ -74,7 +73,6 @@ pub(crate) async fn reserve(cluster: &ClusterArgs, args: &ReserveArgs) -> Result
     Ok(())
 }
 
-/// Releases reserved resources of an agent.
 pub(crate) async fn unreserve(cluster: &ClusterArgs, args: &UnreserveArgs) -> Result<(), Failure> {
     let mut operator = cluster.operator();
     let agents = operator.get_agents().await.or_fail(cluster)?;

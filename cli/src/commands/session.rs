@@ -69,7 +69,6 @@ pub(crate) async fn has_scoped_token(tokens: &AgentTokens) -> Result<bool, Failu
     token.map(|token| token.is_some()).map_err(token_failure)
 }
 
-/// Converts the error of a scoped token request.
 pub(crate) fn token_failure(error: CallError) -> Failure {
     match error {
         CallError::Rejected(text) => Failure::rejected(text),

@@ -92,7 +92,6 @@ columns!(row: VolumeRow {
     "STATE" => row.state,
 });
 
-/// Lists or changes volumes.
 pub(crate) async fn run(command: VolumesCommand) -> Result<(), Failure> {
     let (cluster, target) = match &command {
         VolumesCommand::Ls(ListArgs { cluster, output }) => return list(cluster, output).await,

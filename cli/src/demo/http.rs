@@ -10,7 +10,6 @@ use crate::exit::Failure;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const RESPONSE_BYTES_MAX: usize = 64 * 1024;
 
-/// Sends a GET request and parses the response as JSON.
 pub(crate) async fn get_json(address: &str, path: &str) -> Result<serde_json::Value, Failure> {
     let request = Request::get(address, path)
         .within(REQUEST_TIMEOUT)

@@ -18,7 +18,6 @@ const STORE: &str = "streams";
 const WINDOWS: &str = "windows";
 const LATE: &str = "late";
 
-/// The running job.
 pub(super) struct Job {
     remote: Remote,
     directory: PathBuf,

@@ -91,7 +91,6 @@ pub fn speaks_no_tls(error: &(dyn Error + 'static)) -> bool {
     )
 }
 
-/// Finds a rustls error in the source chain.
 fn find_tls_error<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a rustls::Error> {
     let mut next = Some(error);
     while let Some(error) = next {

@@ -22,7 +22,6 @@ impl PublishedPort {
         if self.is_udp { "udp" } else { "tcp" }
     }
 
-    /// Describes the port mapping for the user.
     pub(super) fn describe(self, host: &str, port: u16) -> String {
         format!("port {}/{} is at {host}:{port}", self.container, self.protocol())
     }

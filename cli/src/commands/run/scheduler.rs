@@ -20,9 +20,7 @@ const INTERRUPT_GRACE: Duration = Duration::from_secs(24 * 3600);
 
 /// An event that the scheduler reports to the command.
 pub(super) enum Event {
-    /// The framework has subscribed.
     Subscribed(FrameworkId),
-    /// The task was launched.
     Launched(TaskLocation),
     /// The task runs in this container.
     Running(ContainerId),

@@ -46,7 +46,6 @@ columns!(row: ServiceRow {
     "ROLE" => row.role,
 });
 
-/// Lists services.
 pub(super) fn services(output: &OutputArgs, all: &Value) -> Result<(), Failure> {
     if let Some(outage) = all
         .as_object()

@@ -18,7 +18,6 @@ const SCHEDULER_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout of a savepoint request.
 pub(super) const SAVEPOINT_TIMEOUT: Duration = Duration::from_secs(65);
 
-/// Prints the version of an accepted change.
 pub(super) fn print_version(name: &str, accepted: &Value) -> Result<(), Failure> {
     print(&format!("{name}: version {}\n", accepted["version"]))
 }

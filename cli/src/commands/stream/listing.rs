@@ -54,7 +54,6 @@ columns!(row: JobRow {
     "TROUBLE" => row.trouble.as_deref().unwrap_or_default(),
 });
 
-/// Lists jobs.
 pub(super) fn jobs(output: &OutputArgs, all: &Value) -> Result<(), Failure> {
     let mut job_rows = Vec::new();
     for value in all.as_object().into_iter().flat_map(|all| all.values()) {
