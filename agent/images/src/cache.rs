@@ -55,9 +55,9 @@ struct State {
     layers: HashMap<String, Arc<Layer>>,
     images: HashMap<Checksum, Arc<Image>>,
     names: BTreeMap<String, NameEntry>,
-    /// Layers that have not been synced to disk.
+    /// The layers that have not been synced to disk.
     unsynced: Vec<String>,
-    /// Numbers the temporary files and the short links.
+    /// A counter that gives unique names to temporary files and short links.
     name_counter: u64,
 }
 

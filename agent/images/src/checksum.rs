@@ -99,7 +99,7 @@ pub fn of(text: &[u8]) -> Checksum {
     hasher.finish()
 }
 
-/// Copies a stream and returns its digest. `on_progress` is called with the total bytes so far.
+/// Copies a stream and returns its digest. `on_progress` is called with the number of bytes copied so far.
 pub fn copy(
     from: &mut impl Read,
     to: &mut impl io::Write,

@@ -18,7 +18,6 @@ pub enum Compression {
     /// RFC 8878.
     Zstd,
     Xz,
-    /// The bzip2 format, which is detected but not supported.
     Bzip2,
 }
 
@@ -51,7 +50,6 @@ impl Compression {
     }
 }
 
-/// Detects the format of a stream and decompresses it.
 pub fn decompress<'a>(mut input: impl BufRead + 'a) -> io::Result<Box<dyn Read + 'a>> {
     let mut head = Vec::new();
     (&mut input).take(6).read_to_end(&mut head)?;

@@ -41,8 +41,8 @@ pub(crate) fn evict(caches: &[Arc<ImageCache>], has_space: &dyn Fn() -> bool) ->
     };
     let mut evicted = 0;
     loop {
-        // This first sweep keeps every image. It finds the longest idle time, and removes the layers that failed pulls
-        // have left.
+        // This first sweep keeps every image. The sweep only finds the longest time that an image has been unused, and
+        // removes the layers that failed pulls have left behind.
         let oldest = Cell::new(Duration::ZERO);
         sweep(&|age| {
             oldest.set(oldest.get().max(age));

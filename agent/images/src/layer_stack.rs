@@ -47,7 +47,7 @@ impl LayerStack {
 
     /// Like [`find`](Self::find), but also returns the intermediate directories.
     pub(crate) fn walk(&self, path: &Path, follow: bool) -> io::Result<Resolution> {
-        // The merged directories of each component.
+        // The directories entered so far: the name of each, and its path in every layer that contributes to it.
         let mut ancestors: Vec<(OsString, Vec<PathBuf>)> = Vec::new();
         let mut parts = components_of(path);
         let (mut links, mut last, mut is_blocked) = (0, None, false);

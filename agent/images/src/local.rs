@@ -32,7 +32,7 @@ impl FileRange {
 #[derive(Debug)]
 pub(crate) struct LocalImage {
     path: PathBuf,
-    /// The index of an archive. `None` for a directory.
+    /// For an archive, the position of each file in it, by name. `None` for a directory.
     contents: Option<HashMap<String, FileRange>>,
 }
 

@@ -89,7 +89,7 @@ impl FromStr for Name {
             None => (text, None),
         };
         let (rest, tag) = match rest.rsplit_once(':') {
-            // With a slash, the colon starts the host's port.
+            // If a slash follows the colon, the colon starts the host's port and not a tag.
             Some((rest, tag)) if !tag.contains('/') => (rest, Some(tag)),
             _ => (rest, None),
         };

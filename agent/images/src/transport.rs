@@ -15,7 +15,7 @@ use proffer_identity::trust::Trust;
 use rustls::ClientConfig;
 
 const REDIRECTS_MAX: usize = 10;
-/// The options with which users add a CA, for error messages.
+/// The options with which users add a CA certificate. TLS error messages quote this text.
 const CA_SETTINGS: &str = "--fetch-ca-file, or for a registry in `ca` of --registries";
 /// The paths of the system CA bundle in common distributions.
 const CA_BUNDLES: [&str; 5] = [

@@ -52,14 +52,14 @@ struct State {
     table: Option<Table>,
     /// The links of running containers.
     links: HashMap<Ipv4Addr, Link>,
-    /// The veth links of terminated containers: `[0]` has those that terminated since the last reconciliation, `[1]`
-    /// the older ones, which the next reconciliation deletes. The kernel normally removes a link with its namespace,
-    /// but an unclosed connection keeps a namespace alive for minutes.
+    /// The veth links of terminated containers. `[0]` has the links of containers that terminated since the last
+    /// reconciliation. `[1]` has older links, which the next reconciliation deletes. The kernel normally removes a link
+    /// with its namespace, but an unclosed connection keeps a namespace alive for minutes.
     stale_links: [Vec<Link>; 2],
-    /// For each container, the consecutive reconciliations that found its link missing.
+    /// For each container id, the number of consecutive reconciliations that found the container's link missing.
     missing_link_counts: HashMap<String, u32>,
-    /// By container id, the addresses in CNI networks. They are exempt from the rule that drops forwarded packets of
-    /// anything but this network.
+    /// The addresses of containers in CNI networks, by container id. If the agent restricts IP forwarding to its own
+    /// containers, packets of these addresses are still forwarded.
     exempt: HashMap<String, Vec<Ipv4Addr>>,
     /// True once the agent has warned that its rules drop forwarded packets that do not belong to containers.
     has_reported_drops: bool,
@@ -89,7 +89,8 @@ pub(crate) struct DefaultNetworkConfig {
     pub(crate) resolver: Resolver,
     pub(crate) agent: Option<SocketAddrV4>,
     pub(crate) mtu: Option<u16>,
-    /// If the agent enables IP forwarding, forward all packets and not only those of containers.
+    /// True if the host should forward all packets when the agent enables IP forwarding, and not only the packets of
+    /// containers.
     pub(crate) forwards_for_others: bool,
     pub(crate) enforces_firewall_check: bool,
     /// A marker file that exists while IP forwarding is on only because this agent enabled it. The nftables table

@@ -36,8 +36,8 @@ impl Resolver {
         !self.explicit.is_empty()
     }
 
-    /// Returns the first DNS server. Containers in the default network reach it at [`HOST_ADDRESS`], from where NAT
-    /// rules redirect their queries.
+    /// Returns the first DNS server. Containers in the default network send their queries to [`HOST_ADDRESS`], and NAT
+    /// rules redirect the queries to this server.
     pub(crate) fn primary(&self) -> Option<SocketAddrV4> {
         self.explicit
             .first()

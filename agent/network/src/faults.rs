@@ -10,7 +10,7 @@ proffer_faults::failpoints! {
     PLUGIN_STARTED = "network-plugin-started";
     /// A plugin has finished ADD or DEL, and the result is not recorded yet.
     PLUGIN_FINISHED = "network-plugin-ended";
-    /// All networks are connected, and the caller has not been informed.
+    /// All networks are connected, but the result has not been returned to the caller.
     JOINED = "network-joined";
     /// A terminated container is still connected to all its networks.
     DISCONNECTING = "network-leaving";

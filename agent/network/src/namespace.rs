@@ -37,8 +37,8 @@ pub(crate) struct Namespace {
 }
 
 impl Namespace {
-    /// Creates a namespace after `delay`, on a throwaway thread, because `unshare` moves the calling thread. Unparking
-    /// the thread skips the pause.
+    /// Creates a namespace after `delay`. This runs on a temporary thread, because `unshare` moves the calling thread
+    /// into the new namespace. Unparking the thread skips the delay.
     fn spawn_creation(delay: Duration) -> io::Result<JoinHandle<io::Result<Self>>> {
         thread::Builder::new()
             .name("network".into())
@@ -78,8 +78,8 @@ impl AsFd for Namespace {
 
 /// Keeps one spare namespace ready, because creating a namespace takes as long as connecting it to a network.
 ///
-/// The kernel does not create one namespace while it connects another. So the spare is created after a container has
-/// started, unless launches follow each other closely.
+/// The kernel cannot create one namespace while it connects another. So the next spare is created only after the
+/// container has started, unless containers are launched in quick succession.
 #[derive(Debug, Default)]
 pub(crate) struct NamespacePool {
     next: Mutex<Spare>,

@@ -79,8 +79,8 @@ pub(crate) struct Table {
     pub(crate) containers_only: bool,
 }
 
-/// A chain with its hook and its commented rules. Rules are compared by their comments, also across versions, so a
-/// changed rule needs a new comment.
+/// A chain with its hook and its rules, each with a comment. The agent compares rules by their comments, including
+/// rules that an older agent version installed. So a changed rule needs a new comment.
 struct Chain<'a> {
     name: &'a str,
     kind: &'a str,

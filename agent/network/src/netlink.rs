@@ -30,7 +30,7 @@ const HEADER_BYTES: usize = 16;
 const RECEIVE_BYTES: usize = 64 << 10;
 /// The send buffer size that every kernel allows. A whole batch must fit.
 const SEND_BYTES: usize = 212_992;
-/// A safety net; the kernel normally responds immediately.
+/// The receive timeout. The kernel normally responds immediately.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// The number of attempts for a dump that is interrupted by changes.
 const DUMP_ATTEMPTS_MAX: u32 = 20;
@@ -39,7 +39,7 @@ const DUMP_ATTEMPTS_MAX: u32 = 20;
 #[derive(Debug)]
 pub(crate) struct Socket {
     file: OwnedFd,
-    /// The next sequence number. The lock is held for a whole exchange.
+    /// The next sequence number. The lock is held from sending a request until its response has been read.
     next: Mutex<u32>,
 }
 
@@ -79,7 +79,7 @@ impl Socket {
             let response = self.receive(&mut buffer)?;
             for response in Responses(response) {
                 let index = response.sequence.wrapping_sub(first) as usize;
-                // A leftover of an abandoned exchange.
+                // Skip messages that are not acknowledgements, and late responses to an earlier request.
                 if response.kind != ERROR || index > last {
                     continue;
                 }

@@ -28,7 +28,8 @@ use crate::ports::PortMapping;
 use crate::record::{Attachment, Plugins, Record, Records};
 use crate::subnet::Subnet;
 
-/// How long to wait for plugins to disconnect a container, when its host ports are needed or the agent shuts down.
+/// How long to wait for CNI plugins to disconnect a terminated container, when another container needs its host ports
+/// or the agent shuts down.
 const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Marathon's name for its bridge network. It is an alias of the default network, unless a CNI network has this name.
 const MARATHON_NETWORK: &str = "mesos-bridge";
@@ -53,9 +54,11 @@ pub struct Settings {
     pub agent: Option<SocketAddrV4>,
     /// The MTU in the default network. `None` uses that of the host's default route.
     pub mtu: Option<u16>,
-    /// After the agent enables IP forwarding, forward all packets and not only those of containers.
+    /// True if the host should forward all packets when the agent enables IP forwarding, and not only the packets of
+    /// containers.
     pub forwards_for_others: bool,
-    /// Disable the default network if a firewall drops container traffic. Otherwise this is only logged.
+    /// True if a firewall that drops container traffic makes the default network unavailable. If false, the agent only
+    /// logs a warning.
     pub enforces_firewall_check: bool,
     /// The directory of CNI configuration files.
     pub cni_configurations: PathBuf,

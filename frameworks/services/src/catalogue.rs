@@ -26,8 +26,8 @@ pub struct Catalogue {
     /// The number of instances that a previous scheduler launched, and whose state the master has not confirmed yet.
     #[serde(rename = "unheard")]
     pub unreconciled: u32,
-    /// Set while most agents with instances are unresponsive. Their endpoints are then kept, and replacements are
-    /// postponed.
+    /// Set during an outage: most agents with instances are unresponsive. The endpoints of those instances stay listed,
+    /// and their replacement is postponed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub outage: Option<Outage>,
     pub services: BTreeMap<String, ServiceStatus>,
@@ -56,13 +56,13 @@ pub struct ServiceStatus {
     #[serde(skip_serializing_if = "Option::is_none", rename = "blocked")]
     pub blocked_reason: Option<String>,
     pub version: u64,
-    /// The version that instances should run: the last version that changed the instances themselves, and not only
-    /// their number.
+    /// The version that instances should run. This is the last version that changed more than the number of instances.
     pub instance_version: u64,
     /// The creation sequence number. Newer services have higher numbers.
     pub created: u64,
-    /// The sequence numbers of the proxy host names and listeners that the service's labels claimed after its creation.
-    /// If two services claim the same one, the lower number wins.
+    /// A service's labels can claim host names and listeners of a reverse proxy. This field has the sequence number of
+    /// each claim that was added after the service was created. If two services make the same claim, the lower number
+    /// wins.
     #[serde(skip_serializing_if = "ClaimSequences::is_empty")]
     pub claimed: ClaimSequences,
     /// The progress of the rolling update.
@@ -102,7 +102,7 @@ pub struct Update {
     /// The number of instances with an older version.
     pub outdated: u32,
     /// The observation period: the time for which an instance of the new version must stay ready before the update
-    /// continues. Set until the version has passed it.
+    /// continues. `None` once an instance has stayed ready for that long.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub min_ready_ms: Option<Millis>,
     /// The Unix time in milliseconds at which the observation ends, if an instance stays ready.

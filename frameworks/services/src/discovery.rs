@@ -5,10 +5,10 @@
 //!                                                                           \-> dns: A, AAAA, SRV
 //! ```
 //!
-//! The directory is the part of the catalogue (the status of all services) that clients need. It changes less often
-//! than the catalogue, and each change gets an increasing index. The directory is first published when the master has
-//! confirmed all instances of a previous scheduler, or after a timeout. Otherwise a restarted scheduler would briefly
-//! report no instances.
+//! The *directory* is the part of the catalogue (the status of all services) that clients need. It changes less often
+//! than the catalogue, and each change gets an increasing index. After a restart, the scheduler publishes the directory
+//! only when the master has confirmed the state of all existing instances, or after a timeout. Otherwise it would
+//! briefly report no instances.
 
 pub mod directory;
 pub(crate) mod http;

@@ -1,8 +1,8 @@
 //! The reconciliation state machine: decides which instances to launch, which tasks to kill, and when to wake up next.
 //!
-//! It is pure: time is an argument, randomness is seeded, and there is no I/O. A service has one [`Slot`] for each
-//! desired instance, and some extra slots during a rolling update. A slot has at most one non-terminal task, so the
-//! instance limit is never exceeded. The life cycle of a slot:
+//! The state machine is pure: time is an argument, randomness is seeded, and there is no I/O. A [`Slot`] is the state
+//! of one instance index. A service has one slot for each desired instance, and some extra slots during a rolling
+//! update. A slot has at most one non-terminal task, so the instance limit is never exceeded. The life cycle of a slot:
 //!
 //! ```text
 //!            launched              running             exited or lost
@@ -56,7 +56,7 @@ pub enum Input {
     Put(Box<DesiredService>),
     /// A service was removed.
     Remove(String),
-    /// A non-terminal task from a previous scheduler.
+    /// A previous scheduler launched this task, and had not seen it terminate.
     Recovered(Launch),
     /// An agent is being drained.
     Drain(String),
@@ -64,17 +64,17 @@ pub enum Input {
     Undrain(String),
     /// The existing or planned persistent volumes of an instance.
     VolumeSet(Box<VolumeSet>),
-    /// An obsolete volume set was destroyed.
+    /// The obsolete persistent volumes with this [`VolumeSet`] id were destroyed.
     Destroyed(String),
     /// A service's restart count from previous schedulers.
     Restarted { service: String, restarts: u64 },
-    /// A blue-green switch was stored.
+    /// The switch of traffic to the new version in a blue-green update was stored.
     Switched {
         service: String,
-        /// The first instance index of the blue-green side that now gets traffic.
+        /// The first instance index of the version that now gets traffic.
         base: u32,
     },
-    /// Missing instances are being launched.
+    /// Tasks are being launched for instances that had none.
     Launched(Vec<Launch>),
     /// A task status update.
     Task(TaskUpdate),
@@ -92,18 +92,18 @@ pub struct DesiredService {
     pub spec: ServiceSpec,
     /// Its version, which grows with every change.
     pub version: u64,
-    /// The last version that changed the instances themselves, and not only their number.
+    /// The last version that changed more than the number of instances.
     pub instance_version: u64,
     /// The reason for an automatic rollback.
     pub rollback_reason: Option<String>,
-    /// The first instance index of the blue-green side that gets traffic.
+    /// The first index of the instances that get traffic. Blue-green updates alternate it between two values.
     pub base: u32,
-    /// True if the instances are defined as in the last version that became fully ready. They then need not stay ready
-    /// for `min_ready_seconds` again.
+    /// True if the instances have the same definition as in the last version that became fully ready. The update then
+    /// skips the `min_ready_seconds` wait.
     pub is_stable: bool,
 }
 
-/// A task status update, reduced to what the plan needs.
+/// A task status update, reduced to what the state machine needs.
 #[derive(Clone, Debug)]
 pub struct TaskUpdate {
     pub task_id: String,

@@ -30,7 +30,6 @@ pub struct Preview {
     pub role: String,
     /// The current version; `None` for a new service.
     pub version: Option<u64>,
-    /// The changed fields.
     pub differences: Vec<Difference>,
     /// The number of running instances that would be replaced.
     #[serde(rename = "replaces")]
@@ -43,10 +42,10 @@ pub struct Preview {
     /// The number of new instances that cannot be placed now.
     #[serde(rename = "without_place")]
     pub unplaceable: u32,
-    /// Why they cannot be placed.
+    /// The reason why those instances cannot be placed.
     #[serde(skip_serializing_if = "Option::is_none", rename = "obstacles")]
     pub unplaceable_reason: Option<String>,
-    /// The indices that would be removed.
+    /// The indices of the instances that would be removed.
     #[serde(rename = "ends")]
     pub removed_indices: Vec<u32>,
     /// The effect on quotas.
@@ -67,7 +66,7 @@ pub struct Cluster {
     pub revocable: Vec<get_loans::Agent>,
 }
 
-/// A service's role, and the ancestor roles that the caller may see. A preview omits the quota figures of the other
+/// A service's role, and which of its ancestor roles the caller may see. A preview omits the quotas of the other
 /// ancestors.
 #[derive(Clone, Copy, Debug)]
 pub struct Scope<'a> {
@@ -89,7 +88,7 @@ impl<'a> Scope<'a> {
     }
 }
 
-/// For a caller who may list every role.
+/// Creates the scope of a caller who may list every role.
 impl<'a> From<&'a str> for Scope<'a> {
     fn from(role: &'a str) -> Self {
         Self::new(role, |_| true)
@@ -99,11 +98,10 @@ impl<'a> From<&'a str> for Scope<'a> {
 /// One changed field.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Difference {
-    /// Its path.
+    /// The path of the field in the specification.
     pub field: String,
     /// The old value; null if unset.
     pub from: Value,
-    /// The new value.
     pub to: Value,
 }
 

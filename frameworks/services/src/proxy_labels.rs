@@ -6,15 +6,16 @@
 //! | `proxy.NAME.host` | host names that the proxy's shared listener routes to the port |
 //! | `proxy.NAME.mode` | `tcp`, or HTTP |
 //!
-//! The earlier claim wins. The scheduler numbers claims that a service adds after its creation, so that an old service cannot take a
-//! host name from a newer one by changing a label.
+//! If two services claim the same host name or listener, the earlier claim wins. A claim normally dates from the
+//! creation of its service. A claim that is added later gets its own sequence number, so that an old service cannot
+//! take a host name from a newer one by changing a label.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::spec::ServiceSpec;
 
-/// The sequence numbers of the claims that a service added after its creation, by [`Claim::key`]. The same counter
-/// numbers the creation of services.
+/// The sequence numbers of the claims that a service added after its creation, by [`Claim::key`]. They come from the
+/// same counter as the creation sequence numbers of services.
 pub type ClaimSequences = BTreeMap<String, u64>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

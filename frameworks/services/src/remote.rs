@@ -22,19 +22,15 @@ use crate::versions::{Change, Versions};
 /// A failed request.
 #[derive(Debug, thiserror::Error)]
 pub enum RequestError {
-    /// The request is invalid.
     #[error(transparent)]
     Rejected(#[from] Rejection),
     /// The change was refused.
     #[error(transparent)]
     Change(ChangeError),
-    /// The change could not be stored.
     #[error("failed to store the change")]
     Store(#[from] StoreError),
-    /// A request to the masters failed.
     #[error("failed to query the masters")]
     Masters(#[from] CallError),
-    /// The scheduler has stopped.
     #[error("the scheduler has stopped")]
     Ended,
 }
@@ -61,14 +57,15 @@ pub struct Remote {
     caller: Caller,
 }
 
-/// The last cluster snapshot and its expiry, for clients that poll a pending service.
+/// The last cluster snapshot and its expiry time. The cache saves requests to the masters when clients poll a service
+/// with pending instances.
 #[derive(Debug, Default)]
 struct ClusterCache(tokio::sync::Mutex<Option<(Instant, Arc<preview::Cluster>)>>);
 
 /// The timeout for fetching a cluster snapshot.
 const CLUSTER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The time that a change waits for the scheduler to subscribe, and the retry interval.
+/// How long a change waits for the scheduler to subscribe to a master.
 const SUBSCRIPTION_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 

@@ -67,11 +67,11 @@ pub struct Services {
     placed: HashMap<String, Instant>,
     /// Ports that other programs seem to use.
     failed_ports: FailedPorts,
-    /// Tasks that were removed from discovery and will be killed after their drain period.
+    /// The tasks that were removed from service discovery, and will be killed once clients have had time to notice.
     draining: HashSet<String>,
     /// Effects that the plan emitted before the scheduler had subscribed to a master.
     queued_effects: Vec<Effect>,
-    /// Effects that need an asynchronous write, and so wait until the current step is complete.
+    /// The plan's effects that need an asynchronous write. They run after the current event has been handled.
     deferred: VecDeque<Effect>,
     inverse_offers: InverseOffers,
     roles: Roles,
@@ -84,13 +84,13 @@ pub struct Services {
     constraints: Option<OfferConstraints>,
     timer: Option<(Millis, AbortHandle)>,
     published_at: Millis,
-    /// The time of the plan's last step. Anything due later has not been processed yet.
+    /// The time of the last call of [`Plan::step`]. Timeouts after this time have not been processed yet.
     stepped_at: Millis,
     registered: bool,
 }
 
 impl Services {
-    /// Restores the state of a previous scheduler. Also returns the tasks that the driver must reconcile.
+    /// Restores the state of a previous scheduler. Also returns the tasks to reconcile with the master.
     pub(crate) fn new(
         store: Store,
         recovered: Recovered,
@@ -122,8 +122,8 @@ impl Services {
             plan.step(now, Input::VolumeSet(Box::new(volume_set)), &mut queued_effects);
         }
         let mut known_tasks = Vec::new();
-        // The newest launch comes first. If an instance has two tasks, the older one was given up as unreachable, so
-        // the newer one must become the instance's task.
+        // Recover the newest launch first. If an instance has two tasks, the older one was unreachable and has been
+        // replaced, so the newer one must become the instance's task.
         for launch in recovered.launches.into_iter().rev() {
             let agent_id = launch.agent_id();
             known_tasks.extend(

@@ -20,7 +20,7 @@ use crate::{
     web_ui,
 };
 
-/// The time after which a standby scheduler warns that its initial services are pending.
+/// The time after which a standby scheduler warns that it has not applied the services from its command line yet.
 const STANDBY_WARNING_DELAY: Duration = Duration::from_secs(2);
 
 /// A standby scheduler that can become active. Its control port redirects to the active one.
@@ -35,7 +35,8 @@ pub struct ServicesProgram {
     config: Config,
     /// The services to apply at the first activation.
     specs: Vec<ServiceSpec>,
-    /// The start of the standby period; `None` after the warning.
+    /// The time at which the scheduler became a standby. `None` once it has logged the warning of
+    /// [`STANDBY_WARNING_DELAY`].
     standby_since: Option<Instant>,
     /// The discovery directory (services and their instance addresses), built by this scheduler or mirrored from the
     /// active one.
@@ -57,7 +58,7 @@ impl Drop for Mirror {
     }
 }
 
-/// Opens the control port. [`Standby::lead`] then starts the scheduler.
+/// Opens the control port, which serves the scheduler's HTTP API. [`Standby::lead`] then starts the scheduler.
 pub async fn listen(config: Config) -> Result<Standby, Error> {
     listen_with(config, Vec::new()).await
 }

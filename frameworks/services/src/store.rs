@@ -60,7 +60,7 @@ pub enum StoreError {
         /// The parse error.
         reason: String,
     },
-    /// Another scheduler has written this key.
+    /// Another scheduler has become active and has written this key.
     #[error("another scheduler is now active: it has changed `{0}` in the masters' state")]
     Fenced(String),
     /// A specification exceeds the masters' size limit for a value.

@@ -1,9 +1,9 @@
 //! The version history of a service, and rollback.
 //!
 //! The specification version grows with every accepted change, which allows optimistic concurrency control. Instances
-//! carry the *instance version*: the last version that changed the instances themselves, and not only their number. A
-//! change back to an earlier definition of the instances reuses that definition's instance version, so instances that
-//! still run it are not replaced.
+//! are labelled with the *instance version*: the last version that changed more than the number of instances. A change
+//! back to an earlier definition of the instances reuses that definition's instance version, so instances that still
+//! run that definition are not replaced.
 
 use serde::{Deserialize, Serialize};
 
@@ -17,7 +17,7 @@ pub const HISTORY_MAX: usize = 20;
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Version {
     pub version: u64,
-    /// The version that its instances carry.
+    /// The instance version, as defined in the module documentation.
     #[serde(default)]
     pub instance_version: u64,
     /// When it was accepted, as Unix time in milliseconds.
@@ -46,8 +46,9 @@ pub struct Versions {
     /// The creation sequence number; 0 if an older release stored the service.
     #[serde(default)]
     pub created: u64,
-    /// The sequence numbers of the proxy host names and listeners that the service's labels claimed after its creation.
-    /// If two services claim the same one, the lower number wins.
+    /// A service's labels can claim host names and listeners of a reverse proxy. This field has the sequence number of
+    /// each claim that was added after the service was created. If two services make the same claim, the lower number
+    /// wins.
     #[serde(default, skip_serializing_if = "ClaimSequences::is_empty")]
     pub claimed: ClaimSequences,
     /// The first index of the instances that get traffic. Blue-green updates alternate it between 0 and
@@ -68,7 +69,7 @@ pub enum Change {
     Scale(u32),
     /// Replace all instances without changing the specification.
     Restart,
-    /// Roll back to a version; by default the latest successful one with different instances.
+    /// Roll back to a version. The default is the latest successful version that defines the instances differently.
     Rollback(Option<u64>),
     /// Roll back automatically, for this reason, to the last stable version or else the previous one.
     Revert(String),

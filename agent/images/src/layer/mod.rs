@@ -55,7 +55,8 @@ pub(crate) struct PullBudget {
     bytes_written: AtomicU64,
     /// The reason for the cancellation.
     cancel_reason: OnceLock<String>,
-    /// The free disk space that a new attempt of the pull needs. Set only if this attempt failed for lack of space.
+    /// The free disk space that the next attempt of the pull needs, in bytes. Set only if the current attempt failed
+    /// for lack of space.
     requested_space: OnceLock<u64>,
 }
 
@@ -71,13 +72,13 @@ impl PullBudget {
         self.cancel_with("the pull was cancelled".to_owned());
     }
 
-    /// Cancels all layers with this cause, so that it is reported whichever layer fails first.
+    /// Cancels the unpacking of all layers. Only the first cause is kept, so every layer reports the same error.
     fn cancel_with(&self, cause: String) {
         self.cancel_reason.get_or_init(|| cause);
     }
 
-    /// Cancels all layers if the error is a full disk. The image's full size is unknown, so the next attempt asks for
-    /// twice the bytes written so far.
+    /// Cancels the unpacking of all layers if the error is a full disk. The image's full size is unknown, so the next
+    /// attempt asks for twice the bytes written so far.
     pub(crate) fn cancel_if_disk_is_full(&self, error: &io::Error) {
         if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) {
             self.request_space(self.bytes_written.load(Relaxed).saturating_mul(2));

@@ -15,7 +15,7 @@ use crate::layer_stack::LayerStack;
 #[derive(Debug)]
 pub(crate) struct PendingLayer {
     pub(super) directory: LayerDirectory,
-    /// Hard links to files of lower layers.
+    /// The hard links to create, as link path and target. The targets are files of lower layers.
     pub(super) links: Vec<(PathBuf, PathBuf)>,
     pub(super) times: BTreeMap<PathBuf, Timestamps>,
 }

@@ -48,7 +48,7 @@ pub(crate) struct Pull {
     pub(crate) pinned: Arc<Mutex<Vec<Arc<Layer>>>>,
     /// The mirrors, followed by the registry itself.
     pub(crate) sources: Vec<Registry>,
-    /// The index of the first source that has not failed.
+    /// The index of the first entry of `sources` that has not failed.
     pub(crate) first_source: AtomicUsize,
     /// The cache key of the image.
     pub(crate) key: String,

@@ -30,7 +30,7 @@ struct Token {
 #[derive(Debug, Clone)]
 pub(super) struct Authorization {
     pub(super) header: HeaderValue,
-    /// The login behind the header. `None` for an anonymous token.
+    /// The login with which the header was obtained. `None` for an anonymous token.
     pub(super) login: Option<Login>,
 }
 

@@ -22,7 +22,7 @@ pub(crate) enum RegistryError {
     /// A connection failed.
     Unreachable(String),
     Helper(String),
-    /// A permanent error response. The text is appended to the registry's name.
+    /// A permanent error response. The text completes a sentence that begins with the registry's name.
     Rejected(String),
     /// A permanent failure of TLS, a proxy or a redirect.
     Transport(String),

@@ -29,7 +29,7 @@ use crate::name::{DEFAULT_HOST, Name};
 use crate::progress::Progress;
 use crate::transport::{self, Download, Downloader, Proxies, Settings};
 
-/// The number of attempts without progress for a failing connection or credential helper.
+/// The number of consecutive attempts without progress, when a connection or a credential helper fails.
 const ATTEMPTS_MAX: u32 = 5;
 /// The minimum and maximum backoff for a busy server that sends no `Retry-After`.
 const BUSY_BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
@@ -102,8 +102,8 @@ impl ClientContext<'_> {
         Ok(sources)
     }
 
-    /// The clients for `[SCHEME://]HOST[/PATH]`. Harbor and ECR serve a path as `/v2/PATH/NAME`, Nexus and reverse proxies as
-    /// `/PATH/v2/NAME`, so a mirror with a path has one client for each.
+    /// Returns the clients for `[SCHEME://]HOST[/PATH]`. Harbor and ECR serve a path as `/v2/PATH/NAME`, but Nexus and
+    /// reverse proxies serve it as `/PATH/v2/NAME`. So a mirror with a path gets one client for each URL layout.
     fn clients(
         &self,
         address: &str,

@@ -93,8 +93,8 @@ impl<R: Read> Reader<R> {
         }
     }
 
-    /// Also accepts an archive that ends right after the content of its last file, as `umoci insert` writes it. Only a
-    /// digest can tell that from a truncated archive.
+    /// Creates a reader that also accepts an archive that ends right after the content of its last file, as `umoci
+    /// insert` writes it. Such an archive looks truncated, so the caller must verify its digest.
     pub(crate) fn with_optional_padding(input: R) -> Self {
         Reader {
             is_padding_optional: true,

@@ -12,7 +12,7 @@ use rustix::process::{Pid, Signal, getpgid, getpgrp, kill_process_group};
 /// The environment variable that marks a plugin process as belonging to one agent. Its value is the agent's directory
 /// of network records.
 pub(super) const VARIABLE: &str = "PROFFER_NETWORKS";
-/// How long to wait for a process that does not die.
+/// How long to wait for killed plugin processes to exit.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Kills the process groups of the plugins that were started with this record directory.
@@ -24,7 +24,7 @@ pub(crate) fn kill_orphans(record_directory: &Path) {
             return;
         }
         for group in groups {
-            // It may have exited in the meantime.
+            // The process group may have exited in the meantime.
             let _ = kill_process_group(group, Signal::KILL);
         }
         thread::sleep(Duration::from_millis(1));

@@ -12,8 +12,8 @@ use crate::nat_table;
 use crate::ports::Protocol;
 use crate::routes::Routes;
 
-/// Container launches reuse a successful inspection for this multiple of the time that it took. That bounds the share
-/// of launch time that is spent on inspections.
+/// After a successful inspection, container launches skip the inspection for this many times its duration, up to
+/// [`REUSE_MAX`]. This bounds the share of launch time that is spent on inspections.
 const REUSE_FACTOR: u32 = 20;
 const REUSE_MAX: Duration = Duration::from_secs(1);
 

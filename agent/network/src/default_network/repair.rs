@@ -27,8 +27,8 @@ impl DefaultNetwork {
         }
     }
 
-    /// Sets up the host before the first container is connected, and checks it before each later one. This check skips
-    /// the map of port forwards, which only the periodic reconciliation compares.
+    /// Sets up the host before the first container is connected. Before each later container, checks the setup and
+    /// repairs it if needed. The check skips the map of port forwards, which only the periodic reconciliation compares.
     pub(super) fn prepare(&self, sockets: &Sockets) -> io::Result<()> {
         let mut state = self.state.lock();
         match &state.table {

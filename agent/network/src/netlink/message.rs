@@ -4,7 +4,7 @@ use super::{ACKNOWLEDGE, HEADER_BYTES, REQUEST};
 
 /// `NLA_F_NESTED`
 const NESTED: u16 = 0x8000;
-/// Without `NLA_F_NESTED` and `NLA_F_NET_BYTEORDER`.
+/// The mask for an attribute's type. It clears `NLA_F_NESTED` and `NLA_F_NET_BYTEORDER`.
 const KIND: u16 = 0x3fff;
 
 #[derive(Clone, Debug)]

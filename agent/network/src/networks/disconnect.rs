@@ -36,8 +36,8 @@ impl Networks {
         }
     }
 
-    /// A cheaper, batched [`disconnect`](Self::disconnect). Host ports of the default network are freed immediately,
-    /// and the rest within a second.
+    /// A cheaper, batched [`disconnect`](Self::disconnect). Host ports of the default network are freed immediately.
+    /// The remaining cleanup follows within a second.
     pub fn disconnect_soon(&self, container: &str) {
         let Some((record, is_batched)) = self.0.begin_disconnect(container, true) else {
             return;
@@ -45,7 +45,7 @@ impl Networks {
         if !is_batched {
             return self.disconnect_unbatched(record);
         }
-        // A failure can be ignored: the batch removes the forwards again, and logs an error then.
+        // A failure can be ignored: the batch tries again to remove the port forwards, and logs any error.
         let _ = addresses(&record).try_for_each(|address| self.0.default.remove_forwards(address));
         if !self.0.batch.is_scheduled.swap(true, Ordering::SeqCst) {
             let this = self.clone();
@@ -76,8 +76,8 @@ fn addresses(record: &Record) -> impl Iterator<Item = Ipv4Addr> {
 }
 
 impl Inner {
-    /// Marks a container as disconnecting. Returns its record and whether it joins the batch, or `None` if it is
-    /// already marked.
+    /// Marks a container as disconnecting. Returns its record, and true if the next batch will disconnect it. Returns
+    /// `None` if the container is unknown or already marked.
     fn begin_disconnect(&self, container: &str, may_batch: bool) -> Option<(Record, bool)> {
         let mut containers = self.containers.lock();
         let entry = containers.get_mut(container).filter(|entry| !entry.is_disconnecting)?;

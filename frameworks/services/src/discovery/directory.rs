@@ -44,11 +44,13 @@ pub struct Entry {
     /// The creation sequence number. Newer services have higher numbers.
     #[serde(default)]
     pub created: u64,
-    /// The sequence numbers of the proxy host names and listeners that the service's labels claimed after its creation.
-    /// If two services claim the same one, the lower number wins.
+    /// A service's labels can claim host names and listeners of a reverse proxy. This field has the sequence number of
+    /// each claim that was added after the service was created. If two services make the same claim, the lower number
+    /// wins.
     #[serde(default, skip_serializing_if = "ClaimSequences::is_empty")]
     pub claimed: ClaimSequences,
-    /// Its role. Empty if it comes from an older scheduler, whose services all have the scheduler's role.
+    /// The service's role. Empty if the entry comes from an older scheduler version, in which all services have the
+    /// scheduler's role.
     #[serde(default)]
     pub role: String,
     pub labels: BTreeMap<String, String>,

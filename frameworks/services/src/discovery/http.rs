@@ -1,8 +1,8 @@
 //! `GET /v1/discovery`: the discovery directory (services and their instance addresses) as a snapshot, a long poll or a
 //! stream of server-sent events.
 //!
-//! A watcher gets the latest state, not every change. So a slow reader costs the memory of one response, and is
-//! disconnected after it reads nothing for [`WRITE_TIMEOUT`].
+//! A watcher (a client of a long poll or a stream) gets the latest state, not every change. So a slow client costs only
+//! the memory of one response. It is disconnected if it reads nothing for [`WRITE_TIMEOUT`].
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -117,8 +117,8 @@ impl DiscoveryRequest {
         }
     }
 
-    /// Returns true if the client has not seen the current change index. The test is for inequality: indices start at
-    /// the Unix time, so a restart after the clock was set back lowers them.
+    /// Returns true if the client has not seen the current change index. A lower index also counts as a change: indices
+    /// start at the Unix time, so they drop if the scheduler restarts after the clock was set back.
     fn has_changed(&self, latest: &LatestDirectory) -> bool {
         let services = self.services.as_deref();
         let index = latest.as_ref().map(|latest| self.view(latest).index_of(services));

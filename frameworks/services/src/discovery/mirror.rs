@@ -91,7 +91,7 @@ async fn fetch(
     let response = request.send().await?;
     match response.status {
         StatusCode::OK => Ok(response.json()?),
-        // If the cluster requires authentication, other hosts must send their requests through the masters.
+        // If the cluster requires authentication, the active scheduler rejects direct requests from other hosts.
         StatusCode::UNAUTHORIZED => fetch_via_masters(operator, state, path).await,
         status => Err(MirrorError::Status(status.as_u16().into())),
     }

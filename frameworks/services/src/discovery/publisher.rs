@@ -37,7 +37,8 @@ const RECONCILE_TIMEOUT: Duration = Duration::from_secs(15);
 pub(crate) async fn follow(mut catalogue: watch::Receiver<Catalogue>, latest: watch::Sender<LatestDirectory>) {
     let mut directory = Directory::new(first_index());
     let mut hosts = HostCache::default();
-    // False at first even if the channel has a value, because such a value was mirrored from another scheduler.
+    // This starts as false even if `latest` has a directory, because that directory was mirrored from another
+    // scheduler.
     let mut is_published = false;
     let mut connected_at = None;
     loop {

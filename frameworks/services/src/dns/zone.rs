@@ -17,7 +17,7 @@ use proffer_proto::Rejection;
 
 use crate::discovery::{Entry, InstanceEntry, View};
 
-/// The limit for group and domain together, so that every name fits.
+/// The maximum combined length of `GROUP` and `DOMAIN`, so that every name stays within the DNS length limit.
 const SUFFIX_BYTES_MAX: usize = 100;
 
 /// The maximum TTL, in seconds (RFC 2181).

@@ -1,9 +1,10 @@
 //! Agent selection for the instances of one service, by its constraints and preferences.
 //!
-//! Agents with equal affinity and equal values of all `GROUP_BY` and spread attributes form a class. Within a class,
-//! the agent with the fewest instances wins, then the one with the most free capacity. Instances are only added, so an
-//! agent's rank never improves. Classes and agents can therefore sit in heaps whose stale entries are updated lazily. A
-//! decision costs a few heap operations, plus one for each class that the previous decision made worse.
+//! Agents form a *class* if they have the same affinity score and the same values of all `GROUP_BY` and spread
+//! attributes. Within a class, the agent with the fewest instances wins, then the agent with the most free capacity.
+//! Instances are only added, so an agent's rank never improves. Classes and agents can therefore be kept in heaps whose
+//! stale entries are updated lazily. Choosing an agent costs a few heap operations, plus one for each class whose rank
+//! the previous choice made worse.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap};
@@ -32,7 +33,8 @@ struct GroupBy {
 
 /// An agent's rank in its class: instance count, free capacity and agent index. The lowest wins.
 type AgentRank = (u32, Reverse<u64>, usize);
-/// A class's rank: `GROUP_BY` count, cost, and the rank of its best agent.
+/// A class's rank: its instance count for `GROUP_BY`, its cost from the spread and affinity preferences, and the rank
+/// of its best agent. The lowest wins.
 type ClassRank = (u32, i64, AgentRank);
 
 /// Chooses agents for the instances of one service.

@@ -40,7 +40,7 @@ impl AttributeCounts {
         self.agent_values[agent]
     }
 
-    /// The instance count of an agent's value.
+    /// Returns the number of instances on all agents that have the same attribute value as `agent`.
     pub(super) fn count(&self, agent: usize) -> u32 {
         self.counts[self.agent_values[agent] as usize]
     }

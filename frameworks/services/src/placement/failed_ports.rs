@@ -44,8 +44,8 @@ impl FailedPorts {
         self.agents.is_empty()
     }
 
-    /// Returns the offer without failed ports. It removes the most recent first, at most half of the offer's ports, and
-    /// none of the fixed ports in `wanted`.
+    /// Returns a copy of the offer without the failed ports, starting with the most recent failure. At most half of the
+    /// offer's ports are removed. `wanted` has the ports that services request by number, which are never removed.
     pub fn remove_from(&self, now: Millis, offer: &Offer, wanted: &BTreeSet<u16>) -> Offer {
         let mut offer = offer.clone();
         let Some(failures) = self.agents.get(&offer.agent_id.value) else {

@@ -13,7 +13,8 @@ use crate::spec::{Constraint, Operator, ServiceSpec};
 /// The master's limit on the number of shapes in a demand.
 const SHAPES_MAX: usize = 64;
 
-/// With more services than this, no constraints are sent and the master offers all agents.
+/// The maximum number of constraint groups, one for each service. With more services, no constraints are sent and the
+/// master offers all agents.
 const GROUPS_MAX: usize = 64;
 
 /// Builds offer constraints that match every agent whose attributes suit at least one of the `missing` services.
@@ -39,7 +40,8 @@ fn to_attribute_constraint(constraint: &Constraint) -> Option<AttributeConstrain
     match &constraint.operator {
         Operator::Like(pattern) => Some(attribute.matches(pattern)),
         Operator::Unlike(pattern) => Some(attribute.differs_from(pattern)),
-        // The master compares only text and the value may be a number, so only presence is required.
+        // The master compares only text attributes, and this attribute may be a number. So the offer constraint
+        // requires only that the attribute exists.
         _ => (!matches!(constraint.attribute.as_str(), "hostname" | "@hostname")).then(|| attribute.exists()),
     }
 }
@@ -65,7 +67,7 @@ pub fn demand<'a>(missing: impl IntoIterator<Item = (&'a ServiceSpec, u32)>) -> 
     requests.collect::<Result<_, _>>().unwrap_or_default()
 }
 
-/// The [`demand`] of several roles; empty where there are too many shapes.
+/// Returns the [`demand`] of several roles. The result is empty if there are too many shapes.
 pub(crate) fn demand_by_role<'a>(
     missing: impl IntoIterator<Item = (&'a str, Vec<(&'a ServiceSpec, u32)>)>,
 ) -> Vec<Request> {

@@ -50,8 +50,9 @@ impl PlacementRound {
         }
     }
 
-    /// Places as many instances of a service as fit. `placed` has the agents of its other instances. `has_instance_on` returns
-    /// true if the named service has an instance on an agent.
+    /// Places as many instances of a service as fit. `shape` is the resources of one instance. `placed` has the agents
+    /// of the service's other instances. `has_instance_on` returns true if the named service has an instance on an
+    /// agent.
     pub fn decide<'a>(
         &mut self,
         spec: &ServiceSpec,
@@ -73,7 +74,7 @@ impl PlacementRound {
                 let Some(agent) = selector.best() else { break None };
                 match self.matchers[agent].place(shape) {
                     Some(placement) => break Some((agent, placement)),
-                    // All instances have the same shape, so no other one fits there either.
+                    // All instances need the same resources, so no later instance fits on this agent either.
                     None => selector.exclude(agent),
                 }
             };
@@ -95,7 +96,6 @@ fn set_attributes(offer: &Offer) -> Vec<Attribute> {
     agent_set_attributes.cloned().collect()
 }
 
-/// The offered millicores.
 fn offered_millicores(offers: &[&Offer]) -> u64 {
     let resources = offers.iter().flat_map(|offer| &offer.resources);
     let cpus = resources.filter(|resource| resource.name == "cpus");

@@ -15,13 +15,13 @@ use crate::spec::{Mode, ServiceSpec, VolumeSpec};
 
 use super::AgentMetadata;
 
-/// The precision of the masters' resource amounts. A volume does not grow by less.
+/// The precision of the masters' resource amounts. A smaller increase of a volume's size is ignored.
 const GROWTH_MIB_MIN: f64 = 0.001;
 
 /// The placement of an instance with persistent volumes.
 #[derive(Clone, Debug)]
 pub struct VolumePlacement {
-    /// Its volumes after the operations.
+    /// The instance's volumes, as they will be after `operations`.
     pub volume_set: VolumeSet,
     /// The operations before the launch: reserve disk, and create or grow volumes.
     pub operations: Vec<Operation>,
@@ -53,8 +53,8 @@ pub fn without_reserved_disk(offers: &[&Offer]) -> Vec<Offer> {
     stripped.collect()
 }
 
-/// Places an instance on the agent of `offers`, if it fits. `volume_set` has its existing or tentative volumes, which must be
-/// on this agent.
+/// Places an instance on the agent of `offers`, if it fits. `volume_set` has the volumes that were already created or
+/// requested for the instance. They must be on this agent.
 pub fn place_with_volumes(
     offers: &[&Offer],
     spec: &ServiceSpec,

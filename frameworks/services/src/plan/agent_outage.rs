@@ -21,17 +21,17 @@ use serde::Serialize;
 
 use super::Millis;
 
-/// The time for which replacements wait during an outage if another agent could take them.
+/// How long replacements are postponed during an outage, once some agent could run them.
 pub const REPLACEMENT_HOLD: Millis = 30_000;
 
 /// The time to wait for the remaining agents after most have returned.
 pub const SETTLE_DURATION: Millis = 10_000;
 
-/// The time for which an unreachable agent still counts towards an outage after the scheduler has given up its
+/// How long an unreachable agent still counts towards an outage after the scheduler has stopped waiting for its
 /// instances.
 const OUTAGE_WINDOW: Millis = 30_000;
 
-/// The time after its return for which an agent is used only as a last resort.
+/// How long an agent that has reconnected is used only as a last resort for new instances.
 const SUSPECT_DURATION: Millis = 30_000;
 
 /// The liveness of the agents that have instances.
@@ -58,14 +58,14 @@ pub struct Outage {
     pub agents: u32,
 }
 
-/// The detector's conclusions, shared by all services.
+/// The result of the [`OutageDetector`], shared by all services.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct UnresponsiveAgents {
     /// Agents that do not answer probes, and since when.
     pub(super) silent: BTreeMap<String, Millis>,
     /// Unreachable agents that answer probes.
     pub(super) answering: BTreeSet<String>,
-    /// No instance on an unresponsive agent is replaced before this time. `Millis::MAX` means that no agent could take
+    /// No instance on an unresponsive agent is replaced before this time. `Millis::MAX` means that no agent could run
     /// replacements.
     pub(super) hold_until: Option<Millis>,
     /// True during an outage.
@@ -90,9 +90,9 @@ pub(super) struct OutageDetector {
     /// Agents that have recently returned, and when.
     returned: BTreeMap<String, Millis>,
     outage: Option<Outage>,
-    /// Since when some agent could take replacements during the outage.
+    /// The time since which some agent could run replacements during the outage.
     replaceable_since: Option<Millis>,
-    /// When the outage ends, once most agents have returned.
+    /// The time at which the outage ends. Set once most agents have returned.
     settles_at: Option<Millis>,
     unresponsive: Arc<UnresponsiveAgents>,
 }

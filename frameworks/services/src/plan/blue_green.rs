@@ -20,7 +20,7 @@ pub const SECOND_SIDE_START: u32 = 2 * INSTANCES_MAX + 1;
 pub(super) struct BlueGreen {
     /// The first index of the serving side.
     base: u32,
-    /// True while the other side has the next version and waits for the switch.
+    /// True while the standby side has the next version and waits for the switch.
     awaiting: bool,
     /// True once the switch was requested.
     switching: bool,
@@ -90,7 +90,8 @@ impl BlueGreen {
     /// Sets whether the standby side has a next version that waits for the switch. Returns true if the value changed.
     pub(super) fn set_awaiting(&mut self, awaiting: bool) -> bool {
         if awaiting {
-            // A version that is still retiring from the previous switch must free the standby side now.
+            // The standby side may still run the version from before the previous switch. That version must now stop,
+            // to make room.
             self.retire_at = None;
         }
         std::mem::replace(&mut self.awaiting, awaiting) != awaiting
@@ -104,7 +105,7 @@ impl BlueGreen {
         self.switching = true;
     }
 
-    /// Makes `base` the serving side. The other side may run until `until`.
+    /// Makes the side that starts at `base` the serving side. The old version may keep running until `until`.
     pub(super) fn switch(&mut self, base: u32, until: Option<Millis>) {
         if self.base != base {
             self.base = base;

@@ -1,7 +1,8 @@
 //! Incremental counters and indexes over the slots of a service. A slot is the state of one instance index, with or
 //! without a task.
 //!
-//! They are updated slot by slot, so that the cost of a step does not depend on the number of instances.
+//! The counters are updated slot by slot, so that handling an event takes the same time for any number of instances. A
+//! *surge* instance is an additional one that runs during a rolling update.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -14,7 +14,7 @@ pub type Millis = u64;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct InstanceId {
     pub service: String,
-    /// From 0 to one less than the number of instances.
+    /// The instance index, which normally counts from 0.
     pub index: u32,
 }
 
@@ -78,7 +78,7 @@ pub struct Launch {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LaunchedSidecar {
     pub name: String,
-    /// True if the instance keeps running without it.
+    /// True if the instance keeps running when this sidecar exits.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub optional: bool,
 }

@@ -1,8 +1,9 @@
 //! The observation period of a new version: `update.min_ready_seconds`.
 //!
-//! A new version *passes* the observation when one of its instances has been ready for that time without a break. Until
-//! then the ready new instances do not allow more old ones to be killed, and the update is not done. Once an instance
-//! of the version has crashed, every ready instance must stay ready for that time.
+//! A new version *passes* the observation when one of its instances has been continuously ready for that period. Until
+//! then, ready new instances do not count as replacements for old ones, so no further old instances are killed and the
+//! update is not done. If an instance of the new version has crashed, the version passes only when every ready instance
+//! has been ready for the whole period.
 
 use crate::spec::ServiceSpec;
 
@@ -22,7 +23,7 @@ pub struct MinReady {
 }
 
 impl MinReady {
-    /// The observation that a specification asks for, if any.
+    /// Returns the observation for a specification, or `None` if its period is zero.
     pub(super) fn of(spec: &ServiceSpec) -> Option<Self> {
         let duration = millis(spec.min_ready_seconds());
         (duration > 0).then_some(Self {
@@ -39,7 +40,7 @@ impl MinReady {
         !self.passed
     }
 
-    /// When the version passes, if an instance is ready and stays so.
+    /// Returns the time at which the version will pass if its ready instances stay ready.
     pub fn until(&self) -> Option<Millis> {
         self.until.filter(|_| !self.passed)
     }

@@ -20,7 +20,7 @@
 //! the other instances follow.
 //!
 //! During the update, up to `max_surge` additional instances may run. They use indices above the desired ones, so an
-//! index never has two tasks. A ready instance is killed only if at least `min_available` remain.
+//! index never has two tasks. A ready instance is killed only if at least `min_available` ready instances remain.
 
 use crate::spec::ServiceSpec;
 
@@ -77,8 +77,8 @@ impl Canary {
         })
     }
 
-    /// Returns true if the failures exceed both the limit and the older versions' rate per instance. A problem that
-    /// hits all versions does not fail the update.
+    /// Returns true if the canary has more failures than allowed, and also more failures per instance than the older
+    /// versions. So a problem that affects all versions does not fail the update.
     fn has_failed(&self) -> bool {
         let [failures, instances, older, older_failures] =
             [self.failures, self.instances, self.older.max(1), self.older_failures].map(u64::from);

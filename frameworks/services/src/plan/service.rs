@@ -26,10 +26,9 @@ use super::{CheckResults, DesiredService, Effect, Launch, Millis, ObservedState,
 #[derive(Clone, Debug)]
 pub struct Service {
     pub spec: ServiceSpec,
-    /// The version of the specification; grows with every change.
+    /// The version of the specification, which grows with every change.
     pub version: u64,
-    /// The version that instances should run: the last version that changed the instances themselves, and not only
-    /// their number.
+    /// The version that instances should run: the last version that changed more than the number of instances.
     pub instance_version: u64,
     /// True if the service is being removed.
     pub removed: bool,
@@ -39,7 +38,7 @@ pub struct Service {
     pub restarts: u64,
     /// The progress of the update to this version.
     pub rollout: Rollout,
-    /// Draining agents. Their instances are replaced like outdated ones.
+    /// The agents that are being drained. Their instances are replaced like those of an old version.
     draining: BTreeSet<String>,
     unresponsive: Arc<UnresponsiveAgents>,
     blue_green: BlueGreen,
@@ -51,11 +50,10 @@ pub struct Service {
 /// The effect of a task update on its instance.
 #[derive(Debug, Default)]
 pub(super) struct UpdateOutcome {
-    /// All its tasks have terminated.
+    /// True if all tasks of the instance have terminated.
     pub(super) has_terminated: bool,
-    /// All its required tasks are running.
+    /// True if the main task and all required sidecars are running.
     pub(super) is_running: bool,
-    /// The tasks to kill.
     pub(super) tasks_to_kill: Vec<String>,
     /// True if the instance terminated without being killed, and so will be restarted.
     pub(super) is_restart: bool,

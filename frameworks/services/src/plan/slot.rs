@@ -15,29 +15,26 @@ use super::{CheckResults, Effect, Launch, Millis, ObservedState, TaskUpdate, mil
 /// The life cycle phase of an instance.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Phase {
-    /// It has no task, and may be launched from `due` on.
-    Missing {
-        /// The end of its backoff.
-        due: Millis,
-    },
+    /// The instance has no task. One may be launched from the time `due` on.
+    Missing { due: Millis },
     /// Its task was launched and is not running yet.
     #[default]
     Starting,
     /// Its task is running.
     Running {
-        /// When this scheduler first saw it running.
+        /// When this scheduler first saw the task running.
         since: Millis,
     },
     /// Its agent is unreachable.
     Unreachable {
-        /// When this scheduler learned of it.
+        /// When this scheduler learned that the agent is unreachable.
         since: Millis,
-        /// When it started running, if it had.
+        /// When the task started running, if it did.
         running_since: Option<Millis>,
     },
 }
 
-/// A task on an unreachable agent that the scheduler has stopped waiting for, and replaces.
+/// A task on an unreachable agent. The scheduler has stopped waiting for the task, and launches a replacement.
 #[derive(Debug)]
 pub(super) struct AbandonedTask {
     pub(super) launch: Launch,
@@ -77,7 +74,7 @@ pub struct Slot {
     pub progress: Option<String>,
     /// The specification version and image digest of its last task.
     pub image: Option<(u64, String)>,
-    /// The container's addresses in networks without host port mappings.
+    /// The container's own IP addresses, in networks where clients connect to it directly and not through host ports.
     pub addresses: Vec<IpAddr>,
 }
 

@@ -1,8 +1,9 @@
 //! The task group of an instance with sidecars: derives the instance's state from the states of its tasks.
 //!
-//! The instance is running when all its required tasks are running, and has terminated when all its tasks have. The
-//! group is *broken* once the first required task terminates. The other tasks are then killed. Until they are gone, the
-//! instance is not ready and is not replaced.
+//! The main task and all sidecars that are not optional are *required*. The instance is running when all its required
+//! tasks are running, and has terminated when all its tasks have terminated. The group is *broken* once the first
+//! required task terminates. The other tasks are then killed. Until they are gone, the instance is not ready and is not
+//! replaced.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +23,6 @@ pub struct TaskGroup {
 pub(super) struct GroupUpdate {
     /// The update for the instance as a whole.
     pub(super) update: Option<TaskUpdate>,
-    /// The tasks to kill.
     pub(super) tasks_to_kill: Vec<String>,
 }
 
@@ -106,7 +106,6 @@ impl TaskGroup {
         }
     }
 
-    /// Returns true if the task has terminated.
     pub(super) fn is_terminal(&self, task_id: &str) -> bool {
         self.reported(task_id).is_some_and(ObservedState::is_terminal)
     }

@@ -20,19 +20,17 @@ use crate::spec::{ScaleDown, ServiceSpec};
 
 use super::{Effect, InstanceId, Millis, Phase, Service, millis};
 
-/// The time for which the scheduler requests offers in order to destroy volumes, after they became obsolete or the
-/// scheduler started. After that time, volumes are destroyed only if they happen to be offered.
+/// How long the scheduler requests offers in order to destroy obsolete volumes, counted from when they became obsolete
+/// or the scheduler started. Later, volumes are destroyed only if they happen to be offered.
 const DESTROY_OFFERS_PERIOD: Millis = 60_000;
 
-/// The time for which obsolete volumes stay on record, because their agent may never return.
+/// How long the record of obsolete volumes is kept. There is a limit because their agent may never return.
 const OBSOLETE_RETENTION: Millis = 30 * 24 * 3_600_000;
 
 /// The persistent volumes of one instance, and their agent.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct VolumeSet {
-    /// A unique id.
     pub id: String,
-    /// The owning instance.
     pub instance: InstanceId,
     /// The role for which the volumes are reserved. Older records have none, which means the scheduler's default role.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -93,7 +91,6 @@ impl VolumeSets {
         self.active.values().chain(self.obsolete.values())
     }
 
-    /// The obsolete volume sets.
     pub fn obsolete(&self) -> impl Iterator<Item = &VolumeSet> {
         self.obsolete.values()
     }
@@ -111,7 +108,7 @@ impl VolumeSets {
             return;
         }
         if volume_set.obsolete {
-            // An older release stored it without a timestamp.
+            // An older release stored this obsolete set without a timestamp.
             return self.mark_set_obsolete(now, volume_set, effects);
         }
         let previous = self.active.insert(volume_set.instance.clone(), volume_set.clone());

@@ -39,11 +39,13 @@ pub struct QuotaUse {
 pub struct Preemption {
     pub agent_id: String,
     pub host: String,
-    /// Its revocable tasks, some of which would be killed. Empty for a caller who may not list every role.
+    /// The ids of the agent's revocable tasks, some of which would be killed. Empty if the caller may not list every
+    /// role.
     pub tasks: Vec<String>,
 }
 
-/// The effect of additional instances on the quotas of a role and its ancestors.
+/// Returns the effect of additional instances on the quotas of a role and its ancestors. `shape` is the resources of
+/// one instance.
 pub(super) fn quota(status: &QuotaStatus, role: &str, shape: &TaskShape, instances: usize) -> Vec<QuotaUse> {
     let is_role_or_ancestor =
         |name: &str| role == name || role.strip_prefix(name).is_some_and(|rest| rest.starts_with('/'));

@@ -72,7 +72,8 @@ pub fn pending_reasons<'a>(
     reasons
 }
 
-/// Returns true if an explanation needs the masters' view of the cluster.
+/// Returns true if [`pending_reasons`] needs a cluster snapshot from the masters, because an instance is waiting to be
+/// placed.
 pub fn needs_masters(status: &ServiceStatus, now: Millis) -> bool {
     let mut missing = status
         .instances
@@ -94,7 +95,7 @@ fn backoff_reason(instance: &Instance, now: Millis) -> String {
     format!("it restarts in {seconds} s{}", failure_suffix(instance))
 }
 
-/// Describes its consecutive failures.
+/// Describes an instance's consecutive failures, as a suffix for a message.
 fn failure_suffix(instance: &Instance) -> String {
     let cause = instance
         .last_exit

@@ -13,7 +13,7 @@ use serde_json::{Map, Value, json};
 use super::listener;
 use crate::proxy_labels::{self, Claim, ClaimKind};
 
-/// The maximum number of host names for each service.
+/// The maximum number of host names that one service may claim.
 const HOSTS_MAX: usize = 1_000;
 
 pub(super) struct ProxyLimits<'a> {
@@ -21,7 +21,7 @@ pub(super) struct ProxyLimits<'a> {
     /// The addresses of the shared listener, at which the proxy routes requests to services by host name.
     pub(super) shared: Vec<SocketAddr>,
     /// True if one service may claim exactly the shared listener's address. In nginx that service then gets only the
-    /// requests for unknown hosts.
+    /// requests for host names that no service has claimed.
     pub(super) has_catch_all: bool,
     /// The ports at which services may listen.
     pub(super) ports: RangeInclusive<u16>,
@@ -50,7 +50,7 @@ pub(super) fn assign_claims(services: &mut [Value], rules: ProxyLimits<'_>) -> V
             };
             proxies[index].insert(port.to_owned(), json!({"listen": null, "hosts": [], "mode": mode}));
             for claim in proxy_labels::claims(port, label) {
-                // Services without a sequence number are the oldest.
+                // The sequence number orders the claims. A service without one counts as the oldest.
                 let sequence = service["claimed"][claim.key()].as_u64().or(service["created"].as_u64());
                 claims.push((sequence.unwrap_or_default(), id, index, claim));
             }
@@ -88,7 +88,7 @@ pub(super) fn assign_claims(services: &mut [Value], rules: ProxyLimits<'_>) -> V
     warnings
 }
 
-/// Returns true for a valid host name. No label may begin with `-`, which HAProxy would read as a flag.
+/// Returns true for a valid host name. No part of the name may begin with `-`, which HAProxy would read as a flag.
 pub(super) fn is_hostname(text: &str) -> bool {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
     let is_label =

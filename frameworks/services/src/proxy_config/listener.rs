@@ -12,13 +12,13 @@ pub(super) fn parse(text: &str) -> Option<SocketAddr> {
         None if address == "*" => Ipv4Addr::UNSPECIFIED.into(),
         None => IpAddr::V4(address.parse().ok()?),
     };
-    // `[::ffff:127.0.0.1]` would be an alias of 127.0.0.1.
+    // Reject IPv4-mapped addresses too: `[::ffff:127.0.0.1]` would be a second spelling of 127.0.0.1.
     let is_unicast = address.to_canonical() == address && !address.is_multicast() && address != Ipv4Addr::BROADCAST;
     is_unicast.then(|| SocketAddr::new(address, port))
 }
 
-/// Parses the template parameter `http`, such as `443 ssl` or `:80,localhost:81`. It has the addresses of the shared
-/// listener, at which the proxy routes by host name.
+/// Parses the template parameter `http`, such as `443 ssl` or `:80,localhost:81`. The parameter gives the addresses of
+/// the *shared listener*, at which the proxy routes requests to services by host name.
 ///
 /// An address that is not an IP literal is treated as a wildcard.
 pub(super) fn shared(value: &str) -> Vec<SocketAddr> {

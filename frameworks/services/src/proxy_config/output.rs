@@ -34,13 +34,11 @@ pub enum Installed {
     Changed,
 }
 
-/// A failure to install a file or to reload its reader.
+/// A failure to install a file, or to reload the program that reads it.
 #[derive(Debug, thiserror::Error)]
 pub enum OutputError {
-    /// The file cannot be written.
     #[error("failed to write {}", .path.display())]
     Write { path: PathBuf, source: std::io::Error },
-    /// A command cannot be run.
     #[error("failed to run `{command}`")]
     Run { command: String, source: std::io::Error },
     /// The check failed, and the old file was kept.

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The poll interval.
 const INTERVAL: Duration = Duration::from_millis(50);
 
 /// The child processes of the process in a PID file.

@@ -1,9 +1,10 @@
 //! The update loop of a proxy's configuration, which quarantines services with bad labels.
 //!
-//! A proxy accepts or rejects a configuration file as a whole, and the labels of services shape that file. After a
-//! rejection, the services at fault are *quarantined*: they keep their last accepted labels, and still get their
-//! current instances. If the check command fails, those services are found by bisection. If the check passes but the
-//! reload fails, the services with new listen addresses are blamed, because the check does not bind addresses.
+//! A proxy accepts or rejects a configuration file as a whole, and that file is generated from the labels of all
+//! services. After a rejection, the services at fault are *quarantined*: they are rendered with their last accepted
+//! labels, but with their current instances. If the check command fails, those services are found by bisection. If the
+//! check passes but the reload fails, the services with new listen addresses are quarantined, because the check does
+//! not bind addresses.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -31,18 +32,17 @@ pub struct Renderer {
     loaded: String,
     has_reloaded: bool,
     needs_reload: bool,
-    /// The labels in `loaded`, by service.
+    /// The labels from which `loaded` was generated, by service id.
     accepted: BTreeMap<String, Labels>,
     quarantined: BTreeMap<String, Quarantine>,
     warnings: Vec<String>,
-    /// True if a listen address was skipped because it could not be bound, which may change.
+    /// True if a listen address was skipped because it could not be bound. A later attempt may succeed.
     awaits_listener: bool,
 }
 
 /// A failure to update the proxy's configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum RenderError {
-    /// The template fails.
     #[error(transparent)]
     Template(#[from] TemplateError),
     /// The file cannot be written, or a command fails.
@@ -113,7 +113,7 @@ impl Renderer {
     /// Renders a response of `GET /v1/discovery`, checks and installs the file, and reloads the proxy.
     ///
     /// # Errors
-    /// The update fails even without the services' new labels.
+    /// The file cannot be rendered, checked or loaded even when the services' new labels are left out.
     pub async fn update(&mut self, directory: &Value) -> Result<Installed, RenderError> {
         let current = |id: &str| Labels::of(&directory["services"][id]);
         self.quarantined.retain(|id, entry| entry.labels == current(id));

@@ -9,7 +9,7 @@
 //! | `endpoint(instance, "http")` | address and port, `10.0.0.1:31000` or `[fd00::1]:31000` |
 //! | `TEXT is listen` | true for exactly `PORT` or `ADDRESS:PORT` |
 //! | `TEXT is hostname` | true for exactly one host name |
-//! | `TEXT is address` | true for an IP address. An instance with an unresolved host has the host name there, which the proxy may not resolve either |
+//! | `TEXT is address` | true for an IP address. If an instance's host name was not resolved, its `address` is that name, which the proxy may also fail to resolve |
 //!
 //! Printing an undefined value is an error. Templates use the Jinja tests `listen`, `hostname` and `address` to
 //! validate labels, so that users who run services cannot inject lines into a proxy's configuration.
@@ -98,7 +98,8 @@ impl Template {
         self.render_with_probe(directory, &mut |_| Ok(()))
     }
 
-    /// Returns true if listeners are probed on this host: the parameter `probe`, on by default for built-in templates.
+    /// Returns true if listen addresses are tested by binding them on this host. The template parameter `probe`
+    /// controls this, and is on by default for built-in templates.
     pub(super) fn probes_listeners(&self) -> bool {
         self.params
             .get("probe")

@@ -33,7 +33,8 @@ struct Limit {
 }
 
 impl Limit {
-    /// Sums `amounts`, which are given by role, and checks the sum of the team of `role` and the overall sum.
+    /// Checks both limits. `amounts` has the usage by role. The per-team limit is checked only for the team that
+    /// contains `role`.
     fn check<'a>(
         &self,
         field: &str,
@@ -88,7 +89,8 @@ impl Services {
         Ok(caller.require(Right::Run, role)?)
     }
 
-    /// Authorizes a change. Returns it with the defaults filled in, and the versions to apply it to.
+    /// Authorizes a change. Returns the change with its defaults filled in, and the service's stored versions, if it
+    /// exists.
     pub(super) async fn admit(
         &mut self,
         context: &mut Context<Message>,
@@ -114,7 +116,7 @@ impl Services {
             return Ok((change, stored));
         }
         self.require_run(caller, id)?;
-        // A rollback without a target fails later, with a list of the available versions.
+        // If the version to roll back to does not exist, a later step fails with a list of the available versions.
         if let Some(current) = &stored
             && let Some(after) = current.with_change(change.clone(), u64::MAX, 0)
         {

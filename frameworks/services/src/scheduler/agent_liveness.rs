@@ -35,7 +35,7 @@ const POLL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The connect timeout of a probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The maximum number of probes in one poll. For further agents, the masters' view is trusted.
+/// The maximum number of probes in one poll. Further disconnected agents count as unresponsive without a probe.
 const PROBES_MAX: usize = 64;
 
 /// The grace period for a disconnected agent, which may just be restarting.
@@ -44,7 +44,7 @@ const DISCONNECT_GRACE: Duration = Duration::from_secs(3);
 /// The grace period after an election, in which agents find the new leader.
 const ELECTION_GRACE: Duration = Duration::from_secs(10);
 
-/// The endpoint to probe on each agent, if it has one.
+/// By agent id, the host and port of an instance to probe, if there is one.
 type Endpoints = BTreeMap<String, Option<(String, u16)>>;
 
 /// The poll interval for a cluster of this size. It is not derived from the duration of the last call, because that

@@ -62,7 +62,8 @@ impl Services {
         self.store.save_launches(launches).await
     }
 
-    /// A lost write is harmless: the scheduler rediscovers that the volumes exist or are obsolete.
+    /// Stores the record of an instance's persistent volumes. A failure is harmless, because the scheduler rediscovers
+    /// that the volumes exist or are obsolete.
     async fn save_volume_set(&mut self, volume_set: &VolumeSet) {
         if let Err(error) = self.store.save_volume_set(volume_set).await {
             tracing::warn!(
@@ -108,7 +109,8 @@ impl Services {
             return;
         };
         tracing::info!(service = id, version, "all instances are ready");
-        // A failover or maintenance is not a deployment, and a version without instances is untested.
+        // Skip a version that is already stable: its instances were only replaced after a failover or for maintenance.
+        // Also skip a version without instances, which is untested.
         let is_untested = versions.current.spec.instances == 0 && !versions.is_stable();
         if versions.current.version != version || versions.stable == Some(version) || is_untested {
             return;

@@ -1,5 +1,5 @@
-//! The output of failed health and readiness checks. Only callers with the `read` permission may see it. It is
-//! therefore kept apart from the other instance state, whose texts appear in events and logs.
+//! The output of failed health and readiness checks. Only callers with the `read` permission may see the output. It is
+//! therefore kept apart from the rest of an instance's state, which also appears in events and logs.
 
 use std::collections::HashMap;
 
@@ -8,7 +8,7 @@ use proffer_proto::v1::TaskStatus;
 use crate::catalogue::ServiceStatus;
 use crate::plan::{InstanceId, Plan};
 
-/// The size limit for each instance.
+/// The size limit of the output that is kept for one instance.
 const BYTES_MAX: usize = 1024;
 
 /// The latest output by service and instance index. It outlives the task, because it often explains why the task was

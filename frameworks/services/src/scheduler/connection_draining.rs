@@ -1,7 +1,8 @@
 //! Connection draining: a ready instance is removed from discovery, and killed only after clients have had time to
 //! notice.
 //!
-//! Nothing needs to be stored: after a failover, the next scheduler picks the same instance and waits again.
+//! The drain is not stored: after a failover, the next scheduler chooses the same instance to kill, and drains it
+//! again.
 
 use std::time::Duration;
 

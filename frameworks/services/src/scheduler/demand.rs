@@ -36,8 +36,8 @@ impl Services {
                 all.role_constraints.extend(of_role.role_constraints);
             }
         }
-        // Declared demand limits the offers of the whole framework, so a role without demand would get none. Declare it
-        // only if every active role has some.
+        // Once a framework declares demand, the master makes only offers that match it, so a role without demand would
+        // get no offers. So demand is declared only if every role that needs offers has some.
         let demand = match missing.len() == active.len() {
             true => placement::demand_by_role(missing),
             false => Vec::new(),
@@ -60,7 +60,7 @@ impl Services {
         context.suppress();
     }
 
-    /// Suppresses satisfied roles while others still need offers.
+    /// Suppresses the roles that need no more offers, while other roles still do.
     pub(super) fn suppress_idle_roles(&mut self, context: &mut Context<Message>) {
         if self.active_roles.is_empty() || self.roles_in_use().len() == 1 {
             return;

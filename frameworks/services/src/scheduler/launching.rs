@@ -98,8 +98,9 @@ impl Services {
         self.place_stateless(role, &avoided, decisions, true);
     }
 
-    /// Places instances without persistent volumes. With `last_resort`, the offers are from draining or recently
-    /// unresponsive agents, and are used only for unplaced instances that are needed to reach the desired count.
+    /// Places instances without persistent volumes. `last_resort` is true if the offers come from agents with upcoming
+    /// maintenance or agents that were recently unresponsive. Such offers are used only to reach the desired number of
+    /// instances.
     fn place_stateless(&self, role: &str, offers: &[Offer], decisions: &mut OfferDecisions, last_resort: bool) {
         if offers.is_empty() {
             return;

@@ -1,11 +1,11 @@
 //! Agent maintenance: instances are replaced elsewhere before an agent is released.
 //!
-//! An inverse offer announces a maintenance window. The scheduler declines it until shortly before the window, with a
-//! filter that makes the master ask again in time. The scheduler accepts it once all instances on the agent are being
-//! killed.
+//! An inverse offer announces a maintenance window. Until shortly before the window, the scheduler declines the inverse
+//! offer, with a filter that makes the master repeat it in time. The scheduler accepts the inverse offer once all
+//! instances on the agent are being killed.
 //!
-//! An agent that an operator drains kills its tasks itself. The replacements for all its instances start at the first
-//! status update about such a kill.
+//! When an operator drains an agent, the agent itself kills its tasks. At the first status update about such a kill,
+//! the scheduler starts replacing all instances on that agent.
 
 use std::collections::HashMap;
 
@@ -48,7 +48,7 @@ impl Services {
         }
     }
 
-    /// Stops draining the agents that are offered without imminent maintenance.
+    /// Stops moving instances away from an agent if its offer shows no imminent maintenance.
     pub(super) fn undrain_offered_agents(&mut self, context: &mut Context<Message>, offers: &[Offer]) {
         if self.plan.draining().is_empty() {
             return;

@@ -15,7 +15,7 @@ use crate::versions::{Change, Versions};
 pub enum Message {
     /// Creates or changes a service.
     Change(Request, oneshot::Sender<Result<Accepted, ChangeError>>),
-    /// Authorizes a specification without applying it. The reply has its defaults filled in.
+    /// Authorizes a specification without applying it. The reply has the specification with its defaults filled in.
     Admit(Caller, Box<ServiceSpec>, oneshot::Sender<Result<Admitted, ChangeError>>),
     /// Fetches the version history of a service.
     Versions(String, oneshot::Sender<Option<Versions>>),
@@ -63,10 +63,9 @@ pub(crate) type Admitted = (Change, Option<Versions>);
 /// A refused or failed change.
 #[derive(Debug, thiserror::Error)]
 pub enum ChangeError {
-    /// There is no such service.
     #[error("no service `{0}`")]
     Unknown(String),
-    /// The name belongs to a role that the caller may not list.
+    /// A service with this id exists in a role that the caller may not list.
     #[error("the name `{0}` is taken; choose another `id`")]
     Taken(String),
     /// The caller or the scheduler lacks a permission.
@@ -78,17 +77,13 @@ pub enum ChangeError {
     /// A concurrent change came first.
     #[error("`{id}` is at version {found}, not {expected}: it was changed concurrently")]
     Conflict {
-        /// The id of the service.
         id: String,
-        /// The version that was expected.
         expected: u64,
         /// The actual version; 0 if the service does not exist.
         found: u64,
     },
-    /// The change is invalid.
     #[error(transparent)]
     Rejected(#[from] Rejection),
-    /// The change could not be stored.
     #[error("failed to store the change")]
     Store(#[from] StoreError),
 }
@@ -103,7 +98,7 @@ impl From<Forbidden> for ChangeError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct Accepted {
     pub version: u64,
-    /// The last version that changed the instances themselves, and not only their number.
+    /// The last version that changed more than the number of instances.
     pub instance_version: u64,
     /// True if the service is new.
     pub created: bool,

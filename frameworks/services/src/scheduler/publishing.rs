@@ -22,7 +22,8 @@ impl Services {
         let now = self.clock.now();
         let publish_at = self.published_at + PUBLISH_INTERVAL_MS;
         let is_throttled = now < publish_at;
-        // Skip the publication while deferred effects are pending, because they will change the catalogue again.
+        // Skip the publication while the plan's changes are still waiting to be stored, because they will change the
+        // catalogue again.
         if !is_throttled && self.deferred.is_empty() {
             self.published_at = now;
             self.publish(context);

@@ -6,7 +6,8 @@ use proffer_sdk::{Context, Forbidden, Framework};
 
 use super::{Message, Services};
 
-/// The reason why the scheduler cannot launch tasks, with the command that grants what it lacks.
+/// Formats the reason why the scheduler cannot launch tasks in a role. `forbidden` includes the command that grants the
+/// missing permission.
 pub(super) fn permission_message(forbidden: Forbidden) -> String {
     format!("the scheduler's credential lacks a permission: {forbidden}")
 }

@@ -29,8 +29,9 @@ impl Services {
     }
 }
 
-/// After a restore, the masters name the scheduler that was active at the time of the backup. The current scheduler
-/// then stops. Its process keeps a snapshot of the state, to repair the store when it becomes active again.
+/// Masters that are restored from a backup record the scheduler that was active at backup time as the active one, so
+/// the current scheduler stops. Its process keeps a snapshot of the state, and uses it to repair the store when it
+/// becomes active again.
 impl Drop for Services {
     fn drop(&mut self) {
         self.store.save_snapshot(live_state(&self.plan, &self.versions));

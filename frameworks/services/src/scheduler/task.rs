@@ -21,7 +21,6 @@ use crate::spec::{self, Artifact, Mode, Probe, Run, SHARED, ServiceSpec, Sidecar
 /// The task or pod of an instance.
 #[derive(Debug)]
 pub(crate) enum Launchable {
-    /// A single task.
     Task(Box<Task>),
     /// A main task with sidecars.
     Pod(Box<Pod>),
@@ -35,7 +34,7 @@ impl Launchable {
         }
     }
 
-    /// The operations that launch it at a placement.
+    /// Returns the offer operations that launch the task or pod on the resources of `placement`.
     pub(super) fn at(self, placement: &Placement) -> Vec<proffer_sdk::proto::v1::offer::Operation> {
         match self {
             Self::Task(task) => vec![operations::launch(vec![task.at(placement)])],
@@ -95,7 +94,7 @@ pub(crate) fn build(spec: &ServiceSpec, context: &InstanceContext<'_>) -> (Launc
         let task = sidecar_task(spec, sidecar, launched.task_id(context.task), context);
         bytes += task.encoded_len();
         let task = with_resources(Task::from(task), sidecar.cpus, sidecar.mem, sidecar.disk);
-        // An optional sidecar runs apart from the main task, so that its exit does not end the pod.
+        // `apart` adds a task whose exit does not terminate the pod. The exit of a task added with `beside` does.
         pod = match launched.optional {
             true => pod.apart(task),
             false => pod.beside(task),

@@ -9,8 +9,8 @@ use proffer_sdk::proto::v1::{CheckStatusInfo, TaskState, TaskStatus};
 use crate::plan::{CheckResults, ObservedState, TaskUpdate};
 use crate::spec::DEFAULT_NETWORK;
 
-/// Converts a status update. Its message is redacted, because it appears in events and logs, and callers with only the
-/// `list` permission see it.
+/// Converts a status update. Its message is redacted, because the message appears in events and logs, which callers can
+/// see without the `read` permission.
 pub(super) fn to_task_update(mut status: TaskStatus) -> TaskUpdate {
     redact::status(&mut status);
     TaskUpdate {
@@ -40,7 +40,8 @@ fn image(status: &TaskStatus) -> Option<String> {
     labels.find(|label| label.key == "image_digest")?.value.clone()
 }
 
-/// The task's addresses in networks without host port mappings, IPv4 first.
+/// Returns the task's own IP addresses, IPv4 first, in networks where clients connect to it directly and not through
+/// host ports.
 fn addresses(status: &TaskStatus) -> Vec<IpAddr> {
     let networks = status.container_status.iter().flat_map(|status| &status.network_infos);
     let routed = networks.filter(|network| {

@@ -14,11 +14,8 @@ use super::values::check_range;
 /// `max_ms`. An instance that ran for `reset_after_seconds` is restarted at once, and its failure count is reset.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct Backoff {
-    /// The first delay.
     pub initial_ms: u64,
-    /// The maximum delay.
     pub max_ms: u64,
-    /// The multiplier for each further failure.
     pub factor: f64,
     /// The time that an instance must run to count as stable.
     pub reset_after_seconds: f64,

@@ -19,11 +19,7 @@ pub enum Probe {
     /// A shell command in the instance's container, which must exit with 0.
     Command(String),
     /// An HTTP GET, which must return 200 to 399.
-    Http {
-        port: String,
-        /// The request path.
-        path: String,
-    },
+    Http { port: String, path: String },
     /// A TCP connect.
     Tcp { port: String },
     /// The gRPC health checking protocol.

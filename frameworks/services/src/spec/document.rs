@@ -27,7 +27,8 @@ impl<'a> Document<'a> {
         }
         let json = match after_bracket.map(|_| serde_json::from_str(text)) {
             Some(Ok(value)) => return Ok(Self { value, yaml: None }),
-            // Do not fall back to YAML, which would read the comment as part of the next key.
+            // The JSON text contains a comment. Do not fall back to YAML, which would read the comment as part of the
+            // next key.
             Some(Err(error)) if is_comment(text, &error) => {
                 return Err(reject(format!("is not JSON, which has no comments ({error})")));
             }
@@ -85,8 +86,8 @@ fn is_comment(text: &str, error: &serde_json::Error) -> bool {
     rest.starts_with(b"//") || rest.starts_with(b"/*")
 }
 
-/// Deserializes the YAML source a second time, in parallel with its parsed value, and replaces the numbers and booleans
-/// in `env` and `labels` by their source text.
+/// Deserializes the YAML source a second time while walking the already parsed value, and replaces the numbers and
+/// booleans in `env` and `labels` by their source text.
 struct SourceTextRestorer<'v> {
     value: &'v mut Value,
     /// True inside `env` or `labels`.

@@ -35,12 +35,12 @@ impl FieldReader {
         self.problems.0.iter().any(|problem| problem.field == name)
     }
 
-    /// Records problems.
     pub(super) fn reject(&mut self, problems: impl Into<Problems>) {
         self.problems.0.extend(problems.into().0);
     }
 
-    /// Removes and rejects an unsupported field. Returns true if it was present.
+    /// Removes and rejects an unsupported field. `instead` names the alternative for the error message. Returns true if
+    /// the field was present.
     pub(super) fn reject_unsupported(&mut self, name: &str, instead: &str) -> bool {
         let is_present = self.unread.remove(name).is_some();
         if is_present {

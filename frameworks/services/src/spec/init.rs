@@ -49,8 +49,9 @@ pub(super) fn validate(steps: &[InitStep]) -> Problems {
     problems
 }
 
-/// The shell script that runs the steps in order, exits at the first failure, and then executes the main command. Its
-/// arguments are each step's name, word count and words, followed by a dash and the main command.
+/// The shell script that runs the init steps in order, exits at the first failure, and then executes the main command.
+/// For each step, its arguments are the step's name, the length of its argv, and the argv. Then follow `-` and the main
+/// command.
 const SCRIPT: &str = r#"while [ "$1" != - ]; do
     name=$1 words=$2 line=
     shift 2

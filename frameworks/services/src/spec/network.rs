@@ -27,11 +27,9 @@ pub struct PortMapping {
     pub port: String,
     /// The port inside the container's network.
     pub container_port: u16,
-    /// The transport protocol.
     pub protocol: Protocol,
 }
 
-/// A transport protocol.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Protocol {
@@ -104,8 +102,8 @@ pub(crate) fn name<'a>(network: Option<&'a str>, mappings: &[PortMapping]) -> Op
     network.or(implied).filter(|name| *name != HOST_NETWORK)
 }
 
-/// The `NetworkInfo`s of an instance; empty for the host network. In the default network, an unmapped port maps to its
-/// own number.
+/// Returns the `NetworkInfo`s of an instance, which are empty for the host network. In the default network, a port
+/// without a mapping has the same number in the container as on the host.
 pub(crate) fn infos(network: Option<&str>, mappings: &[PortMapping], ports: &[PortAssignment]) -> Vec<NetworkInfo> {
     let Some(name) = name(network, mappings) else {
         return Vec::new();

@@ -12,14 +12,11 @@ use super::values::check_range;
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Partition {
-    /// Never replace it; wait until its agent returns or is marked gone.
+    /// Never replace the instance. Wait until its agent returns or is marked gone.
     Keep,
     /// Replace the instance after a timeout. If the old task then returns, either it or its replacement is killed.
     #[serde(untagged)]
-    Replace {
-        /// The timeout.
-        replace_after_seconds: f64,
-    },
+    Replace { replace_after_seconds: f64 },
 }
 
 const ACCEPTED: &str = "`keep`, or a map with `replace_after_seconds`";

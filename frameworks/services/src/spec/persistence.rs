@@ -14,8 +14,8 @@ use super::values::check_range;
 pub struct Persistence {
     /// The policy for volumes of removed instances.
     pub scale_down: ScaleDown,
-    /// The time that a pending instance waits for the agent of its volumes before it gets empty ones elsewhere. By
-    /// default it waits forever.
+    /// How long a pending instance waits for the agent that has its volumes. After that time it starts on another
+    /// agent, with empty volumes. By default it waits forever.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replace_after_seconds: Option<f64>,
 }

@@ -37,7 +37,6 @@ pub struct Affinity {
 pub enum AffinityTo {
     /// Agents whose whole attribute value matches.
     Attribute {
-        /// Its name.
         attribute: String,
         /// The regular expression.
         like: String,

@@ -33,7 +33,8 @@ impl Problems {
         self.within(format_args!("[{index}]"))
     }
 
-    /// Merges the problems into one rejection, a line each, with the path of the first.
+    /// Merges the problems into one rejection with one line for each. The rejection's field is that of the first
+    /// problem.
     pub(super) fn into_result(self) -> Result<(), Rejection> {
         let mut all = self.0.into_iter();
         let Some(mut first) = all.next() else { return Ok(()) };

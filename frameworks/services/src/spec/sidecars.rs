@@ -26,7 +26,6 @@ pub struct Sidecar {
     pub image: Option<String>,
     #[serde(flatten)]
     pub run: Run,
-    /// Its CPUs.
     pub cpus: f64,
     /// Its memory in MiB.
     pub mem: f64,
@@ -42,14 +41,13 @@ pub struct Sidecar {
     /// replaced.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub health: Option<HealthCheck>,
-    /// True if the instance keeps running without it.
+    /// True if the instance keeps running when this sidecar exits.
     pub optional: bool,
 }
 
 /// The resources of an instance, including its sidecars.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct TotalResources {
-    /// CPUs.
     pub cpus: f64,
     /// Memory in MiB.
     pub mem: f64,

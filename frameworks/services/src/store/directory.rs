@@ -11,8 +11,8 @@
 //! ```
 //!
 //! A launch (the record of a task) is synced to disk before the task's ACCEPT call is sent. A `forget` line records
-//! that the task has terminated. Losing it is harmless, because reconciliation with the master reports the termination
-//! again.
+//! that the task has terminated. Losing such a line is harmless, because reconciliation with the master reports the
+//! termination again.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs::{self, File, OpenOptions};
@@ -31,7 +31,8 @@ use crate::versions::Versions;
 
 use super::{Recovered, StoreError};
 
-/// The scheduler's entries in the directory. They are private, because specifications contain environments and files.
+/// The scheduler's entries in the directory. Only their owner may read them, because specifications contain environment
+/// variables and file contents.
 const PRIVATE_ENTRIES: [&str; 6] = ["lock", "framework-id", "services", "homes", "restarts", "tasks.log"];
 /// The log is compacted when it has this many obsolete lines.
 const STALE_LINES_MAX: usize = 4_096;

@@ -10,9 +10,10 @@
 //! restarts/<id>         the restart count of a service
 //! ```
 //!
-//! Only the active scheduler writes. Before it acts on a write, it checks its *fence*, which shows whether it is still
-//! the active one: see [`leadership`](proffer_sdk::leadership). On opening the store, it *claims* the services: it
-//! rewrites them unchanged, so that a compare-and-set by the previous scheduler fails.
+//! Only the active scheduler writes. After a write, and before it acts on that write, the scheduler checks its *fence*,
+//! which shows whether it is still the active one: see [`leadership`](proffer_sdk::leadership). When it opens the
+//! store, it *claims* the services: it rewrites their keys unchanged, so that any compare-and-set by the previous
+//! scheduler fails.
 
 mod repair;
 mod write_behind;
@@ -66,7 +67,8 @@ pub struct Replicated {
     snapshot: SharedSnapshot,
 }
 
-/// A record of this scheduler's writes, for compare-and-set and for detecting a restore.
+/// A record of this scheduler's writes, for compare-and-set and for detecting that the masters were restored from a
+/// backup.
 #[derive(Clone, Debug, Default)]
 pub(super) struct WrittenKeys {
     /// The framework id, and the version of its key.

@@ -5,7 +5,8 @@ use crate::plan::rollout::{InstanceCounts, RolloutState, UpdateBounds};
 use crate::plan::{Effect, Millis};
 
 impl Service {
-    /// Advances the update, killing outdated instances as allowed. Returns true if the index ranges changed.
+    /// Advances the update, and kills as many outdated instances as the update policy allows. Returns true if the set
+    /// of instance indices that should run has changed.
     pub(in crate::plan) fn advance_rollout(&mut self, now: Millis, effects: &mut Vec<Effect>) -> bool {
         if self.removed {
             return false;
@@ -64,8 +65,8 @@ impl Service {
         })
     }
 
-    /// Kills as many outdated instances as `min_available` allows, unready ones first. A task that a previous scheduler
-    /// launched is spared until the master has confirmed its state.
+    /// Kills outdated instances, unready ones first, while more than `min_available` instances remain. A task that a
+    /// previous scheduler launched is not killed until the master has confirmed its state.
     fn kill_outdated(&mut self, effects: &mut Vec<Effect>) {
         let min_available = UpdateBounds::of(&self.spec).min_available;
         let under_observation = if self.rollout.is_observing() {
@@ -98,7 +99,8 @@ impl Service {
         self.update_counters(index);
     }
 
-    /// Returns true if another instance may get the new version. A canary limits this until it has passed.
+    /// Returns true if another instance may get the new version. Until a canary has passed, only the canary instances
+    /// may.
     fn canary_allows_more(&self) -> bool {
         let updated = self.slots.len() - self.outdated() as usize;
         self.rollout

@@ -104,7 +104,7 @@ pub(super) struct Draft {
     pub(super) spec: ServiceSpec,
     pub(super) unsupported: Problems,
     pub(super) invalid: Problems,
-    /// Maps specification paths to paths in the file, where they differ.
+    /// Pairs of a field's path in the converted specification and its path in the Marathon file, where the two differ.
     source_paths: Vec<(String, String)>,
     /// The non-zero port numbers that the application requests, each with the name of its port. They become
     /// `PORT_<number>` variables.

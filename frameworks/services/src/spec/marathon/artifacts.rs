@@ -4,7 +4,8 @@ use super::super::Artifact;
 use super::super::fields::FieldReader;
 use super::application::Draft;
 
-/// The file endings for which Marathon unpacks an entry of `uris`. For an entry of `fetch`, the agent decides.
+/// The file extensions for which Marathon unpacks an entry of `uris`. For an entry of `fetch`, the agent detects
+/// archives itself.
 const UNPACKED: &[&str] = &[".tgz", ".tar.gz", ".tbz2", ".tar.bz2", ".txz", ".tar.xz", ".zip"];
 
 /// Converts both fields to artifacts. Some Marathon versions write a URI into both, so a duplicate is fetched only

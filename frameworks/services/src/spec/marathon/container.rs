@@ -26,7 +26,7 @@ pub(super) fn convert(fields: &mut FieldReader, draft: &mut Draft) {
     }
     let (rest, problems) = container.rest();
     draft.invalid.push(problems.within("container"));
-    // Port mappings are converted with the ports.
+    // `portMappings` is skipped here, because the `ports` module converts it.
     for (name, value) in rest.into_iter().filter(|(name, _)| name != "portMappings") {
         let empty = value.is_null() || value.as_array().is_some_and(Vec::is_empty);
         if !empty {

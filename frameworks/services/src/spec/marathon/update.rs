@@ -64,8 +64,8 @@ fn convert_unreachable_strategy(fields: &mut FieldReader, draft: &mut Draft) {
 }
 
 /// Converts `upgradeStrategy`. Marathon's default sets both `minimumHealthCapacity` and `maximumOverCapacity` to 1,
-/// which starts new instances before old ones stop. Some applications can never place such a surge instance. Their
-/// `over_capacity` is left unset, so that instances are replaced one at a time.
+/// which starts new instances before old ones stop. For some applications such an additional (*surge*) instance can
+/// never be placed. Their `over_capacity` is left unset, so that instances are replaced one at a time.
 fn convert_upgrade_strategy(fields: &mut FieldReader, draft: &mut Draft) {
     let path = "upgradeStrategy";
     let value: Option<Value> = fields.nullable(path, "a map");
@@ -81,8 +81,8 @@ fn convert_upgrade_strategy(fields: &mut FieldReader, draft: &mut Draft) {
         draft.close(path, fields);
     }
     let no_surge = cannot_surge(&draft.spec);
-    // With a minimum of 1 and no over-capacity, no instance could be replaced, so Marathon runs one extra instance
-    // anyway. Leaving `over_capacity` unset also allows a surge.
+    // If all instances must stay healthy and no additional one may run, none can be replaced. Marathon then runs one
+    // additional instance anyway. An unset `over_capacity` also allows that.
     let cannot_progress = minimum == 1.0 && over_capacity == 0.0;
     draft.spec.update = UpdatePolicy {
         minimum_healthy: (!no_surge || minimum != 1.0).then_some(minimum),

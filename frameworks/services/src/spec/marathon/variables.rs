@@ -7,7 +7,7 @@ use super::super::ServiceSpec;
 use super::application::{Draft, escape_placeholders};
 use super::ids;
 
-/// Labels whose name or value is this long get no variable.
+/// A label gets no environment variable if the variable's name or value would have this many bytes or more.
 const TEXT_BYTES_MAX: usize = 512;
 
 const LABEL_PREFIX: &str = "MARATHON_APP_LABEL_";
@@ -77,7 +77,8 @@ pub(in super::super) fn update_resource_variables(before: &ServiceSpec, after: &
     }
 }
 
-/// Upper-cases a label name, and replaces each run of other characters by `_`.
+/// Converts a label name to upper case, and replaces each run of characters other than letters, digits and `_` by one
+/// `_`.
 fn variable_name(label: &str) -> String {
     let mut name = String::with_capacity(label.len());
     let mut replaced = false;

@@ -1,7 +1,8 @@
 //! Repair of the store after the masters were restored from a backup. See [`proffer_sdk::restore`] for the rules.
 //!
-//! Restored masters name the scheduler that was active at the time of the backup. A scheduler that became active later
-//! therefore loses its leadership, and must win it again. Meanwhile its process keeps a snapshot of the state.
+//! Restored masters record the scheduler that was active at backup time as the active one. A scheduler that became
+//! active later therefore loses its leadership, and must win it again. Meanwhile its process keeps a snapshot of the
+//! state.
 
 use futures_util::future::try_join_all;
 use proffer_sdk::restore::KeyVersions;
@@ -12,7 +13,7 @@ use super::{
 use crate::store::LiveState;
 use crate::store::namespace::StateSnapshot;
 
-/// Restored masters continue their key versions more than this far above those in the backup.
+/// After a restore, new key versions exceed those in the backup by more than this gap.
 const RESTORE_VERSION_GAP: u64 = 1 << 39;
 
 impl WrittenKeys {
@@ -25,7 +26,7 @@ impl WrittenKeys {
 }
 
 impl Replicated {
-    /// Repeats the writes and deletions that were lost.
+    /// Repeats the writes and deletions that the masters lost in a restore.
     pub(in crate::store) async fn repair(&mut self, live_state: LiveState<'_>) -> Result<(), StoreError> {
         self.fence.check().await?;
         let stored = KeyVersions::list(&self.state).await.map_err(state_error("list", ""))?;
@@ -63,8 +64,8 @@ impl Replicated {
         let launches = launches.map(|launch| (format!("{TASK}{}", launch.task_id), encode(launch)));
         let volume_sets = live_state.volume_sets.into_iter();
         let volume_sets = volume_sets.map(|volume_set| (format!("{VOLUME_SET}{}", volume_set.id), encode(volume_set)));
-        // The key versions of volume sets are not tracked, so a stale one cannot be detected. After any loss, all of
-        // them are rewritten.
+        // A volume set (the record of an instance's persistent volumes) has no tracked key version, so a stale one
+        // cannot be detected. If anything was lost, all volume sets are rewritten.
         let volume_sets = volume_sets.filter(|(key, _): &(String, _)| lost > 0 || stored.get(key).is_none());
         let puts = launches.filter(|(key, _)| stored.get(key).is_none()).chain(volume_sets);
         let puts: Vec<_> = puts.map(async |(key, value)| self.put(&key, value).await).collect();

@@ -60,8 +60,9 @@ impl WriteBehind {
     }
 }
 
-/// Writes one batch, with the puts first. A put has a restart count, and a delete removes a terminated task. A task
-/// that is still stored is counted again by the next scheduler, so this order never loses a restart.
+/// Writes one batch, with the puts first. A put stores a restart count, and a delete removes the record of a terminated
+/// task. If the scheduler crashes in between, the next scheduler finds the task's record and counts the restart again.
+/// So this order never loses a restart.
 async fn write(state: &State, fence: &Fence, writes: BTreeMap<String, Option<Vec<u8>>>) {
     let (puts, deletes): (Vec<_>, Vec<_>) = writes.into_iter().partition(|(_, value)| value.is_some());
     // Skip the puts if another scheduler has become active, so that its restart counts are not overwritten.
