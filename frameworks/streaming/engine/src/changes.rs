@@ -1,8 +1,8 @@
 //! Changelog rows: a last column holds the operation of each row, such as insert or retract.
 //!
 //! Rows are unordered within an epoch, the interval between two snapshots: a retraction may come before its insert. An
-//! update is two rows, the retraction of the old row and the insert of the new row. Append-only nodes have no operation
-//! column, and so no overhead.
+//! update is two rows, the retraction of the old row and the insert of the new row. Append-only streams have no
+//! operation column, and so no overhead.
 
 use std::sync::Arc;
 
@@ -16,11 +16,11 @@ use crate::batch::{DataType, Field, Schema, SchemaRef};
 /// The name of the operation column. No declared column can have it.
 pub const OPERATION: &str = "\0operation";
 
-/// The name of a BOOLEAN column that is TRUE for a record that deletes the row of its key. No declared column can have
-/// it.
+/// The name of a BOOLEAN column that is TRUE for a record that deletes the row of its key. The leading NUL keeps these
+/// internal names distinct from the columns that a user declares.
 pub const DELETES: &str = "\0deletes";
 
-/// The name prefix of the columns with a row's primary key before an update. No declared column can have it.
+/// The name prefix of the internal columns that hold a row's primary key before an update.
 pub(crate) const BEFORE: &str = "\0before.";
 
 /// An inserted row.

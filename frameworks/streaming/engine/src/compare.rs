@@ -94,7 +94,8 @@ impl<'a> Pair<'a> {
         ))
     }
 
-    /// The result is arbitrary for NULL rows. Returns `None` for a type that is not compared here.
+    /// Compares the operands row by row. The result is arbitrary for NULL rows. Returns `None` for a type without a
+    /// fast kernel.
     fn test(&self, operator: Operator) -> Option<BooleanBuffer> {
         let (left, right) = (self.left.array, self.right.array);
         Some(match (left.data_type(), operator) {

@@ -4,8 +4,8 @@
 //! resources that jobs share: a snapshot store, Kafka's transactional ids and the directory of a sink. Local runs, and
 //! jobs that were created by a scheduler without uids, use their name as their id.
 //!
-//! The whole id names the job's snapshot directory, which other users must not be able to guess. So sinks get only the
-//! [`public`] part of the id, which omits the second half of the uid.
+//! The whole id names the job's snapshot directory, which other users must not be able to guess. Sinks expose the id in
+//! their output, so they get only its [`public`] part, which omits the second half of the uid.
 
 /// The number of hexadecimal digits in each half of a uid.
 const HALF_DIGITS: usize = 16;

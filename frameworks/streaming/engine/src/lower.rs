@@ -83,7 +83,7 @@ struct Lowering<'a> {
     plan: &'a Plan,
     vertices: Vec<Vertex>,
     outputs_by_node: HashMap<usize, OutputPort>,
-    /// For each table with deletes: its vertex, and the column that marks a delete.
+    /// For each source whose records can delete rows: its vertex, and the column that marks a deletion.
     tables: HashMap<usize, (usize, usize)>,
 }
 

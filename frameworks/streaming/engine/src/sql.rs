@@ -24,9 +24,9 @@ pub fn plan_printed(script: &str) -> Result<Plan, SqlError> {
     planner::plan(script, Mode::Printed, &BuiltinConnectors)
 }
 
-/// Like [`plan`], for the script of a job that a scheduler accepted earlier. The job must be able to restart, so limits
-/// that later releases added do not apply. The script is planned with [`PlannerVersion::V1`] unless it sets a version:
-/// see [`pin_version`].
+/// Like [`plan`], for the script of a job that a scheduler accepted earlier. Such a job must be able to restart, so
+/// limits on scripts that were added in later releases do not apply. The script is planned with [`PlannerVersion::V1`]
+/// unless it sets a version: see [`pin_version`].
 ///
 /// # Errors
 /// See [`plan`].
@@ -34,8 +34,8 @@ pub fn plan_accepted(script: &str) -> Result<Plan, SqlError> {
     planner::plan(script, Mode::Accepted, &BuiltinConnectors)
 }
 
-/// Like [`plan_accepted`], for a job from a release without updating results: queries without windows emit their rows
-/// at the end of the input.
+/// Like [`plan_accepted`], for a job that was submitted before the engine could emit changelogs. As in those releases,
+/// a query without windows emits its rows only at the end of the input.
 ///
 /// # Errors
 /// See [`plan`].

@@ -40,7 +40,6 @@ impl TableConfig {
 #[derive(Debug)]
 pub(super) struct TablePrinter {
     schema: SchemaRef,
-    /// The current column widths.
     widths: Vec<usize>,
     header_printed: bool,
     /// The number of rows left to print.

@@ -28,7 +28,6 @@ const SINKS: &str = "blackhole, files, http, print, socket";
 #[cfg(feature = "kafka")]
 const SINKS: &str = "blackhole, files, http, kafka, print, socket";
 
-/// The connectors that are built into the engine.
 #[derive(Debug)]
 pub(crate) struct BuiltinConnectors;
 

@@ -73,9 +73,9 @@ pub trait Source: fmt::Debug + Send {
     /// Lists the splits. Called at the start, and then about every 100 ms until the list is complete.
     fn discover(&mut self) -> Result<Discovered, ConnectError>;
 
-    /// Prepares the last discovery of a job that is draining (reading its existing input, and then finishing). Returns
-    /// true once the next [`Source::discover`] will return all splits that exist now. Polled about every 20 ms until
-    /// then.
+    /// Prepares the final split discovery (the "last look") of a job that is draining: reading its existing input, and
+    /// then finishing. Returns true once the next [`Source::discover`] will return all splits that exist now. Polled
+    /// about every 20 ms until then.
     fn prepare_last_look(&mut self) -> bool {
         true
     }
@@ -85,12 +85,12 @@ pub trait Source: fmt::Debug + Send {
         None
     }
 
-    /// The time at which the listing that [`Source::discover`] last returned was started, or `None` if all workers see
+    /// The time at which the latest [`Source::discover`] began to list the splits, or `None` if all workers always see
     /// the same splits.
     ///
-    /// A worker without input adopts the watermark of the other workers. It may do so only if its own listing is newer
-    /// than their last discovery. Otherwise it may not have seen one of its own splits yet, whose rows would then be
-    /// late.
+    /// A worker without input adopts the watermark of the other workers, but only if this time is later than the last
+    /// time that any worker discovered a new split. Otherwise the worker may not have seen one of its own new splits
+    /// yet, and the rows of that split would be late.
     fn listed_at(&self) -> Option<Instant> {
         None
     }

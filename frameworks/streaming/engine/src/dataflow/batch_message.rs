@@ -1,7 +1,8 @@
-//! The message that travels along the edges of the dataflow: one batch and, between workers, the data for backpressure.
+//! The message that travels along the edges of the dataflow: one Arrow batch. A message to another worker also has its
+//! sender (`origin`) and size (`weight`), which the receiver acknowledges for credit-based backpressure.
 //!
-//! Within a process, a message is passed as it is. Between processes, it is an Arrow IPC message without its schema.
-//! Both sides have the schema from the plan, and look it up by fingerprint.
+//! Within a process, a message is not serialized. Between processes, it is an Arrow IPC message without its schema.
+//! Both sides have the schema from the plan, and look it up by its hash, the *fingerprint*.
 //!
 //! ```text
 //! empty:     0 u64

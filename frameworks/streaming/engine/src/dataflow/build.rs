@@ -1,5 +1,5 @@
-//! Translates a job's [`Graph`] into a dataflow of the library timely. Two auxiliary dataflows beside it carry
-//! backpressure acknowledgements and the progress of sources.
+//! Translates a job's [`Graph`] into a dataflow of the `timely` library. Two auxiliary dataflows beside it carry
+//! backpressure acknowledgements, and the activity and watermark of each source.
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::HashSet;

@@ -18,8 +18,8 @@ use crate::{job_id, key};
 /// Commits the pending transactions of the job's newest committed snapshot and aborts all others, in each sink that
 /// [needs cleanup](crate::connect::Sink::needs_cleanup). The job can resume from the snapshot afterwards.
 ///
-/// `attempt` numbers the runs of a job's workers. It must be greater than the number of the last run, and the workers
-/// of that run must be unable to commit another snapshot.
+/// `attempt` must be greater than the number of the job's last attempt (run of its workers). The workers of that
+/// attempt must be unable to commit another snapshot.
 ///
 /// # Errors
 /// The first error, after all sinks were tried. It is [`ConnectError::Again`] if a retry may succeed.
@@ -67,7 +67,7 @@ fn clean_up_sink(
     let mut committed = Ok(());
     for handle in restored_handles(&context.sink, &restore).map_err(ConnectError::permanent_msg)? {
         match sink.commit(&handle) {
-            // Stop here, or `sweep` would abort the transaction that a retry could still commit.
+            // Return before `sweep`, which aborts all uncommitted transactions: a retry could still commit this one.
             Err(error) if is_retriable(&error) => return Err(error),
             result => committed = committed.and(result),
         }

@@ -17,9 +17,9 @@
 //! 4. The worker reports its parts of the snapshot.
 //! 5. The coordinator commits the snapshot when it has the parts of all workers. Sinks then commit their staged output.
 //!
-//! Each worker starts epochs by its own clock, but runs at most [`Settings::epochs_in_flight_max`] + 1 epochs ahead of
-//! the last committed one, unless a command moves it further. The coordinator can therefore name an epoch that no
-//! worker has passed yet, and command all workers to end it.
+//! Each worker starts epochs by its own clock. It runs at most [`Settings::epochs_in_flight_max`] + 1 epochs ahead of
+//! the last committed epoch, unless a command moves it further. So the coordinator can compute an epoch that no worker
+//! has passed yet, and command all workers to end that epoch, as it does for a savepoint.
 
 mod allocator_tuning;
 mod backpressure;

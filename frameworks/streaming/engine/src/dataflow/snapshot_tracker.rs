@@ -24,7 +24,6 @@ struct Participant {
     has_base: bool,
 }
 
-/// Tracks the snapshot progress of all participants on this worker.
 #[derive(Debug)]
 pub(super) struct SnapshotTracker {
     participants: Vec<Participant>,
@@ -66,8 +65,8 @@ impl SnapshotTracker {
         Writer::new(base, epoch, self.key_groups.clone())
     }
 
-    /// Accepts a participant's part for the epoch of `writer`. The participant promises that its state does not change
-    /// again up to `through_epoch`.
+    /// Accepts a participant's part for the epoch of `writer`. The participant's state must not change again up to and
+    /// including `through_epoch`, so it needs no further parts for those epochs.
     pub(super) fn deliver(&mut self, participant: usize, through_epoch: u64, writer: Writer) {
         let participant = &mut self.participants[participant];
         participant.through_epoch = through_epoch;

@@ -53,7 +53,8 @@ fn rejected_batch(source: &str, rejected: &[Rejected], now_ms: i64) -> RecordBat
 }
 
 /// One worker's instance of a source. `head` and `tail` are stateless operators that run before and after event time is
-/// extracted. `participant` is its index in the snapshot tracker, and `number` its index among the job's sources.
+/// extracted. `participant` is the source's index in the snapshot tracker, and `number` is its index among the job's
+/// sources.
 pub(super) struct SourceVertex {
     pub(super) name: String,
     pub(super) source: Box<dyn Source>,

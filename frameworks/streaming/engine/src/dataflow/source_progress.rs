@@ -1,9 +1,10 @@
 //! The progress of sources: the activity and the watermark of each source on each worker, shared among all workers. A
 //! source consists of *splits*, such as files or partitions, which are divided among the workers.
 //!
-//! A worker that reads nothing from a source must not hold back event time, so it *follows* the other workers: it
-//! adopts their watermarks. If no worker reads, event time advances to the highest watermark of any split. A source
-//! follows its *co-inputs*, the other sources of the same stateful operator, only after it has been idle for `idle_ms`.
+//! A worker that reads nothing from a source must not hold back the watermark, so it *follows* the other workers: it
+//! adopts their watermarks. If no worker has input, the watermark advances to the highest watermark of any split. A
+//! source that has been idle for longer than its option `idle_ms` also follows its *co-inputs*, the other sources that
+//! feed the same stateful operator.
 
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
@@ -53,7 +54,8 @@ pub(super) struct TimeCoverage {
     /// The highest watermark of any split.
     #[serde(rename = "reached")]
     pub(super) max_watermark: EventTime,
-    /// Among the splits that were read to their end, the latest event time at which one starts.
+    /// The latest start of any split that was read to its end. The start of a split is the earliest event time in its
+    /// first batch.
     #[serde(rename = "landed_start")]
     pub(super) completed_start: EventTime,
     /// The highest watermark that a split had when it was first read to its end.

@@ -1,13 +1,14 @@
 //! A *stage*: the driver of one operator chain. It delivers batches in epoch order, advances the watermark, and takes a
 //! snapshot at the end of each *epoch* (the interval between two snapshots).
 //!
-//! Batches of a later epoch wait in the *stash* until the current epoch is complete, which corresponds to Flink's
-//! barrier alignment. The *frontier* of an input is timely's lower bound on the timestamps that can still arrive. The
-//! operator's watermark is the minimum of the frontiers and the timestamps of stashed batches. A watermark from the
-//! frontiers alone would overtake stashed rows, and windows would fire twice.
+//! Batches of a later epoch wait in the *stash* until the current epoch is complete, as in Flink's barrier alignment.
+//! The *frontier* of an input is the lower bound on the timestamps that can still arrive, as tracked by the `timely`
+//! library. The operator's watermark is the minimum of the frontiers and the timestamps of stashed batches. A watermark
+//! from the frontiers alone would overtake stashed rows, and windows would fire twice.
 //!
-//! If all batches come from one operator on the same worker, each batch is processed at the watermark in its own
-//! timestamp. Whether a row is late then depends only on the data, not on when the frontier advances.
+//! Each batch is stamped with the watermark of its sender. If all batches come from one operator on the same worker,
+//! each is processed at that watermark. Whether a row is late then depends only on the data, not on when the frontier
+//! advances.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -120,7 +121,6 @@ impl Stage {
         self.stash.contains_key(&self.epoch)
     }
 
-    /// Returns true if this operator is blocked.
     pub(super) fn is_blocked(&self) -> bool {
         self.is_blocked
     }

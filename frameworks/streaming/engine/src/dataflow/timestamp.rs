@@ -1,9 +1,10 @@
 //! The timestamps of the dataflow: a pair of an *epoch* (the interval between two snapshots) and a watermark. One
 //! timestamp precedes another only if both components do (the product order).
 //!
-//! A *frontier* is timely's set of lower bounds on the timestamps that can still arrive. Its lowest epoch drives
-//! snapshots, and its lowest watermark drives windows. Neither waits for the other. A lexicographic order would be
-//! wrong: for the frontier {(5, 100), (6, 50)} it would report the watermark 100.
+//! A *frontier* is the set of lower bounds on the timestamps that can still arrive, as tracked by the `timely` library.
+//! The frontier's lowest epoch triggers snapshots, and its lowest watermark fires windows, independently of each other.
+//! A lexicographic order would be wrong: for the frontier {(5, 100), (6, 50)} it would report the watermark 100 instead
+//! of 50.
 
 use serde::{Deserialize, Serialize};
 use timely::order::PartialOrder;

@@ -1,8 +1,8 @@
 //! Watermark generation for a source on one worker, and the diagnosis of stalled watermarks.
 //!
 //! The watermark is the minimum over the worker's *splits* (files or partitions) that can still produce rows. A worker
-//! without such splits adopts the watermark of the other workers; see [`super::source_progress`]. It does so only if it
-//! has listed the splits since any worker last discovered a new one. That prevents this race:
+//! without such splits adopts the watermark of the other workers; see [`super::source_progress`]. Whenever any worker
+//! discovers a new split, this worker must list the splits again before it adopts a watermark. That prevents this race:
 //! 1. File 1, for worker A, and file 2, for worker B, arrive together. B lists them, and reads file 2 to its end.
 //! 2. A has not listed them yet. If it adopted B's watermark now, all rows of file 1 would be late.
 
@@ -22,7 +22,8 @@ use crate::connect::{Outlook, Source};
 pub const STALL_PREFIX: &str = "event time of ";
 /// A watermark is reported as stalled when results have waited for it for this long.
 const STALL_AFTER: Duration = Duration::from_secs(10);
-/// A source whose idle timeout is at most this long reports no stall, because the timeout will soon end the stall.
+/// A stall is not reported if the source's idle timeout is at most this long, because the timeout will soon end the
+/// stall.
 const IDLE_UNREPORTED_MAX: Duration = Duration::from_secs(60);
 
 /// The advance of the watermark that makes an operator emit results.
@@ -79,7 +80,7 @@ impl WatermarkGenerator {
         self.strategy.column
     }
 
-    /// Records the latest event time of a split that an earlier attempt read.
+    /// Records the latest event time that was read from a split before the job restarted.
     pub(super) fn restore(&mut self, max_event_time: EventTime) {
         if max_event_time > BEGINNING {
             self.coverage.earliest = self.coverage.earliest.min(max_event_time);

@@ -35,7 +35,6 @@ enum Values<'a> {
     Nested(&'a dyn Array),
 }
 
-/// One value of a column.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Cell<'a> {
     Null,

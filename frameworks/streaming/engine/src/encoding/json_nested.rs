@@ -15,7 +15,6 @@ use super::rows::column_of;
 use super::text::Timestamps;
 use crate::batch::{DataType, Field};
 
-/// Returns true for ARRAY and ROW.
 pub(crate) fn is_nested(data_type: &DataType) -> bool {
     matches!(data_type, DataType::List(_) | DataType::Struct(_))
 }

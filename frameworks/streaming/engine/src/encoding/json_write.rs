@@ -3,7 +3,6 @@
 use super::cells::Cell;
 use super::text::{self, Timestamps};
 
-/// Appends a value.
 #[inline]
 pub(crate) fn put(timestamps: Timestamps, cell: Cell<'_>, bytes: &mut Vec<u8>) {
     match cell {

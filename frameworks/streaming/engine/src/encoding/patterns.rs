@@ -6,7 +6,6 @@ use crate::options::{OptionError, Options};
 
 const PREFIX: &str = "pattern.";
 
-/// The patterns by column name.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Patterns(Vec<(String, TimePattern)>);
 

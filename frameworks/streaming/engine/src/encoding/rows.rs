@@ -53,7 +53,6 @@ pub(crate) struct Texts {
     offsets: Vec<i32>,
 }
 
-/// The builder of one column.
 #[derive(Debug)]
 pub(crate) struct Column {
     pub(crate) values: Values,

@@ -48,7 +48,6 @@ impl Timestamps {
         self.number(text).or_else(|| timestamp(text))
     }
 
-    /// Appends a timestamp.
     pub(crate) fn write(self, millis: i64, bytes: &mut Vec<u8>) {
         match self {
             Timestamps::Milliseconds => write_integer(millis, bytes),
@@ -61,7 +60,6 @@ impl Timestamps {
 
 const DAY_MS: i64 = 86_400_000;
 
-/// Validates that a record is UTF-8.
 pub(crate) fn utf8(record: &[u8]) -> Result<&str, DecodeError> {
     std::str::from_utf8(record).map_err(|_| DecodeError::not_utf8())
 }
@@ -91,8 +89,8 @@ pub(crate) fn strip_zero_fraction(number: &[u8]) -> &[u8] {
     }
 }
 
-/// Strips surrounding whitespace, a plus sign, and a fraction of zeros. `1.000` is kept, because it means a thousand in
-/// many locales.
+/// Strips surrounding whitespace, a plus sign, and a fraction of zeros from a number. The fraction of a number such as
+/// `1.000` is kept, because many locales write a thousand that way.
 pub(crate) fn strip_decoration(text: &[u8]) -> &[u8] {
     let text = match text.trim_ascii() {
         [b'+', number @ ..] if matches!(number, [b'0'..=b'9' | b'.', ..]) => number,

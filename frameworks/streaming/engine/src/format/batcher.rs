@@ -13,7 +13,6 @@ pub const BATCH_BYTES_MAX: usize = 64 << 20;
 /// The UTF-8 byte order mark, which is not part of a record.
 pub(super) const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
-/// Strips a leading byte order mark.
 #[inline]
 pub(crate) fn strip_bom(record: &[u8]) -> &[u8] {
     match record.first() {

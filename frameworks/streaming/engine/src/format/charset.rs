@@ -24,7 +24,6 @@ impl Charset {
         Ok(Some(Charset(encoding)).filter(|_| encoding != encoding_rs::UTF_8))
     }
 
-    /// Converts a record to UTF-8.
     pub(super) fn utf8(self, record: &[u8]) -> Result<Cow<'_, [u8]>, DecodeError> {
         match self.0.decode_without_bom_handling_and_without_replacement(record) {
             Some(Cow::Borrowed(text)) => Ok(Cow::Borrowed(text.as_bytes())),

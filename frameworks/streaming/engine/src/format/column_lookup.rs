@@ -9,7 +9,6 @@ use super::{Columns, DecodeError};
 /// The maximum number of names listed in an error.
 const LISTED_MAX: usize = 20;
 
-/// Looks up the columns of a source by name.
 #[derive(Debug)]
 pub(super) struct ColumnLookup(Vec<ColumnName>);
 

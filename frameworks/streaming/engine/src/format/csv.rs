@@ -95,7 +95,6 @@ fn single_ascii(text: &str) -> Option<u8> {
     }
 }
 
-/// The fields of one record.
 #[derive(Debug, Default)]
 struct Fields {
     /// The contents of quoted fields, unescaped.

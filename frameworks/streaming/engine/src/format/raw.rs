@@ -8,14 +8,12 @@ use crate::encoding::rows::{BatchBuilder, Values};
 use crate::encoding::text;
 use crate::options::OptionError;
 
-/// Decodes each record into one row.
 #[derive(Debug)]
 pub(super) struct RawDecoder {
     rows: BatchBuilder,
     is_text: bool,
 }
 
-/// Encodes the single column.
 #[derive(Debug)]
 pub(super) struct RawEncoder;
 

@@ -37,7 +37,6 @@ enum Table {
 }
 
 impl Groups {
-    /// Creates an empty table for keys of these types.
     pub(crate) fn new(types: &[DataType]) -> Groups {
         Groups(match types {
             [] => Table::NoKey { seen: false },

@@ -1,7 +1,8 @@
 //! The [`Operator`] trait: a state machine over batches and watermarks, without I/O, clocks or threads.
 //!
-//! The worker that runs an operator delivers batches in epochs, which are rounds of processing that end with a
-//! watermark update, and takes snapshots only between epochs. A row that is older than the watermark is called late.
+//! The worker that runs an operator takes a snapshot of its state at the end of each *epoch*, the interval between two
+//! snapshots. All batches of one epoch are delivered before those of the next. A row that is older than the watermark
+//! is *late*.
 //!
 //! Keys are hashed into a fixed number of key groups. Each worker owns a range of key groups, and stores the state of
 //! their keys.
@@ -18,7 +19,6 @@ use crate::state::{Part, Writer};
 pub struct OperatorError(pub String);
 
 impl OperatorError {
-    /// Wraps an error of an Arrow kernel.
     pub(crate) fn arrow(error: arrow_schema::ArrowError) -> OperatorError {
         OperatorError(error.to_string())
     }

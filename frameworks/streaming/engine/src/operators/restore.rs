@@ -1,11 +1,10 @@
-//! Helpers for restoring operator state from a snapshot. The state has blocks of bytes for each key group, and common
-//! blocks, which belong to no key group.
+//! Helpers for restoring operator state from a snapshot. The state consists of blocks of bytes. A block either belongs
+//! to one *key group* (a fixed range of key hashes), or is *common* to all keys.
 
 use crate::operators::OperatorError;
 use crate::state::Part;
 use crate::state::codec::Reader;
 
-/// The error for state that cannot be deserialized.
 pub(crate) fn corrupt_state() -> OperatorError {
     OperatorError("failed to decode operator state: it is corrupt or from an incompatible version".to_owned())
 }

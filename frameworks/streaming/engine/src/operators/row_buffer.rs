@@ -53,7 +53,6 @@ impl RowBuffer {
         }
     }
 
-    /// The number of the next row.
     pub(crate) fn end(&self) -> u32 {
         self.end
     }

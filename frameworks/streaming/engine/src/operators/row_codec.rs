@@ -1,4 +1,5 @@
-//! Serialization of whole rows into a snapshot, which has a block of bytes for each key group.
+//! Serialization of whole rows into a snapshot, which has a block of bytes for each *key group*, a fixed range of key
+//! hashes.
 
 use std::sync::Arc;
 
@@ -12,7 +13,6 @@ use crate::operators::snapshot::{sort_by_group, write_blocks};
 use crate::state::Writer;
 use crate::state::codec::put_bytes;
 
-/// Encodes and decodes the rows of one schema.
 #[derive(Debug)]
 pub(crate) struct RowCodec {
     schema: SchemaRef,

@@ -1,5 +1,5 @@
-//! Helpers for writing operator state to a snapshot, which has a block of bytes for each key group. For slots, see
-//! [`super::groups`].
+//! Helpers for writing operator state to a snapshot, which has a block of bytes for each *key group*, a fixed range of
+//! key hashes. A *slot* is the dense number (0, 1, 2, …) by which an operator indexes the state of a key.
 
 use crate::key::{KEY_GROUPS, KeyGroup};
 use crate::state::Writer;

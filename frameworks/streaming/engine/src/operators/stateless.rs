@@ -14,7 +14,8 @@ use crate::expr::Expr;
 use crate::operators::batches::take_rows;
 use crate::operators::{Operator, OperatorError, Output};
 
-/// Keeps the rows for which an expression is TRUE. Fails if a row violates an assertion among its conjuncts.
+/// Keeps the rows for which an expression is TRUE. The expression may AND an assertion, a condition with an error
+/// message, to its other conditions. A row that violates the assertion fails the job.
 #[derive(Debug)]
 pub struct Filter(pub Expr);
 

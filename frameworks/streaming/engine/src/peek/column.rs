@@ -18,8 +18,8 @@ const NULL_MARKERS: [&str; 12] = [
     "N/A", "n/a", "NA", "-", "--", "NULL", "null", "None", "NaN", "\\N", "?", "#N/A",
 ];
 
-/// Date and time patterns. The second element is the pattern with day and month swapped, if values can fit both: only a
-/// day above 12 tells them apart.
+/// Date and time patterns. If a pattern has a second element, that is the same pattern with day and month swapped. Only
+/// a sample with a day above 12 tells the two apart.
 const PATTERNS: [(&str, Option<&str>); 22] = [
     ("dd.MM.yyyy", None),
     ("dd.MM.yyyy HH:mm", None),

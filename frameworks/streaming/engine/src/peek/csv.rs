@@ -56,7 +56,6 @@ fn records(text: &str, delimiter: char) -> Vec<Record> {
 }
 
 impl Record {
-    /// The number of non-blank fields.
     fn non_blank_count(&self) -> usize {
         self.fields.iter().filter(|field| !field.trim().is_empty()).count()
     }

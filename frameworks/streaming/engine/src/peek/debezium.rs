@@ -84,8 +84,8 @@ pub(super) fn infer(records: &[&Node<'_>]) -> Option<Declaration> {
     Some(declaration)
 }
 
-/// Guesses the primary key, which Debezium records do not name. Takes `id` if it exists, then as many of the leading
-/// columns as it takes to make the inserted rows unique.
+/// Guesses the primary key, which Debezium records do not name. Starts with the column `id` if it exists, and adds
+/// columns in order until the inserted rows are unique.
 fn key(columns: &[InferredColumn], changes: &[Change<'_, '_>]) -> Vec<String> {
     let names = columns.iter().map(|column| column.name.as_str());
     let rows = changes.iter().filter_map(|change| change.after.or(change.before));

@@ -45,8 +45,7 @@ struct InferredColumn {
     /// The definitions of the computed columns that are declared after this column.
     computed: Vec<String>,
     comment: Option<String>,
-    /// The maximum by which a timestamp in this column was older than an earlier one. It determines the watermark
-    /// delay.
+    /// For a timestamp column, the largest observed out-of-orderness. It determines the watermark delay.
     disorder_ms: Option<i64>,
 }
 

@@ -25,7 +25,7 @@ const RUNS_MAX: usize = 12;
 struct Trial {
     /// For each rejection reason, the number of records and the position of the first.
     rejected: BTreeMap<String, (u64, String)>,
-    /// For each TIMESTAMP column: its greatest value, and the maximum by which a value was older than an earlier one.
+    /// For each TIMESTAMP column: its greatest value, and the largest observed out-of-orderness.
     times: BTreeMap<String, (i64, i64)>,
     is_partial: bool,
 }

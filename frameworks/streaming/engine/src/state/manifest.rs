@@ -1,8 +1,8 @@
 //! Snapshot manifests, and the collection of worker reports into complete snapshots.
 //!
-//! A job runs in numbered rounds of processing called epochs, and takes snapshots between them. A snapshot consists of
-//! parts, each written by one participant (an operator, a source or a sink) on one worker. An attempt is one run of the
-//! job; each restart begins a new attempt.
+//! An *epoch* is the numbered interval between two snapshots. A snapshot consists of *parts*, each written by one
+//! *participant* (an operator, a source or a sink) on one worker. An *attempt* is one run of the job; each restart
+//! begins a new attempt.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

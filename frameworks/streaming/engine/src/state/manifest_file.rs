@@ -1,13 +1,14 @@
-//! The versioned file format of manifests.
+//! The versioned file format of manifests. A manifest is the index of a snapshot. It records the version of the SQL
+//! planner, because state can be restored only into a plan of the same version.
 //!
 //! | format | JSON | state of |
 //! |---|---|---|
 //! | 1 | the fields of a [`Manifest`] | planner version 1 |
 //! | 2 | `planner_version` and `manifest` | later versions |
 //!
-//! A release that knows only format 1 would restore any state into its own plan, even if a later planner wrote the
-//! state. To prevent this, format 2 has a message string in the field `attempt`. The old release fails to parse the
-//! string as a number, and quotes it in its error.
+//! A release that knows only format 1 does not check the planner version, so it would restore state that does not fit
+//! its plan. Format 2 therefore puts the text "this snapshot needs a newer release" into the numeric field `attempt`.
+//! The old release fails to parse that field, and shows the text in its error.
 
 use serde::Deserialize;
 use serde_json::json;

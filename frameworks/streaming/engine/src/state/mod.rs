@@ -1,8 +1,8 @@
 //! Snapshots: the state format of operators, sources and sinks, and the store that holds it.
 //!
-//! Snapshots are taken between epochs, the numbered rounds in which a job processes its input. At a snapshot, each
-//! participant (an operator, a source or a sink) writes a *part*: either a *base* with its whole state, or a *delta*
-//! with the changes since its last part.
+//! A snapshot is taken at the end of each numbered interval, called an *epoch*. Each *participant* (an operator, a
+//! source or a sink) then writes a *part*: either a *base* with its whole state, or a *delta* with the changes since
+//! its last part.
 //!
 //! A part consists of blocks, which only their participant can decode. A block either belongs to one *key group*, a
 //! fixed range of key hashes that one worker owns, or is *common*, and belongs to no key group.

@@ -5,8 +5,8 @@
 //! <store>/<job id>/    0700   also for its attempt directories
 //! <store>/<job id>/**  0600
 //! ```
-//! Workers that run in container images can have the same user id although they belong to different teams, so file
-//! permissions do not separate them. They still cannot list the store, or guess the id of another job.
+//! Workers of different teams can have the same user id if they run in container images. File permissions do not
+//! separate such workers. They rely on being unable to list the store or to guess the random id of another job.
 
 use std::fs::{self, File};
 use std::io;

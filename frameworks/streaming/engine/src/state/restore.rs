@@ -59,7 +59,6 @@ impl Restore {
         self.finished
     }
 
-    /// Decodes the parts of a participant.
     pub(crate) fn parts<'a>(&'a self, participant: &str) -> impl Iterator<Item = Result<Part<'a>, String>> + use<'a> {
         let parts = self.parts.get(participant).into_iter().flatten();
         parts.map(|(base, bytes)| {

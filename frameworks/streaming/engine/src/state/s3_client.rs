@@ -24,7 +24,6 @@ const CHUNK_BYTES: usize = 16 << 10;
 /// of chunks, up to this factor.
 const UPLOAD_FACTOR_MAX: usize = 10;
 
-/// Builds the client for `object_store`.
 #[derive(Debug)]
 pub(super) struct S3Connector {
     /// A PEM file with CA certificates to trust instead of those of the host.

@@ -1,5 +1,6 @@
-//! The snapshot store: reads, writes and garbage-collects snapshots in a directory or a bucket. See [`super::manifest`]
-//! for attempts, epochs and parts.
+//! The snapshot store: reads, writes and garbage-collects snapshots in a directory or a bucket. An *attempt* is one run
+//! of a job, an *epoch* is the interval between two snapshots, and a *part* is the state of one operator, source or
+//! sink.
 //!
 //! ```text
 //! <store>/<job id>/attempt-<n>/<epoch>-<worker>   the parts of one worker and epoch

@@ -1,5 +1,5 @@
 //! Snapshot parts that a worker has encoded, but not yet uploaded. A part is the state that one participant (an
-//! operator, a source or a sink) writes at the end of an epoch.
+//! operator, a source or a sink) writes at the end of an epoch, the interval between two snapshots.
 
 use bytes::Bytes;
 
@@ -21,8 +21,7 @@ pub struct WrittenPart {
     pub bytes: Bytes,
 }
 
-/// The parts that a worker wrote at the end of one epoch. Its state did not change in any epochs between the previously
-/// reported one and this one.
+/// The parts that a worker wrote at the end of one epoch. The worker skips epochs in which its state did not change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WrittenEpoch {
     /// The epoch, or [`LAST`].

@@ -1,6 +1,6 @@
-//! Predicts whether a tailed, uncompressed file will still grow. The prediction, an [`Outlook`], decides whether the
-//! file holds back the source's watermark. A file is `Open` (it may grow), `Rotated` (its writer has moved on to a
-//! newer file), or `Landed` (it arrived complete).
+//! Predicts whether a tailed, uncompressed file will still grow. The prediction, an [`Outlook`], is `Open` (the file
+//! may grow), `Rotated` (its writer has moved on to a newer file), or `Landed` (the file arrived complete). The
+//! source's watermark waits for a file that may grow.
 //!
 //! A file system does not show whether a file will grow, so a file counts as finished only after a *quiet period*
 //! without writes. A wrong prediction makes rows late, so the period is longer when the evidence is weaker.
@@ -19,7 +19,8 @@ use crate::connect::Outlook;
 
 /// The quiet period of a file that was rotated or renamed after its last write.
 const QUIET_AFTER_RENAME: Duration = Duration::from_secs(1);
-/// The quiet period of a file that was not renamed, once any new file has appeared while the job runs.
+/// The quiet period of a file that was not renamed. It applies once new files have appeared while the job runs, which
+/// suggests that files arrive complete.
 const QUIET_AFTER_NEW_FILE: Duration = Duration::from_secs(5);
 /// The quiet period if nothing suggests that files arrive complete.
 const QUIET_DEFAULT: Duration = Duration::from_secs(60);

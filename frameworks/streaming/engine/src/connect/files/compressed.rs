@@ -49,7 +49,6 @@ pub(super) fn log_name(path: &Path) -> PathBuf {
 }
 
 impl CompressedLogs {
-    /// Records an uncompressed file.
     pub(super) fn observe(&mut self, split: &str, path: &Path, metadata: &Metadata) {
         let signature = log_signature(path, metadata, metadata.len() as u32);
         match self.uncompressed.get_mut(split) {
@@ -88,7 +87,6 @@ impl CompressedLogs {
         })
     }
 
-    /// Returns true if the split was classified as a copy.
     pub(super) fn is_copy(&self, split: &str) -> bool {
         self.classified.get(split) == Some(&true)
     }

@@ -2,8 +2,8 @@
 //!
 //! logrotate copies a log to the same name plus a number or date, and then truncates the log. The reader of the log
 //! notices the truncation, reads its remaining lines from the copy, and then reads the log again from the start. So the
-//! source must never read the copy as a separate file. Files are identified by their *split name*, and their content by
-//! a [`Fingerprint`].
+//! source must never read the copy as a separate file. A file is identified by its *split name*, an id that survives
+//! renames, and its content by a [`Fingerprint`], a hash of samples.
 
 use std::collections::{HashMap, HashSet};
 use std::fs::{self, File, Metadata};
@@ -43,7 +43,8 @@ impl CopyTracker {
     pub(super) fn classify(&mut self, files: &[(String, PathBuf, Metadata)]) -> HashSet<String> {
         let is_first_listing = self.classified.is_empty();
         if is_first_listing {
-            // Files that exist at the start of the job were never read, even if they are copies.
+            // A new job has read nothing yet, so it reads all existing files, even copies. A restored job keeps reading
+            // the files of its snapshot.
             let originals = files
                 .iter()
                 .filter(|(split, ..)| self.restored.is_empty() || self.restored.contains_key(split));
@@ -81,7 +82,6 @@ impl CopyTracker {
         undecided
     }
 
-    /// Returns true if the split was classified as a copy.
     pub(super) fn is_known_copy(&self, split: &str) -> bool {
         self.classified.get(split) == Some(&true)
     }

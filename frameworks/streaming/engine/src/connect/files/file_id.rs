@@ -31,7 +31,8 @@ impl FileId {
         }
     }
 
-    /// The split name. The inode comes last, because splits are assigned to workers by their last number.
+    /// The name of this file as a split. The inode comes last, because the last number in a split's name selects the
+    /// worker that reads the split.
     pub(super) fn split(&self) -> String {
         format!("{}/:{}.{}", self.directory.display(), self.created_ns, self.inode)
     }

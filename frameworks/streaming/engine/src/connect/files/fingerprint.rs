@@ -1,4 +1,6 @@
-//! Content fingerprints, which detect that a file was truncated and rewritten, and identify its copy.
+//! Content fingerprints for log rotation with `copytruncate`, which copies a log and then truncates it. A reader stores
+//! the fingerprint of the bytes that it has read. If the log no longer matches the fingerprint, the log was truncated.
+//! Another file that matches it is the rotated copy.
 
 use std::fs::File;
 use std::io;
@@ -6,10 +8,10 @@ use std::os::unix::fs::FileExt;
 
 use crate::key;
 
-/// The number of bytes hashed at the start of the file, and again before the offset.
+/// The size of each of the two hashed samples: the first bytes of the file, and the last bytes that were read.
 const SAMPLE_BYTES: u64 = 512;
 
-/// A hash of samples of a file's content before an offset.
+/// A hash of samples of a file's first `offset` bytes. `offset` is the reader's position, or the length of the file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Fingerprint {
     pub(super) offset: u64,

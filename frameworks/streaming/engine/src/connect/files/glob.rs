@@ -8,7 +8,6 @@ use std::fs;
 use std::io;
 use std::path::{Component, Path, PathBuf};
 
-/// The result of expanding a pattern.
 #[derive(Debug, Default)]
 pub(super) struct GlobMatches {
     /// The paths that exist now.

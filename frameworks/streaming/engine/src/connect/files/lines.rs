@@ -25,7 +25,7 @@ const BYTES_PER_READ: u64 = 4 << 20;
 const CLOSE_AFTER_IDLE: Duration = Duration::from_secs(10);
 /// With more open files than this, read-ahead buffers are released after each read.
 const READ_AHEAD_FILES_MAX: usize = 16;
-/// A read-ahead buffer of at least this size is never released, because it holds part of a long line.
+/// A read-ahead buffer with this many bytes is never released, because it holds part of a long line.
 const RELEASE_BYTES_MAX: usize = 256 << 10;
 
 /// The stored value for an unknown line count.

@@ -72,7 +72,7 @@ fn reader(
     )?)
 }
 
-/// Checks that the types of the used columns are supported.
+/// Returns `columns` after checking that Parquet supports the types of those that the job uses.
 pub(super) fn columns(columns: &Columns) -> Result<Columns, OptionError> {
     check_types(columns.wanted())?;
     Ok(columns.clone())

@@ -56,7 +56,8 @@ impl Footer {
         })
     }
 
-    /// Returns true if the writer annotates strings. Old versions of Impala and Hive write them as plain bytes.
+    /// Returns true if the program that wrote the file marks string columns as UTF-8. Old versions of Impala and Hive
+    /// write strings as plain bytes.
     pub(super) fn annotates_strings(&self) -> bool {
         let mut pairs = self.metadata.file_metadata().key_value_metadata().into_iter().flatten();
         let mut leaves = self.descriptor.columns().iter();

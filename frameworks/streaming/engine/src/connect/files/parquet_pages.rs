@@ -83,7 +83,6 @@ impl Iterator for ColumnChunks {
 
 impl PageIterator for ColumnChunks {}
 
-/// Decompresses Zstandard pages.
 struct ZstdPageReader(SerializedPageReader<File>);
 
 impl Iterator for ZstdPageReader {

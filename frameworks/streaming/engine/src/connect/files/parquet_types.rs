@@ -61,7 +61,8 @@ pub(super) fn sql_type(field: &Field, bytes: &DataType) -> DataType {
     }
 }
 
-/// Converts a column that was decoded as `actual`. Rows with a value that does not fit are appended to `failed`.
+/// Converts a column from its type in the file (`actual`) to the SQL type `target`. Appends the indices of rows whose
+/// value does not fit to `failed`.
 ///
 /// # Errors
 /// If the types are incompatible, regardless of the values.

@@ -73,7 +73,7 @@ impl Partitions {
     }
 }
 
-/// Percent-encodes a value for use in a path. The result is at most 200 bytes long.
+/// Percent-encodes a value for use in a path. A result of 100 bytes or more is cut off there, and ends with a hash.
 fn escaped(text: &str) -> String {
     let mut escaped = String::new();
     for byte in text.bytes() {

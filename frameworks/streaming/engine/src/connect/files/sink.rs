@@ -4,7 +4,8 @@
 //! DIRECTORY/.NAME.ATTEMPT.part ── commit ──▶ DIRECTORY/NAME
 //! NAME = JOB.SINK.STARTED.INDEX.NUMBER[.UID].json
 //! ```
-//! The job's [uid](crate::job_id) keeps jobs with the same name from replacing or removing each other's files.
+//! The job's random [uid](crate::job_id) keeps jobs with the same name from replacing or removing each other's files.
+//! STARTED is the time when the sink was opened, INDEX identifies the worker, and NUMBER counts its files.
 //!
 //! An *epoch* is the interval between two snapshots, and an *attempt* is one run of the job's workers. A file can span
 //! several epochs. At the end of each, the sink stores the file's length in the snapshot, in a *commit handle*. The

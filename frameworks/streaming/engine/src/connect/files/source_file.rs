@@ -33,7 +33,6 @@ impl SourceFile {
         }
     }
 
-    /// A retriable I/O error.
     pub(super) fn io_error(&self, error: impl Into<BoxError>) -> ConnectError {
         ConnectError::retriable(format!("failed to read {}", self.path.display()), error)
     }
@@ -67,8 +66,8 @@ impl SourceFile {
         }
     }
 
-    /// The error for a file that does not match the source's declaration. It fails a `bounded` job. An unbounded job
-    /// continues with its other files, and retries this file.
+    /// The error for a file that cannot be read as the source declares it. It fails the job if the source is `bounded`
+    /// (reads a fixed set of files). Otherwise the job continues with its other files, and retries this file.
     pub(super) fn mismatch_error(&self, message: &str, cause: impl Into<BoxError>, bounded: bool) -> ConnectError {
         let message = format!("{}: {message}", self.path.display());
         match bounded {
@@ -108,7 +107,7 @@ impl SourceFile {
         Ok((FileId::new(&self.path, &metadata), file))
     }
 
-    /// The error for a file that vanished before it was read to its end.
+    /// The error for a file that vanished before it was read to its end. `read` says how much of it was read.
     pub(super) fn vanished_error(&self, read: &str) -> ConnectError {
         ConnectError::permanent_msg(format!(
             "file {} no longer exists; only {read} of it were read",

@@ -67,7 +67,6 @@ impl StagedFile {
         Ok(())
     }
 
-    /// Truncates the file to `bytes`.
     pub(super) fn truncate(&mut self, bytes: u64) -> Result<(), ConnectError> {
         let truncate = self
             .file

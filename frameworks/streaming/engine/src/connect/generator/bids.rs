@@ -1,9 +1,9 @@
-//! The generator kind `bids`, for benchmarks: four numbers per row, uniform keys, and 100 rows per millisecond of event
-//! time.
+//! The generator kind `bids`, for benchmarks: synthetic auction bids with uniformly distributed auction ids, at 100
+//! rows per millisecond of event time.
 //!
-//! With `h = splitmix64(n)` of row `n`: `auction = h mod keys`, `bidder = (h >> 20) & 0xffff`, `price = 1 + ((h >> 40)
-//! & 0xfffff)`, and `ts = i * splits / 100` milliseconds for row `i` of a split (one of the generator's parallel
-//! partitions). The column `emitted` holds the time at which the row was generated.
+//! For row number `n`, let `h = splitmix64(n)`. Then `auction = h mod keys` (`keys` is an option), `bidder = (h >> 20)
+//! & 0xffff`, and `price = 1 + ((h >> 40) & 0xfffff)`. Row `i` of a split (one of the generator's parallel partitions)
+//! has `ts = i * splits / 100` milliseconds. The column `emitted` holds the time at which the row was generated.
 
 use std::num::NonZeroU64;
 use std::sync::Arc;

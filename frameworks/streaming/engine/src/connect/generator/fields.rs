@@ -33,7 +33,6 @@ struct Column {
     salt: u64,
 }
 
-/// Generates rows of any schema.
 #[derive(Debug)]
 pub(super) struct Fields {
     columns: Vec<Column>,

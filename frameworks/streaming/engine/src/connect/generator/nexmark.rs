@@ -74,7 +74,6 @@ enum Column {
     Emitted,
 }
 
-/// Generates one Nexmark table.
 #[derive(Debug)]
 pub(super) struct Nexmark {
     table: Table,

@@ -84,7 +84,6 @@ impl RowRng {
         RowRng(splitmix(number ^ salt.rotate_left(32)))
     }
 
-    /// 64 random bits.
     pub(super) fn bits(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         splitmix(self.0)

@@ -117,7 +117,6 @@ impl Source for HttpSource {
     }
 }
 
-/// A request that was received.
 #[derive(Debug)]
 struct ReceivedRequest {
     body: Bytes,

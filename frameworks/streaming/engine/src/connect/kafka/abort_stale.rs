@@ -12,15 +12,16 @@ use krafka::{Kafka, KrafkaError};
 
 use super::transactions::{self, PreparedTransaction, TransactionalId, Transactions, with_retries};
 
-/// If the brokers cannot list transactions, the ids that earlier attempts would have used are probed. These are the
-/// number of workers probed at once, and the number of earlier attempts probed if the snapshot has no transaction.
+/// Brokers before Kafka 3.0 cannot list transactions, so `probe` tries the transactional ids that earlier attempts
+/// would have used. It tries the ids of this many workers at once.
 const PROBE_BATCH_SIZE: usize = 8;
+/// The number of earlier attempts whose ids are tried if the restored snapshot lists no transaction.
 const PROBED_ATTEMPTS_MAX: u64 = 16;
 
 /// Aborts the open transactions of earlier attempts. `committed` has the transactions of the restored snapshot, which
 /// the caller must have committed already.
 ///
-/// Later attempts are not touched, because the caller may be a zombie worker that has been replaced.
+/// Transactions of later attempts are not touched, because the caller may be a zombie worker that has been replaced.
 pub(super) async fn abort_earlier_attempts(
     kafka: &Kafka,
     transactions: &Transactions,
@@ -62,8 +63,8 @@ pub(super) async fn abort_earlier_runs(kafka: &Kafka, transactions: &Transaction
     abort_all(kafka, transactions, list_stale).await
 }
 
-/// Aborts transactions until `list_stale` finds none. A coordinator ignores the request while a transaction is changing
-/// state.
+/// Aborts transactions until `list_stale` finds none. Retries are needed, because Kafka's transaction coordinator
+/// ignores an abort request while the transaction is changing state.
 async fn abort_all(
     kafka: &Kafka,
     transactions: &Transactions,

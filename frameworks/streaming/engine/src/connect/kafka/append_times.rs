@@ -1,7 +1,8 @@
 //! Broker timestamps for topics with `LogAppendTime`.
 //!
-//! The client library returns only the producer's timestamp. But ListOffsets finds the first record at or after a time,
-//! and returns its timestamp. Append times never decrease, so one request for each distinct timestamp is enough.
+//! The client library returns only the producer's timestamp of a record, not the time at which the broker appended it.
+//! But Kafka's ListOffsets request finds the first record at or after a given time, and returns that record's append
+//! time. Append times never decrease, so one request for each distinct append time is enough.
 
 /// The offset and timestamp of a record.
 type OffsetTime = (i64, i64);

@@ -92,7 +92,6 @@ impl Cluster {
         })
     }
 
-    /// The bootstrap brokers, as configured.
     pub(super) fn brokers(&self) -> &str {
         &self.brokers
     }

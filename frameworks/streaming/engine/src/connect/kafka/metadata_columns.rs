@@ -1,5 +1,5 @@
 //! Metadata columns of a Kafka source: topic, partition, offset, timestamp, key and headers. The engine's internal
-//! column [`DELETES`] is one too: it is true for a tombstone.
+//! column [`DELETES`] is filled here too: it is true for a tombstone, a record without a value.
 
 use std::sync::Arc;
 

@@ -8,13 +8,13 @@
 //! ```
 //!
 //! A producer must not be reused directly after it has committed a transaction T. The newest snapshot still lists T, so
-//! a restart would commit T again, and thereby commit any transaction that the producer had started since. The producer
-//! becomes free once a snapshot without T is committed: the snapshot of a transaction that was prepared after the
-//! worker learned of T's commit.
+//! a restart would repeat the commit request. That request names only the producer, so it would commit whichever
+//! transaction the producer had started since. The producer is therefore free only once a newer snapshot, which no
+//! longer lists T, is committed.
 //!
-//! The client library's producer object is told of T's commit only at that point, too. If it committed T itself and the
-//! response was lost, it would bump its producer epoch at once, and brokers before Kafka 4 would then reject the
-//! repeated commit of T.
+//! T is committed with a raw request, and the client library learns of the commit only when the producer becomes free.
+//! If the library committed T itself and the response was lost, the library would bump the producer epoch at once.
+//! Brokers before Kafka 4 would then reject the repeated commit of T.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -82,6 +82,7 @@ enum Command {
     /// snapshot omits.
     Prepare(Vec<TransactionalId>, Reply<Option<PreparedTransaction>>),
     Commit(PreparedTransaction, Reply<()>),
+    /// Aborts the transactions of earlier runs of the job, except for the listed ones, which were just committed.
     Sweep(Vec<PreparedTransaction>, Reply<()>),
 }
 
@@ -100,7 +101,6 @@ pub(super) struct WriterHandle {
     committed: Vec<TransactionalId>,
     /// The time since which every call has found the producer thread busy.
     busy_since: Option<Instant>,
-    /// The prefix of error messages.
     error_prefix: String,
 }
 

@@ -1,4 +1,4 @@
-//! Timestamp kernels, in UTC and the proleptic Gregorian calendar.
+//! Timestamp kernels, in UTC and the proleptic Gregorian calendar. A timestamp is in milliseconds since the Unix epoch.
 
 use std::sync::Arc;
 
@@ -13,6 +13,7 @@ use crate::batch::DataType;
 use crate::calendar::{DAY, Date, TimePattern, Unit, clamped_date, extract_part, first_of_month, month_number};
 use crate::expr::function::Function;
 
+/// Evaluates a timestamp function for each of `rows` rows. The result is NULL for a NULL operand, and on overflow.
 pub(super) fn call(function: &Function, operands: &[Operand], rows: usize) -> ArrayRef {
     if *function == Function::Now {
         let now = milliseconds(unix_time::now());
@@ -33,11 +34,13 @@ pub(super) fn call(function: &Function, operands: &[Operand], rows: usize) -> Ar
             let months = operands[1].values::<Int64Type>();
             timestamps(rows, |row| add_months(first.get(row)?, months.get(row)?))
         }
+        // The number of whole units from the first timestamp to the second.
         Function::Between(unit) => {
             let second = operands[1].values::<TimestampMillisecondType>();
             let values = (0..rows).map(|row| units_between(*unit, first.get(row)?, second.get(row)?));
             Arc::new(values.collect::<Int64Array>())
         }
+        // Time zone conversion: `Clock` converts UTC to a zone's local time, and `Moment` converts local time to UTC.
         Function::Clock(zone) => timestamps(rows, |row| zone.to_local(first.get(row)?)),
         Function::Moment(zone) => timestamps(rows, |row| zone.to_utc(first.get(row)?)),
         Function::Format(pattern) => formatted(pattern, rows, |row| first.get(row)),
@@ -49,10 +52,12 @@ fn truncate(unit: Unit, timestamp: i64) -> Option<i64> {
     let day = timestamp.div_euclid(DAY);
     let date = Date::from_days(day);
     let day = match unit {
+        // Weeks start on Monday, and day 0 (1970-01-01) was a Thursday.
         Unit::Week => day - (day + 3).rem_euclid(7),
         Unit::Month => first_of_month(date.year, date.month),
         Unit::Quarter => first_of_month(date.year, (date.month - 1) / 3 * 3 + 1),
         Unit::Year => first_of_month(date.year, 1),
+        // The remaining units have a fixed length, which `length` returns as `Ok(milliseconds)`.
         _ => return timestamp.checked_sub(timestamp.rem_euclid(unit.length().ok()?)),
     };
     day.checked_mul(DAY)
@@ -68,6 +73,7 @@ fn add_months(timestamp: i64, months: i64) -> Option<i64> {
 }
 
 fn units_between(unit: Unit, from: i64, to: i64) -> Option<i64> {
+    // `Err` is not a failure: a month, quarter or year has no fixed length, so `length` returns its number of months.
     let months = match unit.length() {
         Ok(length) => return Some(to.checked_sub(from)? / length),
         Err(months) => months,
@@ -84,6 +90,7 @@ fn units_between(unit: Unit, from: i64, to: i64) -> Option<i64> {
     Some(count / months)
 }
 
+/// Casts a TIMESTAMP column to VARCHAR.
 pub(super) fn texts(array: &ArrayRef) -> ArrayRef {
     let values = array.as_primitive::<TimestampMillisecondType>();
     let value = |row| values.is_valid(row).then(|| values.value(row));

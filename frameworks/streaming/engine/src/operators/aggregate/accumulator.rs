@@ -48,7 +48,6 @@ pub(crate) trait Accumulator: Any + fmt::Debug {
     }
 }
 
-/// The input of an accumulator.
 #[derive(Debug)]
 pub(crate) struct AccumulatorInput<'a> {
     /// The aggregate's argument.
@@ -105,7 +104,6 @@ impl<'a> AccumulatorInput<'a> {
     }
 }
 
-/// Creates the accumulator for an aggregate and its argument type.
 pub(crate) fn new(aggregate: &Aggregate, argument: Option<&DataType>) -> Box<dyn Accumulator> {
     let is_float = argument == Some(&DataType::Float64);
     match (aggregate.function, argument) {

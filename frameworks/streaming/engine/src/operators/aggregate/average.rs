@@ -81,7 +81,8 @@ impl Accumulator for Average {
     fn deserialize(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
         let count = reader.u64()?;
         let (mean, stored) = (f64::from_bits(reader.u64()?), f64::from_bits(reader.u64()?));
-        // Older versions stored the squared deviations in the place of the sum, but never used them for AVG.
+        // Older versions stored the sum of squared deviations where the sum is now. In such state, the stored number
+        // does not yield the mean, so the sum is computed from the mean.
         let is_sum = stored / count as f64 == mean;
         let sum = if is_sum { stored } else { mean * count as f64 };
         self.groups[slot] = Group { count, mean, sum };

@@ -5,8 +5,8 @@
 //! one slice. A pane is flushed before the watermark passes the end of any of its windows, and before each snapshot, so
 //! this operator stores no state.
 //!
-//! Rows that are older than the local watermark pass through unchanged, because only the owner of their key knows
-//! whether they are late. All rows pass through for a while if combining has not reduced them enough.
+//! Rows that are older than this worker's watermark pass through unchanged, because only the worker that owns their key
+//! knows whether they are late. If combining does not reduce the number of rows enough, it is bypassed for a while.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,7 +33,6 @@ const SAMPLE_ROWS: u64 = 1 << 18;
 const BYPASS_ROWS: u64 = 1 << 22;
 const BYPASS_ROWS_MAX: u64 = 1 << 28;
 
-/// The pre-aggregation operator.
 #[derive(Debug)]
 pub(super) struct Combine {
     spec: AggregateSpec,

@@ -15,7 +15,6 @@ use crate::key::{hash_bytes, hash_number};
 use crate::operators::groups::{RowFormat, canonical_doubles};
 use crate::state::codec::{Reader, put_bytes};
 
-/// Creates the accumulator for an argument type.
 pub(super) fn new(argument: Option<&DataType>) -> Box<dyn Accumulator> {
     let format = RowFormat::new(argument.cloned().map(|argument| (argument, false)));
     match argument.and_then(DataType::primitive_width) {

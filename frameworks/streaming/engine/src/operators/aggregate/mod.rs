@@ -1,12 +1,12 @@
 //! Grouped aggregation over tumbling, hopping and processing-time windows, or without a window.
 //!
-//! A window fires when the watermark reaches its last millisecond. Late rows go unchanged to output 1. During the
-//! allowed lateness, a window still accepts rows, and emits its result again after each. If the output is a changelog
-//! (it has the column [`changes::OPERATION`]), the old result is retracted first.
+//! A window fires when the watermark reaches its last millisecond. During the allowed lateness, the window still
+//! accepts rows, and emits an updated result for them. If the output is a changelog (it has the column
+//! [`changes::OPERATION`]), the old result is retracted first. Rows that arrive even later go unchanged to output 1.
 //!
 //! Rows are aggregated per *slice*, a time span whose rows all belong to the same windows; see [`slices`]. A *pane*
-//! holds the groups of one slice. Snapshots include the watermark, so a restored operator does not repeat results,
-//! although its own watermark starts again from the beginning.
+//! holds the groups of one slice. After a restart, the watermark starts again from its minimum. Snapshots therefore
+//! include the watermark, so that a restored operator does not fire windows again.
 
 pub(super) mod accumulator;
 mod average;

@@ -1,5 +1,5 @@
-//! Watermarks restored from a snapshot. They prevent windows from firing twice after a restart, when the operator's own
-//! watermark starts from the beginning.
+//! Watermarks restored from a snapshot. After a restart, an operator's own watermark starts again from its minimum. The
+//! restored watermarks prevent windows from firing a second time.
 //!
 //! Keys are hashed into a fixed number of *key groups*. After rescaling, a worker's key groups come from several old
 //! workers with different watermarks, so one watermark is kept for each key group.
@@ -44,8 +44,7 @@ impl RestoredWatermarks {
         }
     }
 
-    /// Writes the watermarks as a *common* block of the snapshot, which reaches every worker that takes over any of
-    /// these key groups.
+    /// Writes the watermarks to a snapshot. Every worker that takes over any of this worker's key groups restores them.
     pub(crate) fn snapshot(&self, watermark: EventTime, writer: &mut Writer) {
         let owned = writer.owned();
         writer.for_owners(|bytes| self.serialize(owned, watermark, bytes));
@@ -65,7 +64,8 @@ impl RestoredWatermarks {
         }
     }
 
-    /// Restores the watermarks from a snapshot part whose common blocks contain nothing else.
+    /// Restores the watermarks from a snapshot. The *common* blocks of `part`, those that belong to no key group, must
+    /// contain only watermarks.
     pub(crate) fn restore(&mut self, part: &Part<'_>) -> Result<(), OperatorError> {
         self.0.resize(KEY_GROUPS, BEGINNING);
         let mut blocks = part.common.iter();

@@ -16,7 +16,6 @@ use crate::batch::DataType;
 use crate::plan::{Aggregate, Function, Statistic};
 use crate::state::codec::Reader;
 
-/// Creates the accumulator for an aggregate that supports retractions.
 pub(super) fn new(aggregate: &Aggregate, argument: Option<&DataType>) -> Box<dyn Accumulator> {
     let is_float = argument == Some(&DataType::Float64);
     let all_values = |function| Box::new(Multiset::new(function, argument));

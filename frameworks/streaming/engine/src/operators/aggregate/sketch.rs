@@ -100,7 +100,6 @@ fn bucket_value((sign, index): (i8, i32)) -> f64 {
     f64::from(sign) * 2.0 * GAMMA.powi(index) / (1.0 + GAMMA)
 }
 
-/// The accumulator of approximate percentiles.
 #[derive(Debug)]
 pub(super) struct Percentile {
     fraction: f64,

@@ -1,8 +1,8 @@
 //! The hash table of one side of an append-only join.
 //!
 //! Rows are numbered in arrival order. Each bucket points to its newest row, and each row to the previous row in the
-//! bucket, which forms a chain. Old rows are evicted by advancing `first_live`. A chain ends at any row number below
-//! `first_live`, so eviction does not have to update links.
+//! bucket, which forms a chain. Old rows are evicted by advancing `first_live`, the number of the oldest row that is
+//! still stored. A chain ends at any lower number, so eviction does not have to update links.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -16,7 +16,6 @@ use crate::operators::row_buffer::RowBuffer;
 /// The end of a chain. Row numbers start after it.
 const NONE: u32 = 0;
 
-/// The hash table entry of a row.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Link {
     pub(super) hash: u64,

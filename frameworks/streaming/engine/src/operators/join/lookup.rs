@@ -1,7 +1,8 @@
 //! Lookup join: joins each row of a stream with the current table row for its key.
 //!
-//! The table stores the last row of each key, until a deletion arrives. Stream rows do not wait: a row that arrives
-//! before its table row does not match. The sources ensure that the table is read first.
+//! The operator stores the last table row of each key, until a deletion arrives. Stream rows do not wait: a row that
+//! arrives before its table row does not match. To avoid that at the start of a job, the stream's source waits until
+//! the table is loaded.
 //!
 //! In a snapshot, each block of rows starts with a tag byte, which says whether the rows are present or deleted.
 

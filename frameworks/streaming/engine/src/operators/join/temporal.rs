@@ -3,8 +3,8 @@
 //! The table stores, for each key, the versions that can still be needed. A stream row waits until the watermark passes
 //! its time. A late version affects only later rows: emitted results are not corrected.
 //!
-//! A deletion is stored as a version without a row. A deletion record may have no time, or only the time of the row
-//! that it deletes. It therefore takes effect no earlier than the newest version of its key.
+//! A deletion record may have no time, or only the time of the row that it deletes. It therefore takes effect no
+//! earlier than the newest version of its key.
 //!
 //! In a snapshot, each block starts with a tag byte, which says whether the block holds table versions or waiting
 //! stream rows. A deletion is stored as a version of zero bytes.

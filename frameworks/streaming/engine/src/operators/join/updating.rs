@@ -2,8 +2,8 @@
 //! if an input can retract rows, or for an outer join of unbounded inputs. A pair is retracted when either of its rows
 //! is retracted. A NULL-padded row is retracted when it gets its first match.
 //!
-//! Each change is joined with the other side at once, so a pair may be inserted and retracted within one epoch. When a
-//! row's time to live (TTL) passes, its pairs are retracted, unless the output is append-only.
+//! Each change is joined with the other side at once, so a pair may be inserted and retracted between two snapshots.
+//! When a row's time to live (TTL) passes, its pairs are retracted, unless the output is append-only.
 //!
 //! A snapshot has one common block, and blocks for each key group:
 //!
@@ -60,7 +60,7 @@ pub struct UpdatingJoin {
     sides: [Side; 2],
     /// The keys of both sides.
     groups: Groups,
-    /// The restored TTL cutoff of each key group.
+    /// The TTL cutoff of each key group in the restored snapshot. Cutoffs are stored like watermarks, hence the name.
     restored_watermarks: RestoredWatermarks,
     ttl_cutoff: i64,
     restored: bool,
@@ -110,7 +110,6 @@ impl UpdatingJoin {
         }
     }
 
-    /// Emits insertions and retractions.
     fn emit(&self, batch: RecordBatch, signs: Vec<i8>, output: &mut Output) -> Result<(), OperatorError> {
         if !changes::are_in(&self.schema) {
             output.emit(batch);

@@ -70,7 +70,8 @@ impl WindowFunction {
             .is_some_and(|end| end != Bound::Unbounded)
     }
 
-    /// Returns true if the frame only grows, so that a running accumulator replaces the earlier rows.
+    /// Returns true if each row's frame extends that of the previous row, so that a running accumulator suffices and
+    /// earlier rows need not be kept.
     fn is_running(&self) -> bool {
         let (start, end) = self.frame().bounds();
         start == Bound::Unbounded && end != Bound::Unbounded

@@ -1,9 +1,9 @@
 //! Window functions (the OVER clause).
 //!
-//! Rows are buffered until their order is final: until the watermark passes their time or the end of their window, or
-//! until the input ends. They are then sorted, and each row is emitted once, when all rows of its frames have arrived.
-//! A row is late if the rows for its time are already sorted; it goes to output 1. Rows without an event time are
-//! processed at once, in arrival order.
+//! Rows are buffered until their order is final. Depending on the query ([`Due`]), that is when the watermark passes
+//! their event time or the end of their window, or when the input ends. The rows are then sorted, and each is emitted
+//! once, when all rows of its frames have arrived. A row is late if the rows for its time are already sorted; it goes
+//! to output 1. Rows without an event time are processed at once, in arrival order.
 //!
 //! A pane holds the partitions of one time window, or all partitions if the query has no time window.
 

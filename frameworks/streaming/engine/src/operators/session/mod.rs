@@ -6,8 +6,8 @@
 //! late, and go unchanged to output 1.
 //!
 //! For each key that changed, a snapshot stores all open sessions, which replace those in earlier snapshots. Merges
-//! therefore need not be recorded. On restore, the stored watermark shows which sessions had already fired; see
-//! [`firing_threshold`].
+//! therefore need not be recorded. A snapshot also stores the watermark, so that a restore can drop the sessions that
+//! have fired since they were stored; see [`firing_threshold`].
 
 mod open_sessions;
 #[cfg(test)]

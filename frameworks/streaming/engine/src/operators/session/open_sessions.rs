@@ -63,7 +63,6 @@ impl OpenSessions {
         (session.first, session.last.saturating_add(self.gap))
     }
 
-    /// The last millisecond of a session.
     pub(super) fn last_millisecond(&self, slot: u32) -> EventTime {
         self.bounds(slot).1 - 1
     }

@@ -45,7 +45,8 @@ pub struct TopN {
     key_types: Vec<DataType>,
     window: Option<(usize, usize)>,
     n: usize,
-    /// Set only by [`TopN::latest`]. All calls are then forwarded to this operator.
+    /// Set only by [`TopN::latest`], which keeps the last row of each key. `TopN` then forwards all calls to this
+    /// field.
     latest: Option<Box<UpsertMaterializer>>,
     with_row_number: bool,
     format: RowFormat,
@@ -110,8 +111,8 @@ impl Pane {
     }
 }
 
-// Earlier releases implemented these auto traits. They are kept for compatibility, although `UpsertMaterializer` lacks
-// them.
+// `TopN` had these auto traits in earlier releases. Its field `latest` lacks them, so they are implemented explicitly
+// for compatibility.
 impl std::panic::UnwindSafe for TopN {}
 impl std::panic::RefUnwindSafe for TopN {}
 

@@ -1,5 +1,5 @@
-//! Top-N without a window. Its output is a changelog: at the end of each epoch, it retracts the rows that left the
-//! first N of their partition, and inserts those that entered.
+//! Top-N without a window. Its output is a changelog: before each snapshot (at the end of each *epoch*), it retracts
+//! the rows that left the first N of their partition, and inserts those that entered.
 //!
 //! A snapshot has one common block, and blocks for each key group:
 //!
@@ -52,7 +52,7 @@ pub struct UpdatingTop {
     schema: SchemaRef,
     partition: Vec<usize>,
     limit: usize,
-    /// Set only for [`TopSelection::Last`]. All calls are then forwarded to this operator.
+    /// Set only for [`TopSelection::Last`]. `UpdatingTop` then forwards all calls to this field.
     upserts: Option<Box<UpsertMaterializer>>,
     with_row_number: bool,
     /// The operation column, if the input is a changelog.
@@ -68,7 +68,8 @@ pub struct UpdatingTop {
     previous_results: Vec<(u32, Vec<Box<[u8]>>)>,
     /// The rows whose count changed since the last snapshot, if all rows are stored.
     unwritten: Vec<(u32, Box<[u8]>)>,
-    /// True if the restored partitions were never emitted.
+    /// True if the restored partitions were never emitted, because an older version emitted only at the end of the
+    /// input.
     has_unemitted: bool,
     expiry: Option<Expiry>,
     updated_at: Vec<u32>,
@@ -76,8 +77,8 @@ pub struct UpdatingTop {
     slots: Vec<u32>,
 }
 
-// Earlier releases implemented these auto traits. They are kept for compatibility, although `UpsertMaterializer` lacks
-// them.
+// `UpdatingTop` had these auto traits in earlier releases. Its field `upserts` lacks them, so they are implemented
+// explicitly for compatibility.
 impl std::panic::UnwindSafe for UpdatingTop {}
 impl std::panic::RefUnwindSafe for UpdatingTop {}
 

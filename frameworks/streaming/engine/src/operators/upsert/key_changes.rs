@@ -12,8 +12,8 @@ use crate::operators::{Operator, OperatorError, Output};
 
 /// Inserts a deletion of the old key before each update that changes the key.
 ///
-/// An input record has the row, then [`crate::changes::DELETES`], then one [`crate::changes::BEFORE`] column for each
-/// key column. The output omits the `BEFORE` columns.
+/// The columns of an input record are those of the row, then the deletion flag [`crate::changes::DELETES`], then the
+/// old value of each key column ([`crate::changes::BEFORE`]). The output omits the old values.
 #[derive(Debug)]
 pub(crate) struct KeyChanges {
     pub(crate) keys: Vec<usize>,

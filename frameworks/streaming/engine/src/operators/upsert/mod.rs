@@ -1,8 +1,8 @@
 //! Upsert materialization: keeps the last row of each key, and turns upserts (records that replace or delete the row of
 //! their key) into a changelog of insertions and retractions.
 //!
-//! [`Upserts`] has the rules for deletions and unchanged values, [`LastRows`] stores the rows, and
-//! [`UpsertMaterializer`] is the operator. Lookup joins use the same store, and temporal joins the same rules.
+//! [`UpsertMaterializer`] is the operator. [`LastRows`] stores its rows, and [`Upserts`] interprets a batch of records.
+//! Lookup joins use both of these too, and temporal joins use [`Upserts`].
 //!
 //! A snapshot has one common block, and blocks for each key group:
 //!
@@ -40,7 +40,8 @@ const FORMAT_VERSION: u8 = 1;
 /// The number of batches to emit before yielding to other operators.
 const BATCHES_PER_CALL: usize = 32;
 
-/// Emits the changelog of a table at the end of each epoch, or its final rows at the end of the input.
+/// Emits the changes of a table before each snapshot (at the end of each *epoch*), or its final rows at the end of the
+/// input.
 #[derive(Debug)]
 pub(crate) struct UpsertMaterializer {
     schema: SchemaRef,

@@ -1,8 +1,10 @@
 //! Upsert semantics: how records change the rows of a table.
 //!
-//! A record replaces the row of its key, or deletes it regardless of its other columns. If a table has deletions,
-//! Debezium's placeholder for an unchanged value is replaced by the value in the key's previous row. Without a previous
-//! row it becomes NULL, with a warning.
+//! An input record either replaces the row of its key, or deletes that row. Only the key columns of a deletion matter.
+//!
+//! Debezium omits a large (TOASTed) PostgreSQL value that an update did not change, and sends a placeholder instead.
+//! This module replaces the placeholder by the value in the key's previous row or, without such a row, by NULL and a
+//! warning. Input without an operation column is not searched, because Debezium input always has that column.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -17,22 +19,21 @@ use crate::operators::{OperatorError, Output, UNKNOWN_VALUE};
 /// Access to the rows that an operator has stored. A key is identified by its slot, the dense number that the operator
 /// assigned to it.
 pub(crate) trait RowStore {
-    /// Returns true if the key has a row.
     fn has_row(&self, slot: u32) -> bool;
 
     /// The columns of the newest rows of `slots`. There is at least one slot, and each has a row.
     fn newest(&self, slots: &[u32]) -> Vec<ArrayRef>;
 }
 
-/// A batch of upserts and deletions.
+/// A batch of records. A record with a negative value in `operations` is a deletion, and any other is an upsert.
 #[derive(Debug)]
 pub(crate) struct Upserts {
     pub(crate) rows: RecordBatch,
     operations: Option<Int8Array>,
 }
 
-/// The sources from which a column's values are picked when placeholders are replaced: the batch itself, a NULL, or the
-/// stored rows.
+/// Indices of the arrays that `resolve` passes to Arrow's `interleave`. Each value of the result is taken from the
+/// batch itself, from an array with one NULL, or from the stored rows.
 const BATCH: usize = 0;
 const NULL: usize = 1;
 const STORED: usize = 2;

@@ -1,8 +1,8 @@
 //! Health checks of the Kafka consumer: detection of partitions that do not respond, and of slow links.
 //!
-//! The client library only logs a failed fetch, and keeps using a dead leader until its metadata expires. Brokers omit
-//! partitions without new records from their responses. So an idle partition and an unreachable one are both *silent*.
-//! A probe, which requests the partition's end offset, distinguishes them.
+//! The client library only logs a failed fetch, and keeps using a dead partition leader until its metadata expires.
+//! Brokers omit partitions without new records from their responses. So neither an idle partition nor an unreachable
+//! one gets a response: both are *silent*. A *probe*, a request for the partition's end offset, distinguishes them.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

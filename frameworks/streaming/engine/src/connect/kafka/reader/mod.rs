@@ -36,7 +36,7 @@ use crate::connect::{ConnectError, Waker};
 /// How long a broker may wait for records before it answers a fetch. The worker's requests to this thread are handled
 /// between fetches, so they wait at most as long.
 const FETCH_WAIT: Duration = Duration::from_millis(50);
-/// The fetch wait time while a queue is full, and may soon have space.
+/// Replaces [`FETCH_WAIT`] while a queue is full, so that its partition resumes soon after the worker has made space.
 const FETCH_WAIT_WHEN_FULL: Duration = Duration::from_millis(5);
 const BACKOFF: Duration = Duration::from_millis(100);
 const GROUP_COMMIT_INTERVAL: Duration = Duration::from_secs(1);
@@ -54,7 +54,6 @@ pub(super) enum Topics {
 }
 
 impl Topics {
-    /// Returns true if the subscription includes `topic`.
     pub(super) fn contains(&self, topic: &str) -> bool {
         match self {
             Topics::Named(names) => names.iter().any(|name| name == topic),
@@ -82,7 +81,8 @@ pub(super) struct Settings {
     pub(super) committed_only: bool,
     pub(super) discovery_interval: Duration,
     pub(super) buffer_bytes: usize,
-    /// The option `lost = 'skip'`: continue when unread records are no longer available.
+    /// The option `lost = 'skip'`: continue instead of failing if Kafka has deleted records that the job has not read
+    /// yet.
     pub(super) skip_lost: bool,
     /// The consumer group to which offsets are committed.
     pub(super) group: Option<String>,

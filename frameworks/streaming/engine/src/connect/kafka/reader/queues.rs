@@ -16,8 +16,8 @@ use crate::connect::{ConnectError, Waker};
 
 /// How long a broker's report that a partition has no more records stays valid.
 const END_VALID_FOR: Duration = Duration::from_secs(3);
-/// How long a partition may go without a response before an error is reported: the first limit applies after a failed
-/// probe, and the second otherwise.
+/// How long a partition may go without a response before an error is reported. `SILENCE_AFTER_ERROR_MAX` applies after
+/// a failed probe (a request for the partition's end offset), and `SILENCE_MAX` otherwise.
 const SILENCE_AFTER_ERROR_MAX: Duration = Duration::from_secs(3);
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// The approximate overhead of a record, excluding its key and value.

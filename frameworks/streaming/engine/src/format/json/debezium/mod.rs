@@ -101,7 +101,7 @@ impl Decoder for DebeziumDecoder {
             b"\"c\"" | b"\"r\"" | b"\"u\"" => {
                 self.writer.select(schema);
                 let after = (RowPart::Row, envelope.after.ok_or_else(no_row)?);
-                // If the old key fails to decode, no row of the table can have it.
+                // If the old key cannot be decoded, no stored row has that key, so decode only the new row.
                 match envelope.before.filter(|_| self.writer.has_primary_key()) {
                     Some(before) if self.read(&[after, (RowPart::OldKey, before)]).is_ok() => Ok(()),
                     _ => self.read(&[after]),

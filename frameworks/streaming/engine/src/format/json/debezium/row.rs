@@ -39,7 +39,8 @@ pub(super) struct RowWriter {
     /// The schema cache, most recently used first.
     layouts: Vec<RowLayout>,
     values: ValueWriter,
-    /// The end of the JSON object, with the column [`DELETES`]: for an upserted row, and for a deleted row.
+    /// The two possible endings of an output object: the member [`DELETES`] set to false (upsert), and set to true
+    /// (deletion).
     suffixes: [Vec<u8>; 2],
     unescaped: Vec<u8>,
 }

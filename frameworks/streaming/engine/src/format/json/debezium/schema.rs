@@ -1,4 +1,5 @@
-//! Kafka Connect schema types, and the options that replace a missing schema.
+//! The types of Kafka Connect schemas, which Debezium records embed, and the options `type.COLUMN`, which declare these
+//! types for records without a schema.
 
 use std::collections::BTreeMap;
 

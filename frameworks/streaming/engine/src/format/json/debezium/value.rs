@@ -56,7 +56,6 @@ impl ValueWriter {
         }
     }
 
-    /// Appends the value of a column.
     pub(super) fn column(&mut self, value: &[u8], encoding: &Encoding, field: &Field) -> Result<(), DecodeError> {
         let target = field.data_type();
         let written = if toast_placeholder::is_in_json(value) {
