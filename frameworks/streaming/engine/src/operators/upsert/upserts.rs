@@ -4,7 +4,7 @@
 //!
 //! Debezium omits a large (TOASTed) PostgreSQL value that an update did not change, and sends a placeholder instead.
 //! This module replaces the placeholder by the value in the key's previous row or, without such a row, by NULL and a
-//! warning. Input without an operation column is not searched, because Debezium input always has that column.
+//! warning. It does so only for sources that can delete rows, such as Debezium, whose batches have an operation column.
 
 use std::collections::{BTreeSet, HashMap};
 
