@@ -3,8 +3,9 @@
 //! ```text
 //! magic 8 | length of the head u32 | head | registry | crc32c of all before u32      (numbers little-endian)
 //! ```
-//! Head and registry are the messages `BackupHead` and `Registry`. A running group backs up its latest state. The work
-//! directory of a stopped master can be backed up too, which is how a group recovers after losing its quorum.
+//! The head and the registry are the protobuf messages `BackupHead` and `Registry`. A running group backs up its latest
+//! state. The work directory of a stopped master can be backed up too, which is how a group recovers after losing its
+//! quorum.
 //!
 //! A restored group keeps the cluster id, so agents and frameworks reconnect to it. The old group may have advanced
 //! after the backup, so all counters jump ahead: the term, which is part of new ids; the log index, which versions
@@ -29,10 +30,10 @@ use crate::work_directory::{self, WorkDirectory};
 const MAGIC: &[u8; 8] = b"PROFBAK\x01";
 const CHECKSUM_LENGTH: usize = 4;
 
-/// Exceeds the number of elections since any useful backup.
+/// The amount by which a restore raises the term. It exceeds the number of elections since any useful backup.
 const TERM_JUMP: u64 = 1_000_000;
-/// Exceeds the number of changes since any useful backup. After 8,000 restores, versions still fit exactly in a JSON
-/// number.
+/// The amount by which a restore raises the log index and the layout versions. It exceeds the number of changes since
+/// any useful backup. After 8,000 restores, versions still fit exactly in a JSON number.
 const VERSION_JUMP: u64 = 1 << 40;
 
 /// A decoded and verified backup.

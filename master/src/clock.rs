@@ -1,4 +1,4 @@
-//! The driver's clock: wall-clock time with small adjustments smoothed out.
+//! The clock of the master's event loop: wall-clock time with small adjustments smoothed out.
 //!
 //! The master's timeouts must not jump when NTP adjusts the system clock slightly.
 
@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use proffer_master_core::Timestamp;
 use proffer_units::unix_time;
 
-/// A larger difference from wall-clock time steps the clock.
+/// If this clock differs from wall-clock time by more than this, it is set to wall-clock time at once (stepped).
 const STEP_THRESHOLD: Duration = Duration::from_secs(60);
 /// A smaller difference is corrected gradually (slewed), at 1/`SLEW_DIVISOR` of the elapsed time.
 const SLEW_DIVISOR: u32 = 10;
@@ -34,7 +34,6 @@ impl Clock {
         }
     }
 
-    /// Returns the current time.
     pub fn now(&self) -> Timestamp {
         let unix = self.unix(Instant::now());
         Timestamp(u64::try_from(unix.as_millis()).unwrap_or(u64::MAX))

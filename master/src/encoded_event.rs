@@ -5,7 +5,8 @@ use proffer_proto::compiled::Compiled;
 
 use crate::stream_queue::QueuedSize;
 
-/// The queue limit. With the event being written and the connection's buffers, a stalled reader costs 16 MiB.
+/// The size limit of one subscriber's event queue. Together with the event being written and the connection's buffers,
+/// a stalled subscriber costs 16 MiB.
 pub const WAITING_BYTES_MAX: usize = 15 << 20;
 
 /// The overhead of a queued event: its queue slot and allocator padding.
@@ -16,7 +17,6 @@ const EVENT_BYTES: usize = 80;
 pub struct EncodedEvent(pub Vec<u8>);
 
 impl EncodedEvent {
-    /// Encodes an event.
     pub fn new(event: &impl Compiled) -> Self {
         EncodedEvent(event.encoded())
     }

@@ -1,9 +1,9 @@
-//! Aborting the process on a panic in the core or in raft.
+//! Aborting the process on a panic in the master's state machine or in raft.
 //!
 //! After such a panic, the state in memory is untrustworthy but the disk is intact. The process aborts before it sends
 //! or writes anything else, and recovers from the log at the next start.
 //!
-//! The threads that run it, or that write its state to disk, each hold an `OnPanic` guard.
+//! The threads that run the state machine and raft, or that write their state to disk, each hold an `OnPanic` guard.
 
 /// A guard that runs its closure during unwinding, before earlier locals of its scope are dropped.
 pub(crate) struct OnPanic<F: FnMut()>(pub(crate) F);

@@ -1,4 +1,4 @@
-//! The master's failpoints; see `proffer_faults`.
+//! The master's failpoints: named points at which a test can crash the process. See `proffer_faults`.
 //!
 //! In the names, "keeper" is the thread that writes the registry cache, "begin" is the bootstrap of a new group, and
 //! "forgotten" means that a member's record is removed from the registry.
@@ -18,9 +18,9 @@ proffer_faults::failpoints! {
     SNAPSHOT_BEFORE_RENAME = "snapshot-before-rename";
     /// After a snapshot is renamed, before the log references it.
     SNAPSHOT_RENAMED = "snapshot-renamed";
-    /// After a change is committed, before the core applies it.
+    /// After a change is committed, before the state machine applies it.
     COMMITTED = "committed";
-    /// After the core applies a change, before the reply.
+    /// After the state machine applies a change, before the reply.
     BEFORE_ANSWER = "before-answer";
     /// Before a batch is written to the registry cache.
     KEEPER_BEFORE_BATCH = "keeper-before-batch";

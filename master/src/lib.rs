@@ -1,4 +1,4 @@
-//! The master: transport, raft driver and storage around the core.
+//! The master: networking, raft and storage around the core, which is the state machine in `proffer-master-core`.
 //!
 //! | module | purpose |
 //! |---|---|

@@ -12,7 +12,6 @@ use tracing_subscriber::fmt;
 
 use crate::config::{Config, LogFormat};
 
-/// The highest level.
 pub(crate) const LEVEL_MAX: u32 = 2;
 
 /// The process's logger. Empty if an embedding program installed its own.
@@ -62,7 +61,6 @@ pub(crate) fn start(config: &Config) {
     }
 }
 
-/// Returns the current level.
 pub(crate) fn level() -> u32 {
     LOG.get().map_or(0, |log| log.current.lock().level)
 }

@@ -14,7 +14,8 @@ use crate::server::Server;
 /// # Errors
 /// A setting is invalid, or the master fails to start or to keep running.
 pub fn main_with(args: Args) -> anyhow::Result<()> {
-    // sled has no option for the modes of its files.
+    // Keep all new files private through the umask, because sled (the database of the registry cache) has no option for
+    // file modes.
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o077));
     let origins = args.origins.clone();
     let result = run(args);

@@ -1,10 +1,9 @@
-//! The reply queue of a batched call stream, from the driver to the connection.
+//! The reply queue of a batched call stream: a gRPC stream on which a client sends many numbered calls in each message.
+//! The master's event loop (the driver) queues the replies, and the connection sends them.
 //!
 //! Each call has a [`Ticket`] for exactly one reply; dropping the ticket means that the master is stopping. Replies are
 //! batched into one message when the driver flushes. A call holds a permit from when it is read until the connection
 //! takes its reply. This backpressure stops reading from a client that does not read its replies.
-//!
-//! A batched call stream is a gRPC stream on which a client sends many numbered calls in each message.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -114,7 +113,7 @@ impl CallAdmission {
 }
 
 impl Drop for CallAdmission {
-    /// The stream ends after the last answer.
+    /// Ends the stream after the last reply.
     fn drop(&mut self) {
         self.end(Ok(()));
     }

@@ -1,4 +1,5 @@
-//! Startup and shutdown of a master: listener, work directory, bootstrap and driver.
+//! Startup and shutdown of a master: the listener, the work directory, the bootstrap of the group, and the event loop
+//! (the driver).
 //!
 //! The listener serves from the start. A master that has a cluster, or creates one alone, already has its driver by
 //! then. A master that waits for peers serves only the bootstrap calls ([`crate::formation`]) until its group is

@@ -1,5 +1,6 @@
-//! A bounded queue from the driver to one stream. The driver never blocks: a reader that lets the queue fill up is
-//! disconnected, and its messages are freed immediately, even if its connection is never read again.
+//! A bounded queue from the master's event loop to one outgoing stream. The event loop never blocks: a reader that lets
+//! the queue fill up is disconnected, and its messages are freed immediately, even if its connection is never read
+//! again.
 //!
 //! The stream is the connection of one agent, scheduler or operator, and its reader is the task that writes to that
 //! connection.
@@ -17,7 +18,6 @@ use tonic::Status;
 /// The limits of a queue.
 #[derive(Debug, Clone, Copy)]
 pub struct QueueLimits {
-    /// The number of messages.
     pub messages: usize,
     /// The total encoded size. A single message may exceed it.
     pub bytes: usize,

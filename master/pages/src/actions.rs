@@ -25,12 +25,7 @@ use crate::text::{count, encoded, name, pluralize, quoted};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
     /// Kill a task.
-    Kill {
-        /// Its framework's id.
-        framework: String,
-        /// Its id.
-        task: String,
-    },
+    Kill { framework: String, task: String },
     /// Stop all tasks of an agent, and deactivate it.
     Drain(String),
     /// Stop offering an agent's resources.
@@ -47,14 +42,12 @@ pub enum Action {
     WorkloadAction {
         /// The change.
         action: WorkloadAction,
-        /// Its framework's id.
         framework: String,
-        /// Its name.
         workload: String,
     },
 }
 
-/// The verbs in URLs.
+/// The verb of each action, as in the URL `/ui/do/<verb>`.
 const KILL: &str = "kill";
 const DRAIN: &str = "drain";
 const DEACTIVATE: &str = "deactivate";

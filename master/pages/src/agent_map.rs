@@ -32,7 +32,6 @@ pub struct Map {
 /// A legend entry.
 #[derive(Debug, Clone)]
 pub struct LegendEntry {
-    /// The symbol.
     pub shape: Icon,
     /// Its meaning, with a count.
     pub text: String,
@@ -43,11 +42,11 @@ pub struct LegendEntry {
 /// The agents of a zone.
 #[derive(Debug, Clone, Default)]
 pub struct Zone {
-    /// Its name; empty if agents have no zones.
+    /// The zone's name; empty if agents have no zones.
     pub name: String,
-    /// How many agents and racks it has.
+    /// The text that gives the zone's numbers of agents and racks.
     pub note: String,
-    /// The accessible description.
+    /// The description for screen readers.
     pub label: String,
     pub size: (u32, u32),
     /// The tiles without links, by colour.

@@ -17,7 +17,6 @@ const CLASSES: [&str; 3] = ["v", "v two", "v three"];
 /// The unit of a chart's values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unit {
-    /// Plain numbers.
     Number,
     Bytes,
     Seconds,
@@ -100,7 +99,7 @@ pub struct Chart {
     /// The labels of the time axis: start, middle and end.
     pub times: [String; 3],
     pub lines: Vec<RenderedLine>,
-    /// The accessible description.
+    /// The description for screen readers.
     pub label: String,
 }
 

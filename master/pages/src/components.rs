@@ -10,13 +10,11 @@ use crate::text;
 /// A link.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Link {
-    /// The link text.
     pub text: String,
     pub href: String,
 }
 
 impl Link {
-    /// Creates a link.
     pub fn new(text: impl Into<String>, href: impl Into<String>) -> Self {
         Self {
             text: text.into(),
@@ -32,7 +30,6 @@ pub struct Choice {
     /// The number of matching rows; may be empty.
     pub count: String,
     pub href: String,
-    /// True if it is selected.
     pub selected: bool,
 }
 
@@ -47,7 +44,7 @@ pub struct Bar {
     pub offered: String,
     /// A marker, such as the fair share.
     pub mark: Option<String>,
-    /// The accessible description.
+    /// The description for screen readers.
     pub label: String,
 }
 
@@ -93,7 +90,7 @@ impl Bar {
         }
     }
 
-    /// Adds the fair share marker, in thousandths.
+    /// Adds the fair share marker. `time` is the fair share, in thousandths of the total.
     pub fn with_marker(mut self, time: u64) -> Self {
         self.mark = Some(text::percent(time.min(995)));
         self.label += &format!(", fair share {} %", text::percent(time));

@@ -10,7 +10,7 @@ use crate::model::{FrameworkState, Millis, Model};
 /// After a longer gap between observations, start times are unknown.
 const OBSERVATION_GAP_MAX: Millis = 10_000;
 
-/// The conditions observed so far. It must see the models in time order.
+/// The conditions observed so far. Models must be passed to the tracker in time order.
 #[derive(Debug, Default)]
 pub struct ConditionTracker {
     last_observation: Option<Millis>,

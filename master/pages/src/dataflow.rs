@@ -27,7 +27,7 @@ pub struct Step {
     pub inputs: Vec<usize>,
     /// Its output rows per second.
     pub rows_out: u64,
-    /// The text above and below its bar.
+    /// The two lines of text, above and below the bar that shows how busy the step is.
     pub lines: [String; 2],
     /// How busy it is, in percent.
     pub busy: u64,
@@ -75,7 +75,7 @@ pub struct Flow {
     /// The size in pixels.
     pub size: (usize, usize),
     pub steps: Vec<PositionedStep>,
-    /// The edges.
+    /// The edges between the steps.
     pub lines: Vec<Edge>,
 }
 

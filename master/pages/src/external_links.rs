@@ -10,7 +10,7 @@ use crate::text::encoded;
 
 /// The supported placeholders.
 const PLACEHOLDERS: [&str; 8] = ["agent", "host", "framework", "task", "service", "job", "from", "to"];
-/// The default time range, for pages whose object has no start time.
+/// The default time range of a link (`{from}` to `{to}`), for pages whose object has no start time.
 const HOUR: Millis = 60 * 60 * 1000;
 
 /// A link template with placeholders in braces.

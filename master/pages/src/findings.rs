@@ -1,8 +1,9 @@
 //! Health findings: problems of the cluster, each with a reason, a page and a command. The web UI and `proffer status`
 //! share them.
 //!
-//! [`findings`] is a pure function of the model and the time. A condition is reported only after it has held for a
-//! while, which hides transient problems. If its start time is unknown, it is reported immediately.
+//! [`findings`] is a pure function of the time and the model, which is a snapshot of the cluster. A condition is
+//! reported only after it has lasted for a grace period, which hides transient problems. A condition with an unknown
+//! start time is reported immediately.
 
 mod agents;
 mod frameworks;
@@ -28,7 +29,7 @@ pub enum Severity {
     Note,
 }
 
-/// Every kind of finding. The alert rules have the same names.
+/// Every kind of finding, with its severity. The Prometheus alert rules have the same names.
 pub const KINDS: [(&str, Severity); 19] = [
     ("no-leader", Severity::Bad),
     ("no-spare-master", Severity::Bad),

@@ -21,11 +21,10 @@ pub type Millis = i64;
 pub struct Model {
     /// The time of the snapshot.
     pub at: Millis,
-    /// The cluster's name.
     pub cluster: String,
     /// The leader's address, if there is a leader.
     pub leader: Option<String>,
-    /// When it was elected.
+    /// When the leader was elected.
     pub elected: Option<Millis>,
     /// The raft term.
     pub term: u64,

@@ -25,7 +25,8 @@ use crate::model::{
 use crate::roles;
 use crate::task_source::{Active, TaskSource, role_of};
 
-/// The master caches its metrics for a second, and the response takes some more time.
+/// The maximum age of the metrics in a response: the master caches them for a second, and sending the response takes
+/// some more time.
 const METRICS_AGE_MAX: Millis = 2_000;
 
 type Metrics<'a> = HashMap<&'a str, Millis>;

@@ -1,4 +1,5 @@
-//! Page dispatch and shared helpers. Each page has a heading, followed by sections.
+//! Page dispatch and shared helpers. Each page has a heading, followed by sections. Pages are built from the model,
+//! which is a snapshot of the cluster.
 
 mod agents;
 mod confirm;
@@ -49,7 +50,7 @@ pub struct Extras {
     pub error: String,
 }
 
-/// The inputs of a page.
+/// The inputs from which a page is built.
 pub(crate) struct View<'a> {
     pub(crate) model: &'a Model,
     pub(crate) now: Millis,

@@ -1,7 +1,7 @@
 //! Server-side sorting and pagination of tables.
 //!
-//! Pagination is by keyset: a page starts after the previous page's last sort key and id. So no row is repeated or
-//! skipped while rows are added and removed.
+//! Pagination is by keyset: a page starts after the sort key and id of the previous page's last row. This ensures that
+//! no row is repeated or skipped while rows are added and removed.
 
 use std::cmp::Ordering;
 
@@ -11,10 +11,9 @@ use crate::query::Query;
 use crate::state_labels::Icon;
 use crate::text::{count, encoded, name};
 
-/// The page size.
+/// The number of rows on a page.
 pub(crate) const PAGE_SIZE: usize = 100;
 
-/// A sort key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Key<'a> {
     Number(i64),

@@ -73,7 +73,6 @@ impl Query {
         self.pairs.iter().filter(is_kept).cloned().collect()
     }
 
-    /// Returns the path.
     pub fn path(&self) -> &str {
         &self.path
     }

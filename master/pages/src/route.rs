@@ -5,15 +5,11 @@ use crate::text::decoded;
 /// The page that a URL refers to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PageRoute {
-    /// The cluster overview.
     Overview,
-    /// All agents.
     Agents,
     /// One agent, by id or id prefix.
     Agent(String),
-    /// All tasks.
     Tasks,
-    /// One task.
     Task {
         /// Its framework's id.
         framework: String,
@@ -27,31 +23,22 @@ pub enum PageRoute {
         /// The path in the sandbox.
         path: String,
     },
-    /// All frameworks.
     Frameworks,
-    /// One framework.
     Framework(String),
-    /// All roles.
     Roles,
-    /// One role.
     Role(String),
-    /// All services.
     Services,
-    /// One service.
     Service {
         /// Its framework's id.
         framework: String,
         name: String,
     },
-    /// All streaming jobs.
     Streaming,
-    /// One streaming job.
     Job {
         /// Its framework's id.
         framework: String,
         name: String,
     },
-    /// All offers.
     Offers,
     /// The group of masters.
     Masters,
@@ -59,7 +46,7 @@ pub enum PageRoute {
     Maintenance,
     /// Recent events.
     Events,
-    /// Search.
+    /// The search page.
     Find,
     /// Keyboard shortcuts.
     Keys,

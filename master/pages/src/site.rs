@@ -20,9 +20,7 @@ pub enum Theme {
     /// Follow the system setting.
     #[default]
     System,
-    /// Dark on light.
     Light,
-    /// Light on dark.
     Dark,
 }
 
@@ -61,15 +59,14 @@ impl Theme {
 #[derive(Debug, Clone, Copy)]
 pub struct RenderRequest<'a> {
     pub path: &'a str,
-    /// The query string.
     pub query: &'a str,
     pub theme: Theme,
-    /// The user.
+    /// The user who requests the page, with their permissions.
     pub viewer: &'a Viewer,
     /// The master that the browser is connected to.
     pub served_by: &'a str,
     pub version: &'a str,
-    /// The external links.
+    /// The operator-configured links to external tools, such as dashboards.
     pub links: &'a [PageLink],
 }
 
@@ -82,7 +79,6 @@ pub enum Reply {
     Redirect(String),
 }
 
-/// An entry of the menu.
 struct MenuEntry {
     text: &'static str,
     href: &'static str,

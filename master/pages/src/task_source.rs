@@ -1,4 +1,5 @@
-//! The source of a model's tasks: an operator API response, or the master's own view.
+//! The source of the tasks that the web UI shows: a response of the operator API, or the master's in-memory snapshot of
+//! the cluster.
 
 use std::borrow::Cow;
 
@@ -18,18 +19,11 @@ pub trait TaskSource: Send + Sync + 'static {
 #[derive(Debug, Clone, Copy)]
 pub enum Active<'a> {
     /// The tasks on an agent.
-    OnAgent {
-        /// The agent.
-        agent_id: &'a str,
-        /// The number of tasks.
-        tasks: u64,
-    },
+    OnAgent { agent_id: &'a str, tasks: u64 },
     /// The tasks of a framework in one role.
     OfFramework {
-        /// The framework.
         framework_id: &'a str,
         role: &'a str,
-        /// The number of tasks.
         tasks: u64,
         /// How many of them are running.
         running: u64,

@@ -19,7 +19,7 @@ pub fn pluralize(number: u64, noun: &str) -> String {
     }
 }
 
-/// Returns `part / whole` in thousandths.
+/// Returns `part / total` in thousandths, or 0 if `total` is 0.
 pub fn share(part: u64, total: u64) -> u64 {
     match total {
         0 => 0,
@@ -92,7 +92,7 @@ pub fn sanitize_output(text: &str) -> String {
     while let Some(character) = chars.next() {
         match character {
             '\n' | '\t' => sanitized.push(character),
-            // Show every state of a line that was overwritten with carriage returns.
+            // A lone carriage return becomes a line break, so that overwritten text stays visible.
             '\r' if chars.peek() == Some(&'\n') => {}
             '\r' => sanitized.push('\n'),
             '\u{1b}' => match chars.next() {

@@ -16,7 +16,8 @@ pub struct Usage {
     /// The machine's resource pressure; empty if the kernel does not report it.
     #[serde(default)]
     pub pressure: Vec<PressureSample>,
-    /// The containers. Only a requested container has more than its latest point.
+    /// The containers. Each has only its latest sample, except that the container of a requested task has its full
+    /// history.
     #[serde(default)]
     pub containers: Vec<Container>,
 }

@@ -1,6 +1,7 @@
 //! The viewer of a page and their permissions, which pages check before showing a button or a task's output.
 //!
-//! The model contains only what the viewer may list, and the master authorizes every action and file again.
+//! These checks only decide what a page shows: the cluster model contains only what the viewer may list, and the master
+//! authorizes every action and file request again.
 //!
 //! A `Right` is a kind of permission, such as `read`, `run` or `manage`, and `Grants` lists the roles on which the
 //! viewer has each right.
@@ -67,7 +68,7 @@ impl Viewer {
             Action::TearDown(id) => match model.framework(id) {
                 None => require_any_role(Right::Manage),
                 Some(framework) if framework.principal == self.name && grants.has(Right::Run) => Ok(()),
-                // It may have roles that the viewer cannot see.
+                // The framework may have roles that the viewer cannot see, so the viewer must manage all roles.
                 Some(framework) if framework.is_shared || framework.roles.is_empty() => {
                     self.require(Right::Manage, ALL)
                 }

@@ -26,12 +26,13 @@ pub struct Settings {
     pub tail_bytes_max: u64,
     /// A learner that lags by more than this many entries is not promoted to voter.
     pub behind_entries_max: u64,
-    /// A deliberate bug, to test that the checkers detect it.
+    /// A deliberate bug, to test that the correctness checks of the test suite detect it.
     #[cfg(feature = "planted-bugs")]
     pub planted: Option<PlantedBug>,
 }
 
-/// A deliberate bug for testing the checkers. Each has occurred here or in another implementation.
+/// A deliberate bug that the correctness checks of the test suite must detect. Each has occurred in this or another
+/// Raft implementation.
 #[cfg(feature = "planted-bugs")]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PlantedBug {
@@ -64,7 +65,8 @@ impl Settings {
         }
     }
 
-    /// Builds the raft-rs configuration. Its defaults lack pre-vote, the quorum check, batching and size limits.
+    /// Builds the raft-rs configuration. The library's defaults lack pre-vote, the quorum check, batching and size
+    /// limits.
     pub(crate) fn raft(&self, applied: u64) -> raft::Config {
         raft::Config {
             id: self.id,
@@ -83,7 +85,6 @@ impl Settings {
         }
     }
 
-    /// Returns true if the bug is enabled.
     #[cfg(feature = "planted-bugs")]
     pub(crate) fn has_planted_bug(&self, bug: PlantedBug) -> bool {
         self.planted == Some(bug)

@@ -8,10 +8,12 @@
 //! Disk writes are asynchronous. The member emits a [`Write`] and continues. Anything that depends on the write waits
 //! until [`Member::written`] reports it as durable:
 //!
-//! - A leader sends entries in parallel with its own write. They are committed when any majority has them, but the
-//!   application gets them only when the local disk has them too. So its state is never ahead of the log.
+//! - A leader sends entries in parallel with its own write. The entries are committed when any majority has them, but
+//!   the application gets them only when the local disk has them too, so the application's state is never ahead of the
+//!   local log.
 //! - Votes, acknowledgements and all other follower messages wait for earlier writes.
-//! - A leader's messages wait until its term is durable. This matters for a sole voter, which wins before that.
+//! - A leader's messages wait until its term is durable. This matters for a sole voter, which wins the election before
+//!   its new term is on disk.
 //! - A snapshot from the leader is reported ([`Outcome::Restored`]) once it is durable. Until then the member does not
 //!   campaign.
 //! - Nothing waits for a write that needs no sync.

@@ -15,11 +15,11 @@ const NUMBER_MAX: u64 = 1 << 62;
 pub(crate) enum Verdict {
     /// Pass the message to raft.
     Accepted,
-    /// The message is valid but irrelevant here.
+    /// The message is valid, but this member has no use for it.
     Ignored,
     /// This member has lost log entries: the sender knows of an acknowledged entry that the log now lacks.
     Lost {
-        /// The entry's index.
+        /// The index of the acknowledged entry.
         known: u64,
     },
 }

@@ -16,10 +16,11 @@ pub enum Outcome {
     /// Make this local snapshot durable after all earlier writes. The entries that it covers may then be deleted.
     /// Nothing waits for it.
     Compact(Snapshot),
-    /// A new member needs a snapshot whose configuration contains it, and waits until [`crate::Member::compact`] is
-    /// called. The request is repeated after a while.
+    /// A new member needs a snapshot whose configuration lists that member. The caller must take one with
+    /// [`crate::Member::compact`]. The request is repeated after a while.
     SnapshotWanted,
-    /// An entry is committed. `proposal` is set if this member proposed it in its current term.
+    /// An entry is committed, and this outcome delivers it to the caller. `proposal` is set if this member proposed
+    /// the entry in its current term.
     Committed {
         index: u64,
         proposal: Option<u64>,
@@ -36,7 +37,6 @@ pub enum Outcome {
     LostLeadership,
     /// The known leader has changed.
     Leader {
-        /// The leader's id, if there is one.
         id: Option<u64>,
     },
     /// A durable snapshot from the leader replaces everything delivered so far.
@@ -53,13 +53,13 @@ pub enum Outcome {
     Unreadable {
         read: u64,
     },
-    /// A new configuration is committed and applied here.
+    /// A new membership configuration is committed, and this member has applied it.
     GroupChanged {
         index: u64,
         /// True for a joint configuration, which the leader ends automatically.
         joint: bool,
     },
-    /// A membership change that was requested here is complete.
+    /// A membership change that was requested on this member is complete.
     ChangeDone {
         change: u64,
     },
@@ -82,8 +82,8 @@ pub struct Write {
     pub entries: Vec<Entry>,
     /// Replaces the hard state.
     pub hard_state: Option<HardState>,
-    /// True if something waits for this write. Otherwise only the commit index moved, and it may be merged with the
-    /// next write.
+    /// True if something waits for this write. If false, the write only advances the commit index, and may be merged
+    /// with the next write.
     pub must_sync: bool,
 }
 

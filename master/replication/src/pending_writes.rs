@@ -25,7 +25,7 @@ pub(crate) struct PendingWrites {
     /// The number of the newest write that changes the term or the vote.
     election_write: u64,
     hard_state: HardState,
-    /// The ticks for which a new commit index has been unwritten.
+    /// The number of ticks since the commit index changed, while that change is not yet written.
     unwritten_commit_ticks: Option<u32>,
 }
 

@@ -1,9 +1,12 @@
 //! Linearizable reads, using ReadIndex in safe mode.
 //!
-//! In one *round*, the leader confirms its leadership for all reads requested so far. They complete once everything
-//! that was committed at the start of the round is delivered. Reads that arrive during a round wait for the next. Raft
-//! silently drops a request if there is no leader, or if the leader has committed nothing in its term, and messages can
-//! be lost. So an unanswered round is retried with a new *context*, the id that matches raft's response to the request.
+//! In one *round*, the leader confirms its leadership for all reads requested so far. These reads complete once the
+//! application has received every entry that was committed at the start of the round. Reads that arrive during a round
+//! wait for the next round.
+//!
+//! Raft silently drops a ReadIndex request if there is no leader, or if the leader has committed nothing in its term,
+//! and messages can be lost. So an unanswered round is retried with a new *context*, the id that matches raft's
+//! response to the request.
 
 use std::collections::VecDeque;
 
@@ -13,7 +16,7 @@ use crate::output::Outcome;
 pub(crate) struct Reads {
     queued: Vec<u64>,
     round: Option<Round>,
-    /// Confirmed reads, with the index that must be delivered first.
+    /// Batches of confirmed reads, each with the log index that must be applied before the reads complete.
     confirmed: VecDeque<(u64, Vec<u64>)>,
     /// The number of contexts created so far.
     contexts: u64,
@@ -28,7 +31,6 @@ struct Round {
 }
 
 impl Reads {
-    /// Queues a read for the next round.
     pub(crate) fn enqueue(&mut self, read: u64) {
         self.queued.push(read);
     }

@@ -34,7 +34,8 @@ pub fn decode(bytes: &[u8]) -> Result<Message, MessageError> {
     Message::parse_from_bytes(bytes).map_err(|error| MessageError::Undecodable(error.to_string()))
 }
 
-/// The field numbers of a message's nested messages.
+/// The fields of a protobuf message that are messages themselves: each field number, with the nested fields of that
+/// message.
 struct Nested(&'static [(u64, Nested)]);
 
 /// The nested fields of a raft `Message`: entries (7), and the snapshot (9) with its metadata (2) and configuration

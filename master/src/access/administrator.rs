@@ -16,7 +16,7 @@ pub const FILE: &str = "admin";
 /// How often the token's age is checked. Expiry uses wall-clock time, which jumps after a suspend.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
-/// Longer than the renewal period, so that a token read just before renewal is still usable.
+/// Longer than `RENEWAL_INTERVAL`, so that a token that was read just before a renewal is still usable.
 const TOKEN_TTL: Duration = Duration::from_secs(25 * 60 * 60);
 
 /// Writes a new token and returns its issue time. A failure is logged and is not fatal.

@@ -116,8 +116,8 @@ impl Audit {
         response
     }
 
-    /// Returns the sink for the driver's events, which have no client address. Launches are logged only to an audit
-    /// file.
+    /// Returns the sink for audit events from the master's event loop (the driver), which have no client address. Task
+    /// launches are logged only to an audit file.
     pub fn for_driver(&self) -> AuditSink {
         let (audit, has_file) = (self.clone(), self.0.lock().file.is_some());
         AuditSink::new(has_file, move |name, action, answer| {

@@ -1,6 +1,7 @@
 //! Token authentication: resolves a token to a principal, a task or the local administrator.
 //!
-//! `Access` holds the cluster's principals and their token hashes.
+//! `Access` holds the cluster's principals and their token hashes. `Authority` is the cluster key, from which the
+//! secrets of administrator and task tokens are derived.
 
 use std::time::SystemTime;
 
@@ -13,7 +14,6 @@ use super::task_tokens;
 /// The authenticated owner of a credential.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Owner {
-    /// The caller's identity.
     pub caller: Caller,
     /// The expiry, in milliseconds since the Unix epoch.
     pub ends_ms: Option<i64>,
@@ -27,12 +27,7 @@ pub enum CredentialError {
     Unknown,
     /// The credential has expired.
     #[error("the credential of {name} expired on {on}; an administrator can run \"proffer access renew {name}\"")]
-    Expired {
-        /// The principal.
-        name: String,
-        /// The expiry date.
-        on: String,
-    },
+    Expired { name: String, on: String },
 }
 
 /// Authenticates a token.

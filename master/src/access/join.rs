@@ -18,7 +18,6 @@ pub struct Admission {
     pub answer: JoinAnswer,
     /// The registry change that records the use of a limited-use token.
     pub spend: Option<SpendToken>,
-    /// The token's id.
     pub token: Vec<u8>,
 }
 
@@ -31,7 +30,7 @@ pub enum JoinError {
     /// The token is of the wrong kind, or was not issued by this cluster.
     #[error("{0}")]
     Token(JoinRefusal),
-    /// The token expired at this time.
+    /// The token has expired. The value is its expiry time.
     #[error("this join token expired at {}; create a new one with `proffer access join`", format_time(.0))]
     Ended(SystemTime),
     /// The token has reached its use limit, or was revoked.

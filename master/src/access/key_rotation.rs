@@ -1,12 +1,13 @@
 //! Online rotation of the cluster key.
 //!
-//! 1. The leader checks that every master can accept a new key. It then generates one, and each master stages it.
-//! 2. Clients that watch for the next pin receive it. Agents are notified, and each requests a new certificate.
+//! 1. The leader checks that every master can accept a new key. It then generates one, and each master stages it:
+//!    stores it without using it yet.
+//! 2. Clients that wait for a key change receive the new key's pin, the fingerprint by which they recognize a key.
+//!    Agents are notified, and each requests a new certificate.
 //! 3. The leader restarts with the new key. Any master that sees a peer use the staged key does the same.
 //!
-//! Nothing takes effect before step 3. After it, each master switches as soon as it reaches one that has the new key.
-//! Old certificates and tokens then become invalid, because the old key may be compromised. A pin is the fingerprint by
-//! which clients recognize a key.
+//! Nothing takes effect before step 3. After step 3, each master switches as soon as it reaches a master that has the
+//! new key. Old certificates and tokens then become invalid, because the old key may be compromised.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -31,8 +32,8 @@ use crate::peers::{Dial, reason_of};
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The interval between notifications to agents. It also gives clients time to receive the next pin.
 const NOTIFY_INTERVAL: Duration = Duration::from_secs(1);
-/// Remaining agents are skipped after this many rounds without a certificate request. A stall of this master counts as
-/// one round.
+/// The rotation stops waiting for agents after this many notification rounds without a certificate request. If this
+/// master is paused, the whole pause counts as one round.
 const IDLE_ROUNDS_MAX: u32 = 15;
 /// How often a master with a staged key probes its peers: often at first, rarely once the rotation appears abandoned.
 const PROBE_INTERVAL: Duration = Duration::from_millis(250);
@@ -56,11 +57,7 @@ pub enum RotationError {
         "the master at {address} cannot accept a new key: {reason}. Rotation needs all masters, so repair or \
      remove it"
     )]
-    Master {
-        /// The master's address.
-        address: String,
-        reason: String,
-    },
+    Master { address: String, reason: String },
     /// The membership changed, so a new master could miss the key.
     #[error("the group of masters changed during the key rotation: try again")]
     GroupChanged,
@@ -78,13 +75,11 @@ pub enum RotationError {
 /// The keys of a master at startup.
 #[derive(Debug)]
 pub struct Keys {
-    /// The current cluster key.
     pub current: Arc<Authority>,
     /// The previous key, if `cluster.key.old` exists.
     pub previous: Option<Arc<Authority>>,
     /// The key that was staged before the master started.
     pub next: Option<Arc<Authority>>,
-    /// The key files.
     pub files: KeyFiles,
     /// True if the master has `--ca-cert`.
     pub has_external_ca: bool,
@@ -108,7 +103,7 @@ pub struct Rotation {
 }
 
 impl Rotation {
-    /// Creates the state, and follows rotations led by other masters until the driver stops.
+    /// Creates the state, and follows rotations led by other masters until this master stops.
     pub fn start(keys: Keys, address: String, handle: Handle, dial: Dial) -> Arc<Self> {
         let next = keys.next.clone().filter(|next| next.pin() != keys.current.pin());
         if let Some(previous) = keys.previous.clone() {

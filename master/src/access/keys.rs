@@ -38,10 +38,7 @@ pub enum Error {
          backup. If all copies are lost, generate a new key with `proffer access key` and see --new-key",
         path.display()
     )]
-    Missing {
-        /// The expected path.
-        path: PathBuf,
-    },
+    Missing { path: PathBuf },
     /// The file contains the key of a different cluster.
     #[error("{} is not the key that this cluster used before: copy the file from another master of the cluster, or see \
      --new-key", path.display())]

@@ -24,7 +24,6 @@ type Hash = [u8; 32];
 /// The user that a code logs in.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LoginUser {
-    /// The user's identity.
     pub owner: Owner,
     /// The id of the token that the user presented.
     pub token: Vec<u8>,

@@ -12,7 +12,8 @@ use proffer_proto::v1::FrameworkId;
 /// Separates the parts of an id. It cannot occur in a framework id, namespace or key.
 const SEPARATOR: char = '\0';
 
-/// Issues a token for a scope that the core has authorized. Returns `None` if the id would be too long.
+/// Issues a token for a scope that the master's state machine has authorized. Returns `None` if the id would be too
+/// long.
 pub fn issue(authority: &Authority, task: &TaskAccess) -> Option<Token> {
     let mut parts = vec![&*task.framework_id, &*task.namespace];
     parts.extend(task.keys.iter().map(String::as_str));
@@ -24,7 +25,7 @@ pub fn issue(authority: &Authority, task: &TaskAccess) -> Option<Token> {
     })
 }
 
-/// Authenticates a task token. The core checks that the framework still exists.
+/// Authenticates a task token. The master's state machine checks later that the framework still exists.
 pub(super) fn caller(authority: &Authority, token: &Token) -> Option<Caller> {
     let secret = authority.derive(Purpose::Tasks).secret(&token.id);
     let mut parts = std::str::from_utf8(&token.id).ok()?.split(SEPARATOR).map(str::to_owned);

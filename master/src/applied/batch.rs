@@ -1,5 +1,5 @@
-//! A write batch for the registry cache: turns committed changes into the last write of each key. It follows the same
-//! rules as the core's registry.
+//! A write batch for the registry cache, the on-disk copy of the masters' replicated state. It turns committed changes
+//! into the last write of each key, by the same rules as the in-memory registry.
 //!
 //! Reads within a batch see its pending writes first, and then the sled database.
 

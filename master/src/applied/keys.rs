@@ -1,4 +1,5 @@
-//! The keys of the registry cache's records: a letter for the kind, then the id.
+//! The keys of the registry cache, the sled database with a copy of the masters' replicated state. A key is a letter
+//! for the kind of record, then the id. `mod.rs` has a table of the kinds.
 
 use proffer_proto::v1;
 

@@ -1,4 +1,5 @@
-//! A cache of the applied registry in sled. It avoids replaying the log at startup, and is never the source of truth.
+//! The registry cache: a copy of the masters' replicated state in a sled database. It avoids replaying the raft log at
+//! startup, and is never the source of truth.
 //!
 //! The cache is rebuilt from the snapshot and the log whenever it is in doubt, because sled 0.34 may silently open
 //! damaged files as truncated or empty. A summary record, written in the same batch as the data, holds the applied
@@ -64,10 +65,8 @@ const GROWTH_BYTES: u64 = 64 << 20;
 /// A failure of the cache, after which it must be discarded.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// sled failed.
     #[error("the registry cache's database (sled) reported an error")]
     Sled(#[from] sled::Error),
-    /// sled panicked.
     #[error("the registry cache's database (sled) panicked")]
     Panicked,
     /// The files could not be read, removed or created.

@@ -1,7 +1,7 @@
-//! Audit events: the changes that requests ask for.
+//! Audit events: records of the changes that API requests ask for.
 //!
-//! Requests are recorded on their way to the driver, so handlers need no audit code. An event names the changed object.
-//! It never contains a request body, a secret or the value of a query parameter.
+//! A request is recorded when it is sent to the master's event loop (the driver), so handlers need no audit code. An
+//! event names the changed object. It never contains a request body, a secret or the value of a query parameter.
 //!
 //! Each request handler runs with a task-local [`Recorder`], from which the audit log takes the event when the handler
 //! returns. An `Ask` is an HTTP request that the master proxies to a framework's scheduler.
@@ -23,11 +23,11 @@ use tokio::sync::oneshot;
 use super::handle::Reply;
 use super::{MastersCall, Request};
 
-/// The size above which the lists in an object are shortened.
+/// The JSON size above which the `object` of an action is shortened.
 const OBJECT_BYTES_MAX: usize = 4096;
-/// The length to which strings in such an object are truncated.
+/// The length to which strings in a shortened `object` are truncated.
 const TEXT_BYTES_MAX: usize = 256;
-/// The number of entries that a map in such an object keeps.
+/// The number of entries that a map in a shortened `object` keeps.
 const ENTRIES_MAX: usize = 16;
 
 tokio::task_local! {
@@ -35,7 +35,6 @@ tokio::task_local! {
     static RECORDER: Recorder;
 }
 
-/// An audited action.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AuditAction {
     /// The name of the call.
@@ -50,7 +49,7 @@ pub struct AuditEvent {
     pub action: AuditAction,
     /// The HTTP status of the scheduler's response, for a proxied request.
     pub status: Option<u32>,
-    /// The call is a read that was denied. A change in the same request replaces it.
+    /// True if the call is a read that was denied. A change in the same request replaces such an event.
     is_read: bool,
 }
 

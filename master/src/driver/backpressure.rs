@@ -1,7 +1,7 @@
 //! Backpressure on scheduler event streams. A scheduler that falls behind gets no offers until it has drained its
 //! queue.
 //!
-//! The transport reports a drained queue from its own threads, through `DrainedStreams`.
+//! The network threads report a drained queue to the master's event loop (`Driver`) through `DrainedStreams`.
 
 use std::sync::Arc;
 
@@ -43,7 +43,7 @@ impl DrainedStreams {
 }
 
 impl Driver {
-    /// Resumes the core's output on a stream once its queue has drained.
+    /// Notifies the state machine once the stream's queue has drained, so that it resumes sending on the stream.
     pub(super) fn resume_when_drained(&self, stream: StreamId) {
         if let Some(Stream::Scheduler(subscriber, _)) = self.streams.get(&stream) {
             let drained = self.drained.clone();

@@ -1,5 +1,5 @@
-//! The handle and the request types with which the transport talks to the driver, the event loop that owns the master's
-//! state.
+//! The handle and the request types with which network handlers talk to the driver, the event loop that owns the
+//! master's state.
 //!
 //! The core is the state machine inside the driver. An `Outbox` is the bounded queue of one outgoing stream, and a
 //! `Ticket` is the reply handle of one call in a batch.
@@ -29,7 +29,6 @@ pub(super) const PEER_EVENTS_LENGTH: usize = 1024;
 /// The maximum number of queued messages from one agent, so that it cannot starve others.
 pub const QUEUED_PER_AGENT_MAX: usize = 256;
 
-/// A reply channel.
 pub(super) type Reply = oneshot::Sender<Answer>;
 
 /// The reply channel of an operator subscription: the initial view, or the rejection.
@@ -41,14 +40,13 @@ pub enum Request {
     /// A scheduler's SUBSCRIBE.
     Subscribe {
         caller: Caller,
-        /// The stream's number.
+        /// The master's internal id of the stream.
         stream: StreamId,
         /// The stream id that the scheduler sees.
         stream_id: String,
         /// The API dialect, which applies while the stream is open.
         dialect: Dialect,
         call: Box<v1::scheduler::Call>,
-        /// The event sink.
         subscriber: Box<dyn Subscriber>,
         reply: Reply,
     },
@@ -70,9 +68,7 @@ pub enum Request {
     /// An operator's SUBSCRIBE.
     OperatorSubscribe {
         caller: Caller,
-        /// The stream's number.
         stream: StreamId,
-        /// The event queue.
         outbox: Outbox<EncodedEvent>,
         /// Receives the state before the first event, or the rejection.
         reply: ViewReply,
@@ -85,9 +81,7 @@ pub enum Request {
     },
     /// The first message of an agent's stream.
     AgentRegister {
-        /// The stream's number.
         connection: ConnectionId,
-        /// The message.
         register: Box<link::Register>,
         /// The agent's remote address.
         address: String,
@@ -98,7 +92,6 @@ pub enum Request {
     },
     /// A later message of an agent's stream.
     AgentMessage {
-        /// The stream's number.
         connection: ConnectionId,
         message: Box<link::AgentMessage>,
         /// Counts against the agent's limit of queued messages until dropped.

@@ -59,14 +59,15 @@ impl Driver {
         self.master.access().spent(id).map_or(0, |token| token.uses)
     }
 
-    /// Replies to a committed use. An exhausted token is not counted.
+    /// Replies once the proposal to spend a token is committed. `is_counted` is false if the token had no use left.
     pub(super) fn token_spent(&mut self, number: u64, is_counted: bool) {
         if let Some(reply) = self.pending_spends.0.remove(&number) {
             let _ = reply.send(Ok(is_counted));
         }
     }
 
-    /// Fails a use whose outcome is unknown. The machine may retry with the same token.
+    /// Fails the request if its proposal was dropped, so that it is unknown whether the use was counted. The machine
+    /// may retry with the same token.
     pub(super) fn token_proposal_dropped(&mut self, number: u64) {
         if let Some(reply) = self.pending_spends.0.remove(&number) {
             let _ = reply.send(Err(SpendError::NotLeading));

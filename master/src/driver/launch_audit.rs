@@ -82,7 +82,7 @@ impl LaunchAudit {
         let (true, Some(id), Some(first)) = (self.log.is_some(), &framework.id, launch.tasks.first()) else {
             return;
         };
-        // With executors, one offer produces several messages.
+        // A launch with executors sends several messages for one offer. They are merged into one event.
         let launched = self.launched.entry((id.clone(), first.agent_id.clone()));
         let launched = launched.or_insert_with(|| LaunchRecord {
             caller: master.caller_of(id).cloned().unwrap_or_default(),

@@ -1,13 +1,13 @@
 //! Collection of the master's metrics and, on the leader, the cluster's.
 //!
-//! The driver only collects cheap inputs (`PendingMetrics`); the caller counts agents and tasks on another thread.
+//! The master's event loop (`Driver`) only collects cheap inputs (`PendingMetrics`); the caller counts agents and tasks
+//! on another thread.
 
 use proffer_master_core::metrics::{ClusterMetrics as Cluster, PendingMetrics};
 use proffer_proto::masters::MastersList;
 
 use super::{Driver, Stream};
 
-/// A snapshot of the metrics.
 #[derive(Debug, Clone)]
 pub struct MasterMetrics<C = Cluster> {
     /// The cluster metrics, on the leader only.
@@ -21,11 +21,9 @@ pub struct MasterMetrics<C = Cluster> {
 /// The numbers of queued messages, by recipient.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct QueueLengths {
-    /// For agents.
     pub agents: u64,
-    /// For schedulers.
     pub schedulers: u64,
-    /// For state watches.
+    /// For clients that watch the key-value store.
     pub watches: u64,
     /// For subscribed operators.
     pub operators: u64,

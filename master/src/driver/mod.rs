@@ -1,9 +1,9 @@
 //! The driver: the event loop around the core (the master's state machine, without I/O) and the raft member. It
 //! receives inputs, steps both, and executes their effects.
 //!
-//! One thread owns both. It handles all queued inputs as a batch, so the proposals of many callers share one log sync.
-//! It never blocks: outbound messages go into bounded queues, and the log and the registry cache have their own
-//! threads.
+//! One thread owns the core and the raft member. It handles all queued inputs as a batch, so the proposals of many
+//! callers share one log sync. It never blocks: outbound messages go into bounded queues, and the log and the registry
+//! cache have their own threads.
 
 pub mod audit_events;
 mod backpressure;
@@ -92,17 +92,13 @@ pub enum Error {
         "raft log entry {index} was written by a newer version and contains an unknown change; start that \
          version with this work directory"
     )]
-    UnknownChange {
-        /// The entry's index.
-        index: u64,
-    },
-    /// The registry's level is higher than this master supports.
+    UnknownChange { index: u64 },
+    /// The registry's level, which is the version of its format, is higher than this master supports.
     #[error(
         "the registry is at level {level}, but this master supports only level {supported}: upgrade it, raise \
          --compatibility or, from level 4 on, provide the cluster's `cluster.key`"
     )]
     Level {
-        /// The registry's level.
         level: u32,
         /// The highest level that this master supports.
         supported: u32,
@@ -120,10 +116,7 @@ pub enum Error {
         "this master (member {member}) was removed from the group; delete its work directory to rejoin as a \
          new member"
     )]
-    Removed {
-        /// Its id.
-        member: u64,
-    },
+    Removed { member: u64 },
     /// A thread could not be spawned.
     #[error("failed to start the driver's threads")]
     Thread(#[source] std::io::Error),

@@ -1,5 +1,8 @@
-//! Probes that advance the core's offer clock, which measures offer timeouts without counting the master's own delays.
-//! A probe is delayed like a scheduler's response: by the transport's runtime and by the request queue.
+//! Probes that keep the master's own delays from counting against offer timeouts.
+//!
+//! The master's state machine measures these timeouts with an offer clock, which advances when a probe arrives. A probe
+//! is an empty request that the event loop (the driver) sends to itself. It passes through the network runtime and the
+//! request queue, so it is delayed as much as a scheduler's response.
 
 use std::time::Duration;
 
@@ -36,7 +39,7 @@ impl Prober {
         self.runtime.spawn(async move {
             tokio::time::sleep(pause).await;
             if let Some(requests) = requests.upgrade() {
-                // A stopped driver has no offers.
+                // Sending fails only if the driver has stopped, and then no offers are left to time out.
                 let _ = requests.send(Request::Probe).await;
             }
         });

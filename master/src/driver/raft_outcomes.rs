@@ -1,7 +1,7 @@
 //! Handling of the raft member's outputs: commits, leadership changes and snapshots.
 //!
-//! In this file `self.master` is the core and `self.member` the raft member. A proposal number tells whether the core
-//! or the driver itself proposed a change.
+//! In this file `self.master` is the master's state machine (the core), `self.member` is the raft member, and `Driver`
+//! is the event loop that runs both. A proposal number tells whether the core or the driver proposed a change.
 
 use std::sync::Arc;
 
@@ -33,7 +33,8 @@ impl Driver {
             },
             Outcome::BecameLeader { term } => {
                 tracing::info!(term, "elected as leader");
-                // A term has one leader, so ids are unique across masters.
+                // The core builds ids from `incarnation`. A term has only one leader, so these ids are unique across
+                // masters.
                 let cluster = self.me.cluster_id.split('-').next().unwrap_or_default();
                 let incarnation = format!("{cluster}-{term}");
                 self.step(Input::BecameLeader { incarnation });
@@ -44,7 +45,7 @@ impl Driver {
             Outcome::LostLeadership => {
                 tracing::info!("lost leadership");
                 self.step(Input::LostLeadership);
-                // Their callers have been answered.
+                // The callers that waited for these proposals have already been answered.
                 self.proposals.clear();
                 self.publish_leader();
             }

@@ -1,13 +1,13 @@
 //! The raft tick timer.
 //!
-//! Heartbeats depend on ticks, so the driver ticks between steps even under load. Missed ticks are skipped: a local
-//! pause must not look like a silent leader.
+//! Heartbeats depend on ticks, so the master's event loop ticks between inputs even under load. Missed ticks are
+//! skipped: a pause of this process must not look like a silent leader.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The election timeout is 10 to 20 ticks.
+/// The interval between ticks. The election timeout is 10 to 20 ticks.
 const PERIOD: Duration = Duration::from_millis(50);
 
 #[derive(Debug)]
@@ -20,7 +20,6 @@ impl Ticks {
         Ticks { next: Instant::now() }
     }
 
-    /// Returns the time of the next tick.
     pub(super) fn next(&self) -> Instant {
         self.next
     }

@@ -1,11 +1,12 @@
-//! The background thread that writes committed changes to the registry cache.
+//! The background thread that writes committed changes to the registry cache: a copy of the registry in a sled
+//! database, which spares the next start from replaying the raft log.
 //!
-//! Nothing waits for it. Changes are batched, for longer under load, so the thread uses a small share of a CPU. It
-//! receives only committed and durable changes, so it never gets ahead of the log; anything missing at shutdown is
-//! replayed from the log. A cache that fails is rebuilt from the whole registry at once. A cache that falls behind is
-//! discarded, and rebuilt after a delay. If rebuilds keep failing, the cache is rebuilt at the next start.
+//! Nothing waits for this thread. Changes are batched, and the batching delay grows under load, so the thread uses a
+//! small share of a CPU. The thread receives only committed and durable changes, so the cache never gets ahead of the
+//! log; anything missing at shutdown is replayed from the log.
 //!
-//! The cache is a copy of the registry in a sled database, which spares the next start from replaying the log.
+//! A cache that fails is immediately rebuilt from the whole registry. A cache that falls behind is discarded, and
+//! rebuilt after a delay. If rebuilds keep failing, the cache is rebuilt at the next start.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -46,7 +47,6 @@ enum Job {
         index: u64,
         registry: Box<RegistrySnapshot>,
     },
-    /// Discards the cache.
     Discard,
     /// Runs a closure on the thread.
     #[cfg(test)]
@@ -62,7 +62,7 @@ struct Shared {
     notify: Arc<Notify>,
 }
 
-/// The driver's handle to the thread. Dropping it writes all queued changes and stops the thread.
+/// The event loop's handle to the thread. Dropping it writes all queued changes and stops the thread.
 pub(super) struct RegistryWriter {
     jobs: Sender<Job>,
     shared: Arc<Shared>,

@@ -1,7 +1,7 @@
-//! Translation of the transport's requests into inputs of the core, the master's state machine.
+//! Translation of requests from network handlers into inputs of the master's state machine (the core).
 //!
-//! For a request that expects a reply, the driver stores the reply channel under a request id, which the core returns
-//! with its response.
+//! For a request that expects a reply, the event loop (`Driver`) stores the reply channel under a request id, which the
+//! core returns with its response.
 
 use proffer_master_core::{Caller, Input, RequestId, StreamId};
 
@@ -85,7 +85,7 @@ impl Driver {
                     address,
                     credential,
                 });
-                // The close may have been reported before the registration.
+                // The agent may have disconnected while its registration was queued.
                 if has_left {
                     self.inputs.push_back(Input::AgentDisconnected { connection });
                 } else {

@@ -15,7 +15,8 @@ use crate::peers::Event;
 
 /// The maximum number of requests, and of peer events, in a batch.
 const BATCH_MAX: usize = 512;
-/// Readers are woken after this many steps, which bounds the latency that batching adds.
+/// The tasks that write queued messages to connections are woken after this many steps of the core, which bounds the
+/// latency that batching adds.
 const STEPS_PER_WAKE: u32 = 128;
 /// How long a stopping leader waits for a successor, or for its proposals to commit.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -36,7 +37,8 @@ impl Driver {
         let mut requests = Vec::with_capacity(BATCH_MAX);
         let mut events = Vec::with_capacity(BATCH_MAX);
         let mut closed_streams = Vec::new();
-        // Declared last and so dropped first: after a panic, no stream is closed and nothing is written.
+        // This guard aborts the process on a panic. It is declared last and so dropped first: after a panic, no stream
+        // is closed and nothing is written.
         let _fatal = fatal::OnPanic(fatal::abort);
         self.begin().await?;
         // The caller may have given up.

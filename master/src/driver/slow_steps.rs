@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use proffer_master_core::Input;
 
-/// Slower steps put the leader at risk of an election timeout.
+/// A step that takes longer than this puts the leader at risk of an election timeout.
 const SLOW_STEP_THRESHOLD: Duration = Duration::from_millis(100);
 
 /// Times one step, including its effects.

@@ -1,4 +1,5 @@
-//! Registry snapshots. The driver takes a cheap copy-on-write image, and a background thread encodes it.
+//! Registry snapshots, which allow the raft log to be compacted. The master's event loop (`Driver`) takes a cheap
+//! copy-on-write image of the registry, and a background thread encodes it.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, TryRecvError, channel};
@@ -13,7 +14,7 @@ use super::{Driver, MastersError, RegistryBackup};
 use crate::fatal;
 use crate::log::Position;
 
-/// The minimum size of changes that triggers a snapshot by size.
+/// The minimum size of new log entries that triggers a snapshot regardless of their number.
 const BYTES_MIN: u64 = 4 << 20;
 
 /// The state that decides when the next snapshot is due.
@@ -50,8 +51,9 @@ impl SnapshotPolicy {
         self.pending.is_some()
     }
 
-    /// Lets the log grow to half the registry's size. Two snapshots exist during replacement, so disk use stays below
-    /// three times the registry, and snapshots write about twice as much as the log.
+    /// Returns true if the log entries since the last snapshot call for a new one. The log may grow to half the
+    /// registry's size. Two snapshots exist during replacement, so disk use stays below three times the registry, and
+    /// snapshots write about twice as much as the log.
     fn is_due(&self, entries: u64, bytes: u64) -> bool {
         let by_bytes = bytes >= BYTES_MIN.max(self.last_bytes / 2);
         let by_entries = entries >= self.entries && bytes >= self.last_bytes / 4;
@@ -60,8 +62,8 @@ impl SnapshotPolicy {
 }
 
 impl Driver {
-    /// Starts a snapshot if one is due, and compacts the log if one has been encoded. Returns true in the latter case.
-    /// The core must have applied all committed entries.
+    /// Starts a snapshot if one is due, and compacts the log if one has been encoded. Returns true if it compacted the
+    /// log. The state machine must have applied all committed entries.
     pub(super) fn take_snapshot(&mut self) -> bool {
         let is_done = self.finish_snapshot();
         let (entries, bytes) = self.member.since_snapshot();

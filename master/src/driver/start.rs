@@ -1,4 +1,5 @@
-//! Driver startup: restores the registry from the work directory and spawns the thread.
+//! Startup of the driver, the event loop that runs the master's state machine and raft: restores the registry from the
+//! work directory and spawns the thread.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::{Arc, mpsc as blocking};
@@ -24,10 +25,9 @@ use crate::log::Writer;
 use crate::peers::{Incoming, LocalMember, Peers};
 use crate::work_directory::Storage;
 
-/// A started driver.
 #[derive(Debug)]
 pub struct Running {
-    /// The handle for the transport.
+    /// The handle with which network handlers send requests to the driver.
     pub handle: Handle,
     /// The receiver for messages from other masters.
     pub incoming: Incoming,

@@ -16,9 +16,7 @@ pub enum Blocker {
          the same list", theirs.join(","), ours.join(","))]
     List {
         peer: String,
-        /// Its `--peers`.
         theirs: Vec<String>,
-        /// This master's `--peers`.
         ours: Vec<String>,
     },
     /// A master has a different cluster name.
@@ -26,13 +24,7 @@ pub enum Blocker {
         "the master at {peer} was started with --cluster {theirs}, this one with --cluster {ours}: all \
          masters need the same name"
     )]
-    Name {
-        peer: String,
-        /// Its `--cluster`.
-        theirs: String,
-        /// This master's `--cluster`.
-        ours: String,
-    },
+    Name { peer: String, theirs: String, ours: String },
     /// A master has a different `cluster.key`, or only one of the two has a key.
     #[error("the master at {peer} has {}: copy the same file to the work directory of each", key_mismatch(*theirs, *ours))]
     Key {
@@ -63,7 +55,6 @@ pub enum Blocker {
         peer: String,
         /// The address of the other.
         other: String,
-        /// Their id.
         member: u64,
     },
     /// A master uses a different protocol version.
@@ -72,21 +63,13 @@ pub enum Blocker {
          release on both",
         PROTOCOL
     )]
-    Protocol {
-        peer: String,
-        /// The version of the protocol.
-        theirs: u32,
-    },
+    Protocol { peer: String, theirs: u32 },
     /// A peer already has a cluster, and its announcement may still arrive.
     #[error(
         "the master at {peer} belongs to cluster {cluster_id}, and has not yet confirmed that this \
          one is a member"
     )]
-    Formed {
-        peer: String,
-        /// Its cluster.
-        cluster_id: String,
-    },
+    Formed { peer: String, cluster_id: String },
     /// A peer belongs to a different cluster.
     #[error("the master at {peer} rejected this one: {answer}")]
     Foreign {

@@ -20,7 +20,6 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the master at {address} rejected the join token: {reason}")]
 pub struct Refused {
-    /// The master's address.
     pub address: String,
     pub reason: String,
 }

@@ -28,7 +28,6 @@ pub enum PeerCall {
     Introduced(Introduction),
     /// An announcement that the group is founded.
     Founded {
-        /// The initial configuration.
         founding: Founding,
         /// Receives the verdict. Dropped if the configuration cannot be written.
         reply: oneshot::Sender<Founded>,
@@ -38,7 +37,6 @@ pub enum PeerCall {
 /// The transport's handle to a master that has no group yet.
 #[derive(Debug, Clone)]
 pub struct Forming {
-    /// This master's introduction.
     pub introduction: Introduction,
     /// The channel for peer calls, if the master forms a group with `--peers`.
     pub peer_calls: Option<mpsc::Sender<PeerCall>>,

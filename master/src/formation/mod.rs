@@ -1,8 +1,9 @@
 //! Bootstrap: forming a new group of masters, or joining an existing one.
 //!
-//! [`Formation`] checks, without I/O, that all initial masters are present and agree, and picks the founder. [`form`]
-//! and [`join`] do the I/O before the driver starts. Each decision is durable ([`crate::work_directory`]) before it is
-//! announced, and each step is idempotent, so a master can crash at any point and resume:
+//! [`Formation`] checks, without I/O, that all initial masters are present and agree, and picks the founder: the master
+//! that creates the cluster. [`form`] and [`join`] do the I/O before the master's event loop starts. Each decision is
+//! durable ([`crate::work_directory`]) before it is announced, and each step is idempotent, so a master can crash at
+//! any point and resume:
 //!
 //! ```text
 //! every master    generates and syncs its id, then keeps introducing itself to the others

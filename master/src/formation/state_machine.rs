@@ -14,7 +14,8 @@ use proffer_proto::registry::Member;
 use super::{Blocker, founding};
 use crate::peers::PROTOCOL;
 
-/// Bounds the memory that masters outside the peer list can consume.
+/// The maximum number of entries in `misconfigured`. It bounds the memory that masters outside the peer list can
+/// consume.
 const MISCONFIGURED_MAX: usize = 64;
 
 /// An input of the state machine.
@@ -22,7 +23,7 @@ const MISCONFIGURED_MAX: usize = 64;
 pub enum Input {
     /// A master introduced itself.
     Introduced {
-        /// The address that was dialled, if this master asked.
+        /// The address that this master dialled, or `None` if the other master made the call.
         dialed: Option<String>,
         introduction: Introduction,
     },
@@ -36,7 +37,6 @@ pub enum Input {
     },
     /// A master announced that the group is founded.
     Founding {
-        /// The initial configuration.
         founding: Founding,
         /// Identifies the reply.
         ticket: u64,
@@ -63,7 +63,6 @@ pub enum Effect {
     Report(Blocker),
     /// The group is formed, and the state machine is done. The founder must notify the others.
     Formed {
-        /// The initial configuration.
         founding: Founding,
         /// True if this master founded the group.
         founder: bool,
@@ -90,7 +89,7 @@ pub struct Formation {
     cluster_id: String,
     /// The sorted addresses of all initial members.
     peers: Vec<String>,
-    /// The pin of `cluster.key`, if there is one.
+    /// The pin (fingerprint) of `cluster.key`, if this master has a key.
     pin: Option<String>,
     /// The latest introduction of each reachable peer.
     introductions: BTreeMap<String, Introduction>,

@@ -32,7 +32,6 @@ pub trait Disk: Send {
     fn sync(&self, file: &Self::File) -> io::Result<()>;
     /// Makes file creations and removals durable.
     fn sync_directory(&self) -> io::Result<()>;
-    /// Removes a file.
     fn remove(&self, name: &str) -> io::Result<()>;
 }
 

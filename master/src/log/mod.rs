@@ -1,7 +1,7 @@
 //! Durable storage of the raft log and hard state.
 //!
-//! [`LogStore`] is the interface, [`Wal`] the write-ahead log that implements it, and [`Writer`] the thread that writes
-//! for the driver. `docs/decisions/0001-raft-log.md` explains why the log is custom. `frame.rs` and `segment.rs`
+//! [`LogStore`] is the interface, [`Wal`] the write-ahead log that implements it, and [`Writer`] the thread that
+//! performs the writes. `docs/decisions/0001-raft-log.md` explains why the log is custom. `frame.rs` and `segment.rs`
 //! describe the format.
 
 mod disk;
@@ -71,16 +71,13 @@ pub enum Error {
     #[error("failed to {action} {name} of the raft log")]
     Io {
         action: &'static str,
-        /// The file.
         name: String,
         source: io::Error,
     },
     /// The log is corrupt in a way that a crash cannot cause.
     #[error("the raft log is corrupt: {name} at byte {offset}: {problem}. {ADVICE}")]
     Damaged {
-        /// The file.
         name: String,
-        /// The offset in the file.
         offset: u64,
         /// The kind of corruption.
         problem: String,

@@ -1,4 +1,5 @@
-//! The log writer thread, which owns the log and the snapshots so that the driver never blocks on the disk.
+//! The log writer thread, which owns the raft log and the snapshots so that the master's event loop (the driver) never
+//! blocks on the disk.
 //!
 //! It uses group commit: all queued writes share one sync. A write that needs no sync is briefly deferred to join the
 //! next. Local snapshots are saved on their own threads while the log continues, and are referenced by the log only
@@ -51,9 +52,7 @@ const ADVICE: &str =
 /// Write counters since startup. Entries per sync show how effective group commit is.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 pub struct Totals {
-    /// The number of syncs.
     pub syncs: u64,
-    /// The number of entries.
     pub entries: u64,
     /// The total size of the entries.
     pub bytes: u64,
@@ -83,7 +82,6 @@ impl WriteProgress {
         failure.map_or(Ok(number), Err)
     }
 
-    /// Returns the write counters.
     pub fn totals(&self) -> Totals {
         Totals {
             syncs: self.syncs.load(Ordering::Relaxed),

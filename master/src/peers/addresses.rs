@@ -1,7 +1,8 @@
-//! The address book of the group's members.
+//! The address book of the masters in the raft group (its members).
 //!
-//! An address comes from the registry or from the member's own messages, and the most recent one wins. The second
-//! source lets a new member with an empty registry reply to the leader, and lets a member restart at a new address.
+//! A member's address comes from the replicated registry or from the member's own messages, and the most recent one
+//! wins. Addresses from messages let a new member with an empty registry reply to the leader, and let a member restart
+//! at a new address.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

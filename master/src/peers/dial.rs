@@ -29,7 +29,7 @@ use tonic::transport::{Channel, Endpoint};
 const KEEP_ALIVE: Duration = Duration::from_secs(1);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// After a key rotation step, a peer with a different key is expected for this long.
+/// For this long after a step of a key rotation, it is normal that a peer has a different key.
 const KEY_ROTATION_WINDOW: Duration = Duration::from_secs(120);
 
 /// A failure to connect to another master.

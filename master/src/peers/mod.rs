@@ -1,8 +1,8 @@
 //! The raft transport between masters.
 //!
-//! The driver owns one [`Peers`] and never blocks on it. A message is queued or dropped, as raft allows, and each loss
-//! is reported once ([`Event::Unreachable`]). Incoming messages reach the driver as [`Event`]s on a bounded queue. Each
-//! master opens a one-way stream to each peer. Snapshots use separate connections.
+//! The master's event loop (the driver) owns one [`Peers`] and never blocks on it. A message is queued or dropped, as
+//! raft allows, and each loss is reported once ([`Event::Unreachable`]). Incoming messages reach the driver as
+//! [`Event`]s on a bounded queue. Each master opens a one-way stream to each peer. Snapshots use separate connections.
 
 mod addresses;
 mod dial;
@@ -49,9 +49,8 @@ pub struct LocalMember {
     pub member: u64,
     /// The advertised `host:port`.
     pub address: String,
-    /// The highest registry level that it supports.
+    /// The newest registry format (level) that this master supports.
     pub level: u32,
-    /// The release version.
     pub version: String,
 }
 
@@ -64,7 +63,6 @@ pub enum Event {
     Unreachable(u64),
     /// The result of sending a `MsgSnapshot`, reported for each one.
     SnapshotSent {
-        /// The recipient.
         id: u64,
         /// True if the recipient accepted the whole snapshot.
         whole: bool,

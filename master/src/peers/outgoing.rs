@@ -21,7 +21,8 @@ use super::{Event, Shared};
 
 /// The approximate size limit of an envelope.
 const ENVELOPE_BYTES: usize = 512 << 10;
-/// A stream that stays open this long counts as accepted, because the peer responds only when it closes the stream.
+/// A stream that stays open this long counts as accepted. The peer sends no acknowledgement: it responds only when it
+/// closes the stream.
 const SETTLED_AFTER: Duration = Duration::from_millis(250);
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);

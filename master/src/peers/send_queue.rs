@@ -1,4 +1,4 @@
-//! The send queue of one peer, bounded in messages and bytes.
+//! The queue of raft messages to one other master, bounded in messages and bytes.
 
 use std::collections::VecDeque;
 use std::task::{Context, Poll, Waker};
@@ -7,7 +7,6 @@ use parking_lot::Mutex;
 use proffer_replication::eraftpb::Message;
 use tokio::sync::Notify;
 
-/// The limits of a queue.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct QueueLimits {
     pub(super) messages: usize,
@@ -27,12 +26,12 @@ impl Default for QueueLimits {
 struct State {
     messages: VecDeque<(usize, Message)>,
     bytes: usize,
-    /// False while not connected or connecting. Messages are then dropped, because they would be stale.
+    /// True while the peer is connected or being connected to. Otherwise messages are dropped, because they would be
+    /// stale on delivery.
     open: bool,
     waker: Option<Waker>,
 }
 
-/// The send queue of one peer.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     limits: QueueLimits,

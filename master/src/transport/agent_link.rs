@@ -1,8 +1,8 @@
 //! The gRPC `AgentLink` service: one bidirectional stream for each agent.
 //!
-//! Messages in each direction are forwarded in order. HTTP/2 flow control confines backpressure to the affected agent.
-//! An agent that floods the master is throttled, because only a limited number of its messages can be queued for the
-//! driver.
+//! Messages are forwarded in order between the agent and the master's event loop (the driver). HTTP/2 flow control
+//! confines backpressure to the affected agent. An agent that floods the master is throttled, because only a limited
+//! number of its messages can be queued for the event loop.
 
 use std::sync::Arc;
 
@@ -44,7 +44,8 @@ impl AgentLink for Service {
         &self,
         request: Request<Streaming<AgentMessage>>,
     ) -> Result<Response<Reader<MasterMessage>>, Status> {
-        // The core would close the stream without a reason, so report the leader here.
+        // On a follower, the master's state machine would close the stream without giving a reason. Reject the call
+        // now, so that the agent learns the leader's address.
         let leader = self.handle.leader();
         if leader.as_ref() != Some(&self.address) {
             return Err(status::not_leader(leader));
@@ -86,7 +87,8 @@ struct Link {
     permits: Arc<Semaphore>,
 }
 
-/// Reports the close however reading ends, including by a panic.
+/// Notifies the event loop that the agent has disconnected when the task that reads from the agent ends for any reason,
+/// including a panic.
 impl Drop for Link {
     fn drop(&mut self) {
         self.handle.end(ClosedStream::Agent(self.connection));

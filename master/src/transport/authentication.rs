@@ -1,7 +1,8 @@
 //! Authentication middleware. If the cluster requires authentication, it rejects unauthenticated requests before their
 //! body is read.
 //!
-//! Authorization happens where the call is handled: in the core, or through [`permit`] for calls that do not reach it.
+//! Authorization happens where the call is handled: in the master's state machine (the core), or through [`permit`] for
+//! calls that do not reach the core.
 //!
 //! A machine is a master or an agent that presents a client certificate. A closed cluster is one that requires
 //! authentication.

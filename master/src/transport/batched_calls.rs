@@ -22,7 +22,7 @@ pub(super) trait Message: Send + 'static {
     fn calls(self) -> Result<Vec<(u64, Self::Call)>, Status>;
 }
 
-/// Forwards calls to the driver until the client closes the stream or stops reading replies.
+/// Forwards calls to the master's event loop until the client closes the stream or stops reading replies.
 pub(super) async fn forward_calls<M: Message>(
     handle: Handle,
     mut incoming: Streaming<M>,
@@ -55,7 +55,7 @@ pub(super) async fn forward_calls<M: Message>(
     }
 }
 
-/// Limits the batch size, because the driver handles a message without interruption.
+/// Limits the number of calls in a message, because the event loop handles all of them without interruption.
 fn check<C>(calls: Vec<(u64, C)>) -> Result<Vec<(u64, C)>, Status> {
     if calls.len() > CALLS_MAX as usize {
         return Err(Status::invalid_argument(format!(

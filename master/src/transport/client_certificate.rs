@@ -19,7 +19,6 @@ use crate::driver::Handle;
 /// The peer of a connection, available as an extension of every request.
 #[derive(Debug, Clone)]
 pub(crate) struct Caller {
-    /// The remote address.
     pub(crate) address: SocketAddr,
     /// True if the connection uses TLS.
     pub(crate) is_encrypted: bool,
@@ -64,7 +63,8 @@ fn check_membership(machine: &Machine, handle: &Handle) -> Result<(), &'static s
     }
 }
 
-/// Middleware that rejects a machine before its request body is read. Revocation is not checked until the driver runs.
+/// Middleware that rejects a machine whose certificate does not allow the call, before the request body is read.
+/// `handle` is `None` while the group is still forming, and revocation is then not checked.
 pub(super) async fn guard(State(handle): State<Option<Handle>>, request: Request, next: Next) -> Response {
     let caller = request.extensions().get::<Caller>();
     let Some(machine) = caller.and_then(|caller| caller.machine.as_ref()) else {

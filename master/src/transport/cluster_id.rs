@@ -1,7 +1,7 @@
 //! The cluster id check: a request may name its cluster, and every response names this one.
 //!
-//! Both use a header. The check stops an agent or a scheduler from attaching to another cluster that has taken over a
-//! master's address.
+//! The id travels in an HTTP header in both directions. The check stops an agent or a scheduler from attaching to
+//! another cluster that has taken over a master's address.
 
 use axum::extract::{Request, State};
 use axum::middleware::Next;
@@ -44,7 +44,8 @@ impl Cluster {
     }
 }
 
-/// Middleware that rejects a caller from another cluster as a non-leader would, so that it tries its next master.
+/// Middleware that rejects a caller from another cluster. The rejection looks like that of a master that is not the
+/// leader, so that the caller tries the next master in its list.
 pub(super) async fn guard(State(cluster): State<Cluster>, request: Request, next: Next) -> Response {
     let theirs = request.headers().get(CLUSTER);
     let mut response = match theirs {

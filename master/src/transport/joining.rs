@@ -45,7 +45,8 @@ impl Joining for Service {
         let admission =
             admit(authority, request.get_ref(), SystemTime::now()).map_err(|rejection| refused(&rejection))?;
         let is_valid = match admission.spend {
-            // The registry decides, so that two masters cannot each admit a machine for the last use.
+            // The use is counted in the replicated registry, so that two masters cannot both admit a machine for a
+            // token's last use.
             Some(spend) => {
                 let spent = status::send(&self.handle, |reply| driver::Request::SpendToken { spend, reply }).await?;
                 spent.map_err(|problem| match problem {

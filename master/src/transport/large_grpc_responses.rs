@@ -32,7 +32,8 @@ pub(super) const PATH: &str = "/proffer.api.v1.Operator/Submit";
 
 /// The gRPC message prefix: a compression flag and the length.
 const HEAD_BYTES: usize = 5;
-/// Calls with large responses are only a few bytes long, so longer calls are not decoded here.
+/// A call with a large response is itself only a few bytes long, so a call longer than this goes to tonic without being
+/// decoded first.
 const READ_CALL_BYTES_MAX: usize = 4096;
 
 /// The state of the `Operator.Submit` handler.

@@ -109,7 +109,8 @@ async fn signalled(stopped: &mut watch::Receiver<bool>) {
 async fn respond(mut router: Router, request: Request) -> Response {
     let grpc = guard::is_grpc(request.headers());
     let path = request.uri().path().to_owned();
-    // Unwinding is safe, because shared state belongs to the driver's thread.
+    // Catching the panic is safe, because the cluster's state belongs to the thread of the master's event loop, not to
+    // handlers.
     match AssertUnwindSafe(async { router.call(request).await })
         .catch_unwind()
         .await

@@ -1,7 +1,7 @@
 //! The master's network interface: gRPC services, HTTP APIs and the web UI on one port. Handlers only decode, enqueue
-//! and encode; decisions are made in the core.
+//! and encode.
 //!
-//! The core is the master's state machine, which the driver thread runs; a `Handle` sends requests to it.
+//! Decisions are made by the master's state machine, which runs on its own thread; a `Handle` sends requests to it.
 
 mod access;
 mod agent_link;
@@ -72,15 +72,14 @@ pub const STREAM_ID: &str = "mesos-stream-id";
 const CALL_BYTES_MAX: usize = 16 << 20;
 /// The largest join request, which is read before its sender is authenticated.
 const JOIN_BYTES_MAX: usize = 16 << 10;
-/// The largest envelope from another master. An envelope holds at least one entry, however large.
+/// The largest envelope (batch of raft messages) from another master. An envelope holds at least one log entry, however
+/// large.
 const ENVELOPE_BYTES_MAX: usize = 64 << 20;
 
 /// Static information about this master.
 #[derive(Debug, Clone)]
 pub struct MasterDescription {
-    /// The release version.
     pub version: &'static str,
-    /// The cluster's name.
     pub cluster: String,
     /// The advertised address.
     pub advertise: String,
@@ -109,7 +108,6 @@ pub struct Security {
     pub authority: Option<Arc<Authority>>,
     /// The key rotation state.
     pub rotation: Option<Arc<Rotation>>,
-    /// The audit log.
     pub audit: Audit,
     /// The clients that may connect without TLS.
     pub plaintext: Option<PlainHttp>,

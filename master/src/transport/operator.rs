@@ -1,6 +1,6 @@
 //! The operator API over gRPC.
 //!
-//! A call is served by the first of three layers that knows it: the master process (flags, metrics, logging), a
+//! A call is served by the first of three layers that supports it: the master process (flags, metrics, logging), a
 //! snapshot of the cluster (reads), or the master's state machine (changes).
 
 use std::pin::Pin;

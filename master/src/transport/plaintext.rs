@@ -55,7 +55,7 @@ impl PlaintextPolicy {
     }
 }
 
-/// Returns true for a local address, which is one that can be bound.
+/// Returns true if the address belongs to this host: it is a loopback address, or a socket can be bound to it.
 fn is_local(address: IpAddr) -> bool {
     address.to_canonical().is_loopback() || UdpSocket::bind(SocketAddr::new(address, 0)).is_ok()
 }

@@ -59,7 +59,7 @@ impl Founders {
         tokio::spawn(async move {
             match formation::announce(&founders.dial, &address, founding).await {
                 Ok(()) => tracing::info!(member = id, address, "announced the new group to a master"),
-                // The member keeps polling.
+                // No retry is needed: the member keeps introducing itself, which triggers another announcement.
                 Err(reason) => tracing::warn!(
                     member = id,
                     address,

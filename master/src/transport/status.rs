@@ -1,4 +1,4 @@
-//! The mapping from the driver's replies to gRPC statuses.
+//! Requests to the master's event loop (the driver), and the mapping from its replies to gRPC statuses.
 
 use http::StatusCode;
 use proffer_http::Refusal;
@@ -21,7 +21,7 @@ pub(super) fn stopping() -> Status {
     Status::unavailable("the master is stopping")
 }
 
-/// Like [`send`], for a request to the core. A rejection becomes an error.
+/// Like [`send`], for a request that the master's state machine decides. A rejection becomes an error.
 pub(super) async fn ask(
     handle: &Handle,
     request: impl FnOnce(oneshot::Sender<Answer>) -> Request,

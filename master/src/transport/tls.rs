@@ -16,7 +16,8 @@ use tokio_rustls::server::TlsStream;
 /// This master's certificates, once it has the cluster key.
 pub type Certificates = watch::Receiver<Option<Arc<server::Server>>>;
 
-/// True while this master is the leader. It is also updated on each message from another leader.
+/// True while this master is the leader. The value is sent again on each message from another leader, which shows that
+/// this leader is alive.
 type LeadershipWatch = watch::Receiver<bool>;
 
 /// How long a client that wants the leader waits for an election. After that it is accepted, and gets this master's
@@ -45,8 +46,8 @@ pub(super) async fn accept(
     Ok((stream, machine))
 }
 
-/// Returns true if another master is confirmed as leader. Only fresh evidence counts, because the known leader may be
-/// the one that the client has just lost.
+/// Returns true if another master is confirmed as the leader. Only an update that arrives during the wait counts,
+/// because the last known leader may be the master that the client has just failed to reach.
 async fn has_other_leader(mut is_leader: LeadershipWatch) -> bool {
     if *is_leader.borrow_and_update() {
         return false;

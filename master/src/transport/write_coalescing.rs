@@ -19,7 +19,6 @@ pub struct CoalescingStream<S> {
 }
 
 impl<S> CoalescingStream<S> {
-    /// Wraps `stream`.
     pub fn new(stream: S) -> Self {
         Self {
             stream,
@@ -57,7 +56,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for CoalescingStream<S> {
         self.write_after_yield(context, |stream, context| stream.poll_write(context, bytes))
     }
 
-    /// Still supported, because HTTP/1.1 would otherwise copy large responses.
+    /// Vectored writes still work when a caller uses them, because HTTP/1.1 would otherwise copy large responses.
     fn poll_write_vectored(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,

@@ -1,5 +1,5 @@
-//! The read path. Responses are encoded from a [`View`] of the cluster, on a pool of two threads rather than by the
-//! driver.
+//! The read path. Responses are encoded from a [`View`], an immutable snapshot of the cluster, on a pool of two threads
+//! rather than on the master's event loop.
 //!
 //! A large response is never fully in memory: it is encoded in chunks as the client reads. Clients with the same
 //! request and visibility filter share a response if they ask before it starts, and each chunk is encoded once for all

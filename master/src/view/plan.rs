@@ -49,7 +49,6 @@ impl fmt::Debug for Chunk {
 }
 
 impl ResponsePlan {
-    /// Appends text.
     pub fn text(&mut self, text: &[u8]) {
         self.text.extend_from_slice(text);
     }

@@ -1,4 +1,5 @@
-//! The reader pool: two low-priority threads for expensive read work.
+//! The reader pool: two low-priority threads that encode large API responses and do other expensive work for read
+//! requests.
 
 use std::sync::LazyLock;
 
@@ -12,7 +13,8 @@ pub(super) const THREADS_MAX: usize = 2;
 
 static PERMITS: Semaphore = Semaphore::const_new(THREADS_MAX);
 
-/// Under CPU contention, offers and launches get nine times the share of readers.
+/// The nice value that is added for the pool's threads. Under CPU contention, the master's other threads then get nine
+/// times their share.
 const NICENESS: i32 = 10;
 
 /// Only this runtime's blocking pool is used. Its threads exit when idle.
@@ -25,7 +27,7 @@ static THREADS: LazyLock<Runtime> = LazyLock::new(|| {
 });
 
 fn lower_priority() {
-    // Relative to the process, not to the spawning thread, whose priority may be lowered already.
+    // The nice value is relative to the process, not to the spawning thread, whose priority may be lowered already.
     let niceness = rustix::process::getpriority_process(Some(rustix::process::getpid())).unwrap_or_default() + NICENESS;
     // On Linux this sets the priority of one thread. A failure is harmless.
     let _ = rustix::process::setpriority_process(Some(rustix::thread::gettid()), niceness);
@@ -34,7 +36,7 @@ fn lower_priority() {
 /// A permit to run one job on the reader pool.
 #[derive(Debug)]
 pub struct ReaderPermit {
-    /// The semaphore is never closed.
+    /// Always `Some`, because the semaphore is never closed.
     _permit: Option<SemaphorePermit<'static>>,
 }
 

@@ -1,4 +1,5 @@
-//! Request coalescing: concurrent identical reads share one response.
+//! Request coalescing: concurrent identical reads share one response. A response is encoded on a thread pool from a
+//! `View`, an immutable snapshot of the cluster; a `Visibility` filters it to what the caller may list.
 
 use std::pin::pin;
 use std::sync::{Arc, Weak};

@@ -1,4 +1,5 @@
-//! Streaming of a response body that concurrent readers share.
+//! Streaming of one response body to several clients (readers) that made the same request. A thread pool encodes the
+//! chunks from a `View`, an immutable snapshot of the cluster.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -14,7 +15,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use super::plan::{Chunk, ResponsePlan};
 use super::reader_pool::{THREADS_MAX, panic_error, reader_permit};
 
-/// Encoded chunks are cached for readers that lag by up to this many. For slower readers they are encoded again.
+/// The number of encoded chunks that are cached. For a reader that lags further behind, chunks are encoded again.
 const CACHED_CHUNKS: usize = 32;
 /// Chunks requested at a time: each thread of the pool encodes one and has one queued.
 const READ_AHEAD: usize = 2 * THREADS_MAX;
@@ -29,7 +30,7 @@ pub struct SharedResponse {
     cache: Vec<tokio::sync::Mutex<Option<Bytes>>>,
     /// The indices of the filled slots, oldest first.
     cached: Mutex<VecDeque<usize>>,
-    /// Cloned for each chunk that is being encoded or waits for the pool.
+    /// A reference count of the chunks that are being encoded or that wait for the pool.
     in_progress: Arc<()>,
     /// Counts against the limit of concurrent responses until it is released.
     permit: Mutex<Option<OwnedSemaphorePermit>>,

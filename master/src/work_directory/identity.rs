@@ -1,6 +1,6 @@
 //! The `identity` file: a master's member id and, once formed, its cluster.
 //!
-//! Format 1 supports only single masters, whose member id is 1.
+//! The file is JSON, and `FORMAT` is its current version. Format 1 supports only a single master, whose member id is 1.
 //!
 //! The field `way` records how a master without a cluster bootstraps. A pin is the fingerprint by which clients
 //! recognize a cluster key.

@@ -70,11 +70,7 @@ pub enum Error {
     Invalid { path: PathBuf, problem: String },
     /// The log cannot be used.
     #[error("failed to open the raft log in {}", path.display())]
-    Log {
-        /// The log directory.
-        path: PathBuf,
-        source: log::Error,
-    },
+    Log { path: PathBuf, source: log::Error },
     /// The snapshot cannot be used.
     #[error(transparent)]
     Snapshot(#[from] snapshots::Error),
@@ -93,19 +89,15 @@ pub struct WorkDirectory {
 /// The opened storage of a master that belongs to a cluster. It holds the work directory's lock.
 #[derive(Debug)]
 pub struct Storage {
-    /// The master's identity.
     pub identity: Identity,
-    /// The raft log.
     pub wal: Wal,
     /// The log's contents at startup.
     pub recovered: Recovered,
     /// The snapshot that the log follows.
     pub snapshot: Snapshot,
-    /// The snapshot directory.
     pub snapshots: Snapshots,
     /// The path of the registry cache.
     pub registry: PathBuf,
-    /// The held lock.
     pub lock: File,
 }
 

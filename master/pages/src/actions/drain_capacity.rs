@@ -27,7 +27,8 @@ pub(super) fn describe_spare_capacity(model: &Model, agent: &Agent) -> Option<St
     let mut previous_demand = None;
     for task in tasks {
         let demand = task.resources;
-        // An identical task cannot fit before the agent that took the previous one.
+        // A task with the same demand as the previous task cannot fit on an agent that the previous task skipped, so
+        // the search continues where it stopped.
         if previous_demand != Some(demand) {
             (previous_demand, first_candidate) = (Some(demand), 0);
         }

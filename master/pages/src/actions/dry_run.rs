@@ -37,7 +37,7 @@ impl Action {
     pub fn dry_run_call(&self, model: &Model, form: &Query, versions: &Value) -> Option<Call> {
         match self {
             Self::Quota(_) => {
-                // An empty field is a value too. Only a freshly opened page has no field at all.
+                // An empty field is a valid value. Only a form that was never submitted lacks the field.
                 form.has("guarantee").then_some(())?;
                 let mut call = self.call(model, form).ok()?;
                 call.update_quota.as_mut()?.dry_run = Some(true);

@@ -101,7 +101,7 @@ fn check_unresponsive(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>,
         _ => format!("The first since {}.", short_clock(first, now)),
     };
     let tasks = match tasks {
-        // Their tasks are unknown after an election.
+        // After an election, the new leader does not know the tasks of these agents.
         0 => String::new(),
         1 => format!(" {possessive} task is unreachable."),
         tasks => format!(" {possessive} {} tasks are unreachable.", count(tasks)),

@@ -7,7 +7,8 @@ use crate::links;
 use crate::model::{JOB, Millis, Model, Workload};
 use crate::text::{count, name};
 
-/// The findings that schedulers may report: the kind, how long it must hold, and the text for several.
+/// The findings that schedulers may report: the kind, how many milliseconds it must last before it is reported, and the
+/// text of a finding that combines several workloads.
 const WORKLOAD_FINDINGS: [(&str, Millis, &str); 6] = [
     ("service-failing", 0, "services are failing, or their rollouts failed"),
     ("service-short", 60_000, "services have too few instances"),
@@ -17,10 +18,11 @@ const WORKLOAD_FINDINGS: [(&str, Millis, &str); 6] = [
     ("job-restarts", 30_000, "jobs report problems or restart frequently"),
 ];
 
-/// A waiting job is not running at all, so it is reported sooner than a lagging one.
+/// The grace period of a job in the state `waits`. Such a job is not running at all, so it is reported sooner than a
+/// lagging job.
 const WAITING_JOB_GRACE: Millis = 10_000;
 
-/// More findings of one kind are combined.
+/// If more workloads than this have the same kind of finding, they are combined into one finding.
 const LISTED_MAX: usize = 3;
 
 pub(super) fn check(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>, findings: &mut Vec<Finding>) {

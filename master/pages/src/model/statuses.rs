@@ -8,12 +8,11 @@ use super::{Millis, Status};
 #[derive(Debug, Clone, Default)]
 pub struct Statuses {
     list: Box<[Status]>,
-    /// Cached, because all tasks of a cluster are sorted by it.
+    /// The time of the latest status. It is cached, because all tasks of a cluster are sorted by it.
     update_time: Option<Millis>,
 }
 
 impl Statuses {
-    /// Returns the time of the latest status.
     pub(super) fn update_time(&self) -> Option<Millis> {
         self.update_time
     }

@@ -22,7 +22,6 @@ pub struct Workload {
     pub framework: String,
     /// The role that its resources are allocated to.
     pub role: String,
-    /// Its health.
     pub condition: Condition,
     /// A short state label.
     pub state: String,
@@ -32,7 +31,7 @@ pub struct Workload {
     pub reason: String,
     /// The kind of finding that it raises; empty if none.
     pub finding: String,
-    /// When it entered that state.
+    /// When the workload entered its current `state`.
     pub since: Option<Millis>,
     pub metrics: Vec<WorkloadMetric>,
     /// Its instances or workers.
@@ -57,7 +56,6 @@ pub struct Instance {
     pub name: String,
     /// Its task's id; empty if it has none.
     pub task: String,
-    /// Its health.
     pub condition: Condition,
     /// A short state label.
     pub state: String,

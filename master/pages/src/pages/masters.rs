@@ -1,4 +1,5 @@
-//! The masters page: the group's members and its failure tolerance.
+//! The masters page: the members of the raft group, and how many of them may fail. A master's `level` is the newest
+//! registry format that it supports.
 
 use super::{PageContent, View};
 use crate::components::{Body, Cell, Heading, Section, Stat};

@@ -13,7 +13,7 @@ use crate::text::{count, percent, pluralize};
 
 /// Up to this many agents are shown as a table instead of a map.
 const AGENT_ROWS_MAX: usize = 12;
-/// The numbers of findings, events and roles shown.
+/// The maximum numbers of findings (detected health problems), events and roles on the page.
 const FINDINGS_MAX: usize = 12;
 const EVENTS_MAX: usize = 8;
 const ROLES_MAX: usize = 8;

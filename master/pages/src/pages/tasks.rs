@@ -92,7 +92,7 @@ pub(super) fn list(view: &View<'_>) -> PageContent {
     PageContent::table(Heading::new(title, ""), table)
 }
 
-/// The column to omit, because the page already shows it.
+/// The column that a task table omits, because its page is about that one agent or framework.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum OmittedColumn {
     Nothing,

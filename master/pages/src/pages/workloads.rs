@@ -1,4 +1,5 @@
-//! Helpers that the pages of services, jobs and other workloads share.
+//! Helpers shared by the pages of workloads. A workload is a service, a streaming job or another object whose status a
+//! scheduler publishes to the master.
 
 use super::{PageResult, View, not_found};
 use crate::components::{Body, Cell, Filter, Heading, Link, Section, Table};

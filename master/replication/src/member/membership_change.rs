@@ -10,7 +10,8 @@ use crate::member::Member;
 use crate::membership::{GroupChange, GroupChangeError};
 use crate::output::Outcome;
 
-/// A membership change that was requested here and is not complete.
+/// A membership change that this member proposed and that is not complete. `number` is the caller's id for it; `index`
+/// and `term` identify its log entry.
 #[derive(Debug)]
 pub(crate) struct Change {
     number: u64,
@@ -27,7 +28,7 @@ impl Member {
         }
         let change = self.to_conf_change(requested)?;
         let raft = &self.node.raft;
-        // Raft would silently append an empty entry instead.
+        // While another change is pending, raft would silently append an empty entry instead of this change.
         let busy = raft.has_pending_conf() || raft.lead_transferee.is_some() || self.node.store().is_joint();
         if busy || self.change.is_some() {
             return Err(GroupChangeError::Busy);
@@ -104,8 +105,8 @@ impl Member {
     }
 
     /// Ends a joint configuration, even one that an earlier leader started. A leader that is being replaced transfers
-    /// leadership instead. If it ended the configuration and stopped before the others learned of the commit, they
-    /// would still need its vote.
+    /// leadership instead: if that leader ended the joint configuration and stopped before the other members learned of
+    /// the commit, they would still need its vote.
     pub(crate) fn leave_joint(&mut self) {
         let raft = &self.node.raft;
         if !self.node.store().is_joint() || raft.has_pending_conf() || raft.lead_transferee.is_some() {

@@ -77,7 +77,7 @@ pub struct Member {
     pub(crate) delivered_bytes: u64,
     /// The term in which the last `drive` saw this member lead, or 0.
     pub(crate) leader_term: u64,
-    /// True once `BecameLeader` was reported for that term.
+    /// True once `BecameLeader` was reported for `leader_term`.
     pub(crate) leadership_reported: bool,
     pub(crate) reported_leader: u64,
     pub(crate) removed: bool,

@@ -1,10 +1,12 @@
-//! Processes raft's `Ready` batches into the member's outcomes.
+//! Processes the `Ready` batches of raft-rs into `Outcome`s: the messages to send, the disk writes and the committed
+//! entries that the caller must handle.
 //!
 //! The order within a `Ready`:
 //! 1. A leader's messages are sent immediately, in parallel with the write.
 //! 2. Entries and a snapshot go to the disk, and into memory, where raft reads them before they are durable.
 //! 3. A follower's messages wait for the write.
-//! 4. Committed entries are delivered. Raft releases them only once the local disk has them.
+//! 4. Committed entries are delivered, that is, returned to the application. Raft releases them only once the local
+//!    disk has them.
 
 use protobuf::Message as _;
 use raft::eraftpb::{ConfChange, ConfChangeV2, Entry, EntryType, Message, MessageType};

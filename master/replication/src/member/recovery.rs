@@ -95,7 +95,7 @@ fn check_entries(snapshot: Position, mut entries: Vec<Entry>) -> Result<(Positio
 
 fn reconcile_hard_state(mut hard_state: HardState, last_term: u64, commit: u64) -> Result<HardState, Error> {
     if hard_state == HardState::default() {
-        // A founding member has only a snapshot.
+        // An initial member of a new group starts with a snapshot and no hard state.
         hard_state.term = last_term;
     }
     if hard_state.term < last_term {

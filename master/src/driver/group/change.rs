@@ -1,8 +1,8 @@
 //! Membership changes: promoting a learner and removing a member.
 //!
-//! Each master is known twice: as a raft member, and by a record in the replicated registry. An operation changes raft
-//! first and the record second. Its `Goal` holds the request and the reply channel; an `advance_*` method performs the
-//! next step, and returns what the operation waits for, or `None` once it has replied.
+//! Each master is listed in two places: in the raft configuration, and by a record in the replicated registry. An
+//! operation changes raft first and the record second. Its `Goal` holds the request and the reply channel; an
+//! `advance_*` method performs the next step, and returns what the operation waits for, or `None` once it has replied.
 
 use proffer_proto::masters::{AddMaster, RemoveMaster};
 use proffer_proto::registry::RemoveMember;
@@ -64,11 +64,11 @@ impl Driver {
                 Err(reason @ (GroupChangeError::Behind { .. } | GroupChangeError::Busy)) => {
                     WaitingFor::Attempt(reason.to_string())
                 }
-                // A new member is recorded before it becomes a learner.
+                // A joining master gets its registry record before it becomes a learner, so retry until it is one.
                 Err(reason @ GroupChangeError::NotMember(unknown)) if unknown == id && self.is_only_in_registry(id) => {
                     WaitingFor::Attempt(reason.to_string())
                 }
-                // A previous leader stopped between the two steps, leaving only the replaced member's record.
+                // A previous leader changed raft, but stopped before it removed the replaced member's record.
                 Err(GroupChangeError::AlreadyVoter(_)) if replaces.is_some_and(|old| self.is_only_in_registry(old)) => {
                     let goal = |reply| Goal::Add { id, replaces, reply };
                     return replaces.and_then(|old| self.remove_member_record(old, reply, goal));
@@ -107,7 +107,7 @@ impl Driver {
                     Err(reason @ GroupChangeError::Busy) => {
                         Some((goal(reply), WaitingFor::Attempt(reason.to_string())))
                     }
-                    // A previous leader stopped between the two steps, leaving only the record.
+                    // A previous leader removed the member from raft, but stopped before it removed the record.
                     Err(GroupChangeError::NotMember(_)) if self.master.members().contains_key(&id) => {
                         self.remove_member_record(id, reply, goal)
                     }

@@ -11,12 +11,12 @@ use crate::driver::Driver;
 impl Driver {
     /// Records the `master-elected` event.
     pub(in crate::driver) fn record_election(&mut self) {
-        // Events are attached to changes, so this proposes an empty `ForgetCompleted` change, which has no other
-        // effect. The event is lost only if another master is elected.
+        // An event must be attached to a registry change, so this proposes an empty `ForgetCompleted` change, which has
+        // no other effect. The event is lost only if another master is elected first.
         let _ = self.propose_change(Body::ForgetCompleted(ForgetCompleted::default()));
     }
 
-    /// Returns the cluster event for a change that the driver proposes.
+    /// Returns the cluster event for a registry change that the event loop (`Driver`) itself proposes.
     pub(super) fn event_for(&self, body: &Body) -> Option<Event> {
         let members = self.master.members();
         let (kind, address) = match body {

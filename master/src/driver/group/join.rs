@@ -18,7 +18,6 @@ use crate::faults;
 const MEMBERS_LEVEL: u32 = 2;
 
 impl Driver {
-    /// Handles a join request.
     pub(in crate::driver) fn join(&mut self, new_member: Introduction, reply: oneshot::Sender<JoinAnswer>) {
         if let Some(answer) = self.check_join(&new_member) {
             // The caller may have disconnected, here and below.

@@ -9,8 +9,9 @@
 //! A step waits for a proposal, a raft configuration change or a new leader, or is retried at the next tick. Operations
 //! are idempotent, so one that a leadership change interrupts can be repeated.
 //!
-//! A member's record is its entry in the replicated registry. Both the core and the driver propose registry changes,
-//! and a bit in the proposal number tells them apart.
+//! A member's record is its entry in the replicated registry. Registry changes are proposed both by the master's state
+//! machine (the core) and by its event loop (the driver); a bit in the proposal number tells which of them made a
+//! proposal.
 
 mod change;
 mod events;
@@ -81,7 +82,7 @@ enum Goal {
     Transfer {
         reply: MastersReply,
     },
-    /// The leader is to be removed, which the next leader must do.
+    /// The leader was asked to remove itself. It hands over leadership, and the next leader must perform the removal.
     HandOver {
         reply: MastersReply,
     },
@@ -106,7 +107,7 @@ enum Progress {
 }
 
 impl Group {
-    /// True while ticks are needed.
+    /// True while an operation or a retry is pending, which needs timer ticks.
     pub(super) fn is_busy(&self) -> bool {
         !self.operations.is_empty() || self.reconciler.is_due()
     }

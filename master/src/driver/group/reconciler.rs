@@ -1,5 +1,7 @@
-//! The leader's reconciliation of member records and the registry's compatibility level. The level is the newest
-//! registry format that all masters support; each master reports its own in an introduction.
+//! The leader's reconciliation of the registry's member records and level.
+//!
+//! The level is the newest registry format that all masters support. Each master reports its address, version and
+//! highest level to the leader in a message called an introduction.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +18,6 @@ const LEVEL_MIN: u32 = 1;
 /// The highest level that a group without a cluster key can reach, because later levels need authentication.
 const LEVEL_WITHOUT_KEY: u32 = AUTHENTICATION_LEVEL - 1;
 
-/// The reconciliation state.
 #[derive(Debug, Default)]
 pub(super) struct Reconciler {
     /// The latest introduction of each member.

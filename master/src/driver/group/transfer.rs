@@ -1,7 +1,7 @@
 //! Leadership transfer.
 //!
-//! The leader validates the target and asks raft to hand over. The returned goal completes when another master has
-//! become the leader.
+//! The leader validates the target and asks raft to hand over. The returned `Goal` is the pending operation, which
+//! completes when another master has become the leader.
 
 use proffer_proto::masters::TransferLeadership;
 

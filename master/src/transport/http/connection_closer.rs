@@ -14,7 +14,8 @@ use crate::stream_queue::Outbox;
 pub(in crate::transport) struct ConnectionCloser(Arc<Notify>);
 
 impl ConnectionCloser {
-    /// Closes the request's connection when `outbox` overflows. An HTTP/2 connection stays open for its other streams.
+    /// Arranges for the request's connection to be closed when `outbox`, the stream's event queue, overflows. An HTTP/2
+    /// connection stays open for its other streams.
     pub(in crate::transport) fn with<T>(head: &Parts, outbox: &Outbox<T>) {
         if let Some(closer) = head.extensions.get::<Self>().filter(|_| head.version < Version::HTTP_2) {
             let closer = closer.clone();

@@ -19,7 +19,8 @@ use super::subscriptions::HEARTBEAT;
 use crate::encoded_event::EncodedEvent;
 use crate::stream_queue::Reader;
 
-/// The delay of the heartbeat after a burst. Some clients see the end of an event only when the next one starts.
+/// The delay of an extra heartbeat after a burst of events. It is needed because some clients see the end of an event
+/// only when the next one starts.
 const FLUSH_DELAY: Duration = Duration::from_millis(100);
 
 /// A subscription's events, with heartbeats.

@@ -20,7 +20,7 @@ use crate::driver::Handle;
 use crate::stream_queue::QueueLimits;
 use subscriptions::Subscriptions;
 
-/// libmesos prefixes the path with the name of the master's process.
+/// The API's paths. libmesos uses the second one: it prefixes the path with the name of the master's process.
 const PATHS: [&str; 2] = ["/api/v1/scheduler", "/master/api/v1/scheduler"];
 
 /// The handlers' shared state.

@@ -42,7 +42,8 @@ impl Api {
     /// Returns the response to any call except SUBSCRIBE.
     pub(super) fn submitted(&self, answer: Answer, kind: Type, uri: &Uri) -> Response {
         match answer {
-            // The only call that has taken effect by the time of its response.
+            // UPDATE_FRAMEWORK gets 200 rather than 202: it is the only call that has taken effect by the time of its
+            // response.
             Answer::Accepted if kind == Type::UpdateFramework => StatusCode::OK.into_response(),
             Answer::Accepted => StatusCode::ACCEPTED.into_response(),
             Answer::NoEffect(rejection) => {

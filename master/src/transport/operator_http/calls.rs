@@ -1,7 +1,7 @@
 //! The v1 operator API over HTTP: one call in each request, as JSON or protobuf.
 //!
-//! A call is served by the first layer that knows it: the event stream, the master process, a snapshot of the cluster,
-//! or the master's state machine (the core).
+//! A call is served by the first layer that supports it: the event stream, the master process, a snapshot of the
+//! cluster, or the master's state machine (the core).
 
 use axum::extract::Request;
 use axum::response::{IntoResponse as _, Response};

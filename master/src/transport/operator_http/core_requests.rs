@@ -1,4 +1,5 @@
-//! Requests to the core, and the mapping of its rejections to HTTP statuses.
+//! Operator requests to the master's state machine (the core), and the mapping of its rejections to HTTP statuses. A
+//! `Refusal` is an HTTP error status with its message.
 
 use http::StatusCode;
 use proffer_http::Refusal;
@@ -21,7 +22,7 @@ pub(in crate::transport) async fn call(context: &Context, call: Call) -> Result<
     accepted(answer)
 }
 
-/// Sends a request to the driver and waits for the reply.
+/// Sends a request to the event loop that runs the core, and waits for the reply.
 pub(super) async fn send<T>(
     handle: &Handle,
     request: impl FnOnce(oneshot::Sender<T>) -> Request,

@@ -32,7 +32,7 @@ use crate::stream_queue::{Outbox, QueueLimits, Reader, outbox};
 use crate::transport::http::ConnectionCloser;
 use crate::view::{SharedResponse, reader_permit, subscribed};
 
-/// The heartbeat interval. It matches the one that the core reports in SUBSCRIBED.
+/// The heartbeat interval. It matches the interval that the SUBSCRIBED event announces.
 const HEARTBEAT: Duration = Duration::from_secs(15);
 /// The queue limits of a subscriber.
 const QUEUE_LIMITS: QueueLimits = QueueLimits {
@@ -48,7 +48,8 @@ pub(in crate::transport) struct Events {
     heartbeats: Interval,
 }
 
-/// Subscribes to the core's events. `prepare` is called with the event queue.
+/// Subscribes to the cluster's events, and returns them with the initial state. `prepare` is called with the event
+/// queue.
 pub(in crate::transport) async fn subscribe(
     context: &Context,
     prepare: impl FnOnce(&Outbox<EncodedEvent>),

@@ -24,7 +24,8 @@ pub(in crate::transport) const FORWARDED_BY: HeaderName = HeaderName::from_stati
 /// The header with the original client's address.
 pub(in crate::transport) const FORWARDED_FOR: HeaderName = HeaderName::from_static("proffer-forwarded-for");
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Longer than any request may wait on the leader before its response starts.
+/// The timeout for the start of the leader's response. It exceeds the longest time for which the leader may hold a
+/// request.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(130);
 
 /// Hop-by-hop headers, and the browser's origin headers, which this master has already checked.

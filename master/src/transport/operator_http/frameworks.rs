@@ -78,7 +78,7 @@ pub(super) fn id(framework: &Framework) -> &str {
     framework.framework_info.id.as_ref().map_or("", |id| &id.value)
 }
 
-/// Writes the fields that `/state-summary` shares.
+/// Writes the fields that `/frameworks` and `/state-summary` have in common.
 pub(super) fn summary<M: SerializeMap>(map: &mut M, framework: &Framework) -> Result<(), M::Error> {
     let info = &framework.framework_info;
     map.serialize_entry("id", id(framework))?;

@@ -13,7 +13,7 @@ use super::Context;
 use crate::driver::MastersCall;
 use crate::transport::{MasterDescription, error_responses, masters};
 
-/// How long a health check waits for the driver.
+/// How long a health check waits for a reply from the master's event loop (the driver).
 const DRIVER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Handles `/health`, which succeeds as long as the process runs. `role` and `term` are null if the driver is too busy

@@ -28,7 +28,7 @@ pub(super) struct CachedExplanation {
 }
 
 impl Context {
-    /// Handles a read-only call. Returns `None` for calls that the core handles.
+    /// Handles a read-only call. Returns `None` for any other call, which the master's state machine must handle.
     pub(in crate::transport) async fn read(&self, call: &Call) -> Option<Result<Response, Refusal>> {
         match call.r#type() {
             Type::GetEvents => Some(self.events(call.get_events.unwrap_or_default()).await),
@@ -56,8 +56,8 @@ impl Context {
         Ok(response)
     }
 
-    /// Handles EXPLAIN. It is expensive and runs on the driver's thread, so one runs at a time, and identical waiting
-    /// calls share the result.
+    /// Handles EXPLAIN. The call is expensive and runs on the master's event loop, so only one runs at a time, and
+    /// identical waiting calls share the result.
     async fn explain(&self, call: &Call) -> Result<Response, Refusal> {
         let requested_at = Instant::now();
         let mut latest = self.explain_cache.lock().await;

@@ -29,7 +29,7 @@ impl Serialize for ResourceTotals<'_> {
         if others.is_empty() {
             return serializer.collect_map(standard.map(|(name, thousandths)| (name, thousandths as f64 / 1000.0)));
         }
-        // Resources from the core are valid.
+        // The master has validated these resources, so the conversion does not fail.
         let resources = Resources::from_wire(&others).unwrap_or_default();
         let mut amounts = BTreeMap::from(standard);
         let mut ranges: BTreeMap<String, Ranges> = BTreeMap::new();

@@ -9,7 +9,8 @@ use proffer_http::Encoding;
 
 use crate::view::SharedResponse;
 
-/// Messages up to this size are encoded inline rather than on the reader pool.
+/// Responses up to this size are encoded by the request handler itself. Larger ones are encoded on the thread pool for
+/// expensive reads.
 pub(super) const SMALL_BYTES: usize = 64 << 10;
 
 /// Returns a response with the given media type.

@@ -4,7 +4,6 @@ use axum::routing::{MethodRouter, get, post};
 
 use super::{Context, agents, calls, frameworks, health, metrics, openapi, roles, state, summary, tasks};
 
-/// One route.
 pub(super) struct Route {
     pub(super) path: &'static str,
     pub(super) summary: &'static str,

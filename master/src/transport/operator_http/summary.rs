@@ -55,7 +55,8 @@ struct Page<'a> {
     frameworks: Vec<SummaryJson<'a>>,
 }
 
-/// The task counts of an agent or a framework by state, with the ids of the frameworks or agents on the other side.
+/// The task counts of one agent or one framework, by state. `related_ids` lists the frameworks that have tasks on the
+/// agent, or the agents that have tasks of the framework.
 #[derive(Default)]
 struct TaskCounts {
     states: BTreeMap<i32, u64>,

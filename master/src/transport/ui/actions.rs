@@ -16,7 +16,6 @@ use super::page::{self, PageRequest};
 use super::{Site, model};
 use crate::transport::operator_http::core_requests;
 
-/// The largest form.
 const FORM_BYTES_MAX: usize = 64 << 10;
 
 pub(super) async fn change(site: Site, request: Request) -> Response {

@@ -20,7 +20,7 @@ const IMMUTABLE: HeaderValue = HeaderValue::from_static("public, max-age=3153600
 /// Smaller responses are not compressed.
 const COMPRESS_MIN: usize = 1024;
 
-/// Middleware that adds the security headers, unless the leader already has.
+/// Middleware that adds the security headers, unless a response forwarded from the leader has them already.
 pub(super) async fn secure(request: Request, next: Next) -> Response {
     secured(next.run(request).await)
 }

@@ -34,7 +34,7 @@ use super::{Site, files, model};
 use crate::transport::authentication;
 use crate::view;
 
-/// The limit on live pages. Further pages show their age instead.
+/// The maximum number of open update streams. A page that gets no stream shows the age of its data instead.
 const STREAMS_MAX: usize = 512;
 /// Disables buffering in reverse proxies.
 const UNBUFFERED: HeaderName = HeaderName::from_static("x-accel-buffering");

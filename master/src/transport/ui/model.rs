@@ -1,4 +1,5 @@
-//! The cluster model behind the pages. It is built on demand, at most once a second for each visibility filter.
+//! The model: the snapshot of the cluster from which the web UI renders pages. It is built on demand, at most once a
+//! second for each visibility filter (the set of objects that a caller may list).
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -132,7 +133,7 @@ impl Site {
         cache.conditions.observe(&mut model);
         let model = Arc::new(model);
         drop_on_reader_pool(cache.model.replace((tick, model.clone())));
-        // Evict the model after this tick, because that of a large cluster uses much memory.
+        // Evict the model after this one-second tick, because the model of a large cluster uses much memory.
         drop(cache);
         tokio::spawn(async move {
             Tick::now().wait_for_next().await;

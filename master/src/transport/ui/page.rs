@@ -37,7 +37,7 @@ impl PageRequest {
         Self::at(uri.path(), uri.query().unwrap_or_default(), request.headers())
     }
 
-    /// Describes a page with the same browser's headers.
+    /// Builds a request for the page at `path`, with the theme and other settings from the browser's `headers`.
     pub(super) fn at(path: &str, query: &str, headers: &HeaderMap) -> Self {
         let text = |name: &header::HeaderName| headers.get(name).and_then(|value| value.to_str().ok());
         Self {
@@ -97,7 +97,7 @@ pub(super) async fn page(site: Site, request: Request) -> Response {
     };
     if let PageRoute::File { framework, id, path } = &route
         && page_request.query.split('&').any(|parameter| parameter == "download")
-        // Otherwise the page reports the missing task or permission.
+        // If the file is not readable, the normal page is shown, which reports the missing task or permission.
         && files::is_readable(&site, &model, framework, id)
     {
         return files::download(&site, &model, framework, id, path).await;

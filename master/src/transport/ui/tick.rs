@@ -1,5 +1,5 @@
-//! The one-second tick of the web UI. All pages update on the same tick, so they share models and renderings without
-//! added delay.
+//! The one-second tick of the web UI. All live pages update on the same tick, so they can share one snapshot of the
+//! cluster and one rendering without waiting for each other.
 
 use std::sync::LazyLock;
 use std::time::Duration;

@@ -1,6 +1,7 @@
 //! Resource usage of the last half hour, fetched from an agent.
 //!
-//! The request to the agent carries a scoped token, which a `PassRequest` describes.
+//! The request to the agent carries a scoped token: a short-lived token for that one agent, which the protocol calls a
+//! pass.
 
 use http::StatusCode;
 use proffer_http::client::Request;
@@ -31,7 +32,8 @@ pub(super) async fn fetch(agents: &AgentTokens, agent: &Agent, task: Option<&Tas
         right: Some(Right::List.into()),
         ..PassRequest::default()
     };
-    // Pages show only the agent's totals, and the container of a task that the caller may see.
+    // Asking as the administrator reveals nothing: pages show only the agent's totals, and the container of a task that
+    // the viewer may see.
     let response = match agents
         .authorize(&Caller::Administrator, request, pass_request)
         .await

@@ -26,7 +26,6 @@ use crate::view::reader_permit;
 
 const CACHE_TTL: Duration = Duration::from_secs(1);
 
-/// The cached metrics.
 #[derive(Debug, Default)]
 pub(super) struct Cache(Mutex<Option<(Instant, Arc<MasterMetrics>)>>);
 

@@ -9,7 +9,8 @@ use proffer_master_core::metrics::{Amounts, ClusterMetrics, RoleMetrics};
 use proffer_master_core::view::Visibility;
 
 const ROLES_MAX: usize = 100;
-/// The label of the aggregate. No role name contains a space.
+/// The `role` label of the series that sums the remaining roles. It cannot collide with a role, because role names
+/// contain no spaces.
 const OTHERS: &str = "other roles";
 
 /// For each resource: its metric suffix, its name, and the factor to the metric's unit.
