@@ -9,7 +9,6 @@ use crate::catalogue::{Catalogue, SchedulerStats, ServiceStatus};
 use crate::versions::Versions;
 
 impl Catalogue {
-    /// Filters the catalogue for a caller.
     pub(crate) fn visible_to(&self, caller: &Caller) -> Self {
         let services = self.services.iter();
         let services = services.filter_map(|(id, service)| Some((id.clone(), service.visible_to(caller)?)));

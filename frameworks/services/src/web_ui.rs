@@ -24,8 +24,8 @@ pub(crate) async fn follow(mut catalogue: watch::Receiver<Catalogue>, publisher:
     loop {
         {
             let catalogue = catalogue.borrow_and_update();
-            // Skip services whose role the scheduler's credential lacks, because the masters would reject the whole
-            // call.
+            // Skip a service if the scheduler's credential has no permission for its role, because the masters would
+            // reject the whole call.
             let services = catalogue
                 .services
                 .iter()

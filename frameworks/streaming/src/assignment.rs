@@ -22,16 +22,17 @@ pub const ASSIGNMENT_VARIABLE: &str = "PROFFER_STREAM_ASSIGNMENT";
 /// traffic between hosts.
 pub const SECRET_VARIABLE: &str = "PROFFER_STREAM_SECRET";
 
-/// The environment variable that says when a user last reset the job's state, to a savepoint or by a new run. Its value
-/// is the version of the commit entry at that time, or 0 if there was no reset.
+/// The environment variable that identifies the last time that a user reset the job's state, by restarting from a
+/// savepoint or starting without state. Its value is the version of the commit entry at that time, or 0 if there was no
+/// reset.
 ///
 /// Workers keep copies of the commit entry, called commit records, in the snapshot store. They ignore the records of
 /// attempts that began before the reset. An older scheduler does not set the variable, and then workers neither read
 /// nor write commit records.
 pub const RESET_VARIABLE: &str = "PROFFER_STREAM_RESET_VERSION";
 
-/// The time for which the task that ends a cancelled job's open transactions is retried. By then Kafka has aborted
-/// transactions that have the default timeout.
+/// How long the scheduler retries the cleanup task that ends a cancelled job's open Kafka transactions. After this
+/// time, Kafka itself has aborted the transactions that use the default timeout.
 pub(crate) const CLEANUP_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
 /// The configuration of one worker.
@@ -44,8 +45,8 @@ pub struct Assignment {
     /// This worker's index in `peers`.
     pub index: usize,
     /// The `host:port` data addresses of all workers, including this one. Empty for a cleanup task, which only aborts
-    /// or commits the job's open transactions. Workers of older releases reject an empty list, and so do not run the
-    /// job.
+    /// or commits the job's open transactions. A worker of an older release rejects an empty list, so it cannot mistake
+    /// a cleanup task for a normal run.
     pub peers: Vec<String>,
     /// The bearer token for control requests to this attempt: 1 to 32 bytes of printable ASCII.
     pub token: String,
@@ -61,7 +62,7 @@ pub struct Assignment {
     pub namespace: String,
     /// The commit entry that the attempt starts from.
     pub begin: CommitEntry,
-    /// The version of that entry.
+    /// The version of `begin` in the masters' state, for the first compare-and-set.
     pub version: u64,
     /// Advanced settings.
     #[serde(default)]

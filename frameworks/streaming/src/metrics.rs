@@ -22,7 +22,6 @@ pub(crate) fn render_reports(reports: &[&Status]) -> String {
     page.into()
 }
 
-/// Name, help text and value.
 type JobMetric = (&'static str, &'static str, fn(&Status) -> f64);
 
 const JOB_METRICS: [JobMetric; 10] = [

@@ -17,7 +17,6 @@ use crate::assignment::ASSIGNMENT_VARIABLE;
 use crate::report::Exit;
 use crate::worker;
 
-/// The flag that runs the job locally.
 const LOCAL_FLAG: &str = "--local";
 
 /// The interval at which a local run prints problems.

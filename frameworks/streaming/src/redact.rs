@@ -26,8 +26,8 @@ pub(crate) fn hint(name: &str) -> String {
     format!("`proffer stream show {name}` has the error, for callers with `read`")
 }
 
-/// Hides the paths of savepoints. A path contains the job's secret unique id, which keeps other jobs with the same Unix
-/// user out of the job's snapshots.
+/// Hides the paths of savepoints. A path contains the job's unique id. That id is secret, because other jobs with the
+/// same Unix user could use it to access this job's snapshots.
 pub(crate) fn savepoints(savepoints: &mut [Savepoint]) {
     for savepoint in savepoints {
         HIDDEN.clone_into(&mut savepoint.manifest);

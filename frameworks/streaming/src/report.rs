@@ -34,7 +34,7 @@ pub struct Status {
     pub epoch: u64,
     /// The latest committed epoch; 0 before the first, and `u64::MAX` after the end of all input.
     pub committed: u64,
-    /// The time since that commit, or since the attempt started if it has not committed yet.
+    /// The time since the latest commit, or since the attempt started if it has not committed yet.
     pub committed_age_ms: u64,
     /// The latest committed snapshot, if this attempt took it.
     pub snapshot: Option<Snapshot>,
@@ -52,13 +52,13 @@ pub struct Status {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Phase {
-    /// It is waiting for peers or restoring its snapshot.
+    /// The attempt is waiting for its workers or restoring its snapshot.
     Starting,
-    /// It is processing data.
+    /// The attempt is processing data.
     Running,
-    /// It was asked to stop, and is completing its work.
+    /// The attempt was asked to stop, and is completing its work.
     Draining,
-    /// It has completed successfully.
+    /// The attempt has completed successfully.
     Finished,
 }
 
@@ -99,7 +99,7 @@ pub struct Vertex {
     pub rows_out_per_s: f64,
     /// Bytes read per second.
     pub bytes_in_per_s: f64,
-    /// Its fraction of the workers' time, 0 to 1.
+    /// The fraction of the workers' time that the vertex uses, 0 to 1.
     pub busy: f64,
     /// The fraction of time under backpressure, 0 to 1.
     pub held_back: f64,

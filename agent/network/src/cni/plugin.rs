@@ -19,7 +19,6 @@ const OUTPUT_BYTES_MAX: u64 = 1 << 20;
 /// The length of the plugin output that is quoted in errors.
 const EXCERPT_CHARS_MAX: usize = 300;
 
-/// Finds the executable of a plugin.
 pub(super) fn find(path: &[PathBuf], plugin_type: &str) -> Result<PathBuf, String> {
     // The type must be a plain file name, so that it cannot escape the plugin directories.
     let is_name = !plugin_type.is_empty() && !plugin_type.contains('/') && plugin_type != "." && plugin_type != "..";

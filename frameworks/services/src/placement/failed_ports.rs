@@ -72,7 +72,6 @@ impl FailedPorts {
     }
 }
 
-/// Removes one port from the ranges.
 fn remove_port(ranges: &mut Vec<value::Range>, port: u64) {
     let Some(index) = ranges
         .iter()

@@ -21,10 +21,8 @@ use crate::agent_metadata::{AgentMetadata, AgentsById};
 use crate::catalogue::Catalogue;
 use crate::plan::agent_outage::AgentLiveness;
 
-/// The minimum poll interval.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// The maximum poll interval.
 const INTERVAL_MAX: Duration = Duration::from_secs(10);
 
 /// The poll interval grows with the number of agents.

@@ -34,7 +34,6 @@ pub(super) fn to_task_update(mut status: TaskStatus) -> TaskUpdate {
     }
 }
 
-/// The task's image digest.
 fn image(status: &TaskStatus) -> Option<String> {
     let mut labels = status.labels.iter().flat_map(|labels| &labels.labels);
     labels.find(|label| label.key == "image_digest")?.value.clone()

@@ -44,7 +44,6 @@ impl ServiceSpec {
     }
 }
 
-/// A segment of a field path.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Segment {
     Field(String),

@@ -42,7 +42,6 @@ pub(super) fn check_text(field: &str, text: &str, bytes_min: usize, bytes_max: u
     Ok(())
 }
 
-/// Checks the range of a number.
 pub(super) fn check_range(field: &str, value: f64, min: f64, max: f64) -> Result<(), Rejection> {
     if (min..=max).contains(&value) {
         return Ok(());
@@ -50,7 +49,6 @@ pub(super) fn check_range(field: &str, value: f64, min: f64, max: f64) -> Result
     Err(Rejection::new(field, format!("is {value}"), format!("{min} to {max}")))
 }
 
-/// Checks the length of a list.
 pub(super) fn check_count(field: &str, len: usize, max: usize) -> Result<(), Rejection> {
     if len <= max {
         return Ok(());

@@ -3,7 +3,7 @@
 use super::job::{Job, JobPhase};
 use super::record::Outcome;
 
-/// The kind and reason of the event for a change from the phase `before`, if any.
+/// Returns the kind and reason of the audit event for the job's change from the phase `before`, if the change has one.
 pub(super) fn event(job: &Job, before: JobPhase) -> Option<(&'static str, &str)> {
     let record = job.record();
     Some(match (before, job.phase()) {

@@ -40,13 +40,13 @@ pub struct JobStatus {
     /// A problem that keeps the scheduler from monitoring the job.
     #[serde(default)]
     pub trouble: Option<String>,
-    /// The latest attempt, without its token.
+    /// The latest attempt (one execution of the job), without its secret token.
     pub attempt: Option<Attempt>,
     /// The number of restarts after failures.
     pub restarts: u64,
     /// Why the last attempt failed, if one did.
     pub last_failure: Option<String>,
-    /// The start of `last_failure`, which callers without the `read` permission may see.
+    /// The beginning of `last_failure`, without the error text. Callers without the `read` permission may see it.
     #[serde(default)]
     pub failure_summary: Option<String>,
     /// The downtime of its last interruption.
@@ -55,11 +55,11 @@ pub struct JobStatus {
     pub outcome: Option<Outcome>,
     /// When it ended.
     pub ended_ms: Option<Millis>,
-    /// The latest committed epoch; 0 before the first.
+    /// The epoch (sequence number) of the latest committed snapshot; 0 before the first.
     pub committed: u64,
     /// The savepoints.
     pub savepoints: Vec<Savepoint>,
-    /// The latest status report from worker 0.
+    /// The latest status report from worker 0, which reports for the whole job.
     pub report: Option<Status>,
 }
 

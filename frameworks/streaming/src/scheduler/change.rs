@@ -112,8 +112,8 @@ impl Streaming {
                 record.former_planners = previous.former_planners;
             }
             Change::Update(spec) => {
-                // A failed job's record may name the wrong planner version for its snapshot, so the script is not
-                // checked against that version. The workers check it against the snapshot.
+                // The record of a failed job may name a different planner version than its snapshot has. So the script
+                // is not checked against the recorded version, and the workers check it against the snapshot instead.
                 let has_failed = matches!(record.outcome, Some(Outcome::Failed(_)));
                 script::check_for(&spec, Some(record.versions.planner_version).filter(|_| !has_failed))?;
                 record.workers = record.workers.clamp(spec.least(), spec.most());

@@ -2,9 +2,9 @@
 //! cancelled jobs, failed jobs, and jobs whose stop timed out.
 //!
 //! An open Kafka transaction blocks all `read_committed` consumers of its partitions. Only a task of the job has the
-//! credentials to end it. The cleanup takes the job's next attempt (execution) number, which keeps the old workers from
-//! committing another snapshot. It is idempotent and needs nothing more from the masters, so the job may be restarted
-//! or removed meanwhile.
+//! credentials to end the transaction. A cleanup takes the next number in the job's sequence of *attempts*
+//! (executions), which keeps the old workers from committing another snapshot. After that, the cleanup needs nothing
+//! from the masters and is idempotent, so the job may be restarted or removed while it runs.
 //!
 //! Cleanups are not stored. A new scheduler repeats them for jobs that ended within [`CLEANUP_TIMEOUT`].
 
@@ -24,11 +24,10 @@ use super::{task_updates, worker};
 use crate::assignment::{Assignment, CLEANUP_TIMEOUT, CommitEntry};
 
 const TIMEOUT_MS: Millis = CLEANUP_TIMEOUT.as_millis() as Millis;
-/// The time that a cleanup waits for the job's workers to terminate. Until then they may open transactions.
+/// How long a cleanup waits for the job's workers to terminate, because running workers may open new transactions.
 const WORKERS_TIMEOUT_MS: Millis = 5_000;
 const RETRY_MS: Millis = 1_000;
 
-/// A cleanup that has not finished.
 #[derive(Debug)]
 pub(super) struct Cleanup {
     pub(super) spec: JobSpec,
@@ -94,8 +93,8 @@ impl Streaming {
         });
     }
 
-    /// Launches the cleanups that fit on the held offers, and adds the roles of the others to `waiting`. Returns true
-    /// if offers were used.
+    /// Launches the cleanups that fit on the offers that the scheduler holds, and adds the roles of the remaining
+    /// cleanups to `waiting`. Returns true if offers were used.
     pub(super) fn place_cleanups(&mut self, context: &mut Context<Message>, waiting: &mut BTreeSet<String>) -> bool {
         let (now, mut used) = (self.now(), false);
         for mut cleanup in std::mem::take(&mut self.cleanups) {

@@ -1,6 +1,7 @@
 //! The event loop: feeds cluster events and user requests to the job state machines, and carries out their effects.
 //!
-//! Attempts and commit entries are defined in [`crate::assignment`].
+//! An *attempt* is one execution of a job, and worker 0 is its coordinator. A job's *commit entry* is the key in the
+//! masters' state that names its latest attempt and its latest committed snapshot.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -40,7 +41,6 @@ const ENDED_JOBS_MAX: usize = 100;
 /// A message to the scheduler.
 #[derive(Debug)]
 pub enum Message {
-    /// A request to change a job.
     Change {
         name: String,
         change: Change,
@@ -56,10 +56,15 @@ pub enum Message {
         version: u64,
     },
     /// A worker has reported a fatal error.
-    WorkerError { id: String, error: WorkerError },
-    /// A status report from worker 0.
-    StatusReport { name: String, status: Box<Status> },
-    /// The result of a host probe.
+    WorkerError {
+        id: String,
+        error: WorkerError,
+    },
+    StatusReport {
+        name: String,
+        status: Box<Status>,
+    },
+    /// The result of a TCP probe of a worker's host.
     Probed {
         name: String,
         attempt: u64,
@@ -67,8 +72,12 @@ pub enum Message {
         probe: ProbeResult,
     },
     /// An attempt's snapshots are not visible in the directory `place` on the scheduler's host.
-    SnapshotNotVisible { name: String, attempt: u64, place: String },
-    /// Runs a placement pass.
+    SnapshotNotVisible {
+        name: String,
+        attempt: u64,
+        place: String,
+    },
+    /// Tries to place the jobs that are waiting for resources.
     Place,
 }
 
@@ -87,10 +96,11 @@ pub struct Streaming {
     pub(super) cleanups: Vec<Cleanup>,
     watches: Vec<Monitor>,
     catalogue: watch::Sender<Arc<Catalogue>>,
-    /// Offers held for placement.
+    /// The offers that the scheduler holds until they suffice for a whole job.
     pub(super) held_offers: Vec<Offer>,
     pub(super) offers_held_since: Instant,
-    /// By job: the offers that are set aside for its next attempt while it stops for a rescale or a move.
+    /// By job name, the offers that are set aside for the job's next attempt while the current attempt stops for a
+    /// rescale or a move to other agents.
     pub(super) reserved_offers: HashMap<String, Vec<OfferId>>,
     /// The role that currently gets offers. All other roles are suppressed.
     pub(super) offered_role: Option<String>,
@@ -106,7 +116,7 @@ pub struct Streaming {
 }
 
 impl Streaming {
-    /// Restores the state of a previous scheduler. Also returns the tasks that the driver must reconcile.
+    /// Restores the state of a previous scheduler. Also returns the tasks to reconcile with the master.
     pub(super) fn new(
         config: Config,
         framework: Framework,
@@ -119,7 +129,7 @@ impl Streaming {
         let mut jobs = BTreeMap::new();
         for mut record in recovered.jobs {
             if recovered.framework_id.is_none() {
-                // The tasks were removed with the framework.
+                // The framework was removed, and all its tasks with it.
                 record.attempt.iter_mut().for_each(|attempt| attempt.over = true);
                 let job = Job::recovered(record, Vec::new(), clock.now());
                 jobs.insert(job.record().name().to_owned(), job);

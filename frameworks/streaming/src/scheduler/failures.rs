@@ -6,7 +6,7 @@ use super::record::Millis;
 use super::spec::RestartPolicy;
 use crate::report::{Exit, WorkerError};
 
-/// An attempt that ran this long resets the failure count.
+/// An attempt that ran for this long resets the count of consecutive failures.
 const HEALTHY_MS: Millis = 10_000;
 
 /// The length limit of a stored worker error.
@@ -73,16 +73,14 @@ fn fault_of(code: i32) -> Fault {
 pub struct Failures {
     /// Failures caused by the job itself.
     own: u32,
-    /// Attempts that never started processing.
+    /// Attempts that failed before they started processing data.
     failed_starts: u32,
     last: Option<LastFailure>,
 }
 
-/// The last failed attempt.
 #[derive(Debug, Clone, Copy)]
 struct LastFailure {
     attempt: u64,
-    /// The cause, as far as it is known.
     fault: Fault,
     /// True once a worker has reported its error.
     explained: bool,
@@ -99,7 +97,7 @@ impl Failures {
         self.failed_starts
     }
 
-    /// Records a failed attempt that processed data for `ran_ms`.
+    /// Records a failed attempt. `ran_ms` is how long it processed data, or `None` if it never started to.
     pub fn count(&mut self, attempt: u64, failure: &Failure, ran_ms: Option<Millis>) {
         if ran_ms.is_some_and(|ran| ran >= HEALTHY_MS) {
             self.own = 0;

@@ -48,14 +48,13 @@ use crate::scheduler::{metrics, redact};
 /// The size limit of a specification.
 const BODY_BYTES_MAX: usize = 1024 * 1024;
 
-/// The time that a change waits for the scheduler to subscribe.
+/// How long a change waits for the scheduler to subscribe to a master.
 const SUBSCRIPTION_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The state of the handlers.
 #[derive(Clone)]
 struct Api {
     remote: Remote,
-    /// The role of stored jobs that name none.
+    /// The role of stored jobs whose specification has no role.
     default_role: Arc<str>,
 }
 
@@ -94,7 +93,7 @@ impl Jobs {
         job.filter(|job| self.caller.lists_in(self.role(job)))
     }
 
-    /// A job as JSON, with its contents if the caller may read them.
+    /// Returns a job as JSON, redacted unless the caller has the `read` permission.
     fn to_json(&self, job: &JobStatus) -> serde_json::Value {
         match self.caller.reads_in(self.role(job)) {
             true => json!(job),
@@ -104,8 +103,8 @@ impl Jobs {
 
     async fn change(&self, name: &str, change: Change) -> Response {
         if self.caller.name().is_some() {
-            // Wait for the subscription. To check the Unix user, the scheduler asks the masters about its framework,
-            // which a scheduler that has just started has not registered yet.
+            // Wait until the scheduler has subscribed. Authorizing the job's Unix user requires the framework's user
+            // from the masters, and a scheduler that has just started has not registered its framework yet.
             let subscribed = self.api.remote.wait_for(|catalogue| catalogue.connected);
             let _ = tokio::time::timeout(SUBSCRIPTION_TIMEOUT, subscribed).await;
         }

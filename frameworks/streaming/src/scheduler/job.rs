@@ -11,8 +11,9 @@
 //! An *attempt* is one execution of the job, and worker 0 is its coordinator. The *commit entry*, in the masters'
 //! state, names the latest attempt and its latest committed snapshot.
 //!
-//! The tasks of a finished attempt are killed at once, and nothing waits for them, because only the latest attempt can
-//! commit. The next attempt reuses the same placements if it can, and gets them as soon as the old tasks terminate.
+//! A *placement* is the agent and resources of one worker. When an attempt ends, its tasks are killed at once. The job
+//! does not wait for them, because only the latest attempt can commit. The next attempt reuses the same placements if
+//! it can, and starts on them as soon as the old tasks terminate.
 //!
 //! `desired_state` handles requests from users and drains of agents, `events` handles reports, and `timeouts` handles
 //! timers.
@@ -49,7 +50,7 @@ pub enum Effect {
 pub enum PlacementNeed {
     /// The job needs no resources.
     Nothing,
-    /// The job needs a new attempt on these known placements.
+    /// The job needs a new attempt on exactly these placements.
     These(Vec<Placement>),
     /// The job needs a new attempt, with as many workers as fit on the offers.
     Places {
@@ -60,7 +61,7 @@ pub enum PlacementNeed {
     },
     /// Additional placements for a running job that is rescaled or moved.
     More {
-        /// The placements that it keeps.
+        /// The current placements that the job keeps.
         kept: Vec<Placement>,
         /// The number of new placements.
         missing: usize,
@@ -81,11 +82,11 @@ pub enum NextAttempt {
 pub enum TaskEvent {
     /// The task is running.
     Running,
-    /// It exited with code 0.
+    /// The task exited with code 0.
     Done,
-    /// It was dropped for lack of resources.
+    /// The task was never launched, usually because its resources were no longer available.
     NoRoom,
-    /// It failed or was lost.
+    /// The task failed, was killed or was lost.
     Lost(Failure),
 }
 

@@ -1,8 +1,9 @@
-//! Placement of workers, and the launch of all workers of an attempt as a gang.
+//! Placement of workers, and the launch of an *attempt* (one execution of a job). All its workers are launched
+//! together.
 //!
-//! An attempt is stored before its launch. Its number goes first into the job's commit entry in the masters' state,
-//! which keeps older attempts from committing snapshots. Then the attempt goes into the job's record, so that the next
-//! scheduler knows every task.
+//! An attempt is stored before its launch, in two steps. First its number is written to the job's *commit entry*, the
+//! key in the masters' state that names the latest snapshot. That keeps older attempts from committing snapshots. Then
+//! the attempt is added to the job's record, so that the next scheduler knows every task.
 //!
 //! A *shortfall* is the reason why a job cannot be placed.
 
@@ -23,12 +24,12 @@ use super::{StoreError, script, worker};
 use crate::assignment::{Assignment, CommitEntry, RESET_VARIABLE, SECRET_VARIABLE, snapshot_key};
 use crate::report::worker_error_key;
 
-/// The time for which offers are held while a job waits for more. Masters penalize a framework that holds an offer for
-/// a second while another wants it.
+/// How long offers are held while a job waits for more. It is below one second, because the masters penalize a
+/// framework that holds an offer that long while another framework wants it.
 const OFFER_HOLD: Duration = Duration::from_millis(600);
-/// The filter with which offers are declined after [`OFFER_HOLD`]. It is shorter than the hold, so declined offers
-/// return while later ones are still held. Otherwise two agents could alternate forever, and a job that needs both
-/// would never start.
+/// The duration of the offer filter when offers are declined after [`OFFER_HOLD`]. It is shorter than the hold, so that
+/// declined resources are offered again while later offers are still held. Otherwise the offers of two agents could
+/// alternate forever, and a job that needs both agents would never start.
 const OFFER_FILTER: Duration = Duration::from_millis(400);
 /// The time that an attempt waits for its predecessor's tasks to free their resources.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -121,9 +122,9 @@ impl Streaming {
         self.offers_held_since = Instant::now();
     }
 
-    /// Finds placements for up to `most` workers. It prefers agents without scheduled maintenance, and uses recently
-    /// unresponsive ones last. An offer that contains the port of a `kept` placement is skipped: the worker on that
-    /// placement has terminated, although its status update has not arrived yet.
+    /// Finds placements for up to `most` workers. Prefers agents without scheduled maintenance, and uses recently
+    /// unresponsive agents last. `kept` has the placements that the job already has. An offer that contains the port of
+    /// one of them is skipped: that worker has terminated, although its status update has not arrived yet.
     fn find_placements(&self, name: &str, (least, most): (usize, usize), kept: &[Placement]) -> Vec<Placement> {
         let Some(job) = self.jobs.get(name) else {
             return Vec::new();

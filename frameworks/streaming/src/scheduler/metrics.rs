@@ -18,7 +18,6 @@ pub(crate) fn render_jobs<'a>(jobs: impl Iterator<Item = &'a JobStatus>) -> Stri
     String::from(page) + &render_reports(&reports)
 }
 
-/// Name, help text and value.
 type JobMetric = (&'static str, &'static str, fn(&JobStatus) -> Option<f64>);
 
 const JOB_METRICS: [JobMetric; 5] = [

@@ -20,7 +20,7 @@ use crate::report::Phase;
 /// The prefixes of the keys that workers write: the entry that names a job's committed snapshot, and its last fatal
 /// error.
 const PREFIXES: [&str; 2] = [SNAPSHOT_PREFIX, "last-words/"];
-/// The poll interval right after a launch, and the number of such polls.
+/// The status poll interval right after a launch, and the number of polls that use it.
 const FAST_POLL: (Duration, u32) = (Duration::from_millis(5), 400);
 /// The poll intervals while the job is starting, and once it runs.
 const STARTING_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -43,7 +43,7 @@ impl Drop for Monitor {
     }
 }
 
-/// Forwards the workers' writes to the scheduler.
+/// Watches the keys that workers write in the masters' state, and sends each change to the scheduler's event loop.
 pub(super) fn watch_worker_entries(state: &State, sender: &Sender<Message>) -> Vec<Monitor> {
     let follow = |prefix| Monitor(tokio::spawn(watch(state.clone(), prefix, sender.clone())));
     PREFIXES.into_iter().map(follow).collect()

@@ -48,8 +48,8 @@ impl Streaming {
         let spec: &JobSpec = match (change, &existing) {
             (Change::Run(spec) | Change::Update(spec), _) => {
                 spec.validate().map_err(ChangeError::from)?;
-                // An unnamed caller is the administrator, or authentication is not required. Either way it may run as
-                // any user.
+                // A caller without a name is the administrator, or the cluster does not require authentication. In both
+                // cases the caller may choose any Unix user.
                 let inherited = match caller.name() {
                     Some(_) if spec.image.is_none() => {
                         Some(self.roles.user(context).await.map_err(RequestError::Masters)?)
@@ -91,8 +91,8 @@ fn fill_in_role_and_user(
         (None, None) => spec.role = Some(caller.default_role(default_role).to_owned()),
     }
     let role = spec.role_or(default_role).to_owned();
-    // Keep the existing user only if the job neither gains nor loses an image, because an image has other users than
-    // the host.
+    // Keep the existing user only if the job neither gains nor loses an image, because an image and the host have
+    // different user accounts.
     match existing.filter(|existing| existing.image.is_some() == spec.image.is_some()) {
         Some(existing) => {
             spec.user = spec.user.take().or_else(|| existing.user.clone());

@@ -26,7 +26,7 @@ pub struct Record {
     /// The start point of the next attempt, if that is not the latest snapshot.
     #[serde(default)]
     pub begin: Option<StartPoint>,
-    /// The latest attempt.
+    /// The latest attempt (one execution of the job).
     #[serde(default)]
     pub attempt: Option<Attempt>,
     /// The number of restarts after failures.
@@ -35,7 +35,8 @@ pub struct Record {
     /// Why the last attempt failed, if one did.
     #[serde(default)]
     pub last_failure: Option<String>,
-    /// The start of `last_failure`, without the worker's or master's error text, which can quote the job's contents.
+    /// The beginning of `last_failure`, without the worker's or master's error text, which can quote the job's SQL or
+    /// data.
     #[serde(default)]
     pub failure_summary: Option<String>,
     /// The downtime of its last interruption.
@@ -47,12 +48,12 @@ pub struct Record {
     /// When it ended.
     #[serde(default)]
     pub ended_ms: Option<Millis>,
-    /// Earlier planner versions, oldest first, as (last attempt that used it, planner version). A restart from an old
-    /// savepoint needs the version that wrote it.
+    /// The SQL planner versions that the job used earlier, oldest first, as (last attempt that used it, planner
+    /// version). A restart from an old savepoint needs the planner version that wrote the savepoint.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub former_planners: Vec<(u64, u32)>,
-    /// The version of the job's commit entry when a user last reset the job's state. Workers get it as
-    /// [`RESET_VARIABLE`](crate::assignment::RESET_VARIABLE).
+    /// The version of the job's commit entry (the key that names its latest snapshot) when a user last reset the job's
+    /// state. Workers get it as [`RESET_VARIABLE`](crate::assignment::RESET_VARIABLE).
     #[serde(default)]
     pub reset_version: u64,
 }

@@ -37,8 +37,9 @@ pub(crate) fn failure_of(record: &Record, text: &str) -> String {
     )
 }
 
-/// Redacts a failure text. `last` has the job's last failure and its harmless summary. If the text ends with that
-/// failure, the summary replaces it. Any other text is replaced entirely by a hint.
+/// Redacts a failure text. `last` has the job's last failure, and a summary of it that is safe to show. If the text
+/// ends with that failure, the summary replaces the failure. Any other text is replaced entirely by a hint on how to
+/// see it.
 fn redact_failure(name: &str, text: &str, last: Option<(&str, &str)>) -> String {
     match last.and_then(|(last, summary)| Some((text.strip_suffix(last)?, last, summary))) {
         _ if text.is_empty() => String::new(),

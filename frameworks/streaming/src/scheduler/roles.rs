@@ -49,7 +49,8 @@ impl Streaming {
         self.offered_role = None;
     }
 
-    /// The reason why the framework is not subscribed to a role, with the command that grants it.
+    /// Returns the reason why the framework cannot subscribe to a role, with the command that grants the missing
+    /// permission.
     pub(super) fn missing_grant_reason(&self, role: &str) -> Option<String> {
         let forbidden = self.roles.check(role).err()?;
         Some(format!("the scheduler's missing permission: {forbidden}"))
@@ -58,8 +59,9 @@ impl Streaming {
 
 /// Round robin among the roles whose jobs wait for offers.
 ///
-/// An offer serves one role, and the scheduler holds offers to collect capacity for a whole job. If all roles got
-/// offers at once, they would split the agents, and jobs that fit nowhere would keep the offers from jobs that fit.
+/// An offer is for one role, and the scheduler holds offers until they suffice for a whole job. If all roles got offers
+/// at once, each would hold a part of the agents. A job that can never fit would then withhold offers from jobs that
+/// could.
 #[derive(Debug, Default)]
 pub(super) struct RoleRotation {
     queue: VecDeque<String>,
@@ -69,7 +71,7 @@ pub(super) struct RoleRotation {
 }
 
 impl RoleRotation {
-    /// Returns the role that gets offers now. A role that begins to wait is next.
+    /// Returns the role that gets offers now. A role that has just begun to wait goes to the front of the queue.
     pub(super) fn role(&mut self, now: Millis, waiting: &BTreeSet<String>) -> Option<String> {
         self.queue.retain(|role| waiting.contains(role));
         for role in waiting {

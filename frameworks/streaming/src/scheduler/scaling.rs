@@ -15,7 +15,7 @@ const LOW_UTILIZATION: f64 = 0.5;
 /// The time for which the utilization must stay high before a scale-up, or low before a scale-down.
 const SCALE_UP_DELAY_MS: Millis = 5_000;
 const SCALE_DOWN_DELAY_MS: Millis = 60_000;
-/// The cooldown after the start of an attempt.
+/// The time after a job's start or restart in which it is not rescaled.
 const COOLDOWN_MS: Millis = 30_000;
 /// A job with a larger watermark lag does not scale down.
 const LAG_MAX_MS: i64 = 10_000;
@@ -30,7 +30,7 @@ pub struct Scaler {
 }
 
 impl Scaler {
-    /// Returns a better number of workers within the bounds, if there is one.
+    /// Returns a better number of workers between `least` and `most`, if there is one.
     pub fn decide(
         &mut self,
         now: Millis,
@@ -61,7 +61,8 @@ impl Scaler {
         let scales_down = self.low_since.is_some_and(|since| now - since >= SCALE_DOWN_DELAY_MS);
         let ideal = (needed / TARGET_UTILIZATION).ceil() as usize;
         match (scales_up, scales_down) {
-            // Saturated workers hide the true load, so double them.
+            // The workers are saturated and falling behind, so their utilization understates the load. Double their
+            // number.
             (true, _) if is_behind => Some((workers * 2).clamp(workers + 1, most)),
             (true, _) => Some(ideal.clamp(workers + 1, most)),
             (false, true) => Some(ideal.clamp(least, workers - 1)),

@@ -26,8 +26,8 @@ pub fn check(spec: &JobSpec) -> Result<(), Rejection> {
     check_for(spec, None).map(drop)
 }
 
-/// Like [`check`], for a job whose state has the planner version `state_version`, or has no state. Returns the planner
-/// version that the job gets.
+/// Like [`check`], and also returns the planner version that the job gets. `state_version` is the planner version of
+/// the job's existing state, or `None` if it has no state.
 pub(super) fn check_for(spec: &JobSpec, state_version: Option<u32>) -> Result<u32, Rejection> {
     let accepted = "a SQL script that passes `proffer stream plan`";
     let rejected =
@@ -47,8 +47,8 @@ pub(super) fn check_for(spec: &JobSpec, state_version: Option<u32>) -> Result<u3
     checked.map(|()| version.number())
 }
 
-/// The program for the workers of a job. The planner version is written into ("pinned" in) the script, except for
-/// version 1: workers of older releases can run only scripts without such a pin.
+/// Returns the program for the workers of a job. The planner version is written into the script (*pinned*). Version 1
+/// is not pinned, because workers of older releases cannot run a script with a pin.
 pub(super) fn program(versions: &Versions) -> Program {
     let Some(script) = &versions.spec.sql else {
         return Program::Own;

@@ -19,7 +19,7 @@ const NO_OFFERS_AFTER_MS: Millis = 2_000;
 pub struct Search<'a> {
     /// The job.
     pub spec: &'a JobSpec,
-    /// The role whose offers are considered.
+    /// The role whose offers were searched.
     pub role: &'a str,
     /// The number of workers to place.
     pub wanted: usize,
@@ -34,7 +34,6 @@ pub struct Shortfall {
     at: Millis,
 }
 
-/// The free resources of an agent.
 #[derive(Debug, Default)]
 struct FreeResources {
     cpus: f64,
@@ -43,7 +42,8 @@ struct FreeResources {
 }
 
 impl Shortfall {
-    /// Updates the `previous` reason from the current offers.
+    /// Computes the reason from the current offers. Without offers, the `previous` reason is kept for a while.
+    /// `is_silent` returns true for an unresponsive agent.
     pub fn now<'a>(
         now: Millis,
         previous: Option<Self>,

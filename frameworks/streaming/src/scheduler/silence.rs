@@ -10,7 +10,7 @@ use super::record::Millis;
 /// The initial and maximum exclusion period.
 const EXCLUSION_MS: Millis = 30_000;
 const EXCLUSION_MAX_MS: Millis = 600_000;
-/// Timeouts within this interval count as one.
+/// Timeouts on one agent within this interval count as one.
 const DEBOUNCE_MS: Millis = 1_000;
 /// An agent is forgotten this long after its exclusion ends, because it may no longer exist.
 const RETENTION_MS: Millis = 3_600_000;

@@ -58,10 +58,10 @@ pub struct JobSpec {
     /// The number of workers.
     #[serde(default = "defaults::workers")]
     pub workers: usize,
-    /// The minimum for autoscaling and for scarce resources; `workers` by default.
+    /// The minimum number of workers, for autoscaling or when resources are scarce; `workers` by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub workers_min: Option<usize>,
-    /// The maximum for autoscaling; `workers` by default.
+    /// The maximum number of workers for autoscaling; `workers` by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub workers_max: Option<usize>,
     /// CPUs for each worker.
@@ -70,11 +70,12 @@ pub struct JobSpec {
     /// Memory for each worker, in MiB.
     #[serde(default = "defaults::mem")]
     pub mem: f64,
-    /// Its role. The default is the caller's only role, else the scheduler's. An update without it keeps the role.
+    /// The job's role. It defaults to the caller's role if the caller has only one, and otherwise to the scheduler's
+    /// role. An update that omits this field keeps the role.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub role: Option<String>,
-    /// The Unix user of its workers. The default is the scheduler's if the caller may use that, else the caller's first user. An
-    /// update without it keeps the user.
+    /// The Unix user of the workers. It defaults to the scheduler's user if the caller may use that user, and otherwise
+    /// to the caller's first permitted user. An update that omits this field keeps the user.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
     /// The snapshot interval. It determines how often results become visible, and how much is recomputed after a
@@ -96,7 +97,7 @@ pub struct JobSpec {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct RestartPolicy {
-    /// The job fails permanently after this many consecutive failures of its own.
+    /// The job fails permanently after this many consecutive failures that it has caused itself.
     pub failures_max: u32,
     /// The delay after the second consecutive failure. There is none after the first, and each further one doubles it.
     pub backoff_ms: u64,

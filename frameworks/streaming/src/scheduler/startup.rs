@@ -27,8 +27,8 @@ pub type Handle = program::Handle<StreamingProgram>;
 #[derive(Debug)]
 pub struct StreamingProgram {
     config: Config,
-    /// The values that this process wrote while it was active before. They repair the masters' state after a restore
-    /// from a backup.
+    /// The values that this process wrote during its earlier periods as the active scheduler. If the masters are
+    /// restored from a backup, the lost values are written again from this cache.
     cache: WriteCache,
 }
 
@@ -75,7 +75,7 @@ impl Program for StreamingProgram {
             // Every task is stored before its launch, so reconciliation need not wait for unknown tasks.
             .reconcile_timeout(Duration::ZERO)
             .tick(TICK);
-        // Roles are revived when a job needs a placement.
+        // Start with all roles suppressed. A role is revived when one of its jobs needs resources.
         options.suppressed_roles = streaming.roles.subscribed().iter().cloned().collect();
         let driver = Driver::new(streaming, options);
         let sender = driver.sender();

@@ -3,19 +3,19 @@
 //! ```text
 //! leader                the active scheduler
 //! framework-id
-//! job/<name>            a Record, and the job's id
-//! snapshot/<id>         the commit entry, written by the workers, and by the scheduler before each launch
-//! last-words/<id>       the last fatal error, written by the workers
-//! snapshot/<name>       a guard, if the id differs from the name
+//! job/<name>            the job's specification, desired state and tasks (a `Record`), and its id
+//! snapshot/<id>         the commit entry, which names the latest snapshot; workers and the scheduler both write it
+//! last-words/<id>       the last fatal error that a worker has reported
+//! snapshot/<name>       a marker that blocks older schedulers (see below), if the id differs from the name
 //! ```
 //!
-//! Each job has a unique id besides its name. The token of a job's workers covers only the two keys with that id, so it
-//! is useless for a later job of the same name.
+//! Each job has a unique id besides its name. The workers' access token covers only `snapshot/<id>` and
+//! `last-words/<id>`, so the token is useless for a later job of the same name.
 //!
-//! Schedulers of older releases know no job ids. Such a scheduler would find no snapshot under the job's name, and
-//! start the job without state. The *guard* prevents that: it is a value under `snapshot/<name>` that the older
-//! scheduler cannot parse, so it launches nothing. An older scheduler also drops the id from a record that it writes,
-//! so the guard holds a copy of the id.
+//! Schedulers of older releases know no job ids. After a downgrade, such a scheduler would find no snapshot under the
+//! job's name, and start the job without state. To prevent that, `snapshot/<name>` holds a *guard*: a value that the
+//! older scheduler cannot parse, so that it launches nothing. The guard also holds a copy of the id, because an older
+//! scheduler drops the id when it rewrites `job/<name>`.
 //!
 //! A scheduler that becomes active first *claims* the jobs: it rewrites their keys unchanged. The next compare-and-set
 //! of a slow predecessor then fails, and the predecessor stops.
@@ -36,8 +36,8 @@ use crate::report::worker_error_key;
 
 const FRAMEWORK_ID: &str = "framework-id";
 const JOB: &str = "job/";
-/// The prefix of a guard, which is a JSON string. It is stored and parsed, so it must not change. An older scheduler
-/// logs it as the value that it cannot parse.
+/// The text with which a guard (see the module documentation) begins. The job's id follows. The text is stored and
+/// parsed, so it must not change. An older scheduler logs it as the value that it cannot parse.
 const GUARD: &str = "this job needs a newer scheduler; its id is ";
 
 /// A failure to read or write the state.
@@ -51,7 +51,7 @@ pub enum StoreError {
         /// The parse error.
         reason: String,
     },
-    /// Another scheduler has taken over.
+    /// Another scheduler has become the active one, so this scheduler must stop.
     #[error("another scheduler is now active")]
     Overtaken,
     /// The scoped token for a job's workers could not be issued.
@@ -94,7 +94,6 @@ pub(super) struct Recovered {
     pub(super) jobs: Vec<Record>,
 }
 
-/// The entry of a job.
 #[derive(Debug, Serialize, Deserialize)]
 struct StoredJob<R> {
     #[serde(flatten)]
@@ -103,7 +102,6 @@ struct StoredJob<R> {
     id: Option<String>,
 }
 
-/// The store of the active scheduler.
 #[derive(Debug)]
 pub(super) struct Store {
     state: State,

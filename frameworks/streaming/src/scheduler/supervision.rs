@@ -10,10 +10,9 @@ use super::monitors::{self, Monitor};
 use super::record::{Millis, Worker};
 use super::worker::Contact;
 
-/// A task that outlives its kill by this long indicates an unresponsive agent.
+/// If a task is still running this long after it was killed, its agent is considered unresponsive.
 const KILL_TIMEOUT_MS: Millis = 1_000;
 
-/// The background monitors of one attempt.
 #[derive(Debug)]
 pub(super) struct AttemptMonitors {
     attempt: u64,
@@ -23,7 +22,7 @@ pub(super) struct AttemptMonitors {
 }
 
 impl Streaming {
-    /// Brings a job's monitors in line with its attempt, and schedules a placement pass.
+    /// Starts or stops a job's monitors to match its current attempt, and schedules the placement of waiting jobs.
     pub(super) fn update_monitors(&mut self, context: &mut Context<Message>, name: &str) {
         let now = self.now();
         let Some(job) = self.jobs.get(name) else { return };
@@ -86,7 +85,7 @@ impl Streaming {
         let is_current = |task_id: &str| attempt.workers.iter().any(|worker| worker.task_id == task_id);
         let belongs_to_job = |task_id: &str| task_id.split('.').next() == Some(name);
         let tasks = context.tasks().iter();
-        // An unknown task has nothing left to terminate.
+        // The master does not know a `TASK_UNKNOWN` task, so there is no termination to wait for.
         let stuck = tasks.filter(|task| task.state != TaskState::TaskUnknown);
         let stuck = stuck.filter(|task| belongs_to_job(&task.task_id.value) && !is_current(&task.task_id.value));
         for agent_id in stuck.filter_map(|task| task.agent_id.as_ref()) {

@@ -1,4 +1,7 @@
-//! Conversion of task status updates to job events.
+//! Conversion of Mesos task status updates to [`TaskEvent`]s for the job's state machine.
+//!
+//! `TaskEvent::Lost` covers every failure of a worker. Its [`Fault`] names the cause: `Own` is an error in the job
+//! itself, `Agent` is a lost or drained agent, and `Others` is any other external cause, such as a kill.
 
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
@@ -9,7 +12,6 @@ use proffer_sdk::proto::v1::{TaskState, TaskStatus};
 use super::failures::{Failure, Fault};
 use super::job::TaskEvent;
 
-/// SIGKILL and SIGTERM.
 const KILL_SIGNALS: [i32; 2] = [9, 15];
 
 /// Converts an update. Returns `None` while the task is starting.
@@ -24,7 +26,7 @@ pub(super) fn to_event(status: &TaskStatus) -> Option<TaskEvent> {
         TaskStaging | TaskStarting => None,
         TaskRunning | TaskKilling => Some(TaskEvent::Running),
         TaskFinished => Some(TaskEvent::Done),
-        // The task was never launched, or the master does not know it.
+        // The task was never launched, or the master does not know it. `NoRoom` makes the job look for new resources.
         TaskDropped | TaskUnknown => Some(TaskEvent::NoRoom),
         TaskUnreachable | TaskLost | TaskGone | TaskGoneByOperator => lost(Fault::Agent),
         TaskKilled if status.reason.is_some() && status.reason() == Reason::AgentDraining => lost(Fault::Agent),

@@ -29,13 +29,13 @@ const INTERVAL: Duration = Duration::from_millis(500);
 
 /// A job with a smaller watermark lag is keeping up.
 const LAG_MAX_MS: i64 = 60_000;
-/// A job is unhealthy after this many epochs without a commit.
+/// A job is unhealthy after this many snapshot intervals without a committed snapshot.
 const UNCOMMITTED_EPOCHS_MAX: u64 = 10;
-/// A job is never unhealthy within this time after a commit, however short its epochs are.
+/// A job is never unhealthy within this time after a commit, however short its snapshot interval is.
 const COMMIT_AGE_MIN_MS: u64 = 10_000;
 /// The number of recent restarts that counts as frequent.
 const FREQUENT_RESTARTS: u64 = 3;
-/// A vertex with this fraction of the workers' time is a bottleneck.
+/// A vertex (source, operator or sink) that uses this fraction of the workers' time is a bottleneck.
 const BOTTLENECK_SHARE: f64 = 0.8;
 /// The explanation that is shown when a job lags and no vertex is a bottleneck.
 const NO_BOTTLENECK_REASON: &str =
@@ -84,7 +84,7 @@ fn rows_read(vertices: &[Vertex]) -> f64 {
     sources.map(|source| source.rows_in_per_s.round()).sum()
 }
 
-/// The health summary of a job.
+/// The health summary of a job. `finding` is the id under which the masters list the problem, if there is one.
 #[derive(Debug, Default)]
 struct HealthSummary {
     condition: Condition,
@@ -115,8 +115,8 @@ impl HealthSummary {
 }
 
 fn to_workload(job: &JobStatus, history: &JobHistory, role: &str) -> Subject {
-    // The masters show `details` only to callers with the `read` permission. The rest needs only the `list` permission,
-    // so it is built from the redacted status.
+    // The masters show the field `details` only to callers with the `read` permission. The other fields need only the
+    // `list` permission, so they are built from the redacted status.
     let (last_failure, job) = (&job.last_failure, &redact::job(job));
     let (spec, report) = (&job.versions.spec, job.report.as_ref());
     let health = summarize(job, history);

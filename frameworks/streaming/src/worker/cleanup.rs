@@ -49,8 +49,8 @@ fn clean_up(assignment: &Assignment, graph: Graph) -> Result<(), ConnectError> {
     };
     let snapshot = match read() {
         Ok(snapshot) => snapshot,
-        // A job without a snapshot has no transaction to commit. Ignore the error, because an unreadable store may be
-        // the reason why the job failed.
+        // Without a snapshot, the job has no transaction to commit. So ignore the error: an unreadable store may be the
+        // very reason why the job failed.
         Err(_) if assignment.begin.manifest.is_none() => None,
         Err(error) if error.is_not_found() => {
             return Err(ConnectError::permanent(

@@ -1,8 +1,8 @@
 //! Commits snapshots by compare-and-set writes to the job's *commit entry*: the key in the masters' state that names
 //! the latest committed snapshot.
 //!
-//! The entry also names the latest attempt. An older attempt finds another number there and cannot commit: it is
-//! *fenced*.
+//! The entry also names the latest *attempt* (execution of the job). An older attempt finds a different attempt number
+//! in the entry, and cannot commit: it is *fenced*.
 //!
 //! While no master responds, the job keeps running and commits later.
 
@@ -39,7 +39,7 @@ pub(super) enum CommitRequest {
     CatchUp(LostProgress),
 }
 
-/// The only writer of the commit entry in an attempt.
+/// The task on worker 0 that writes the commit entry. No other worker of the attempt writes it.
 #[derive(Debug)]
 pub(super) struct Committer {
     state: State,

@@ -1,6 +1,6 @@
-//! The connections between the workers of one attempt. Each pair of workers has a data connection, and each worker has
-//! a control connection to worker 0, the coordinator. The worker with the higher index connects to the one with the
-//! lower.
+//! The *mesh*: the connections between the workers of one attempt (execution of a job). Each pair of workers has a data
+//! connection, and each worker has a control connection to worker 0, the coordinator. The worker with the higher index
+//! opens the connection.
 //!
 //! Workers retry until the deadline, because tasks start at different times. A worker gives up at once if it is
 //! rejected by a worker of a newer attempt.
@@ -26,7 +26,6 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(2);
 /// The interval between host name lookups, and the timeout of a lookup or connect.
 const RESOLVE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A failure to connect the mesh.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum MeshError {
     #[error("worker {index} at {address} rejected the connection: it {verdict}")]
@@ -64,12 +63,12 @@ pub(super) struct PeerConnection {
     pub(super) connection: Connection,
 }
 
-/// The connections to all peers.
 #[derive(Debug)]
 pub(super) struct Mesh {
     /// By worker index; `None` for this worker.
     pub(super) data: Vec<Option<DataStream>>,
-    /// On worker 0, one for each other worker. Elsewhere, only the one to worker 0.
+    /// The control connections, with the peer's index. Worker 0 has one to each other worker, and the others have one
+    /// to worker 0.
     pub(super) control: Vec<(usize, Box<dyn Duplex>)>,
 }
 
@@ -112,7 +111,8 @@ pub(super) async fn connect(
                 expected.remove(&(arrival.index, arrival.channel));
                 connections.insert((arrival.index, arrival.channel), arrival.connection);
             }
-            // Wait for outgoing connections to time out first, because their errors say more than this one.
+            // At the deadline, let pending outgoing connections fail first, because their errors are more specific than
+            // `NotConnected`.
             () = sleep_until(deadline), if dials.is_empty() => {
                 return Err(MeshError::NotConnected(expected.into_iter().map(|(index, _)| index).collect()));
             }

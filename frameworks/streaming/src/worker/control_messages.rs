@@ -18,7 +18,6 @@ const MESSAGE_BYTES_MAX: u32 = 64 << 20;
 /// A message to worker 0.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) enum ToCoordinator {
-    /// A heartbeat.
     #[serde(rename = "Beat")]
     Heartbeat,
     #[serde(rename = "Tally")]
@@ -32,14 +31,13 @@ pub(super) enum ToCoordinator {
 /// A message from worker 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum FromCoordinator {
-    /// A heartbeat.
     #[serde(rename = "Beat")]
     Heartbeat,
-    /// The snapshot of this epoch is committed.
+    /// The snapshot of this epoch is committed. An epoch is the interval between two snapshots.
     Committed(u64),
     /// End all epochs up to and including this one now.
     EndThrough(u64),
-    /// End all epochs up to and including this one now, and stop once it is committed.
+    /// End all epochs up to and including this one now, and stop once this epoch's snapshot is committed.
     StopBehind(u64),
     /// Read the input to its current end, then finish.
     Drain,

@@ -1,9 +1,10 @@
 //! The snapshot coordinator on worker 0: decides when snapshots are complete, when epochs end, and when workers may
 //! exit. It does no I/O, and returns the actions to take as [`Effect`]s.
 //!
-//! Workers begin epochs by their own clocks, so a command must name an epoch that no worker has passed. A worker is at
-//! most `epochs_in_flight_max + 1` epochs ahead of the last commit that it has received, or one past the last epoch
-//! that it was told to end. It receives commands and commits in the order in which they are returned here.
+//! An *epoch* is the interval between two snapshots. Each worker starts epochs by its own clock, so a command to end an
+//! epoch must name one that no worker has passed yet. The coordinator can compute such an epoch: a worker is at most
+//! `epochs_in_flight_max + 1` epochs ahead of the last commit that it has received, or one past the last epoch that it
+//! was told to end. Workers receive commands and commits in the order in which the coordinator returns them.
 
 use proffer_stream_engine::dataflow::LAST;
 use proffer_stream_engine::state::manifest::{Manifest, Report, SnapshotCollector};
@@ -27,7 +28,6 @@ pub(super) enum Effect {
     End(Ended),
 }
 
-/// The coordinator's state.
 #[derive(Debug)]
 pub(super) struct Coordinator {
     collector: SnapshotCollector,
@@ -63,12 +63,10 @@ impl Coordinator {
         }
     }
 
-    /// The requested stop mode, if any.
     pub(super) fn stopping(&self) -> Option<Stop> {
         self.stopping
     }
 
-    /// Returns true while a commit is in progress.
     pub(super) fn is_committing(&self) -> bool {
         self.committing
     }

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use timely::communication::allocator::zero_copy::stream::Stream;
 
-/// The size of the read buffer.
 const READ_BYTES: usize = 64 << 10;
 
 /// A connection for the dataflow.
@@ -19,7 +18,7 @@ pub(super) enum DataStream {
 
 /// A handle of a TLS connection. One clone reads, and another writes.
 ///
-/// They share the session, and lock it only to encrypt or decrypt, never while they wait for the socket.
+/// The clones share the TLS session. They lock it only to encrypt or decrypt, and never while they wait for the socket.
 #[derive(Debug)]
 pub(super) struct Encrypted {
     socket: Arc<TcpStream>,
@@ -92,7 +91,8 @@ impl Read for Encrypted {
             self.received.truncate(count);
             self.consumed = 0;
             if count == 0 {
-                // The session distinguishes a clean close from a truncation.
+                // The socket is closed. Pass the end of file to the TLS session, which tells a clean close from a
+                // truncation.
                 let mut session = self.session.lock();
                 session.read_tls(&mut io::empty())?;
                 return session.reader().read(into);

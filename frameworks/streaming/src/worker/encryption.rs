@@ -1,4 +1,4 @@
-//! Mutual authentication and encryption between the workers of an attempt.
+//! Mutual authentication and encryption between the workers of an attempt (one execution of a job).
 //!
 //! Connections between hosts use TLS, with a key that both sides derive from the attempt's secret. Within a host only
 //! root could eavesdrop, so those connections stay plain. The secret itself is never sent.
@@ -20,7 +20,6 @@ pub(super) enum Side {
     Server,
 }
 
-/// An asynchronous byte stream.
 pub(super) trait Duplex: AsyncRead + AsyncWrite + Debug + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Debug + Send + Unpin> Duplex for T {}
@@ -51,7 +50,7 @@ impl Connection {
         }
         let stream = match side {
             Side::Client => {
-                // The name is not sent. The key identifies the peer.
+                // TLS requires a server name, but this one is never sent. The shared key identifies the peer.
                 let name = ServerName::try_from("worker").expect("the name is a valid DNS name");
                 TlsConnector::from(key.client()).connect(name, stream).await?.into()
             }
@@ -60,7 +59,7 @@ impl Connection {
         Ok(Self::Encrypted(Box::new(stream)))
     }
 
-    /// Sends a proof of the secret over the handshake transcript.
+    /// Proves to the peer that this side knows the secret. The proof covers `transcript`, the bytes of the handshake.
     pub(super) async fn send_proof(&mut self, side: Side, transcript: &[u8], key: &SharedKey) -> io::Result<()> {
         self.send(&key.proof(&message_to_prove(side, transcript))).await
     }
@@ -96,7 +95,6 @@ impl Connection {
         }
     }
 
-    /// The underlying socket.
     pub(super) fn socket(&self) -> &TcpStream {
         match self {
             Self::Plain(stream) => stream,

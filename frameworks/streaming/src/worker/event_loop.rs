@@ -1,8 +1,10 @@
 //! The event loop of a worker: handles events from the dataflow, the other workers and the committer (the task that
 //! records snapshots at the masters), and decides when to exit.
 //!
-//! A snapshot travels from the dataflow to the writer thread, which reports it to this loop. The loop forwards the report over the control connection to worker 0,
-//! whose committer writes to the masters. Commits and commands return over the same connection, and the loop passes them to the dataflow.
+//! A snapshot is taken at the end of each *epoch*. The dataflow passes its snapshot to the writer thread, which stores
+//! it and reports to this loop. The loop forwards the report over the control connection to worker 0, whose committer
+//! writes to the masters. Commits and commands return over the same connection, and the loop passes them to the
+//! dataflow.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -41,7 +43,7 @@ const PEER_EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) enum Input {
     /// The dataflow has started on this thread.
     Started(Thread),
-    /// A dataflow event other than a snapshot, which goes to the writer.
+    /// A dataflow event. Snapshots do not arrive here, but go directly to the writer thread.
     Dataflow(Event),
     /// An epoch is complete on this worker, and is being written.
     Complete(u64),
@@ -63,13 +65,12 @@ pub(super) enum Input {
     CompletionCommitted,
     /// The progress that the masters lost by being restored from a backup has been written back to them.
     CaughtUp,
-    /// This attempt no longer owns the job.
+    /// A newer attempt (execution of the job) has replaced this one.
     Fenced(String),
-    /// The snapshot store is not shared.
+    /// The workers' hosts do not share the snapshot store.
     StoreNotShared(String),
     /// A thread panicked.
     Defect(String),
-    /// An HTTP request.
     HttpRequest(ControlRequest),
 }
 
@@ -100,7 +101,6 @@ impl From<Exit> for Shutdown {
     }
 }
 
-/// The loop's state.
 #[derive(Debug)]
 pub(super) struct EventLoop {
     assignment: Assignment,
@@ -116,9 +116,9 @@ pub(super) struct EventLoop {
     dataflow: Option<Thread>,
     /// The time of the dataflow's last event; `None` before the first and after its end.
     last_dataflow_event: Option<Instant>,
-    /// Set on worker 0.
+    /// The coordinator's state. Only worker 0 has it.
     lead: Option<Leader>,
-    /// On worker 0, the connections to the others. Elsewhere, `to_coordinator` is the one to worker 0.
+    /// The senders of the control connections. Worker 0 uses `to_workers`, and the other workers use `to_coordinator`.
     to_workers: BTreeMap<usize, mpsc::UnboundedSender<FromCoordinator>>,
     to_coordinator: Option<mpsc::UnboundedSender<ToCoordinator>>,
     /// The time of the last message from each peer.

@@ -23,8 +23,8 @@ pub(super) fn expect_peer_exits() {
     PEERS_MAY_EXIT.store(true, Ordering::Release);
 }
 
-/// Installs a hook that exits at the first panic of any thread. A panic on another thread is first sent to the event
-/// loop, which reports it to the masters.
+/// Installs a hook that exits the process at the first panic of any thread. If the panic is not on the main thread, the
+/// hook first sends it to the event loop, which reports it to the masters.
 pub(super) fn install_panic_hook(input_tx: mpsc::UnboundedSender<Input>) {
     let main_thread = thread::current().id();
     std::panic::set_hook(Box::new(move |info| {
@@ -33,7 +33,7 @@ pub(super) fn install_panic_hook(input_tx: mpsc::UnboundedSender<Input>) {
         let message = message
             .or_else(|| payload.downcast_ref::<String>().map(String::as_str))
             .unwrap_or("panic");
-        // timely keeps this prefix stable for embedders.
+        // timely documents this message prefix as stable, so that applications can match it.
         if message.starts_with("timely communication error:") {
             if PEERS_MAY_EXIT.load(Ordering::Acquire) {
                 loop {

@@ -1,4 +1,4 @@
-//! The wire format of the handshake between two workers.
+//! The wire format of the handshake between two workers of an attempt (one execution of a job).
 //!
 //! The connecting side identifies itself, and the accepting side responds, both in the clear. If the connection leaves
 //! the host it is then encrypted. Each side proves that it knows the attempt's secret, after which the connection is
@@ -29,7 +29,6 @@ pub(super) const JOB_BYTES_MAX: usize = 128;
 /// The length of the magic and the length field.
 pub(super) const HEAD_BYTES: usize = 10;
 
-/// The length of a response.
 pub(super) const RESPONSE_BYTES: usize = 1 + 8 + 1 + NONCE_BYTES;
 
 /// The purpose of a connection.
@@ -67,7 +66,7 @@ pub(super) struct Hello {
 pub(super) struct HelloResponse {
     pub(super) verdict: Verdict,
     pub(super) attempt: u64,
-    /// True if TLS starts after this response. That is so unless both sides see the other on the same host.
+    /// True if TLS starts after this response. TLS is skipped only if both sides see the other on the same host.
     pub(super) encrypted: bool,
     pub(super) nonce: [u8; NONCE_BYTES],
 }

@@ -58,7 +58,6 @@ impl HttpError {
     }
 }
 
-/// The HTTP server.
 #[derive(Debug, Clone)]
 pub(super) struct HttpApi {
     pub(super) token: String,

@@ -1,5 +1,6 @@
 //! The state that only worker 0, the leader of a job's workers, has: the snapshot coordinator, the metrics of all
-//! workers, and the channel to the task that commits snapshots.
+//! workers, and the channel to the *committer*, the task that commits snapshots. An *epoch* is the interval between two
+//! snapshots.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -16,7 +17,6 @@ use super::{snapshots, trouble_reporter};
 use crate::assignment::{Assignment, Savepoint};
 use crate::report::Snapshot;
 
-/// The reply channel of a savepoint request.
 pub(super) type SavepointReply = oneshot::Sender<Result<Savepoint, HttpError>>;
 
 #[derive(Debug)]
@@ -27,7 +27,6 @@ pub(super) struct CommittedSnapshot {
     pub(super) savepoints: Vec<Savepoint>,
 }
 
-/// The leader role of worker 0.
 #[derive(Debug)]
 pub(super) struct Leader {
     pub(super) coordinator: Coordinator,
@@ -37,7 +36,7 @@ pub(super) struct Leader {
     commit_requests: mpsc::UnboundedSender<CommitRequest>,
     /// Pending savepoint requests, with their epochs.
     pending_savepoints: Vec<(u64, SavepointReply)>,
-    /// When each uncommitted epoch was complete on this worker.
+    /// For each uncommitted epoch, the time at which this worker completed it.
     complete_at: BTreeMap<u64, Instant>,
     last_progress_at: Instant,
 }
@@ -104,7 +103,7 @@ impl Leader {
     }
 
     pub(super) fn request_commit(&self, request: CommitRequest) {
-        // The committer stops only after it has reported that the attempt is fenced.
+        // A send error can be ignored: the committer stops only after it has reported a fatal error to the event loop.
         let _ = self.commit_requests.send(request);
     }
 

@@ -1,7 +1,7 @@
 //! The worker process of a job. It runs as a task, with one thread of timely, the dataflow runtime.
 //!
-//! Attempts and epochs are defined in [`crate::assignment`]. Worker 0 coordinates the others. Each worker goes through
-//! these steps:
+//! An *attempt* is one execution of a job, and an *epoch* is the interval between two snapshots. Worker 0 coordinates
+//! the others. Each worker goes through these steps:
 //!
 //! 1. It reads its assignment.
 //! 2. It connects to the other workers, and meanwhile restores the attempt's snapshot.

@@ -22,13 +22,14 @@ use super::http_api::HttpApi;
 
 const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(5);
 const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
-/// The limits on unidentified connections and on HTTP connections.
+/// The limits on connections that have not yet identified themselves as a peer or as HTTP, and on HTTP connections.
 const PENDING_MAX: usize = 256;
 const HTTP_CONNECTIONS_MAX: usize = 64;
 const BIND_RETRY_DELAY: Duration = Duration::from_millis(10);
 
-/// Binds the peer address if it is a local IP address, and otherwise the port on all addresses: a host's own name often
-/// resolves to loopback, which other hosts cannot reach. Retries while the port is in use.
+/// Listens on the worker's `host:port`. If the host is a local IP address, only that address is bound. Otherwise all
+/// addresses are bound, because a host's own name often resolves to loopback, which other hosts cannot reach. Retries
+/// while the port is in use.
 pub(super) async fn listen(address: &str, deadline: Instant) -> io::Result<TcpListener> {
     loop {
         match bind(address).await {

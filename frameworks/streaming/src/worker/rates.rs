@@ -15,7 +15,6 @@ pub(super) struct RateMeter {
 }
 
 impl RateMeter {
-    /// Starts with all counters at zero.
     pub(super) fn new(now: Instant) -> RateMeter {
         RateMeter {
             at: now,
@@ -23,7 +22,7 @@ impl RateMeter {
         }
     }
 
-    /// The metrics of each vertex, with rates since the last call.
+    /// Returns the metrics of each vertex (source, operator or sink), with rates since the last call.
     pub(super) fn sample(&mut self, now: Instant, measures: Vec<(String, Measures)>) -> Vec<Vertex> {
         let since = now.saturating_duration_since(self.at).max(Duration::from_micros(1));
         self.at = now;
@@ -91,7 +90,6 @@ fn add(sum: &mut Vertex, vertex: &Vertex) {
     sum.watermark_ms = sum.watermark_ms.into_iter().chain(vertex.watermark_ms).min();
 }
 
-/// Unix time in milliseconds.
 pub(super) fn now_ms() -> u64 {
     u64::try_from(unix_time::now().as_millis()).unwrap_or(u64::MAX)
 }

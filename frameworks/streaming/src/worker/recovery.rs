@@ -1,13 +1,14 @@
-//! Restores the snapshot that an attempt starts from. The job's commit entry in the masters' state names that snapshot,
-//! but it can be out of date if the masters were restored from a backup.
+//! Restores the snapshot that an *attempt* (one execution of a job) starts from. The job's *commit entry*, a key in the
+//! masters' state, names that snapshot. The entry can be out of date if the masters were restored from a backup.
 //!
 //! To detect that, worker 0 copies the entry into the snapshot store after each commit. This copy is the attempt's
-//! *commit record*. Only after it is written do sinks publish output and are older snapshots deleted. So a record names
-//! only committed snapshots, and is never behind visible output. An attempt also writes a record at its start, because
-//! it publishes the output that its snapshot has staged.
+//! *commit record*. Sinks publish output, and older snapshots are deleted, only after the record is written. So a
+//! record names only committed snapshots, and is never older than the published output. An attempt also writes a record
+//! when it starts, because it then publishes the output that was staged in its snapshot.
 //!
-//! Every worker reads the latest record before it writes anything. If the store is ahead of the masters, worker 0
-//! corrects their entry and ends the attempt. The next attempt gets the newer snapshot and an unused number.
+//! Every worker reads the latest record before it writes anything. If the record is newer than the masters' entry,
+//! worker 0 corrects the entry and ends the attempt. The next attempt gets the newer snapshot and an unused attempt
+//! number.
 
 use std::io::ErrorKind;
 use std::thread;
@@ -46,7 +47,8 @@ pub(super) struct CommitRecord {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Recorder {
     began: u64,
-    /// Snapshots in records with a lower `began` are ignored. See [`RESET_VARIABLE`].
+    /// The version of the commit entry when a user last reset the job's state. Snapshots in records with a lower
+    /// `began` are from before the reset, and are ignored. See [`RESET_VARIABLE`].
     reset: u64,
 }
 
@@ -81,8 +83,8 @@ impl Recorder {
         serde_json::to_vec(&CommitRecord { began, current }).expect("a commit record is serializable")
     }
 
-    /// Returns what the masters have lost, if anything. `begin` is their entry at this attempt's start. `highest` is
-    /// the highest attempt number in the store, and `record` is the newest record there.
+    /// Returns the progress that the masters have lost, if any. `begin` is their commit entry at this attempt's start.
+    /// `highest` is the highest attempt number in the snapshot store, and `record` is the store's newest commit record.
     fn find_lost_progress(
         self,
         begin: &CommitEntry,

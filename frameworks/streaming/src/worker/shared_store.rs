@@ -12,8 +12,8 @@ use proffer_stream_engine::state::manifest::Manifest;
 
 use crate::assignment::Assignment;
 
-/// The environment variable with the path of the task's sandbox, and the directory in the sandbox that is mounted as
-/// the task's `/tmp`.
+/// The environment variable with the path of the task's sandbox. [`PRIVATE_TMP`] is the directory in the sandbox that
+/// is mounted as the task's `/tmp`.
 const SANDBOX_VARIABLE: &str = "MESOS_SANDBOX";
 const PRIVATE_TMP: &str = ".tmp";
 /// The sandbox path in a task with an image.
@@ -106,14 +106,13 @@ pub(super) struct SharedStoreCheck {
     /// The path prefix of this attempt.
     prefix: String,
     peers: Vec<String>,
-    /// The workers that have been verified.
     verified: BTreeSet<usize>,
 }
 
 impl SharedStoreCheck {
     pub(super) fn new(assignment: &Assignment) -> SharedStoreCheck {
         SharedStoreCheck {
-            // A bucket is visible from every host.
+            // `None` for a bucket, which needs no check because every host can see it.
             directory: directory(&assignment.store),
             prefix: format!("{}/attempt-{}/", assignment.job, assignment.attempt),
             peers: assignment.peers.clone(),

@@ -81,7 +81,7 @@ pub(super) fn open<'a>(store: &'a mut Option<Store>, location: &str) -> Result<&
 pub(super) enum StoreTask {
     /// Write a manifest, and reply with its path, or with an error if the store is not shared.
     WriteManifest(Manifest, PlannerVersion, oneshot::Sender<Result<String, String>>),
-    /// Write the attempt's commit record.
+    /// Write the *commit record*: a copy of the masters' entry that names the latest committed snapshot.
     Record(Vec<u8>, oneshot::Sender<()>),
     /// Delete the files that neither this snapshot nor the savepoints at these paths need.
     Sweep(Manifest, Vec<String>),

@@ -4,7 +4,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Watches the operations of one thread. Its own thread exits when it is dropped.
+/// Watches the store operations of one thread. The watchdog has its own thread, which exits when this value is dropped.
 #[derive(Debug)]
 pub(super) struct Watchdog(mpsc::Sender<Progress>);
 
@@ -20,8 +20,9 @@ enum Progress {
 }
 
 impl Watchdog {
-    /// Starts the watchdog's thread. It calls `report` with the text of each [`Operation::report`], with a message
-    /// after every `timeout` without progress, and with `None` when an operation that was reported completes.
+    /// Starts the watchdog's thread. The thread calls `report` with the text of each [`Operation::report`], and with a
+    /// warning after every `timeout` without progress. When a reported operation completes, it calls `report` with
+    /// `None`.
     pub(super) fn start(store: &str, timeout: Duration, report: impl Fn(Option<String>) + Send + 'static) -> Self {
         let (sender, progress) = mpsc::channel();
         let store = store.to_owned();

@@ -36,7 +36,6 @@ pub(super) fn convert(fields: &mut FieldReader, draft: &mut Draft) {
     }
 }
 
-/// The application's image.
 pub(super) fn image(fields: &FieldReader) -> Option<String> {
     let image = fields.peek("container")?.get("docker")?.get("image")?;
     image.as_str().filter(|image| !image.is_empty()).map(str::to_owned)

@@ -1,7 +1,7 @@
 //! Reconciliation of a job with its desired state: stop, drain, update, rescale and moves off draining agents.
 //!
-//! In the job's record, `wish` is the desired state and `begin` is a requested start point. A worker's *shape* is its
-//! resources and role.
+//! In the job's record, `wish` is the desired state, and `begin` is a user's request to start from a savepoint or
+//! without state. A worker's *shape* is its resources and role. A *placement* is the agent and resources of one worker.
 
 use proffer_sdk::offers::Placement;
 
@@ -13,7 +13,7 @@ use crate::scheduler::record::{DesiredState, Millis, Outcome, Record};
 const FULL_PLACEMENT_TIMEOUT_MS: Millis = 300;
 /// The time that a job waits for other agents before it accepts a recently unresponsive one.
 const SUSPECT_AGENT_DELAY_MS: Millis = 1_000;
-/// The time that a change waits for new placements before the running attempt is stopped anyway.
+/// How long an update or rescale waits for new placements before the running attempt is stopped anyway.
 const CHANGE_TIMEOUT_MS: Millis = 3_000;
 
 impl Job {
@@ -44,7 +44,7 @@ impl Job {
                 waiting.not_before = now;
                 self.failures = Failures::default();
                 if self.record.wish == DesiredState::Stop {
-                    // A waiting job is already at its last snapshot.
+                    // A waiting job has no workers, so it stops at its last snapshot without a new savepoint.
                     self.finish(now, Outcome::Stopped, effects);
                 }
             }
@@ -69,7 +69,7 @@ impl Job {
         self.reconcile(now, effects);
     }
 
-    /// The resources that it needs now.
+    /// Returns the resources that the job needs now.
     pub fn need(&self, now: Millis) -> PlacementNeed {
         let spec = self.record.spec();
         match &self.stage {
@@ -96,7 +96,7 @@ impl Job {
         }
     }
 
-    /// Returns true if it has waited long enough to accept recently unresponsive agents.
+    /// Returns true if the job has waited long enough to accept recently unresponsive agents.
     pub fn accepts_excluded_agents(&self, now: Millis) -> bool {
         match &self.stage {
             Stage::Waiting(waiting) => now.saturating_sub(waiting.since) >= SUSPECT_AGENT_DELAY_MS,

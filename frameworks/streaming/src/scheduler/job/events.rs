@@ -1,6 +1,8 @@
 //! A job's reactions to task updates, worker reports and commits.
 //!
-//! In the job's record, `wish` is the desired state and `begin` is a requested start point.
+//! An *attempt* is one execution of the job. The *commit entry*, in the masters' state, names the latest attempt and
+//! its latest committed snapshot. In the job's record, `wish` is the desired state, and `begin` is a user's request to
+//! start from a savepoint or without state.
 
 use proffer_sdk::offers::Placement;
 

@@ -1,8 +1,8 @@
 //! Failure detection by timeouts, for the launch, the connection phase and a running attempt.
 //!
-//! ```text launched ---- all tasks run ----> runs ---- the workers connect to each other ----> connected    `--
-//! timeout: a task not running    `-- timeout: not connected                       `-- timeout: worker 0 is silent ```
-//! Each of the three timeouts is initially the job's `silence_ms`.
+//! An *attempt* is one execution of a job. It fails if its tasks do not all start running in time, if its workers then
+//! do not connect to each other in time, or if worker 0, the coordinator, later stops responding. Each of these three
+//! timeouts is initially the job's `silence_ms`.
 //!
 //! A start that is merely slow must not be killed again and again. So each attempt that never started processing
 //! doubles the timeout of the next one, and a start may always take twice as long as the slowest start so far.
@@ -17,21 +17,20 @@ use crate::scheduler::record::{Millis, Worker};
 
 /// The interval at which a stop request is repeated.
 const STOP_RETRY_MS: Millis = 1_000;
-/// The timeout for stopping with a savepoint: this many epochs, but at least `STOP_TIMEOUT_MIN_MS`.
+/// The timeout for stopping with a savepoint: this many snapshot intervals, but at least `STOP_TIMEOUT_MIN_MS`.
 const STOP_EPOCHS: Millis = 5;
 const STOP_TIMEOUT_MIN_MS: Millis = 10_000;
-/// The time within which the job's completion must be reported after a worker has exited.
+/// When a worker exits successfully, the job's completion must be reported within this time, or the attempt fails.
 const COMPLETION_TIMEOUT_MS: Millis = 5_000;
-/// The upper limit of the growing start timeout.
+/// The upper limit of the start timeout, which doubles after each failed start.
 const START_TIMEOUT_MAX_MS: Millis = 60_000;
-/// The factor on timeouts while the hosts answer probes.
+/// Timeouts are multiplied by this factor while the workers' hosts answer probes.
 const LIVE_HOST_FACTOR: Millis = 3;
 /// Hosts are probed after this long without a sign of life.
 const PROBE_AFTER_MS: Millis = 1_000;
 /// A running worker 0 that has not responded for this long is reported as a problem.
 const REPORT_AFTER_MS: Millis = 2_000;
 
-/// An expired timeout.
 struct Expired {
     reason: String,
     /// The workers whose agents or hosts are unresponsive.
@@ -58,7 +57,7 @@ impl Job {
             .is_some_and(|active| !active.connected || now.saturating_sub(active.last_heard_at) >= PROBE_AFTER_MS)
     }
 
-    /// Extends the timeouts by a pause of the scheduler.
+    /// Extends the timeouts by `pause`, a time in which the scheduler itself could not observe the workers.
     pub(crate) fn extend_timeouts(&mut self, now: Millis, pause: Millis) {
         let Stage::Active(active) = &mut self.stage else { return };
         let stopping = active.stopping.as_mut().map(|stopping| &mut stopping.since);

@@ -28,7 +28,6 @@ pub(super) struct Sample {
     pub(super) took_ms: u64,
 }
 
-/// The samples of one job.
 #[derive(Debug)]
 pub(super) struct JobHistory {
     /// The time and lag at the start of the trend interval. The lag is `i64::MAX` until the first sample.
