@@ -297,8 +297,8 @@ fn a_damaged_archive_ends_a_bounded_job() {
     std::thread::scope(|scope| {
         for (bytes, why) in [
             (cut, "truncated"),
-            (&wrong_checksum, "damaged"),
-            (b"id,name\n1,plain text\n", "damaged"),
+            (&wrong_checksum, "corrupt"),
+            (b"id,name\n1,plain text\n", "corrupt"),
         ] {
             scope.spawn(move || {
                 let dir = tempfile::tempdir().unwrap();
