@@ -1,4 +1,5 @@
-//! Execution of the core's effects.
+//! Execution of effects: the actions, such as sending a message or proposing a registry change, that the master's state
+//! machine (the core) returns to the event loop (`Driver`).
 
 use std::sync::Arc;
 
@@ -94,7 +95,8 @@ impl Driver {
         let _ = reply.send(answer);
     }
 
-    /// Defers waking the stream's reader until the driver is idle or has finished a batch. Returns the queue length.
+    /// Defers waking the task that writes the stream to its connection (the reader) until the event loop is idle or has
+    /// finished a batch. Returns the queue length.
     fn wake_later(&mut self, sent: Result<Sent, SendError>) -> Result<usize, SendError> {
         let Sent { waker, waiting } = sent?;
         self.readers.extend(waker);
