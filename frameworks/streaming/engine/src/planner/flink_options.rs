@@ -371,7 +371,7 @@ pub(super) fn session(key: &str, value: &str) -> Result<(), String> {
     match key {
         _ if is_default => Ok(()),
         "auto.offset.reset" => {
-            Err("auto.offset.reset only supports 'earliest'; set start = 'latest' on the source".to_owned())
+            Err("auto.offset.reset only supports 'earliest'; to read only new records, set start = 'latest'".to_owned())
         }
         "table.local-time-zone" => Err(format!(
             "the session time zone is always UTC; use ts AT TIME ZONE '{value}' for local time, and zone => \
