@@ -137,7 +137,7 @@ impl Driver {
     fn finish_send(&mut self, stream: StreamId, reader: &str, sent: Result<Sent, SendError>) -> Option<usize> {
         let result = self.wake_later(sent);
         if result == Err(SendError::TooSlow) {
-            tracing::warn!(%stream, "disconnecting {reader} too slowly");
+            tracing::warn!(%stream, reader, "disconnecting a client that reads too slowly");
         }
         if result.is_err() {
             self.disconnect_stream(stream);
@@ -150,7 +150,7 @@ impl Driver {
             return;
         };
         let sent = subscriber.send(event);
-        if let Some(pending) = self.finish_send(stream, "a scheduler that reads its stream", sent) {
+        if let Some(pending) = self.finish_send(stream, "scheduler", sent) {
             self.check_queue_length(stream, pending);
         }
     }
@@ -160,7 +160,7 @@ impl Driver {
             return;
         };
         let sent = outbox.send(event);
-        self.finish_send(stream, "a state watch that reads its stream", sent);
+        self.finish_send(stream, "state watch", sent);
     }
 
     fn send_operator(&mut self, stream: StreamId, event: Box<v1::master::Event>) {
@@ -168,6 +168,6 @@ impl Driver {
             return;
         };
         let sent = outbox.send(EncodedEvent::new(&*event));
-        self.finish_send(stream, "an operator that reads events", sent);
+        self.finish_send(stream, "operator", sent);
     }
 }

@@ -40,7 +40,8 @@ pub(crate) struct Framework {
     /// True if the registry records the framework as disconnected. False if it lost its connection only through a
     /// master failover.
     pub(crate) disconnection_recorded: bool,
-    /// The rate limiter for reported events: the time at which the full burst is available again.
+    /// The state of the rate limiter for REPORT calls, with which the scheduler adds entries to the event log: the time
+    /// at which the full burst is available again.
     pub(crate) reports_idle_at: Timestamp,
     /// The services and jobs that its scheduler has published.
     pub(crate) workloads: Arc<Workloads>,
