@@ -15,6 +15,9 @@ use proffer_proto::v1::{
 
 use crate::calls::build;
 
+/// The start of the agents' default port range. An agent offers lower ports for tasks that request them by number.
+const FIRST_DYNAMIC_PORT: u64 = 31_000;
+
 /// Returns the time at which an offer expires, on the master's clock, or `None` if it does not expire.
 pub fn deadline(offer: &Offer) -> Option<SystemTime> {
     offer.deadline.map(time)
@@ -45,7 +48,7 @@ fn time(time: TimeInfo) -> SystemTime {
 /// A port requirement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WantedPort {
-    /// Any free port.
+    /// Any free port. A port below 31000 is chosen only if no higher one is offered.
     Any,
     /// A specific port.
     Fixed(u16),
@@ -408,27 +411,37 @@ impl Agent {
 
     fn port_portions(&self, wanted: &[WantedPort], revocable: bool) -> Option<Vec<(usize, Portion)>> {
         let fixed = fixed_ports(wanted)?;
-        let mut any_missing = wanted.len() - fixed.len();
-        let mut fixed_missing = fixed.clone();
-        let mut portions = Vec::new();
-        for (index, offered_resource) in self.offered.iter().enumerate() {
+        let free = self.offered.iter().enumerate().filter_map(|(index, offered_resource)| {
             let Portion::Ports(free) = &offered_resource.remaining else {
-                continue;
+                return None;
             };
-            if offered_resource.resource.revocable.is_some() != revocable {
-                continue;
-            }
-            // Do not assign one of the fixed ports as a dynamic port.
-            let candidates = free.values().filter(|port| !fixed.contains(port));
-            let mut taken: Vec<u64> = candidates.take(any_missing).collect();
-            any_missing -= taken.len();
-            taken.extend(fixed_missing.extract_if(.., |port| free.contains_value(*port)));
-            if !taken.is_empty() {
-                let taken = Ranges::from_intervals(taken.into_iter().map(|port| (port, port)));
-                portions.push((index, Portion::Ports(taken.unwrap_or_default())));
-            }
+            (offered_resource.resource.revocable.is_some() == revocable).then_some((index, free))
+        });
+        let mut taken = Vec::with_capacity(wanted.len());
+        for port in &fixed {
+            let (index, _) = free.clone().find(|(_, free)| free.contains_value(*port))?;
+            taken.push((index, *port));
         }
-        (any_missing == 0 && fixed_missing.is_empty()).then_some(portions)
+        let within = |first: u64, last: u64| {
+            free.clone().flat_map(move |(index, free)| {
+                let ports = free
+                    .intervals()
+                    .flat_map(move |(begin, end)| begin.max(first)..=end.min(last));
+                ports.map(move |port| (index, port))
+            })
+        };
+        let dynamic = within(FIRST_DYNAMIC_PORT, u64::MAX).chain(within(0, FIRST_DYNAMIC_PORT - 1));
+        let dynamic = dynamic.filter(|(_, port)| !fixed.contains(port));
+        taken.extend(dynamic.take(wanted.len() - fixed.len()));
+        if taken.len() < wanted.len() {
+            return None;
+        }
+        taken.sort_unstable();
+        let portions = taken.chunk_by(|left, right| left.0 == right.0).map(|ports| {
+            let ranges = Ranges::from_intervals(ports.iter().map(|(_, port)| (*port, *port)));
+            (ports[0].0, Portion::Ports(ranges.unwrap_or_default()))
+        });
+        Some(portions.collect())
     }
 
     fn take(&mut self, portions: Vec<(usize, Portion)>, shape: &TaskShape) -> Placement {

@@ -60,6 +60,20 @@ fn constraints_hold() {
 }
 
 #[test]
+fn well_known_ports_are_the_last_choice_for_dynamic_ports() {
+    let offers = [
+        offer("o1", "a1", 1.0, 100.0, 2181..=2182),
+        offer("o2", "a1", 1.0, 100.0, 30_999..=31_001),
+    ];
+    let mut matcher = Matcher::new(&offers);
+    let mut ports = |shape: TaskShape| matcher.place(&shape).map(|placement| placement.ports);
+    let any = |count| TaskShape::default().any_ports(count);
+    assert_eq!(ports(any(1).fixed_port(2182)), Some(vec![31_000, 2182]));
+    assert_eq!(ports(any(2)), Some(vec![2181, 31_001]));
+    assert_eq!(ports(any(2)), None);
+}
+
+#[test]
 fn ports_come_in_the_order_of_the_shape() {
     let offers = [offer("o1", "a1", 1.0, 100.0, 100..=103)];
     let mut matcher = Matcher::new(&offers);

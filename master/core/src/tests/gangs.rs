@@ -598,6 +598,23 @@ fn ports_that_are_left_open_are_chosen() {
 }
 
 #[test]
+fn well_known_ports_are_the_last_choice() {
+    check(
+        "> 0ms f1 subscribes
+           propose put f1
+           answer accepted
+           f1 <- subscribed as m1-F0001
+         > 0ms a1 registers cpus:4;mem:1024;ports:[80-80,31000-31000]
+           propose admit a1
+           a1 <- registered as m1-A0001
+           f1 <- offers o1 a1 cpus:4;mem:1024;ports:[80-80,31000-31000]
+         > 1ms f1 gangs g1 t1:cpus,1;ports,1 t2:cpus,1;ports,1 offers=o1
+           answer accepted
+           a1 <- launch f1/t1 cpus:1;ports:[31000-31000], f1/t2 cpus:1;ports:[80-80]",
+    );
+}
+
+#[test]
 fn a_member_may_name_its_agent() {
     check(
         "> 0ms f1 subscribes
