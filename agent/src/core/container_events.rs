@@ -8,7 +8,7 @@ use super::executors::{self, Membership};
 use super::status_updates::{self, StatusDraft};
 use super::task::Termination;
 use super::{Core, Effect, FailureKind, LaunchFailure, Phase, TaskName, Timestamp, cause_status, checks, terminate};
-use crate::container::images::SIGNAL_NAMES;
+use crate::lifecycle::SIGNAL_NAMES;
 use crate::spec::{ContainerId, Exit, Oom, output_labels};
 use crate::storage::checkpoint::record::Cause;
 

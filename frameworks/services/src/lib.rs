@@ -35,6 +35,8 @@ mod http_api;
 #[cfg(test)]
 #[path = "../../../tests/imports.rs"]
 mod imports;
+#[path = "../../../proto/src/lifecycle.rs"]
+pub mod lifecycle;
 mod metrics;
 pub mod placeholders;
 pub mod placement;

@@ -6,7 +6,6 @@
 
 mod command;
 mod request;
-mod signal;
 mod user;
 
 use std::collections::{HashMap, HashSet};
@@ -23,7 +22,7 @@ use tokio::sync::Semaphore;
 
 pub(crate) use self::command::task_argv as argv_of_task;
 pub(crate) use self::request::{has_image, parse as request};
-pub(crate) use self::signal::NAMES as SIGNAL_NAMES;
+use crate::lifecycle::parse_signal;
 use crate::spec::{ContainerId, ImageRoot, User};
 
 /// The maximum number of tasks that wait for images at once, each on its own thread.
@@ -115,7 +114,7 @@ impl ContainerImage {
 
     /// Returns the image's `STOPSIGNAL`, if it is valid.
     pub(crate) fn stop_signal(&self) -> Option<i32> {
-        signal::parse(self.settings.config.stop_signal.as_ref()?)
+        parse_signal(self.settings.config.stop_signal.as_ref()?)
     }
 }
 
@@ -175,7 +174,7 @@ impl Images {
             on_progress("ignoring the image's health check; define one in the task");
         }
         if let Some(signal) = &settings.config.stop_signal
-            && signal::parse(signal).is_none()
+            && parse_signal(signal).is_none()
         {
             tracing::warn!(image = name, signal = ?signal, "unknown STOPSIGNAL; SIGTERM is used");
             on_progress(&format!("unknown STOPSIGNAL {signal:?}; SIGTERM is used"));
