@@ -20,6 +20,10 @@ pub const ORDERED_DRAIN_LABEL: &str = "proffer/ordered-drain";
 /// `container_path`, and the value is a mode as [`parse_file_mode`] accepts it.
 pub const FILE_MODE_LABEL_PREFIX: &str = "proffer/file-mode:";
 
+/// The label of a disk reservation that grows a persistent volume, even one in use. Its value is the ID of a volume of
+/// the same role on the same agent. The volume's size includes the disk for as long as it is reserved.
+pub const GROWS_VOLUME_LABEL: &str = "proffer/grows-volume";
+
 /// The variable of a task's environment with a shell line that runs in its container before the stop signal, within
 /// the grace period. It is not a label because labels are listed, and a variable can be a secret.
 pub const BEFORE_STOP_VARIABLE: &str = "PROFFER_BEFORE_STOP";
@@ -81,6 +85,13 @@ pub enum Request {
         /// The reason.
         reason: StopReason,
     },
+    /// Asks for the size of a persistent volume that a task mounts. There is no reply if the task does not mount it.
+    GetVolumeSize {
+        /// The task.
+        task_id: String,
+        /// The volume.
+        volume_id: String,
+    },
 }
 
 /// An agent's reply to a [`Request`].
@@ -104,6 +115,17 @@ pub enum Reply {
         task_id: String,
         /// The reason.
         reason: StopReason,
+    },
+    /// The result of [`Request::GetVolumeSize`].
+    VolumeSize {
+        /// The task.
+        task_id: String,
+        /// The volume.
+        volume_id: String,
+        /// The size that the agent last tried to set, including reservations with [`GROWS_VOLUME_LABEL`].
+        bytes: u64,
+        /// Why the volume still has its previous size. `None` if it has `bytes`.
+        pending: Option<String>,
     },
 }
 
