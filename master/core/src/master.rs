@@ -277,6 +277,7 @@ fn tick(leader: &mut LeaderState, step: &mut Step<'_>) {
             Timer::Ping(agent) => agents::ping(leader, step, agent),
             Timer::AgentTimeout(agent) => agents::check_timeout(leader, step, agent),
             Timer::Drain(agent) => drain::retry(leader, agent),
+            Timer::DrainDeadline(agent) => drain::kill_tasks(leader, step, agent),
             Timer::Heartbeat(framework) => frameworks::send_heartbeat(leader, step, framework),
             Timer::FrameworkTimeout(framework) => frameworks::check_timeout(leader, step, framework),
             Timer::Offers => offers::expire(leader, step),

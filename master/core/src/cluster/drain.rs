@@ -4,12 +4,16 @@
 //! service. Both states are stored in the registry (as `Standing`), so they survive failovers and disconnections. An
 //! operator can reactivate the agent at any time.
 //!
+//! A task with [`ORDERED_DRAIN_LABEL`] is left to its scheduler, which stops it when its peers can spare it. The drain
+//! kills such a task only after `max_grace_period`.
+//!
 //! ```text
 //! (offered) --DRAIN_AGENT--> draining --tasks and then executors ended, updates acknowledged--> drained [--mark_gone--> gone]
 //! (offered) --DEACTIVATE_AGENT--> deactivated
 //! draining, drained, deactivated --REACTIVATE_AGENT--> (offered)
 //! ```
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use proffer_proto::link::master_message::Body as ToAgent;
@@ -27,9 +31,12 @@ use crate::state::effect::Answer;
 use crate::state::input::{ConnectionId, RequestId};
 use crate::state::slots::AgentSlot;
 use crate::state::step::Step;
+use crate::state::task::Task;
 use crate::state::time::Timestamp;
 use crate::state::timers::Timer;
 use crate::state::{executor, feature_level};
+
+pub(crate) const ORDERED_DRAIN_LABEL: &str = "proffer/ordered-drain";
 
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum DrainRequest {
@@ -167,6 +174,7 @@ pub(crate) fn retry(cluster: &mut Cluster, slot: AgentSlot) {
 
 /// Kills the tasks of a draining agent. Called when the drain starts, and again after a reregistration or failover.
 pub(crate) fn resume(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
+    cluster.timers.cancel(Timer::DrainDeadline(slot));
     let agent = &cluster.allocation.base.agents[slot];
     let Some(drain) = agent.drain_state.drain else {
         cluster.draining.remove(&slot);
@@ -178,22 +186,49 @@ pub(crate) fn resume(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot
         return;
     }
     cluster.draining.insert(slot, Draining::default());
-    if drain.drained() {
+    kill_tasks(cluster, step, slot);
+}
+
+/// Kills the tasks of a draining agent, except those that are still left to their schedulers.
+pub(crate) fn kill_tasks(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
+    let agent = &cluster.agents[slot];
+    let drain = agent.drain_state.drain.filter(|drain| !drain.drained());
+    let (Some(drain), Some(connection)) = (drain, agent.connection()) else {
         return;
-    }
-    let Some(connection) = agent.connection() else { return };
-    for task in agent.tasks.iter().map(|task| &cluster.tasks[*task]) {
-        if task.state().is_terminal() {
+    };
+    let deadline = drain.config.max_grace_period.map(|grace| {
+        let grace = Duration::from_nanos(grace.nanoseconds.unsigned_abs());
+        Timestamp::from_millis_i64(drain.started_ms).plus(grace)
+    });
+    let is_overdue = deadline.is_some_and(|at| at <= step.now);
+    let tasks = agent.tasks.iter().map(|task| &cluster.tasks[*task]);
+    let tasks: Vec<&Task> = tasks.filter(|task| !task.state().is_terminal()).collect();
+    // The kill of any task of a group kills the whole group, so the label spares all tasks of its executor.
+    let executor_of = |task: &Task| (task.framework, task.record.executor());
+    let ordered = tasks.iter().filter(|task| !is_overdue && is_ordered(task));
+    let spared: BTreeSet<_> = ordered.map(|task| executor_of(task)).collect();
+    for task in tasks {
+        if spared.contains(&executor_of(task)) {
             continue;
         }
         let kill = link::Kill {
             framework_id: cluster.frameworks[task.framework].id.clone(),
             task_id: task.record.id(),
             kill_policy: None,
-            drain: Some(config),
+            drain: Some(drain.config),
         };
         step.effects.send_agent(connection, ToAgent::Kill(kill));
     }
+    if let Some(deadline) = deadline.filter(|_| !spared.is_empty()) {
+        cluster.timers.set(Timer::DrainDeadline(slot), deadline);
+    }
+}
+
+fn is_ordered(task: &Task) -> bool {
+    let labels = task.record.task().labels.unwrap_or_default().labels;
+    labels
+        .iter()
+        .any(|label| label.key == ORDERED_DRAIN_LABEL && label.value() == "true")
 }
 
 /// Marks empty agents as drained, and drained agents as gone if that was requested.

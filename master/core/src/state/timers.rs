@@ -16,6 +16,8 @@ pub(crate) enum Timer {
     AgentTimeout(AgentSlot),
     /// The retry of a registry change for an agent's drain, after its proposal was dropped.
     Drain(AgentSlot),
+    /// The deadline of a drain for the tasks that it leaves to their schedulers.
+    DrainDeadline(AgentSlot),
     /// The next heartbeat to a connected framework.
     Heartbeat(FrameworkSlot),
     /// The failover deadline of a framework, or the retry of its proposal.

@@ -1,6 +1,87 @@
 //! Draining, deactivation and reactivation of agents.
 
+use proffer_proto::v1;
+
 use super::check;
+use crate::cluster::drain::ORDERED_DRAIN_LABEL;
+
+/// Tasks whose names begin with `ordered` have the label for ordered drains.
+pub(super) fn labels_of(task: &str) -> Option<v1::Labels> {
+    task.starts_with("ordered").then(|| v1::Labels {
+        labels: vec![v1::Label {
+            key: ORDERED_DRAIN_LABEL.into(),
+            value: Some("true".into()),
+        }],
+    })
+}
+
+#[test]
+fn an_ordered_task_is_left_to_its_scheduler_until_the_deadline() {
+    check(
+        "> 0ms level 2
+         > 0ms f1 subscribes
+           propose put f1
+           answer accepted
+           f1 <- subscribed as m1-F0001
+         > 0ms a1 registers cpus:4;mem:1024
+           propose admit a1
+           a1 <- registered as m1-A0001
+           f1 <- offers o1 a1 cpus:4;mem:1024
+         > 1ms f1 accepts o1 launch=ordered:cpus,1;mem,32+t2:cpus,1;mem,32 refuse=0
+           answer accepted
+           a1 <- launch f1/ordered cpus:1;mem:32, f1/t2 cpus:1;mem:32
+           f1 <- offers o2 a1 cpus:2;mem:960
+         > 2ms operator drains a1
+           propose stand a1 off draining
+           answer accepted
+           f1 <- rescind o2
+           a1 <- kill f1/t2 to drain
+         > 3ms a1 updates f1/t2 KILLED #1
+           f1 <- update t2 KILLED on a1 #1
+         > 4ms f1 acknowledges a1 t2 #1
+           answer accepted
+           a1 <- acknowledge f1/t2 #1
+         > 100ms operator drains a1 grace=1
+           propose stand a1 off draining
+           answer accepted
+         > 200ms restarts as m2
+           propose away f1 until 60200ms
+         > 201ms f1 subscribes
+           propose back f1
+           answer accepted
+           f1 <- subscribed as m1-F0001
+         > 202ms a1 registers tasks=f1/ordered:RUNNING:cpus,1;mem,32
+           a1 <- registered as m1-A0001
+         > 1099ms tick
+         > 1100ms tick
+           a1 <- kill f1/ordered to drain",
+    );
+}
+
+#[test]
+fn reactivation_cancels_the_deadline_of_an_ordered_task() {
+    check(
+        "> 0ms level 2
+         > 0ms f1 subscribes
+           propose put f1
+           answer accepted
+           f1 <- subscribed as m1-F0001
+         > 0ms a1 registers cpus:1;mem:32
+           propose admit a1
+           a1 <- registered as m1-A0001
+           f1 <- offers o1 a1 cpus:1;mem:32
+         > 1ms f1 accepts o1 launch=ordered:cpus,1;mem,32 refuse=0
+           answer accepted
+           a1 <- launch f1/ordered cpus:1;mem:32
+         > 2ms operator drains a1 grace=1
+           propose stand a1 off draining
+           answer accepted
+         > 3ms operator reactivates a1
+           propose stand a1 on
+           answer accepted
+         > 1100ms tick",
+    );
+}
 
 #[test]
 fn a_draining_agent_is_not_offered_and_its_tasks_are_killed_until_it_is_drained() {

@@ -694,6 +694,7 @@ impl World {
                 }],
                 _ => Vec::new(),
             },
+            labels: drain::labels_of(task),
             ..v1::Task::default()
         }
     }
@@ -982,6 +983,7 @@ impl World {
                 }),
                 executor: executor.clone().filter(|_| !grouped).map(Box::new),
                 max_completion_time: words.options.get("max").map(|millis| nanoseconds(millis)),
+                labels: drain::labels_of(task),
                 ..v1::TaskInfo::default()
             }
         });

@@ -115,6 +115,7 @@ fn remove(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, terminati
     cluster.timers.cancel(Timer::Ping(slot));
     cluster.timers.cancel(Timer::AgentTimeout(slot));
     cluster.timers.cancel(Timer::Drain(slot));
+    cluster.timers.cancel(Timer::DrainDeadline(slot));
     let queue = cluster.agent_queues.take(slot);
     let Some(agent) = allocation::remove_agent(cluster, slot) else {
         return;
