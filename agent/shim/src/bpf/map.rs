@@ -13,6 +13,8 @@ const OBJ_GET_INFO_BY_FD: libc::c_int = 15;
 const MAP_TYPE_CGROUP_STORAGE: u32 = 19;
 
 pub const COUNTERS: usize = 4;
+const KEY_BYTES: u32 = size_of::<u64>() as u32;
+const VALUE_BYTES: u32 = size_of::<[u64; COUNTERS]>() as u32;
 
 /// `union bpf_attr` for `BPF_MAP_CREATE`, up to `map_name`.
 #[repr(C)]
@@ -66,12 +68,22 @@ struct ProgramInfo {
     name: [u8; 16],
 }
 
+/// The start of `struct bpf_map_info`.
+#[repr(C)]
+#[derive(Default)]
+struct MapInfo {
+    kind: u32,
+    id: u32,
+    key_size: u32,
+    value_size: u32,
+}
+
 /// Creates a map. `name` has the same limits as a program name.
 pub fn create(name: &str) -> io::Result<OwnedFd> {
     let mut attributes = CreateAttributes {
         map_type: MAP_TYPE_CGROUP_STORAGE,
-        key_size: size_of::<u64>() as u32,
-        value_size: (COUNTERS * size_of::<u64>()) as u32,
+        key_size: KEY_BYTES,
+        value_size: VALUE_BYTES,
         ..CreateAttributes::default()
     };
     super::copy_name(&mut attributes.map_name, name);
@@ -81,8 +93,9 @@ pub fn create(name: &str) -> io::Result<OwnedFd> {
     Ok(unsafe { OwnedFd::from_raw_fd(descriptor) })
 }
 
-/// Reads the counters of a cgroup by its id.
+/// Reads the counters of a cgroup by its id. Fails unless the map has the type and sizes that [`create`] sets.
 pub fn read(map: BorrowedFd<'_>, cgroup: u64) -> io::Result<[u64; COUNTERS]> {
+    check_layout(map)?;
     let mut counters = [0; COUNTERS];
     let mut attributes = LookupAttributes {
         map_fd: map.as_raw_fd() as u32,
@@ -90,10 +103,29 @@ pub fn read(map: BorrowedFd<'_>, cgroup: u64) -> io::Result<[u64; COUNTERS]> {
         value: counters.as_mut_ptr() as u64,
         ..LookupAttributes::default()
     };
-    // SAFETY: the key and the value outlive the call, and have the sizes of every map that `create` makes. The
-    // caller must pass such a map. `of_program` returns one if the program is Proffer's; sizes are not checked.
+    // SAFETY: the key and the value outlive the call, and have the map's sizes, which `check_layout` has verified.
     unsafe { bpf(MAP_LOOKUP_ELEM, &mut attributes) }?;
     Ok(counters)
+}
+
+/// Checks the sizes, and the type too: a lookup in a per-CPU map writes one value for each CPU.
+fn check_layout(map: BorrowedFd<'_>) -> io::Result<()> {
+    let mut info = MapInfo::default();
+    let mut attributes = InfoByFd {
+        bpf_fd: map.as_raw_fd() as u32,
+        info_len: size_of::<MapInfo>() as u32,
+        info: &raw mut info as u64,
+    };
+    // SAFETY: the kernel writes at most `info_len` bytes of `info`, which outlives the call. It is zeroed, so it holds
+    // no pointers, whatever kind of object the descriptor refers to.
+    unsafe { bpf(OBJ_GET_INFO_BY_FD, &mut attributes) }?;
+    match (info.kind, info.key_size, info.value_size) {
+        (MAP_TYPE_CGROUP_STORAGE, KEY_BYTES, VALUE_BYTES) => Ok(()),
+        _ => Err(io::Error::new(
+            io::ErrorKind::InvalidData,
+            "the BPF map does not hold per-cgroup counters",
+        )),
+    }
 }
 
 /// Returns the map of a program that Proffer loaded, or `None` if the program does not use exactly one map.
@@ -133,4 +165,31 @@ fn query_program_info(program: BorrowedFd<'_>, info: &mut ProgramInfo) -> io::Re
     // SAFETY: the kernel writes at most `info_len` bytes of `info`, and to the list of ids, which outlives the call with it, at most
     // as many as `nr_map_ids` says; that is zero where there is no list.
     unsafe { bpf(OBJ_GET_INFO_BY_FD, &mut attributes) }.map(|_| ())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::fd::AsFd;
+
+    use super::*;
+
+    #[test]
+    fn a_map_with_larger_values_is_not_read() {
+        let mut attributes = CreateAttributes {
+            map_type: MAP_TYPE_CGROUP_STORAGE,
+            key_size: KEY_BYTES,
+            value_size: 2 * VALUE_BYTES,
+            ..CreateAttributes::default()
+        };
+        // SAFETY: the attributes hold numbers only.
+        let Ok(descriptor) = (unsafe { bpf(MAP_CREATE, &mut attributes) }) else {
+            eprintln!("skipped: needs the permission to create BPF maps");
+            return;
+        };
+        // SAFETY: the descriptor is new and has no other owner.
+        let other = unsafe { OwnedFd::from_raw_fd(descriptor) };
+        assert_eq!(read(other.as_fd(), 1).unwrap_err().kind(), io::ErrorKind::InvalidData);
+        let own = create("counters").unwrap();
+        assert_eq!(read(own.as_fd(), 1).unwrap_err().kind(), io::ErrorKind::NotFound);
+    }
 }
