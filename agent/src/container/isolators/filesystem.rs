@@ -59,7 +59,7 @@ impl FilesystemIsolator {
             .map_err(|error| unenforceable(format!("failed to read /proc/self/mountinfo: {error}")))?;
         if kernel_version() < Some((5, 12)) {
             return Err(unenforceable(
-                "the kernel lacks mount_setattr; Linux 5.14 or newer is needed".into(),
+                "the kernel lacks mount_setattr, which Linux has since 5.12".into(),
             ));
         }
         // A private /proc is useful only if the `namespaces` isolator gives the container its own pid namespace.
