@@ -25,8 +25,8 @@ use crate::event::{Event, Stream};
 use crate::faults;
 use crate::launch::launcher::queues::{Cleanup, CleanupQueue, ResizeQueue, VolumeQueue};
 use crate::launch::launcher::{self, Launcher};
-use crate::monitor::checks;
 use crate::monitor::usage::{Sandbox, UsageSampler};
+use crate::monitor::{checks, commands};
 use crate::spec::{ContainerId, Exit};
 use crate::storage::checkpoint::{Checkpoint, Durability, journal};
 use full_disk::FullDisk;
@@ -82,11 +82,18 @@ impl Driver {
         let (layout, mut sandboxes) = (&launcher.layout, HashMap::new());
         let tasks = core.tasks().filter(|(_, task)| task.is_alive() && !task.is_delegated());
         for (name, task) in tasks {
+            launcher
+                .persistent
+                .recover(layout, &task.container, &core.volumes_of(&task.info));
             if let Ok(path) = launcher::sandbox_path(layout, &name.framework, &task.info, &task.container) {
                 sandboxes.insert(task.container.clone(), Sandbox::new(path, &task.info.resources));
             }
         }
         for (name, executor) in core.executors() {
+            if !executor.is_pod() {
+                let volumes = core.volumes_of_executor(&executor.info);
+                launcher.persistent.recover(layout, &executor.container, &volumes);
+            }
             if let Ok(path) = layout.sandbox(&name.framework, &name.executor, executor.container.as_str()) {
                 let shares = core.executor_resources(name).map_or_else(Vec::new, |size| size.shares);
                 let resources = shares.iter().flat_map(|share| &share.resources);
@@ -184,6 +191,10 @@ impl Driver {
                 }
                 if let Input::Launched(container, result) = &input {
                     self.launcher.launches.record_result(container, result.is_ok());
+                }
+                // Before the master learns that the volumes are free, so that the next launch can resize them.
+                if let Input::Exited(container, _) | Input::Launched(container, Err(_)) = &input {
+                    self.launcher.persistent.release(container);
                 }
                 // Repeated at every ping, because a message may be dropped.
                 let reports_disk = matches!(&input, Input::Message(_, message)
@@ -328,9 +339,9 @@ impl Driver {
             // Handled by `dispatch_effects`.
             Effect::Checkpoint(_) | Effect::Write(_) | Effect::WriteLazily(_) | Effect::Launch(_) => {}
             Effect::Watch(container) => self.watch(container),
-            Effect::Terminate(container) => {
+            Effect::Terminate(container, signal) => {
                 let image = self.launcher.images.get(&container);
-                let signal = image.and_then(|image| image.stop_signal()).unwrap_or(libc::SIGTERM);
+                let signal = signal.or_else(|| image?.stop_signal()).unwrap_or(libc::SIGTERM);
                 if let Err(error) = containerizer.signal(&container, signal) {
                     tracing::warn!(container_id = %container, %error, "failed to signal the task");
                 }
@@ -341,6 +352,7 @@ impl Driver {
                 }
             }
             Effect::Check(request) => checks::run(&self.launcher, request, &self.events),
+            Effect::RunCommand(request) => commands::run(&self.launcher, request, &self.events),
             Effect::CancelLaunch(container) => self.cancel_launch(container),
             Effect::Release(container) => {
                 let sandbox = self.sandboxes.remove(&container).map(|sandbox| sandbox.path);

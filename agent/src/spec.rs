@@ -2,6 +2,8 @@
 
 pub mod output_labels;
 
+pub(crate) use output_labels::task_label;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -289,8 +291,8 @@ pub enum VolumeSource {
     },
     /// A persistent volume, a directory of the agent.
     Persistent { path: PathBuf },
-    /// A file with these bytes.
-    Secret(SecretBytes),
+    /// A file with these bytes, and with this mode instead of the default.
+    Secret { bytes: SecretBytes, mode: Option<u32> },
 }
 
 /// Bytes that `Debug` redacts.

@@ -252,6 +252,7 @@ fn apply(task: &ChildLaunch<'_>, step: &Step<'_>, state: &mut StepState) -> Resu
             path,
             resolve,
         } => volumes::clone_into_slot(&mut state.volumes, slot, root, path, resolve),
+        Step::AllowExecution(slot) => volumes::allow_execution(&state.volumes, slot),
         Step::AttachBeneath {
             slot,
             root,

@@ -7,6 +7,7 @@
 pub mod bpf;
 pub mod btrfs;
 pub mod cgroup;
+pub mod ext4;
 #[cfg(test)]
 #[path = "../../../tests/imports.rs"]
 mod imports;

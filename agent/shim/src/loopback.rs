@@ -6,6 +6,7 @@ use std::mem::zeroed;
 use std::os::fd::{AsRawFd, BorrowedFd};
 
 const GET_FREE: libc::Ioctl = 0x4c82;
+const SET_CAPACITY: libc::Ioctl = 0x4c07;
 const CONFIGURE: libc::Ioctl = 0x4c0a;
 const READ_ONLY: u32 = 1;
 const AUTOCLEAR: u32 = 4;
@@ -69,6 +70,16 @@ pub fn attach(image: BorrowedFd<'_>, read_only: bool) -> io::Result<Loopback> {
         }
     }
     Err(io::Error::from_raw_os_error(libc::EBUSY))
+}
+
+/// Makes a loop device as large as its file now is.
+pub fn update_capacity(number: u32) -> io::Result<()> {
+    let device = File::open(format!("/dev/loop{number}"))?;
+    // SAFETY: a system call without further arguments.
+    match unsafe { libc::ioctl(device.as_raw_fd(), SET_CAPACITY, 0) } {
+        -1 => Err(io::Error::last_os_error()),
+        _ => Ok(()),
+    }
 }
 
 #[cfg(test)]

@@ -35,6 +35,33 @@ pub(crate) fn clone_into_slot(
     Ok(())
 }
 
+/// Clears `noexec` on the mount in a slot.
+pub(crate) fn allow_execution(slots: &MountSlots, slot: u32) -> Result<(), Errno> {
+    let tree = slots.get(slot as usize).copied().flatten().ok_or(libc::EBADF)?;
+    let attributes = libc::mount_attr {
+        attr_set: 0,
+        attr_clr: libc::MOUNT_ATTR_NOEXEC,
+        propagation: 0,
+        userns_fd: 0,
+    };
+    set_attributes(tree, &attributes)
+}
+
+fn set_attributes(tree: Descriptor, attributes: &libc::mount_attr) -> Result<(), Errno> {
+    // SAFETY: the path is a C string; the attributes and their size belong together and outlive the call.
+    check(unsafe {
+        libc::syscall(
+            libc::SYS_mount_setattr,
+            tree.0,
+            c"".as_ptr(),
+            libc::AT_EMPTY_PATH | libc::AT_RECURSIVE,
+            attributes,
+            size_of::<libc::mount_attr>(),
+        )
+    })?;
+    Ok(())
+}
+
 /// Attaches the mount in a slot with `nodev` and `nosuid`, and optionally read-only. With `user_namespace` it becomes an
 /// ID-mapped mount of that namespace (mount_setattr(2)).
 pub(crate) fn attach(
@@ -61,16 +88,9 @@ pub(crate) fn attach(
         userns_fd: user_namespace.map_or(0, |user_namespace| user_namespace.0 as u64),
     };
     let path_fd = open(root, path, resolve)?;
-    // SAFETY: the paths are C strings; the attributes and their size belong together and outlive the call.
+    set_attributes(tree, &attributes)?;
+    // SAFETY: the paths are C strings.
     unsafe {
-        check(libc::syscall(
-            libc::SYS_mount_setattr,
-            tree.0,
-            c"".as_ptr(),
-            libc::AT_EMPTY_PATH | libc::AT_RECURSIVE,
-            &attributes,
-            size_of::<libc::mount_attr>(),
-        ))?;
         let flags = libc::MOVE_MOUNT_F_EMPTY_PATH | libc::MOVE_MOUNT_T_EMPTY_PATH;
         let empty = c"".as_ptr();
         check(libc::syscall(

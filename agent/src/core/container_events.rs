@@ -7,7 +7,10 @@ use proffer_proto::v1::task_status::Reason;
 use super::executors::{self, Membership};
 use super::status_updates::{self, StatusDraft};
 use super::task::Termination;
-use super::{Core, Effect, FailureKind, LaunchFailure, Phase, TaskName, Timestamp, cause_status, checks, terminate};
+use super::{
+    Core, Effect, FailureKind, LaunchFailure, Phase, TaskName, Timestamp, cause_status, checks, stop, terminate,
+    volumes,
+};
 use crate::lifecycle::SIGNAL_NAMES;
 use crate::spec::{ContainerId, Exit, Oom, output_labels};
 use crate::storage::checkpoint::record::Cause;
@@ -29,6 +32,7 @@ pub(super) fn launched(
             task.phase = Phase::Running { pid };
             effects.push(Effect::Watch(container.clone()));
             checks::start(core, now, name, effects);
+            volumes::recheck_pending(core, name, effects);
             status_updates::push(core, now, name, StatusDraft::new(v1::TaskState::TaskRunning), effects);
         }
         (Ok(pid), Some(cause)) => {
@@ -83,6 +87,7 @@ pub(super) fn exited(
         _ => exit_status(exit),
     };
     draft.exit_status = exit.wait_status();
+    stop::report_failure(task, &mut draft);
     task.phase = Phase::Terminated;
     finish(core, now, name, container, with_output(draft, exit), effects);
 }

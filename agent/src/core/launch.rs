@@ -6,7 +6,7 @@ use proffer_proto::{secrets, v1};
 
 use super::status_updates::{self, StatusDraft};
 use super::task::Task;
-use super::{Core, Effect, LaunchRequest, Owner, Phase, TaskName, Timestamp, checks, executors, volumes};
+use super::{Core, Effect, LaunchRequest, Owner, Phase, TaskName, Timestamp, checks, executors, stop, volumes};
 use crate::container::images;
 use crate::container::networks;
 use crate::spec::ContainerId;
@@ -105,7 +105,7 @@ pub(super) fn validate_task(name: &TaskName, task: &v1::TaskInfo) -> Option<Stri
     if let Some(message) = validate_ids(name) {
         return Some(message);
     }
-    if let Some(problem) = checks::validate(task) {
+    if let Some(problem) = checks::validate(task).or_else(|| stop::validate(task)) {
         return Some(problem);
     }
     if task.max_completion_time.is_some_and(|time| time.nanoseconds < 0) {

@@ -12,7 +12,9 @@
 //! | `launch` | validation and launch |
 //! | `container_events` | start and exit of containers |
 //! | `checks` | health checks |
+//! | `commands` | commands in a task's container, and the requests of schedulers |
 //! | `terminate` | kills and deadlines |
+//! | `stop` | the before-stop command and the stop signal |
 //! | `status_updates` | reliable delivery of status updates |
 //! | `register` | registration with the master |
 //! | `recover` | recovery after a restart |
@@ -24,12 +26,14 @@
 
 pub mod capacity;
 pub mod checks;
+mod commands;
 mod container_events;
 pub mod executors;
 mod launch;
 mod recover;
 mod register;
 mod status_updates;
+mod stop;
 mod task;
 mod terminate;
 #[cfg(test)]
@@ -43,11 +47,13 @@ use proffer_proto::link::{AgentMessage, MasterMessage, agent_message, master_mes
 use proffer_proto::{link, v1};
 
 use crate::container::networks;
+use crate::lifecycle;
 use crate::spec::{ContainerId, Exit, Recovered};
 use crate::storage::checkpoint::record::{self, Cause, Record, RecordBody};
 use crate::storage::checkpoint::state::has_tasks_or_executors;
 
 pub use crate::storage::checkpoint::record::{ExecutorName, TaskName};
+pub use commands::{CommandKind, CommandRequest, CommandResult};
 pub use executors::{Executor, ExecutorCall, Rejection, Timeouts};
 pub(crate) use register::CAPABILITIES;
 pub(crate) use task::to_duration;
@@ -119,6 +125,8 @@ pub enum Input {
     Attributes(Vec<v1::Attribute>),
     /// The result of a check of the task in this container.
     Checked(ContainerId, checks::CheckKind, checks::CheckResult),
+    /// The result of a command in the task in this container.
+    CommandFinished(ContainerId, CommandKind, CommandResult),
     /// This container, or this pod's shared directory, has exceeded its disk limit.
     DiskExceeded(ContainerId),
     VolumesApplied(VolumesApplied),
@@ -145,12 +153,14 @@ pub enum Effect {
     Launch(Box<LaunchRequest>),
     /// Wait for the exit of a running container.
     Watch(ContainerId),
-    /// Send the stop signal to the container.
-    Terminate(ContainerId),
+    /// Send this signal to the container. The default is the stop signal of its image, or else `SIGTERM`.
+    Terminate(ContainerId, Option<i32>),
     /// Kill the container's processes.
     Destroy(ContainerId),
     /// Run a check and reply with [`Input::Checked`].
     Check(Box<checks::CheckRequest>),
+    /// Run a command and reply with [`Input::CommandFinished`].
+    RunCommand(Box<CommandRequest>),
     /// Remove the cgroups and records of an exited container.
     Release(ContainerId),
     /// Apply the new resources of a pod or an executor's container.
@@ -261,6 +271,8 @@ pub struct Core {
     unreported: Vec<link::ExecutorExited>,
     /// The persistent volumes; `None` until the master first sends them.
     volumes: Option<record::Volumes>,
+    /// The result of the last layout that this process applied.
+    applied_volumes: Option<VolumesApplied>,
     checks: checks::Checks,
     /// The number of tasks terminated since the process started, by state.
     terminated_counts: BTreeMap<v1::TaskState, u64>,
@@ -331,6 +343,14 @@ impl Core {
             Input::Checked(container, kind, result) => {
                 if let Some(Owner::Task(name)) = self.containers.get(&container).cloned() {
                     checks::handle_result(self, now, &name, kind, &result, effects);
+                }
+            }
+            Input::CommandFinished(container, kind, result) => {
+                if let Some(Owner::Task(name)) = self.containers.get(&container).cloned() {
+                    match kind {
+                        CommandKind::BeforeStop(_) => stop::command_finished(self, &name, result, effects),
+                        CommandKind::Requested(id) => commands::finished(self, &name, id, result, effects),
+                    }
                 }
             }
             Input::VolumesApplied(applied) => volumes::handle_applied(self, applied, effects),
@@ -420,6 +440,12 @@ impl Core {
         mounts.into_iter().map(|mount| mount.volume).collect()
     }
 
+    /// Returns the persistent volumes that an executor mounts.
+    pub(crate) fn volumes_of_executor(&self, executor: &v1::ExecutorInfo) -> Vec<record::Volume> {
+        let mounts = volumes::mounts_for_resources(self, &executor.resources).unwrap_or_default();
+        mounts.into_iter().map(|mount| mount.volume).collect()
+    }
+
     /// Returns the number of tasks terminated since the process started, by state.
     pub fn terminated_counts(&self) -> &BTreeMap<v1::TaskState, u64> {
         &self.terminated_counts
@@ -466,9 +492,10 @@ impl Core {
                 };
                 effects.push(send(session, agent_message::Body::Pong(pong)));
             }
-            Some(Body::FrameworkMessage(message)) => {
-                executors::message(self, message, effects);
+            Some(Body::FrameworkMessage(message)) if message.executor_id.value == lifecycle::EXECUTOR_ID => {
+                commands::handle_request(self, message, effects);
             }
+            Some(Body::FrameworkMessage(message)) => executors::message(self, message, effects),
             // Handled by the link.
             Some(Body::Access(_) | Body::NextKey(_)) => {}
             None => tracing::debug!("ignored a message of an unknown kind from the master"),

@@ -14,8 +14,8 @@ use super::executors::{self, Executor};
 use super::status_updates::{self, StatusDraft};
 use super::task::{Kill, SentToExecutor, Task, Termination};
 use super::{
-    Core, Effect, ExecutorName, IdGenerator, Owner, Phase, Session, Settings, TaskName, Timestamp, checks,
-    container_events,
+    Core, Effect, ExecutorName, IdGenerator, Owner, Phase, Session, Settings, TaskName, Timestamp, checks, commands,
+    container_events, stop,
 };
 use crate::spec::{ContainerId, Recovered};
 use crate::storage::checkpoint::record::{Boot, RecordBody};
@@ -71,6 +71,7 @@ impl Core {
             executors,
             unreported: Vec::new(),
             volumes: saved.volumes,
+            applied_volumes: None,
             timers: BTreeSet::new(),
             checks,
             rebooted,
@@ -108,14 +109,12 @@ pub(super) fn recovered(
     match found {
         Recovered::Running { pid } => {
             effects.push(Effect::Watch(container.clone()));
-            match termination {
-                Some(termination) => {
-                    task.phase = Phase::Terminating(Termination { pid, ..termination });
-                    effects.push(Effect::Terminate(container.clone()));
-                }
-                None => task.phase = Phase::Running { pid },
-            }
+            task.phase = match termination {
+                Some(termination) => Phase::Terminating(Termination { pid, ..termination }),
+                None => Phase::Running { pid },
+            };
             let unreported = task.is_starting() && termination.is_none();
+            stop::begin(core, now, name, effects);
             checks::resume(core, now, name);
             if unreported {
                 status_updates::push(core, now, name, StatusDraft::new(v1::TaskState::TaskRunning), effects);
@@ -141,6 +140,7 @@ fn restore(saved: SavedTask) -> Task {
     task.latest = saved.latest().unwrap_or(v1::TaskState::TaskStaging);
     task.updates = saved.updates;
     task.muted = saved.muted;
+    task.lifecycle = commands::restore(saved.lifecycle);
     task.phase = if task.latest.is_terminal() {
         Phase::Terminated
     } else if task.is_delegated() {

@@ -7,7 +7,7 @@ use proffer_proto::{secrets, v1};
 
 use super::{TaskName, Timestamp};
 use crate::spec::ContainerId;
-use crate::storage::checkpoint::record::{Cause, Launch};
+use crate::storage::checkpoint::record::{Cause, Launch, Lifecycle};
 
 /// A task that is running, or has unacknowledged updates.
 #[derive(Debug, Clone)]
@@ -34,6 +34,9 @@ pub struct Task {
     /// True if its framework was removed or the master has marked this agent as gone. Its updates are then dropped, and
     /// the task is removed when it terminates.
     pub muted: bool,
+    pub(super) lifecycle: Lifecycle,
+    /// The deadline of its before-stop command, while that runs.
+    pub(super) signal_at: Option<Timestamp>,
     pub(super) delivery: Delivery,
     pub(super) timer: Option<Timestamp>,
 }
@@ -122,6 +125,8 @@ impl Task {
             group: launch.group.clone(),
             acknowledged_uuids: launch.acknowledged_uuids.clone(),
             muted: false,
+            lifecycle: Lifecycle::default(),
+            signal_at: None,
             delivery: Delivery::default(),
             timer: None,
         }
@@ -191,7 +196,7 @@ impl Task {
     pub(super) fn next_deadline(&self, registered: bool) -> Option<Timestamp> {
         let phase = match self.phase {
             Phase::Running { .. } | Phase::Launching { cancelled: None } => self.completion_deadline(),
-            Phase::Terminating(termination) => termination.kill_at,
+            Phase::Terminating(termination) => self.signal_at.or(termination.kill_at),
             Phase::Recovering { .. }
             | Phase::Launching { cancelled: Some(_) }
             | Phase::Delegated { .. }

@@ -12,7 +12,7 @@ use proffer_proto::v1::framework_info::capability::Type as Capability;
 use super::executors::{self, Membership};
 use super::status_updates::{self, StatusDraft};
 use super::task::Termination;
-use super::{Core, Effect, Phase, Session, TaskName, Timestamp, cause_status, send, to_duration};
+use super::{Core, Effect, Phase, Session, TaskName, Timestamp, cause_status, send, stop, to_duration};
 use crate::storage::checkpoint::record::{self, Cause, RecordBody};
 
 /// Handles a kill request from the master, which comes from the framework, an operator, or the draining of this agent.
@@ -90,8 +90,9 @@ pub(super) fn leave_if_idle(core: &mut Core, effects: &mut Vec<Effect>) {
     effects.push(Effect::Stop);
 }
 
-/// Handles the task's kill and completion deadlines, if they have passed.
+/// Handles the task's signal, kill and completion deadlines, if they have passed.
 pub(super) fn expire(core: &mut Core, now: Timestamp, name: &TaskName, effects: &mut Vec<Effect>) {
+    stop::expire(core, now, name, effects);
     let Some(task) = core.tasks.get_mut(name) else { return };
     let overdue = task.completion_deadline().is_some_and(|at| at <= now);
     match &mut task.phase {
@@ -157,13 +158,14 @@ pub(super) fn terminate(
             if grace.is_zero() {
                 expire(core, now, name, effects);
             } else {
-                effects.push(Effect::Terminate(task.container.clone()));
+                stop::begin(core, now, name, effects);
                 report_killing(core, now, name, cause, effects);
             }
         }
         Phase::Terminating(termination) if termination.kill_at.is_some_and(|at| at > kill_at) => {
             termination.kill_at = Some(kill_at);
             effects.push(checkpoint(name, termination.cause, kill_at));
+            stop::shorten(task, now, kill_at);
             expire(core, now, name, effects);
         }
         Phase::Recovering { termination } => {

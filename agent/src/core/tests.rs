@@ -21,6 +21,7 @@ const AWARE: v1::framework_info::capability::Type = v1::framework_info::capabili
 struct Counter(u8, u8);
 
 mod executors;
+mod lifecycle;
 
 impl IdGenerator for Counter {
     fn update(&mut self) -> [u8; 16] {
@@ -156,7 +157,7 @@ impl World {
         };
         let container = || ContainerId(arguments[0].into());
         let message = |body| Input::Message(1, MasterMessage { body: Some(body) });
-        if let Some(input) = executors::input(verb, arguments) {
+        if let Some(input) = executors::input(verb, arguments).or_else(|| lifecycle::input(verb, arguments)) {
             return input;
         }
         let body = match verb {
@@ -232,7 +233,12 @@ impl World {
             Effect::WriteLazily(record) => format!("note {}", show_record(record)),
             Effect::Launch(order) => format!("start {}", order.container),
             Effect::Watch(container) => format!("watch {container}"),
-            Effect::Terminate(container) => format!("terminate {container}"),
+            Effect::Terminate(container, None) => format!("terminate {container}"),
+            Effect::Terminate(container, Some(signal)) => format!("terminate {container} by {signal}"),
+            Effect::RunCommand(request) => format!(
+                "run `{}` in {} as {:?} for {:?}",
+                request.command, request.container, request.kind, request.timeout
+            ),
             Effect::Destroy(container) => format!("destroy {container}"),
             Effect::Check(order) => format!("check {} {} {}", order.container, kind(order.kind), order.number),
             Effect::Release(container) => format!("release {container}"),
@@ -306,6 +312,9 @@ fn launch(arguments: &[&str]) -> link::Launch {
         }),
         ..Default::default()
     };
+    if arguments[0].starts_with("db") {
+        lifecycle::add_stop_settings(&mut task);
+    }
     let mut capabilities = Vec::new();
     for argument in &arguments[1..] {
         match *argument {
@@ -498,6 +507,7 @@ fn show_record(record: &Record) -> String {
             checked.task.task,
             show_verdict(checked.healthy, checked.status.as_ref())
         ),
+        RecordBody::Lifecycle(record) => format!("lifecycle {}", record.task.task),
         RecordBody::TaskRemoved(name) => format!("forgotten {}", name.task),
         RecordBody::Executor(launch) => format!("executor {}", launch.info.executor_id),
         RecordBody::ExecutorTerminating(termination) => {

@@ -9,11 +9,14 @@
 //! A volume in the layout keeps its existing data, unless the layout also lists an earlier volume of that name as
 //! destroyed; then it is created empty. A volume that the layout does not mention keeps its data too. Data is thus
 //! removed only when the master explicitly destroys a volume, never because the master or the agent lost state.
+//!
+//! A volume's size includes the disk that is reserved with [`GROWS_VOLUME_LABEL`] for it.
 
 use proffer_proto::link::{self, LayoutApplied, agent_message};
 use proffer_proto::v1;
 
-use super::{Core, Effect, Session, send};
+use super::{Core, Effect, Session, TaskName, send};
+use crate::lifecycle::{GROWS_VOLUME_LABEL, Reply};
 use crate::storage::checkpoint::record::{RecordBody, Volume, VolumeFailure, Volumes};
 
 /// The number of recent volume failures that are kept and reported to the master.
@@ -89,6 +92,9 @@ fn merge_layout(journaled: Volumes, layout: &link::Layout) -> Volumes {
         }
     }
     for (name, bytes) in layout.resources.iter().filter_map(parse_volume) {
+        let growth = layout.resources.iter().filter_map(parse_growth);
+        let growth = growth.filter(|(volume, _)| *volume == name);
+        let bytes = growth.fold(bytes, |bytes, (_, added)| bytes.saturating_add(added));
         let existing = journaled.volumes.iter().find(|volume| has_name(volume, &name));
         let existing = existing.filter(|existing| {
             !next
@@ -119,10 +125,21 @@ fn merge_layout(journaled: Volumes, layout: &link::Layout) -> Volumes {
 /// Returns the role, the ID and the size of a persistent volume.
 fn parse_volume(resource: &v1::Resource) -> Option<((String, String), u64)> {
     let id = &resource.disk.as_ref()?.persistence.as_ref()?.id;
+    Some(name_and_size(resource, id))
+}
+
+/// Returns the role and the ID of the volume that a reservation grows, and the added size.
+fn parse_growth(resource: &v1::Resource) -> Option<((String, String), u64)> {
+    let labels = &resource.reservations.last()?.labels.as_ref()?.labels;
+    let label = labels.iter().find(|label| label.key == GROWS_VOLUME_LABEL)?;
+    (resource.name == "disk" && parse_volume(resource).is_none()).then(|| name_and_size(resource, label.value()))
+}
+
+fn name_and_size(resource: &v1::Resource, id: &str) -> ((String, String), u64) {
     let role = resource.reservations.last().and_then(|last| last.role.clone());
     let mebibytes = resource.scalar.as_ref().map_or(0.0, |scalar| scalar.value);
     let bytes = ((mebibytes * 1000.0).round() as u64).saturating_mul(1 << 20) / 1000;
-    Some(((role.unwrap_or_default(), id.clone()), bytes))
+    ((role.unwrap_or_default(), id.to_owned()), bytes)
 }
 
 /// Journals the result of a layout and reports it to the master.
@@ -134,6 +151,7 @@ pub(super) fn handle_applied(core: &mut Core, result: VolumesApplied, effects: &
     else {
         return;
     };
+    core.applied_volumes = Some(result.clone());
     let previous = volumes.clone();
     volumes
         .destroyed
@@ -167,6 +185,38 @@ pub(super) fn handle_applied(core: &mut Core, result: VolumesApplied, effects: &
     }
 }
 
+/// Returns the size of a task's volume as of the last applied layout, and why the volume lacks that size, if it does.
+fn applied_size<'a>(core: &'a Core, volume: &Volume) -> Option<(u64, Option<&'a String>)> {
+    let applied = core.applied_volumes.as_ref()?;
+    let mut volumes = applied.desired.volumes.iter();
+    let volume = volumes.find(|other| (&other.role, &other.id) == (&volume.role, &volume.id))?;
+    let failure = applied.failures.iter().find(|failure| {
+        (&failure.role, &failure.id, failure.version) == (&volume.role, &volume.id, volume.changed_version)
+    });
+    Some((volume.bytes, failure.map(|failure| &failure.message)))
+}
+
+/// Returns the reply to a scheduler's query for the size of a task's volume.
+pub(super) fn size_reply(core: &Core, name: TaskName, volume_id: String) -> Option<Reply> {
+    let volumes = core.volumes_of(&core.tasks.get(&name)?.info);
+    let (bytes, pending) = applied_size(core, volumes.iter().find(|volume| volume.id == volume_id)?)?;
+    Some(Reply::VolumeSize {
+        task_id: name.task,
+        volume_id,
+        bytes,
+        pending: pending.cloned(),
+    })
+}
+
+/// Applies the layout again after a launch, which may have completed the pending growth of the task's volumes.
+pub(super) fn recheck_pending(core: &Core, name: &TaskName, effects: &mut Vec<Effect>) {
+    let Some(task) = core.tasks.get(name) else { return };
+    let is_pending = |volume: &Volume| matches!(applied_size(core, volume), Some((_, Some(_))));
+    if core.volumes_of(&task.info).iter().any(is_pending) {
+        effects.extend(core.volumes.clone().map(Effect::ApplyVolumes));
+    }
+}
+
 /// Returns the persistent volume mounts of a task, or a validation error.
 pub(super) fn mounts(core: &Core, task: &v1::TaskInfo) -> Result<Vec<VolumeMount>, String> {
     mounts_for_resources(core, &task.resources)
@@ -176,6 +226,11 @@ pub(super) fn mounts(core: &Core, task: &v1::TaskInfo) -> Result<Vec<VolumeMount
 pub(super) fn mounts_for_resources(core: &Core, resources: &[v1::Resource]) -> Result<Vec<VolumeMount>, String> {
     let mut mounts: Vec<VolumeMount> = Vec::new();
     for (index, resource) in resources.iter().enumerate() {
+        if parse_growth(resource).is_some() {
+            return Err(format!(
+                "resources[{index}]: disk with the reservation label {GROWS_VOLUME_LABEL} is part of a volume, and cannot be used separately"
+            ));
+        }
         let Some(((role, id), _)) = parse_volume(resource) else {
             continue;
         };
@@ -262,6 +317,33 @@ mod tests {
     fn shown(volumes: &[Volume]) -> Vec<String> {
         let one = |volume: &Volume| format!("{}@{}:{}", volume.id, volume.created_version, volume.bytes >> 20);
         volumes.iter().map(one).collect()
+    }
+
+    fn growth(role: &str, id: &str, mebibytes: f64) -> v1::Resource {
+        let mut disk = volume(id, mebibytes);
+        disk.disk = None;
+        disk.reservations[0].role = Some(role.into());
+        disk.reservations[0].labels = Some(v1::Labels {
+            labels: vec![v1::Label {
+                key: GROWS_VOLUME_LABEL.into(),
+                value: Some(id.into()),
+            }],
+        });
+        disk
+    }
+
+    #[test]
+    fn a_labelled_reservation_grows_the_volume_of_its_role() {
+        let first = merge_layout(Volumes::default(), &layout(1, &[("a", 1.0), ("b", 2.0)], &[]));
+        let mut reserved = layout(2, &[("a", 1.0), ("b", 2.0)], &[]);
+        let added = [("web", "a", 4.0), ("other", "b", 8.0), ("web", "unknown", 16.0)];
+        reserved
+            .resources
+            .extend(added.map(|(role, id, size)| growth(role, id, size)));
+        let grown = merge_layout(first, &reserved);
+        assert_eq!(shown(&grown.volumes), ["a@1:5", "b@1:2"]);
+        let folded = merge_layout(grown.clone(), &layout(3, &[("a", 5.0), ("b", 2.0)], &[]));
+        assert_eq!(folded.volumes, grown.volumes);
     }
 
     #[test]

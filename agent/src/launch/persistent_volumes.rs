@@ -3,8 +3,11 @@
 //! A volume's path includes a version number that the master assigned when it created the volume. A recreated volume
 //! can therefore never get the data of an earlier one, even after state was lost. Volume directories that are not in
 //! the agent's journal are logged at startup and left alone.
+//!
+//! A volume stays mounted from the launch of a container that uses it until that container exits. Growth that is not
+//! possible meanwhile is *pending*: the volume keeps its size, and the next launch tries again.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -18,7 +21,7 @@ use crate::container::containerizer;
 use crate::core::{LaunchFailure, VolumeMount};
 use crate::launch::failure::{failed, invalid};
 use crate::launch::task_volumes;
-use crate::spec::{ContainerSpec, VolumeSource};
+use crate::spec::{ContainerId, ContainerSpec, VolumeSource};
 use crate::storage::checkpoint::layout::Layout;
 use crate::storage::checkpoint::record::{Volume, VolumeFailure, Volumes};
 use crate::storage::disk::{Choice, Disk};
@@ -32,8 +35,10 @@ const ROOT_ONLY: u32 = 0o700;
 #[derive(Debug)]
 pub(crate) struct PersistentVolumes {
     disk: Disk,
-    /// Serializes changes.
-    change_lock: Mutex<()>,
+    /// The newest requested version and size of each volume. The lock serializes changes.
+    change_lock: Mutex<HashMap<PathBuf, (u64, u64)>>,
+    /// The volumes of the containers that run or are being launched.
+    in_use: Mutex<Vec<(ContainerId, PathBuf)>>,
 }
 
 impl PersistentVolumes {
@@ -57,6 +62,7 @@ impl PersistentVolumes {
         Ok(PersistentVolumes {
             disk,
             change_lock: Mutex::default(),
+            in_use: Mutex::default(),
         })
     }
 
@@ -64,9 +70,31 @@ impl PersistentVolumes {
         &self.disk
     }
 
-    /// Creates a volume if it is missing, and sets its limit.
-    fn ensure(&self, path: &Path, bytes: u64) -> io::Result<()> {
-        let _guard = self.change_lock.lock();
+    /// Records the volumes of a container that outlived the previous agent process.
+    pub(crate) fn recover(&self, layout: &Layout, container: &ContainerId, volumes: &[Volume]) {
+        let paths = volumes.iter().filter_map(|volume| volume_path(layout, volume).ok());
+        self.in_use.lock().extend(paths.map(|path| (container.clone(), path)));
+    }
+
+    /// Records that a container has exited, or has failed to launch.
+    pub(crate) fn release(&self, container: &ContainerId) {
+        self.in_use.lock().retain(|(user, _)| user != container);
+    }
+
+    /// Creates a volume if it is missing, and sets its limit. `user` is a container that is about to mount it.
+    fn ensure(&self, path: &Path, volume: &Volume, user: Option<&ContainerId>) -> io::Result<()> {
+        let mut sizes = self.change_lock.lock();
+        // A slow launch must not undo a resize that came after it was accepted.
+        let newest = sizes.entry(path.to_owned()).or_default();
+        *newest = (volume.changed_version, volume.bytes).max(*newest);
+        let bytes = newest.1;
+        let mut in_use = self.in_use.lock();
+        let is_in_use = in_use.iter().any(|(_, used)| used == path);
+        in_use.extend(user.map(|user| (user.clone(), path.to_owned())));
+        drop(in_use);
+        if is_in_use && path.exists() {
+            return self.disk.resize_online(path, bytes);
+        }
         let created = path.parent().map_or(Ok(()), std::fs::create_dir_all);
         created.and_then(|()| self.disk.ensure(path, bytes))
     }
@@ -92,7 +120,8 @@ impl PersistentVolumes {
             })?,
         }
         // Removes the volume's parent directories if they are empty.
-        let _guard = self.change_lock.lock();
+        let mut sizes = self.change_lock.lock();
+        sizes.remove(&path);
         for parent in path.ancestors().skip(1).take(2) {
             if std::fs::remove_dir(parent).is_err() {
                 break;
@@ -127,10 +156,9 @@ impl PersistentVolumes {
             )));
         }
         let path = volume_path(layout, &mount.volume).map_err(failed)?;
-        match self.ensure(&path, mount.volume.bytes) {
-            // The failed resize was already reported, and the data is intact.
-            Err(error) if error.kind() == io::ErrorKind::StorageFull && path.exists() => {
-                tracing::warn!(path = %path.display(), %error, "using a volume that is smaller than requested, because the disk is full");
+        match self.ensure(&path, &mount.volume, Some(&spec.id)) {
+            Err(error) if is_growth_pending(&self.disk, &path, &error) => {
+                tracing::warn!(path = %path.display(), %error, "using a volume whose growth is pending");
             }
             created => created.map_err(|error| failed(creation_error(&path, &error)))?,
         }
@@ -146,11 +174,18 @@ impl PersistentVolumes {
     /// Creates and resizes the volumes of a layout.
     pub(crate) fn create_all(&self, layout: &Layout, desired: &Volumes) -> Vec<VolumeFailure> {
         let created = desired.volumes.iter().filter_map(|volume| {
-            let created = volume_path(layout, volume).and_then(|path| {
-                self.ensure(&path, volume.bytes)
-                    .map_err(|error| creation_error(&path, &error))
-            });
-            let message = created.err()?;
+            let message = match volume_path(layout, volume) {
+                Ok(path) => {
+                    let error = self.ensure(&path, volume, None).err()?;
+                    if is_growth_pending(&self.disk, &path, &error) {
+                        tracing::warn!(role = volume.role, volume_id = volume.id, %error, "the growth of a volume is pending");
+                        let message = format!("growth is pending until the next launch with the volume: {error}");
+                        return Some(failure(volume, message));
+                    }
+                    creation_error(&path, &error)
+                }
+                Err(message) => message,
+            };
             tracing::error!(
                 role = volume.role,
                 volume_id = volume.id,
@@ -186,6 +221,13 @@ impl PersistentVolumes {
         }
         removed
     }
+}
+
+/// Returns true if the error has left the volume intact, with its previous size.
+fn is_growth_pending(disk: &Disk, path: &Path, error: &io::Error) -> bool {
+    let is_refusal = matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::ResourceBusy);
+    // An image reports its usage only while it is mounted.
+    is_refusal && matches!(disk.used(path), Ok(Some(_)))
 }
 
 fn creation_error(path: &Path, error: &io::Error) -> String {

@@ -8,6 +8,7 @@ use proffer_proto::v1::volume::source::{Type, sandbox_path};
 
 use crate::core::LaunchFailure;
 use crate::launch::failure::{invalid, unauthorized};
+use crate::lifecycle::{FILE_MODE_LABEL_PREFIX, parse_file_mode};
 use crate::spec::{Policy, SecretBytes, Volume, VolumeSource};
 
 const COUNT_MAX: usize = 32;
@@ -37,7 +38,25 @@ pub(crate) fn from_task(task: &v1::TaskInfo, policy: &Policy, in_pod: bool) -> R
         }
         volumes.push(volume);
     }
+    set_file_modes(task, &mut volumes)?;
     Ok(volumes)
+}
+
+/// Applies the task's file mode labels to its secret volumes.
+fn set_file_modes(task: &v1::TaskInfo, volumes: &mut [Volume]) -> Result<(), LaunchFailure> {
+    for label in task.labels.iter().flat_map(|labels| &labels.labels) {
+        let Some(path) = label.key.strip_prefix(FILE_MODE_LABEL_PREFIX) else {
+            continue;
+        };
+        let reject = |problem: &str| invalid(format!("labels: `{}` {problem}", label.key.escape_debug()));
+        let path = target(path).ok();
+        let volume = volumes.iter_mut().find(|volume| Some(&volume.target) == path.as_ref());
+        let Some(VolumeSource::Secret { mode, .. }) = volume.map(|volume| &mut volume.source) else {
+            return Err(reject("must end with the container_path of a secret volume"));
+        };
+        *mode = Some(parse_file_mode(label.value()).ok_or_else(|| reject("must be an octal mode up to 0777"))?);
+    }
+    Ok(())
 }
 
 fn parse_volume(volume: &v1::Volume, policy: &Policy, in_pod: bool) -> Result<Volume, LaunchFailure> {
@@ -45,7 +64,7 @@ fn parse_volume(volume: &v1::Volume, policy: &Policy, in_pod: bool) -> Result<Vo
         return Err(invalid("image: is not supported yet; leave it unset".into()));
     }
     let source = source(volume, policy, in_pod)?;
-    let read_only = volume.mode() == v1::volume::Mode::Ro || matches!(source, VolumeSource::Secret(_));
+    let read_only = volume.mode() == v1::volume::Mode::Ro || matches!(source, VolumeSource::Secret { .. });
     Ok(Volume {
         source,
         target: target(&volume.container_path)?,
@@ -111,7 +130,8 @@ fn source(volume: &v1::Volume, policy: &Policy, in_pod: bool) -> Result<VolumeSo
         Type::Secret => {
             let secret = source.secret.as_ref().ok_or_else(|| missing("secret"))?;
             let bytes = secrets::value(secret).map_err(|problem| invalid(format!("source.secret{problem}")))?;
-            Ok(VolumeSource::Secret(SecretBytes::new(bytes.to_vec())))
+            let bytes = SecretBytes::new(bytes.to_vec());
+            Ok(VolumeSource::Secret { bytes, mode: None })
         }
         Type::DockerVolume => Err(invalid(
             "source.type: DOCKER_VOLUME is not supported; HOST_PATH, SANDBOX_PATH and SECRET are".into(),

@@ -1,6 +1,7 @@
-//! Periodic work: health checks, usage sampling, disk checks, garbage collection and network repair.
+//! Periodic work: health checks and other commands in tasks, usage sampling, disk checks, garbage collection and network repair.
 
 pub(crate) mod checks;
+pub(crate) mod commands;
 pub(crate) mod housekeeping;
 pub(crate) mod network;
 pub(crate) mod usage;

@@ -20,7 +20,12 @@ pub fn describe_loss(bytes: u64) -> String {
 }
 
 pub(crate) fn is_attached(task: &v1::TaskInfo) -> bool {
-    value(task.labels.as_ref(), ATTACHED) == Some("true")
+    task_label(task, ATTACHED) == Some("true")
+}
+
+/// Returns the value of any label of a task.
+pub(crate) fn task_label<'a>(task: &'a v1::TaskInfo, key: &str) -> Option<&'a str> {
+    value(task.labels.as_ref(), key)
 }
 
 fn value<'a>(labels: Option<&'a v1::Labels>, key: &str) -> Option<&'a str> {

@@ -10,7 +10,8 @@ use proffer_proto::v1::TaskState::*;
 use proffer_proto::v1::task_status::Reason;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use crate::support::{AgentProcess, FakeMaster, can_contain, read_file, shell, until};
+use crate::support::{AgentProcess, FakeMaster, can_contain, read_file, shell, until, with_label};
+use crate::volumes::secret;
 
 const APPLETS: [&str; 16] = [
     "sh", "id", "ls", "cat", "echo", "pwd", "stat", "sleep", "env", "chown", "mkdir", "su", "touch", "dd", "grep",
@@ -497,6 +498,41 @@ async fn volumes_and_limits_are_as_elsewhere() -> anyhow::Result<()> {
 }
 
 /// A volume of so many MiB, mounted at a path.
+#[tokio::test]
+async fn files_lie_at_any_path_of_an_image_with_their_modes() -> anyhow::Result<()> {
+    let Some((master, agent)) = start(&[]).await? else {
+        return Ok(());
+    };
+    // As `/run` is on Debian.
+    let secrets = agent.path("run/secrets");
+    rustix::mount::mount("tmpfs", &secrets, "tmpfs", rustix::mount::MountFlags::NOEXEC, None)?;
+    let paths = ["/etc/app/conf.d/app.conf", "/etc/group", "/tmp/a", "/run/a/b", "/top"];
+    let script = format!("/opt/bin/start {}", paths.join(" "));
+    let mut task = in_image("plain", shell("files", &script));
+    let volumes = &mut task.container.as_mut().unwrap().volumes;
+    volumes.extend(paths.map(|path| volume(path, secret(b"x"))));
+    volumes.push(volume("/opt/bin/start", secret(b"#!/bin/sh\nstat -c %a $@; cat $@")));
+    let task = with_label(task, "proffer/file-mode:/opt/bin/start", "0755");
+    let task = with_label(task, "proffer/file-mode:/etc/app/conf.d/app.conf", "0640");
+    master.launch(task.clone()).await?;
+    let finished = master.update("files", TaskFinished).await;
+    rustix::mount::unmount(&secrets, rustix::mount::UnmountFlags::DETACH)?;
+    finished?;
+    assert_eq!(output(&agent, "files").await?, "640\n444\n444\n444\n444\nxxxxx");
+
+    for (id, path, mode, problem) in [
+        ("mode", "/top", "4755", "octal"),
+        ("path", "/other", "0644", "secret volume"),
+    ] {
+        let mut task = with_label(task.clone(), &format!("proffer/file-mode:{path}"), mode);
+        task.task_id = id.into();
+        master.launch(task).await?;
+        let status = master.update(id, TaskError).await?;
+        assert!(status.message().contains(problem), "{status:?}");
+    }
+    Ok(())
+}
+
 fn persistent(path: &str) -> v1::Resource {
     let mount = v1::Volume {
         container_path: path.into(),

@@ -7,6 +7,7 @@ mod executors;
 mod full_disk;
 mod images;
 mod intruder;
+mod lifecycle;
 mod mesos_http;
 mod privacy;
 mod recovery;

@@ -1,10 +1,13 @@
 //! Tests of persistent volumes: size limits per back end, and the agent's handling of layouts.
 
 use std::fs::{self, File};
-use std::os::unix::fs::chown;
+use std::io::Read;
+use std::os::unix::fs::{MetadataExt, chown};
 use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 
 use anyhow::{Context, ensure};
+use proffer_agent::lifecycle::{GROWS_VOLUME_LABEL, Reply, Request};
 use proffer_agent::storage::disk::{Choice, Disk};
 use proffer_proto::link;
 use proffer_proto::v1::TaskState::{TaskError, TaskFailed, TaskFinished, TaskRunning};
@@ -106,24 +109,81 @@ fn a_volume_in_an_image_is_the_same_after_the_machine_was_started_again() {
     assert_eq!(left, 0, "an image is left");
 }
 
+/// Returns true if the kernel lets this process resize a mounted ext4. It does in the test VM.
+fn can_grow_online() -> bool {
+    let capabilities = rustix::thread::capabilities(None).unwrap();
+    capabilities
+        .effective
+        .contains(rustix::thread::CapabilitySet::SYS_RESOURCE)
+}
+
 #[test]
-fn a_volume_in_an_image_grows_only_while_nobody_has_it_and_loses_nothing() {
+fn an_open_volume_grows_online_or_keeps_its_size() {
     let Some(host) = Host::new("busy", None) else { return };
     let Some(disk) = open(&host, "image") else { return };
     let volume = host.volumes().join("web/data/1-1");
+    let (file, image) = (volume.join("file"), host.path("volume-images/web/data/1-1.ext4"));
     ensure_volume(&disk, &volume, 4 * MIB);
     fs::write(volume.join("kept"), "kept").unwrap();
-    // Holds the mount as a container would, invisibly to the agent.
-    let elsewhere = File::open(volume.join("kept")).unwrap();
-    let error = disk.ensure(&volume, 12 * MIB).unwrap_err().to_string();
-    assert!(error.contains("a container is still using it"), "{error}");
-    assert_eq!(fs::read_to_string(volume.join("kept")).unwrap(), "kept");
-    assert_exact(write(&volume.join("file"), u64::MAX), 4 * MIB);
-    drop(elsewhere);
-    ensure_volume(&disk, &volume, 12 * MIB);
-    assert_exact(write(&volume.join("file"), u64::MAX), 12 * MIB);
+    let open_file = File::open(volume.join("kept")).unwrap();
+    let grown = disk.ensure(&volume, 12 * MIB);
+    if can_grow_online() {
+        grown.unwrap();
+        assert_exact(write(&file, u64::MAX), 12 * MIB);
+        // Adds a block group.
+        disk.resize_online(&volume, 150 * MIB).unwrap();
+        assert_exact(write(&file, u64::MAX), 150 * MIB);
+        let status = fs::metadata(&image).unwrap();
+        assert!(status.blocks() * 512 >= status.len(), "the image has holes");
+    } else {
+        let error = grown.unwrap_err();
+        assert_eq!(error.kind(), std::io::ErrorKind::ResourceBusy);
+        assert!(error.to_string().starts_with("a process on the host"), "{error}");
+        assert_exact(write(&file, u64::MAX), 4 * MIB);
+    }
+    drop(open_file);
+    fs::remove_file(&file).unwrap();
+    ensure_volume(&disk, &volume, 20 * MIB);
+    assert!(fs::metadata(&image).unwrap().len() < 64 * MIB);
+    assert_exact(write(&file, u64::MAX), 20 * MIB);
     assert_eq!(fs::read_to_string(volume.join("kept")).unwrap(), "kept");
     disk.remove(&volume).unwrap();
+}
+
+#[test]
+fn another_mount_namespace_does_not_hold_up_a_resize_or_a_removal() {
+    let Some(host) = Host::new("copied", None) else { return };
+    let Some(disk) = open(&host, "image") else { return };
+    let volume = host.volumes().join("web/data/1-1");
+    let length = || {
+        fs::metadata(host.path("volume-images/web/data/1-1.ext4"))
+            .unwrap()
+            .len()
+    };
+    ensure_volume(&disk, &volume, 4 * MIB);
+    fs::write(volume.join("kept"), "kept").unwrap();
+    // The new namespace has private copies of all mounts, and lives until the process's input is closed.
+    let with_copy = |change: &dyn Fn()| {
+        let mut unshare = Command::new("unshare");
+        unshare.args(["--mount", "sh", "-c", "echo; read line"]);
+        let mut child = unshare.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        child.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
+        change();
+        child.wait().unwrap();
+    };
+    with_copy(&|| ensure_volume(&disk, &volume, 120 * MIB));
+    assert!(length() > 120 * MIB);
+    with_copy(&|| ensure_volume(&disk, &volume, 20 * MIB));
+    assert!(length() < 64 * MIB);
+
+    // A crash during the next growth leaves the image without its mount point.
+    rustix::mount::unmount(&volume, UnmountFlags::empty()).unwrap();
+    fs::remove_dir(&volume).unwrap();
+    disk.ensure(&volume, 80 * MIB).unwrap();
+    assert!(length() > 80 * MIB);
+    assert_eq!(fs::read_to_string(volume.join("kept")).unwrap(), "kept");
+    with_copy(&|| disk.remove(&volume).unwrap());
+    assert!(!volume.exists());
 }
 
 #[test]
@@ -152,7 +212,7 @@ fn what_is_written_to_a_volume_is_there_though_others_filled_the_disk() {
     // An older agent's volume stays sparse until there is space to preallocate it.
     ensure("sparse", 8 * MIB).unwrap();
     let image = images.join("web/sparse/1-1.ext4");
-    let taken = || std::os::unix::fs::MetadataExt::blocks(&fs::metadata(&image).unwrap()) * 512;
+    let taken = || fs::metadata(&image).unwrap().blocks() * 512;
     let whole = taken();
     let hole = rustix::fs::FallocateFlags::PUNCH_HOLE | rustix::fs::FallocateFlags::KEEP_SIZE;
     let file = fs::OpenOptions::new().write(true).open(&image).unwrap();
@@ -183,7 +243,7 @@ fn a_volume_that_shrinks_gives_its_room_back() {
     ensure_volume(&disk, &volume, 300 * MIB);
     fs::write(volume.join("kept"), "kept").unwrap();
     let image = host.path("volume-images/web/data/1-1.ext4");
-    let taken = || std::os::unix::fs::MetadataExt::blocks(&fs::metadata(&image).unwrap()) * 512;
+    let taken = || fs::metadata(&image).unwrap().blocks() * 512;
     assert!(taken() > 300 * MIB);
     // It does not shrink if that would lose data.
     write(&volume.join("file"), 100 * MIB);
@@ -364,6 +424,70 @@ async fn an_agent_makes_grows_shrinks_and_destroys_volumes_and_their_data_outliv
         "it has left"
     );
     ensure!(kept.exists());
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_labelled_reservation_grows_a_volume_in_use_or_at_the_next_launch() -> anyhow::Result<()> {
+    if !can_contain()? {
+        return Ok(());
+    }
+    let master = FakeMaster::start().await?;
+    let agent = AgentProcess::start_as(&master.address, &["--disk-isolation", "image"])?;
+    master.registered(1).await?;
+    master.lay_out(layout(1, &[("v", 4.0)], &[])).await?;
+    let command = format!("until [ -e data/go ]; do sleep 0.05; done; {FILL}");
+    let launch = |id: &str| master.launch(with_volume(id, &command, volume("v", 4.0, Mode::Rw)));
+    let size = async |task: &str| {
+        let (task_id, volume_id) = (task.into(), "v".into());
+        match master.request(&Request::GetVolumeSize { task_id, volume_id }).await? {
+            Reply::VolumeSize { bytes, pending, .. } => Ok((bytes, pending)),
+            other => anyhow::bail!("{other:?}"),
+        }
+    };
+    let fill = async |task: &str| {
+        let go = place(&agent, "v")?.join("go");
+        fs::write(&go, "")?;
+        master.update(task, TaskFinished).await?;
+        fs::remove_file(go)?;
+        anyhow::Ok(agent.output(task).await?.trim().parse::<u64>()?)
+    };
+    launch("first").await?;
+    master.update("first", TaskRunning).await?;
+
+    let mut addition = volume("v", 12.0, Mode::Rw);
+    addition.disk = None;
+    addition.reservations[0]
+        .labels
+        .get_or_insert_default()
+        .labels
+        .push(v1::Label {
+            key: GROWS_VOLUME_LABEL.into(),
+            value: Some("v".into()),
+        });
+    let mut reserved = layout(2, &[("v", 4.0)], &[]);
+    reserved.resources.push(addition.clone());
+    master.lay_out(reserved).await?;
+    if can_grow_online() {
+        assert_eq!(size("first").await?, (16 * MIB, None));
+        assert_exact(fill("first").await?, 16 * MIB);
+    } else {
+        let pending = size("first").await?.1.context("growth is pending")?;
+        ensure!(pending.ends_with("the agent lacks CAP_SYS_RESOURCE"), "{pending}");
+        assert_exact(fill("first").await?, 4 * MIB);
+    }
+
+    launch("second").await?;
+    master.update("second", TaskRunning).await?;
+    let deadline = std::time::Instant::now() + super::support::PATIENCE;
+    while size("second").await? != (16 * MIB, None) {
+        ensure!(std::time::Instant::now() < deadline, "growth stays pending");
+    }
+    assert_exact(fill("second").await?, 16 * MIB);
+
+    master.launch(with_volume("twice", "true", addition)).await?;
+    let refused = master.update("twice", TaskError).await?;
+    ensure!(refused.message().contains("is part of a volume"), "{refused:?}");
     Ok(())
 }
 

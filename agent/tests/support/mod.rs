@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
+use proffer_agent::lifecycle;
 use proffer_proto::api::agent_link_server::{AgentLink, AgentLinkServer};
 use proffer_proto::api::agent_operator_client::AgentOperatorClient;
 use proffer_proto::link::{self, AgentMessage, MasterMessage, agent_message, master_message};
@@ -38,6 +39,8 @@ pub struct State {
     pub exited: Vec<link::ExecutorExited>,
     /// The layouts that the agent reported as applied.
     pub applied: Vec<link::LayoutApplied>,
+    /// The replies to life cycle requests.
+    replies: VecDeque<lifecycle::Reply>,
     /// When each task was first reported in each state.
     pub seen: HashMap<(String, i32), Instant>,
     stream: Option<mpsc::Sender<Result<MasterMessage, Status>>>,
@@ -148,6 +151,17 @@ impl FakeMaster {
         self.send(master_message::Body::Kill(kill)).await
     }
 
+    /// Sends a life cycle request, and waits for the next reply.
+    pub async fn request(&self, request: &lifecycle::Request) -> anyhow::Result<lifecycle::Reply> {
+        let message = link::FrameworkMessage {
+            framework_id: FRAMEWORK.into(),
+            executor_id: lifecycle::EXECUTOR_ID.into(),
+            data: request.encode(),
+        };
+        self.send(master_message::Body::FrameworkMessage(message)).await?;
+        until("the agent replies", || self.look(|state| state.replies.pop_front())).await
+    }
+
     /// Waits until a task was reported in a state, and returns when.
     pub async fn seen(&self, task: &str, wanted: v1::TaskState) -> anyhow::Result<Instant> {
         let key = (task.to_owned(), i32::from(wanted));
@@ -231,6 +245,9 @@ impl AgentLink for FakeMaster {
                     }
                     Some(agent_message::Body::LayoutApplied(applied)) => {
                         master.look(|state| state.applied.push(applied));
+                    }
+                    Some(agent_message::Body::ExecutorMessage(message)) => {
+                        master.look(|state| state.replies.extend(lifecycle::Reply::decode(&message.data)));
                     }
                     Some(agent_message::Body::Pong(pong)) => master.look(|state| state.pongs.push(pong.sequence)),
                     Some(agent_message::Body::Unregister(_)) => master.look(|state| state.unregistered = true),
@@ -516,6 +533,14 @@ pub fn shell(id: &str, command: &str) -> v1::TaskInfo {
         }),
         ..Default::default()
     }
+}
+
+pub fn with_label(mut task: v1::TaskInfo, key: &str, value: &str) -> v1::TaskInfo {
+    task.labels.get_or_insert_default().labels.push(v1::Label {
+        key: key.into(),
+        value: Some(value.into()),
+    });
+    task
 }
 
 /// The text of a file in a task's sandbox, as the operator API gives it.

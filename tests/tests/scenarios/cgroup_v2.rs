@@ -14,10 +14,10 @@ const TESTS: [(&str, &str); 3] = [
          launch::a_kill launch::what_the_main_process ports::a_port_outside recovery::a_recovered recovery::what_nobody usage:: \
          --skip tmp_dev_and --skip nobody_has",
     ),
-    // xfs and ext4 with quotas, which other test machines lack.
+    // xfs and ext4 with quotas, and the online resize of ext4, which other test machines lack.
     (
         "disk",
-        "--test-threads=1 back_ends::xfs back_ends::ext4 tasks::a_task_cannot",
+        "--test-threads=1 back_ends::xfs back_ends::ext4 tasks::a_task_cannot volumes::an_open_volume",
     ),
     (
         "agent",
@@ -68,6 +68,8 @@ fn containers_are_isolated_on_pure_cgroup_v2() -> anyhow::Result<()> {
         programs: vec![
             ("bash", "bin/bash"),
             ("mkfs.ext4", "sbin/mkfs.ext4"),
+            ("e2fsck", "sbin/e2fsck"),
+            ("resize2fs", "sbin/resize2fs"),
             ("mkfs.xfs", "sbin/mkfs.xfs"),
         ],
         script,

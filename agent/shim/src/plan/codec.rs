@@ -121,4 +121,5 @@ steps! {
     42 => ChangeRoot(path);
     43 => OpenUserNamespace(path);
     44 => JoinUserNamespace;
+    45 => AllowExecution(slot);
 }

@@ -64,6 +64,8 @@ pub enum Step<'a> {
         /// `RESOLVE_*`.
         resolve: u64,
     },
+    /// Clears `noexec` on the mount in a slot.
+    AllowExecution(u32),
     /// Attaches the mount in a slot at a path beneath a directory, with `nodev` and `nosuid`.
     AttachBeneath {
         slot: u32,
@@ -171,6 +173,7 @@ impl fmt::Display for Step<'_> {
             Step::CloneMountBeneath { root, path, .. } => {
                 write!(formatter, "clone the mount at {} in {}", text(path), text(root))
             }
+            Step::AllowExecution(_) => formatter.write_str("make a file executable"),
             Step::AttachBeneath { root, path, .. } => write!(formatter, "mount on {} in {}", text(path), text(root)),
             Step::ChangeRoot(path) => write!(formatter, "change the root to {}", text(path)),
             Step::OpenUserNamespace(_) => formatter.write_str("open the image user namespace"),

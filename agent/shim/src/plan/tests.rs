@@ -32,6 +32,7 @@ const STEPS: &[Step<'static>] = &[
         path: c"p",
         resolve: 8,
     },
+    Step::AllowExecution(3),
     Step::AttachBeneath {
         slot: 3,
         root: c"/r",

@@ -67,7 +67,7 @@ impl VolumesIsolator {
                 };
                 (parent.to_owned(), name.into(), CONFINED)
             }
-            VolumeSource::Secret(secret) => {
+            VolumeSource::Secret { bytes, mode } => {
                 let directory = self.secrets.join(spec.id.as_str());
                 std::fs::DirBuilder::new()
                     .mode(0o700)
@@ -79,12 +79,11 @@ impl VolumesIsolator {
                     .create_new(true)
                     .mode(0o400)
                     .open(directory.join(&name))?;
-                io::Write::write_all(&mut file, secret.bytes())?;
+                io::Write::write_all(&mut file, bytes.bytes())?;
                 fchown(&file, Some(spec.user.uid), Some(spec.user.gid))?;
-                if spec.is_image_root() {
-                    // The image's entry point may switch from root to another user, who must be able to read the secret
-                    // too.
-                    rustix::fs::fchmod(&file, Mode::from_raw_mode(0o444))?;
+                // The image's entry point may switch from root to another user, who must be able to read the secret too.
+                if let Some(mode) = mode.or(spec.is_image_root().then_some(0o444)) {
+                    rustix::fs::fchmod(&file, Mode::from_raw_mode(mode))?;
                 }
                 (directory, name, CONFINED)
             }
@@ -224,7 +223,7 @@ impl Isolator for VolumesIsolator {
             };
             let (root, path, resolve) = self.source(spec, slot, volume).map_err(volume_error(&action))?;
             let is_directory = match &volume.source {
-                VolumeSource::Secret(_) => false,
+                VolumeSource::Secret { .. } => false,
                 VolumeSource::Sandbox { .. } | VolumeSource::Pod { .. } | VolumeSource::Persistent { .. } => true,
                 VolumeSource::Host { .. } => std::fs::metadata(root.join(&path))
                     .map_err(volume_error(&action))?
@@ -239,6 +238,10 @@ impl Isolator for VolumesIsolator {
                 path: &c_path(&path)?,
                 resolve,
             });
+            // The runtime directory is often mounted `noexec`, as `/run` is on Debian.
+            if matches!(volume.source, VolumeSource::Secret { mode: Some(mode), .. } if mode & 0o111 != 0) {
+                plan.mount_sources.push(&Step::AllowExecution(slot));
+            }
             plan.volumes.push(&Step::AttachBeneath {
                 slot,
                 root: &c_path(&target_root)?,

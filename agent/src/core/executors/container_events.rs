@@ -72,7 +72,7 @@ pub(in crate::core) fn recovered(
             executor.phase = Phase::Running { pid };
             if let Some(termination) = termination {
                 executor.phase = Phase::Terminating(Termination { pid, ..termination });
-                effects.push(Effect::Terminate(executor.container.clone()));
+                effects.push(Effect::Terminate(executor.container.clone(), None));
             }
             // The previous agent process may have stopped before it adjusted the container's limits to the executor's
             // current tasks.

@@ -83,7 +83,7 @@ fn shut_down(core: &mut Core, now: Timestamp, name: &ExecutorName, cause: Cause,
             effects.push(checkpoint(name, cause, kill_at));
             effects.push(match executor.stream {
                 Some(stream) => call::shut_down(stream),
-                None => Effect::Terminate(executor.container.clone()),
+                None => Effect::Terminate(executor.container.clone(), None),
             });
         }
         Phase::Terminating(_) => {}

@@ -7,7 +7,7 @@ use proffer_proto::v1;
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Record {
     /// Unset if the record is of an unknown kind, written by a newer version of the agent.
-    #[prost(oneof = "RecordBody", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 20, 60")]
+    #[prost(oneof = "RecordBody", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 20, 21, 60")]
     pub body: Option<RecordBody>,
 }
 
@@ -45,6 +45,9 @@ pub enum RecordBody {
     /// The check results of a running task.
     #[prost(message, tag = "20")]
     Checked(Checked),
+    /// The life cycle state of a task. Replaces the previous record.
+    #[prost(message, tag = "21")]
+    Lifecycle(TaskLifecycle),
     /// An executor was accepted; its container may be started from now on.
     #[prost(message, tag = "10")]
     Executor(ExecutorLaunch),
@@ -233,6 +236,47 @@ pub struct Checked {
     /// The result of its general check.
     #[prost(message, optional, tag = "4")]
     pub status: Option<v1::CheckStatusInfo>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct TaskLifecycle {
+    #[prost(message, required, tag = "1")]
+    pub task: TaskName,
+    #[prost(message, required, tag = "2")]
+    pub lifecycle: Lifecycle,
+}
+
+/// The stop reason of a task, and the commands that ran in its container.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Lifecycle {
+    /// True if its scheduler has set the stop reason `remove`.
+    #[prost(bool, optional, tag = "1")]
+    pub is_removed: Option<bool>,
+    /// Unset until its before-stop command has finished.
+    #[prost(message, optional, tag = "2")]
+    pub before_stop: Option<CommandOutcome>,
+    /// The latest commands that its scheduler requested, oldest first.
+    #[prost(message, repeated, tag = "3")]
+    pub commands: Vec<RequestedCommand>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct RequestedCommand {
+    #[prost(string, required, tag = "1")]
+    pub id: String,
+    /// Unset while it runs.
+    #[prost(message, optional, tag = "2")]
+    pub outcome: Option<CommandOutcome>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct CommandOutcome {
+    /// Unset if the command succeeded.
+    #[prost(string, optional, tag = "1")]
+    pub error: Option<String>,
+    /// The end of its output.
+    #[prost(string, required, tag = "2")]
+    pub output: String,
 }
 
 /// The reason for terminating a task.

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, VecDeque};
 use proffer_proto::v1;
 
 use super::record::{
-    Agent, Boot, Cause, Checked, ExecutorLaunch, ExecutorName, ExecutorTermination, Launch, Record, RecordBody,
-    TaskName, Termination, Update, Volumes,
+    Agent, Boot, Cause, Checked, ExecutorLaunch, ExecutorName, ExecutorTermination, Launch, Lifecycle, Record,
+    RecordBody, TaskLifecycle, TaskName, Termination, Update, Volumes,
 };
 
 /// The number of acknowledged update UUIDs that are kept for each task of a custom executor, to detect updates that the
@@ -46,6 +46,7 @@ pub struct SavedTask {
     pub muted: bool,
     /// Its latest check results; `None` before it runs, or without checks.
     pub checked: Option<Checked>,
+    pub lifecycle: Lifecycle,
 }
 
 impl SavedTask {
@@ -78,6 +79,7 @@ impl SavedState {
                     termination: None,
                     muted: false,
                     checked: None,
+                    lifecycle: Lifecycle::default(),
                 };
                 self.tasks.insert(task.name(), task);
             }
@@ -112,6 +114,11 @@ impl SavedState {
             Some(RecordBody::Checked(checked)) => {
                 if let Some(task) = self.tasks.get_mut(&checked.task) {
                     task.checked = Some(checked);
+                }
+            }
+            Some(RecordBody::Lifecycle(record)) => {
+                if let Some(task) = self.tasks.get_mut(&record.task) {
+                    task.lifecycle = record.lifecycle;
                 }
             }
             Some(RecordBody::TaskRemoved(name)) => {
@@ -175,6 +182,12 @@ impl SavedState {
                 }));
             }
             bodies.extend(task.checked.clone().map(RecordBody::Checked));
+            if task.lifecycle != Lifecycle::default() {
+                bodies.push(RecordBody::Lifecycle(TaskLifecycle {
+                    task: name.clone(),
+                    lifecycle: task.lifecycle.clone(),
+                }));
+            }
             if task.muted {
                 bodies.push(RecordBody::Muted(name.clone()));
             }
@@ -267,6 +280,13 @@ mod tests {
                 task: name.clone(),
                 kill_at: 7,
                 cause: Cause::CompletionTime.into(),
+            }),
+            RecordBody::Lifecycle(TaskLifecycle {
+                task: name.clone(),
+                lifecycle: Lifecycle {
+                    is_removed: Some(true),
+                    ..Lifecycle::default()
+                },
             }),
         ];
         for body in bodies {

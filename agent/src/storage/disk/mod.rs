@@ -50,6 +50,11 @@ trait BackEnd: Send + Sync + fmt::Debug {
     /// Changes a sandbox's limit, up to the `bytes_max` that it was created with.
     fn resize(&self, sandbox: &Path, bytes: u64) -> io::Result<()>;
 
+    /// Like [`Self::resize`], but leaves the directory mounted.
+    fn resize_online(&self, volume: &Path, bytes: u64) -> io::Result<()> {
+        self.resize(volume, bytes)
+    }
+
     /// Returns true if this back end created the sandbox.
     fn owns(&self, sandbox: &Path) -> bool;
 
@@ -234,7 +239,16 @@ impl Disk {
             .map_or(Ok(()), |back_end| back_end.resize(sandbox, bytes))
     }
 
-    /// Creates a directory with a limit, or resizes the existing one. The parent must exist.
+    /// Changes the limit of a volume that a container uses.
+    ///
+    /// # Errors
+    /// `ResourceBusy` if the volume cannot grow while it is mounted. Its limit is unchanged.
+    pub fn resize_online(&self, volume: &Path, bytes: u64) -> io::Result<()> {
+        self.owner_of(volume)
+            .map_or(Ok(()), |back_end| back_end.resize_online(volume, bytes))
+    }
+
+    /// Creates a directory with a limit, or resizes the existing one, which no container may use. The parent must exist.
     pub fn ensure(&self, directory: &Path, bytes: u64) -> io::Result<()> {
         match std::fs::symlink_metadata(directory) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => self.create_atomically(directory, bytes),

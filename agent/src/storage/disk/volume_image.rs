@@ -2,9 +2,9 @@
 //! beyond its size fail with `ENOSPC`, even for root.
 //!
 //! The file system is larger than the limit, to hold ext4's metadata. The unused surplus is reserved
-//! (`reserved_clusters`), so the limit is exact. The file system has a journal and stays mounted. The image grows and
-//! shrinks only while no container uses it. If a reduction is small or fails, the image keeps its size and more of it
-//! is reserved.
+//! (`reserved_clusters`), so the limit is exact. The file system has a journal and stays mounted. An unused image is
+//! resized offline. One in use grows online, which needs `CAP_SYS_RESOURCE`. If a reduction is small or fails, or the
+//! image is in use, the image keeps its size and more of it is reserved.
 //!
 //! The image is preallocated (fallocate(2)), because writes to a loop device succeed in the page cache and would be
 //! lost silently on a full host disk. Sparse images of older agents are preallocated as soon as there is space.
@@ -13,15 +13,18 @@
 //! mount namespace that the agent cannot see. The agent therefore reuses an existing device, and never attaches a file
 //! twice. [`shared_mount`] ensures that containers which do not use the volume do not keep its device attached.
 
+use std::fmt::Display;
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::io;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use proffer_shim::loopback;
 use rustix::fs::{CWD, FallocateFlags, Mode, OFlags, fallocate};
 use rustix::mount::{MoveMountFlags, move_mount};
+use rustix::thread::{CapabilitySet, capabilities};
 
 use super::ext4::{self, BLOCK_BYTES, run, tool};
 use super::image::loop_mount::{self, MountDurability};
@@ -57,6 +60,45 @@ impl VolumeImages {
         path.into()
     }
 
+    /// Ensures that a volume is mounted, writable and preallocated.
+    fn mount(&self, volume: &Path, image: &Path) -> io::Result<()> {
+        if is_mounted(volume)? && !is_writable(volume)? {
+            tracing::warn!(volume = %volume.display(), "the volume's file system has had an error; checking it");
+            unmount(volume)?;
+        }
+        if !is_mounted(volume)? {
+            // The volume is not mounted after a reboot, or after an agent restart in another mount namespace.
+            shared_mount::ensure(&self.volumes)?;
+            repair_if_needed(image)?;
+            attach(image, volume, 0)?;
+            let _ = std::fs::remove_dir(volume.join("lost+found"));
+        }
+        if let Err(error) = self.reserve(volume) {
+            let volume = volume.display();
+            tracing::warn!(%volume, %error, "failed to preallocate the volume: writes to it may be lost if the disk fills up");
+        }
+        Ok(())
+    }
+
+    /// Grows a mounted volume. `in_use` says why it cannot be unmounted. Fails with `ResourceBusy` if the kernel refuses.
+    fn grow_online(&self, volume: &Path, bytes: u64, in_use: &str) -> io::Result<()> {
+        let refused = |cause: &dyn Display| {
+            let problem = format!("{in_use}, and an online resize failed: {cause}");
+            io::Error::new(io::ErrorKind::ResourceBusy, problem)
+        };
+        if !capabilities(None)?.effective.contains(CapabilitySet::SYS_RESOURCE) {
+            return Err(refused(&"the agent lacks CAP_SYS_RESOURCE"));
+        }
+        let file = extend_image(&self.image(volume), bytes)?;
+        file.sync_all()?;
+        let (root, blocks) = (File::open(volume)?, file.metadata()?.len() / BLOCK_BYTES);
+        loopback::update_capacity(rustix::fs::minor(root.metadata()?.dev()))
+            .and_then(|()| proffer_shim::ext4::grow(root.as_fd(), blocks))
+            .map_err(|error| refused(&error))?;
+        // The loop device turns the zeroing of new inode tables into holes.
+        reserve_if_supported(&file)
+    }
+
     /// Removes a volume's image and its empty parent directories.
     fn remove_image(&self, image: &Path) -> io::Result<()> {
         for sidecar in [overhead_file(image), temporary_path(image)] {
@@ -89,10 +131,13 @@ impl BackEnd for VolumeImages {
 
     fn create(&self, volume: &Path, limit: Limit) -> io::Result<()> {
         let image = self.image(volume);
-        shared_mount::ensure(&self.volumes)?;
-        if !image.exists() {
-            create_image(&image, limit.bytes)?;
+        if image.exists() {
+            // A crash has left the image, which may hold data, without its mount point.
+            create_plain(volume)?;
+            return self.resize(volume, limit.bytes);
         }
+        shared_mount::ensure(&self.volumes)?;
+        create_image(&image, limit.bytes)?;
         let mounted = create_plain(volume).and_then(|()| {
             let attached = attach(&image, volume, limit.bytes);
             if attached.is_err() {
@@ -108,34 +153,33 @@ impl BackEnd for VolumeImages {
 
     fn resize(&self, volume: &Path, bytes: u64) -> io::Result<()> {
         let image = self.image(volume);
-        if is_mounted(volume)? && !is_writable(volume)? {
-            tracing::warn!(volume = %volume.display(), "the volume's file system has had an error; checking it");
-            unmount(volume)?;
-        }
-        if !is_mounted(volume)? {
-            // The volume is not mounted after a reboot, or after an agent restart in another mount namespace.
-            shared_mount::ensure(&self.volumes)?;
-            repair_if_needed(&image)?;
-            attach(&image, volume, 0)?;
-            let _ = std::fs::remove_dir(volume.join("lost+found"));
-        }
-        if let Err(error) = self.reserve(volume) {
-            let volume = volume.display();
-            tracing::warn!(%volume, %error, "failed to preallocate the volume: writes to it may be lost if the disk fills up");
-        }
+        self.mount(volume, &image)?;
         let (capacity, requested) = (capacity(volume, &image)?, rounded(bytes));
         if capacity < requested {
-            change_offline(volume, &image, || grow(&image, bytes))?;
+            match change_offline(volume, &image, || grow_offline(&image, bytes)) {
+                Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {
+                    self.grow_online(volume, bytes, &error.to_string())?;
+                }
+                grown => grown?,
+            }
         } else if capacity - requested >= SHRINK_BYTES_MIN && used(volume, &image)? + SHRINK_SLACK_BYTES <= requested {
             let reduction = capacity - requested - SHRINK_SLACK_BYTES;
             if let Err(error) = change_offline(volume, &image, || shrink(&image, reduction)) {
                 tracing::warn!(volume = %volume.display(), %error, "failed to shrink the volume's image");
             }
         }
-        let surplus = self::capacity(volume, &image)?
-            .checked_sub(requested)
-            .ok_or_else(too_small)?;
-        reserve_surplus(rustix::fs::minor(std::fs::metadata(volume)?.dev()), surplus)
+        set_limit(volume, &image, bytes)
+    }
+
+    fn resize_online(&self, volume: &Path, bytes: u64) -> io::Result<()> {
+        let image = self.image(volume);
+        if !is_mounted(volume)? {
+            self.mount(volume, &image)?;
+        }
+        if capacity(volume, &image)? < rounded(bytes) {
+            self.grow_online(volume, bytes, "a task uses the volume")?;
+        }
+        set_limit(volume, &image, bytes)
     }
 
     fn owns(&self, volume: &Path) -> bool {
@@ -151,11 +195,7 @@ impl BackEnd for VolumeImages {
         if is_mounted(volume)? {
             loop_mount::remount_durable(volume)?;
         }
-        match reserve(&image, status.len()) {
-            // Already logged when the volume was created.
-            Err(error) if error.kind() == io::ErrorKind::Unsupported => Ok(()),
-            reserved => reserved,
-        }
+        reserve_if_supported(&image)
     }
 
     fn release_mounts(&self, volume: &Path) -> io::Result<()> {
@@ -223,6 +263,14 @@ fn reserve(image: &File, length: u64) -> io::Result<()> {
     Ok(fallocate(image, FallocateFlags::empty(), 0, length)?)
 }
 
+fn reserve_if_supported(image: &File) -> io::Result<()> {
+    match reserve(image, image.metadata()?.len()) {
+        // Already logged when the volume was created.
+        Err(error) if error.kind() == io::ErrorKind::Unsupported => Ok(()),
+        reserved => reserved,
+    }
+}
+
 /// Empties a new file system and returns its overhead.
 fn measure_overhead(image: &File) -> io::Result<u64> {
     let (mount, _) = loop_mount::detached(image, MountDurability::Durable)?;
@@ -265,6 +313,11 @@ fn mount_detached(image: &Path) -> io::Result<(OwnedFd, u32)> {
 /// Unmounts an image, runs `change`, and remounts it even if that fails.
 fn change_offline(volume: &Path, image: &Path, change: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
     unmount(volume)?;
+    // A private mount namespace keeps its copy of the mount after an unmount, but not after the removal of the mount
+    // point (mount_namespaces(7)).
+    if std::fs::remove_dir(volume).is_ok() {
+        create_plain(volume)?;
+    }
     let changed = wait_until_free(image).and_then(|()| change());
     attach(image, volume, 0)?;
     // e2fsck creates it.
@@ -276,7 +329,7 @@ fn wait_until_free(image: &Path) -> io::Result<()> {
     let deadline = Instant::now() + BUSY_TIMEOUT;
     while device_of(image)?.is_some() {
         if Instant::now() > deadline {
-            let problem = "failed to resize the volume: a container is still using it";
+            let problem = "a process on the host still has the volume open or mounted";
             return Err(io::Error::new(io::ErrorKind::ResourceBusy, problem));
         }
         std::thread::sleep(BUSY_POLL_INTERVAL);
@@ -284,8 +337,8 @@ fn wait_until_free(image: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Grows an unmounted image.
-fn grow(image: &Path, bytes: u64) -> io::Result<()> {
+/// Extends an image's file for a higher limit.
+fn extend_image(image: &Path, bytes: u64) -> io::Result<File> {
     let file = OpenOptions::new().write(true).open(image)?;
     let old_length = file.metadata()?.len();
     if let Err(error) = extend_file(&file, length(bytes).max(old_length)) {
@@ -293,6 +346,12 @@ fn grow(image: &Path, bytes: u64) -> io::Result<()> {
         file.set_len(old_length)?;
         return Err(error);
     }
+    Ok(file)
+}
+
+/// Grows an unmounted image.
+fn grow_offline(image: &Path, bytes: u64) -> io::Result<()> {
+    let file = extend_image(image, bytes)?;
     // Exit code 1 means that errors were repaired.
     run(tool("e2fsck").args(["-f", "-p"]).arg(image), &[0, 1])?;
     run(tool("resize2fs").arg("-f").arg(image), &[0])?;
@@ -354,6 +413,13 @@ fn used(volume: &Path, image: &Path) -> io::Result<u64> {
 fn overhead(image: &Path) -> u64 {
     let text = std::fs::read_to_string(overhead_file(image));
     text.ok().and_then(|text| text.parse().ok()).unwrap_or(BLOCK_BYTES)
+}
+
+/// Reserves the capacity of a mounted volume beyond `bytes`.
+fn set_limit(volume: &Path, image: &Path, bytes: u64) -> io::Result<()> {
+    let surplus = capacity(volume, image)?.checked_sub(rounded(bytes));
+    let number = rustix::fs::minor(std::fs::metadata(volume)?.dev());
+    reserve_surplus(number, surplus.ok_or_else(too_small)?)
 }
 
 /// Sets the reserved space of a mounted file system.
