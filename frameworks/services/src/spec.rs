@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use proffer_proto::{Rejection, roles};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 use serde_json::{Map, Value};
 
 mod artifacts;
@@ -18,8 +18,11 @@ mod document;
 pub(crate) mod env;
 mod expansion;
 mod fields;
+mod files;
+mod generated;
 mod image;
 mod init;
+mod lifecycle;
 pub mod marathon;
 pub(crate) mod network;
 mod overrides;
@@ -29,9 +32,10 @@ mod ports;
 mod preferences;
 mod problems;
 mod redaction;
+mod resources;
 mod run;
+mod scaling;
 mod sidecars;
-
 mod update;
 mod values;
 mod volumes;
@@ -39,6 +43,7 @@ mod volumes;
 use document::Document;
 use fields::FieldReader;
 use problems::Problems;
+use resources::read_size;
 use values::{check_range, check_text};
 
 use crate::placeholders;
@@ -47,16 +52,21 @@ pub use artifacts::{ARTIFACTS_MAX, Artifact};
 pub use backoff::Backoff;
 pub use checks::{HealthCheck, Probe, ReadinessCheck};
 pub use constraints::{CONSTRAINTS_MAX, Constraint, Operator};
-pub use init::{INIT_MAX, InitStep};
+pub use files::{FILES_BYTES_MAX, FileMode, FileSpec, OnChange};
+pub use generated::{GENERATED_MAX, GeneratedKind};
+pub use init::{INIT_MAX, InitStep, Once};
+pub use lifecycle::{AFTER_READY_MAX, AfterReadyStep, MembersPolicy, StartOrder};
 pub use network::{DEFAULT_NETWORK, PORT_MAPPINGS_MAX, PortMapping, Protocol};
 pub use partition::Partition;
 pub use persistence::{Persistence, ScaleDown};
 pub use ports::{PORTS_MAX, PortSpec};
 pub use preferences::{Affinity, AffinityTo, PREFERENCES_MAX, Spread};
+pub use resources::{Limits, RESOURCES_MAX, parse_mebibytes};
 pub use run::Run;
+pub use scaling::{Autoscale, AutoscaleTarget, MetricTarget, PER_AGENT};
 pub use sidecars::{SHARED, SIDECARS_MAX, Sidecar, TotalResources};
 pub use update::{CanaryPolicy, CanarySize, OnFailure, Strategy, UpdatePolicy};
-pub use volumes::{FILES_BYTES_MAX, FileSpec, MOUNTS_MAX, Mode, PersistentVolume, VolumeSource, VolumeSpec};
+pub use volumes::{MOUNTS_MAX, Mode, PersistentVolume, VolumeSource, VolumeSpec};
 
 /// The maximum number of instances of one service.
 pub const INSTANCES_MAX: u32 = 100_000;
@@ -65,8 +75,8 @@ pub const INSTANCES_MAX: u32 = 100_000;
 pub const SCHEMA: &str = include_str!("../service.schema.json");
 
 /// The specification of a service: a command, and the number of instances to keep running.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(try_from = "Value")]
+#[derive(Clone, Debug, PartialEq, Serialize)]
+#[serde(remote = "Self")]
 pub struct ServiceSpec {
     /// Its name, a DNS label.
     pub id: String,
@@ -86,6 +96,15 @@ pub struct ServiceSpec {
     pub sidecars: Vec<Sidecar>,
     /// The desired number of instances.
     pub instances: u32,
+    /// True for one instance on every matching agent. It is written as `instances: per-agent`, in place of the number.
+    #[serde(skip)]
+    pub per_agent: bool,
+    /// Automatic scaling between two bounds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub autoscale: Option<Autoscale>,
+    /// The policy for instances that form a cluster.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub members: Option<MembersPolicy>,
     /// CPUs of an instance.
     pub cpus: f64,
     /// Memory of an instance in MiB.
@@ -96,6 +115,15 @@ pub struct ServiceSpec {
     /// The size of the volume that an instance shares with its sidecars, in MiB.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shared_disk: Option<f64>,
+    /// The amounts up to which the main task may exceed `cpus` and `mem`.
+    #[serde(skip_serializing_if = "Limits::is_empty")]
+    pub limits: Limits,
+    /// GPUs of an instance.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub gpus: u32,
+    /// Custom scalar resources of an instance.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub resources: BTreeMap<String, f64>,
     /// Ports of an instance, in the order of `PORT0`, `PORT1`...
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ports: Vec<PortSpec>,
@@ -114,9 +142,15 @@ pub struct ServiceSpec {
     /// Files to fetch into the sandbox before the start.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub artifacts: Vec<Artifact>,
-    /// Files with inline content.
+    /// Files with inline content or from a secret.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub files: Vec<FileSpec>,
+    /// Random values that are created once and kept, by name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub generated: BTreeMap<String, GeneratedKind>,
+    /// The reaction to a change of a secret that the service uses.
+    #[serde(skip_serializing_if = "OnChange::is_ignore")]
+    pub on_secret_change: OnChange,
     /// Host paths and persistent volumes.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<VolumeSpec>,
@@ -134,6 +168,9 @@ pub struct ServiceSpec {
     /// A check that decides whether an instance gets traffic.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub readiness: Option<ReadinessCheck>,
+    /// Commands that run once for the service, in order, in a ready instance.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub after_ready: Vec<AfterReadyStep>,
     /// Hard placement constraints.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub constraints: Vec<Constraint>,
@@ -145,7 +182,13 @@ pub struct ServiceSpec {
     pub affinity: Vec<Affinity>,
     /// The time between an instance's removal from discovery and its kill.
     pub drain_seconds: f64,
-    /// The grace period between SIGTERM and SIGKILL.
+    /// A shell command that runs in the main task's container before the stop signal, within the grace period.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub before_stop: Option<String>,
+    /// The signal that stops the main task, without `SIG`. The default is the image's, or else `TERM`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stop_signal: Option<String>,
+    /// The grace period before SIGKILL.
     pub kill_grace_seconds: f64,
     /// The restart backoff.
     pub backoff: Backoff,
@@ -168,10 +211,16 @@ impl ServiceSpec {
             init: Vec::new(),
             sidecars: Vec::new(),
             instances: 1,
+            per_agent: false,
+            autoscale: None,
+            members: None,
             cpus: 0.1,
             mem: 64.0,
             disk: None,
             shared_disk: None,
+            limits: Limits::default(),
+            gpus: 0,
+            resources: BTreeMap::new(),
             ports: Vec::new(),
             network: None,
             port_mappings: Vec::new(),
@@ -179,16 +228,21 @@ impl ServiceSpec {
             labels: BTreeMap::new(),
             artifacts: Vec::new(),
             files: Vec::new(),
+            generated: BTreeMap::new(),
+            on_secret_change: OnChange::Ignore,
             volumes: Vec::new(),
             persistence: Persistence::default(),
             user: None,
             host_user: None,
             health: None,
             readiness: None,
+            after_ready: Vec::new(),
             constraints: Vec::new(),
             spread: Vec::new(),
             affinity: Vec::new(),
             drain_seconds: 0.0,
+            before_stop: None,
+            stop_signal: None,
             kill_grace_seconds: 5.0,
             backoff: Backoff::default(),
             partition: Partition::default(),
@@ -222,7 +276,7 @@ impl ServiceSpec {
             .collect();
         let is_follow_up = |problem: &Rejection| {
             let field = top_level_field(&problem.field);
-            let port_dependent = [
+            let dependent = [
                 "command",
                 "argv",
                 "env",
@@ -232,10 +286,18 @@ impl ServiceSpec {
                 "port_mappings",
                 "init",
                 "sidecars",
+                "autoscale",
+                "members",
+                "before_stop",
+                "after_ready",
             ];
-            invalid_fields
-                .iter()
-                .any(|invalid| invalid == field || invalid == "ports" && port_dependent.contains(&field))
+            invalid_fields.iter().any(|invalid| match invalid.as_str() {
+                invalid if invalid == field => true,
+                "ports" | "generated" => dependent.contains(&field),
+                "volumes" => problem.field.ends_with(".once"),
+                "cpus" | "mem" => field == "limits",
+                _ => false,
+            })
         };
         let more = spec.problems().0.into_iter().filter(|problem| !is_follow_up(problem));
         problems.0.extend(more);
@@ -251,6 +313,11 @@ impl ServiceSpec {
         let defaults = Self::command(String::new(), String::new());
         let texts = "a map of strings; quote numbers";
         let image = fields.optional("image", "the name of an image");
+        let autoscale = fields.nested("autoscale", Autoscale::read);
+        let initial = autoscale.as_ref().map_or(defaults.instances, |bounds| bounds.min);
+        let count = fields
+            .nested("instances", scaling::read_instances)
+            .unwrap_or(Some(initial));
         let spec = Self {
             id: fields.required("id", "a string"),
             role: fields.optional("role", "the name of a role"),
@@ -261,13 +328,17 @@ impl ServiceSpec {
             image,
             init: fields.list("init", InitStep::read),
             sidecars: fields.list("sidecars", Sidecar::read),
-            instances: fields
-                .optional("instances", "a non-negative integer")
-                .unwrap_or(defaults.instances),
+            instances: count.unwrap_or(0),
+            per_agent: count.is_none(),
+            autoscale,
+            members: fields.nested("members", MembersPolicy::read),
             cpus: fields.optional("cpus", "a number").unwrap_or(defaults.cpus),
-            mem: fields.optional("mem", "a number of MiB").unwrap_or(defaults.mem),
-            disk: fields.optional("disk", "a number of MiB"),
-            shared_disk: fields.optional("shared_disk", "a number of MiB"),
+            mem: fields.nested("mem", read_size).unwrap_or(defaults.mem),
+            disk: fields.nested("disk", read_size),
+            shared_disk: fields.nested("shared_disk", read_size),
+            limits: fields.nested("limits", Limits::read).unwrap_or_default(),
+            gpus: fields.optional("gpus", "a non-negative integer").unwrap_or(0),
+            resources: fields.optional("resources", "a map of numbers").unwrap_or_default(),
             ports: fields.list("ports", PortSpec::read),
             network: fields.optional("network", "the name of a network"),
             port_mappings: fields.list("port_mappings", PortMapping::read),
@@ -275,16 +346,23 @@ impl ServiceSpec {
             labels: fields.optional("labels", texts).unwrap_or_default(),
             artifacts: fields.list("artifacts", Artifact::read),
             files: fields.list("files", FileSpec::read),
+            generated: fields.optional("generated", generated::ACCEPTED).unwrap_or_default(),
+            on_secret_change: fields
+                .optional("on_secret_change", OnChange::ACCEPTED)
+                .unwrap_or_default(),
             volumes: fields.list("volumes", VolumeSpec::read),
             persistence: fields.nested("persistence", Persistence::read).unwrap_or_default(),
             user: fields.optional("user", "the name of a user"),
             host_user: fields.optional("host_user", "the name of a user"),
             health: fields.nested("health", HealthCheck::read),
             readiness: fields.nested("readiness", ReadinessCheck::read),
+            after_ready: fields.list("after_ready", AfterReadyStep::read),
             constraints: fields.list("constraints", Constraint::read),
             spread: fields.list("spread", Spread::read),
             affinity: fields.list("affinity", Affinity::read),
             drain_seconds: fields.seconds("drain_seconds", defaults.drain_seconds),
+            before_stop: fields.optional("before_stop", "a shell command"),
+            stop_signal: fields.nested("stop_signal", lifecycle::read_signal),
             kill_grace_seconds: fields.seconds("kill_grace_seconds", defaults.kill_grace_seconds),
             backoff: fields.nested("backoff", Backoff::read).unwrap_or_default(),
             partition: fields.nested("partition", Partition::read).unwrap_or_default(),
@@ -319,17 +397,12 @@ impl ServiceSpec {
             problems.push(roles::check(role, "role"));
         }
         problems.push(self.run.validate());
-        problems.push(init::validate(&self.init));
+        problems.push(self.validate_init());
         problems.push(self.validate_image());
-        if self.instances > INSTANCES_MAX {
-            let accepted = format!("0 to {INSTANCES_MAX}");
-            problems.push(Rejection::new("instances", format!("is {}", self.instances), accepted));
-        }
-        problems.push(check_range("cpus", self.cpus, 0.001, 1_000_000.0));
-        problems.push(check_range("mem", self.mem, 1.0, 1e12));
-        if let Some(disk) = self.disk {
-            problems.push(check_range("disk", disk, 0.0, 1e15));
-        }
+        problems.push(self.validate_scaling());
+        problems.push(self.validate_resources());
+        problems.push(self.validate_lifecycle());
+        problems.push(self.validate_generated());
         problems.push(check_range("drain_seconds", self.drain_seconds, 0.0, 86_400.0));
         problems.push(check_range(
             "kill_grace_seconds",
@@ -412,6 +485,7 @@ impl ServiceSpec {
             let health = sidecar.health.as_ref().map(|check| &check.probe);
             probe_template(&format!("{prefix}health."), health, &mut texts);
         }
+        texts.extend(self.hooks());
         texts
     }
 
@@ -436,6 +510,13 @@ impl ServiceSpec {
     pub fn same_instance(&self, other: &Self) -> bool {
         let normalize = |spec: &Self| Self {
             instances: 0,
+            autoscale: None,
+            // Only the presence of `members` reaches the task, as a label.
+            members: spec.members.as_ref().map(|_| MembersPolicy::default()),
+            after_ready: Vec::new(),
+            generated: BTreeMap::new(),
+            on_secret_change: OnChange::Ignore,
+            files: spec.files.iter().map(FileSpec::restart_relevant).collect(),
             backoff: Backoff::default(),
             partition: Partition::default(),
             persistence: Persistence::default(),
@@ -448,6 +529,10 @@ impl ServiceSpec {
         };
         normalize(self) == normalize(other)
     }
+}
+
+fn is_zero(count: &u32) -> bool {
+    *count == 0
 }
 
 /// The outermost field of a path.
@@ -473,6 +558,24 @@ fn env_templates<'a>(prefix: &str, variables: &'a BTreeMap<String, String>, text
 fn probe_template<'a>(prefix: &str, probe: Option<&'a Probe>, texts: &mut Vec<(String, &'a str)>) {
     if let Some(Probe::Command(line)) = probe {
         texts.push((format!("{prefix}command"), line));
+    }
+}
+
+impl Serialize for ServiceSpec {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        // `remote = "Self"` makes the derived code the inherent function `ServiceSpec::serialize`.
+        if !self.per_agent {
+            return Self::serialize(self, serializer);
+        }
+        let mut value = Self::serialize(self, serde_json::value::Serializer).map_err(ser::Error::custom)?;
+        value["instances"] = PER_AGENT.into();
+        value.serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for ServiceSpec {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Self::from_value(Value::deserialize(deserializer)?).map_err(de::Error::custom)
     }
 }
 

@@ -6,13 +6,15 @@ use std::time::Duration;
 use proffer_proto::secrets;
 use proffer_proto::v1::{
     CheckInfo, CommandInfo, ContainerInfo, DurationInfo, Environment, HealthCheck, Image, KillPolicy, Label, Labels,
-    NetworkInfo, TaskInfo, Volume, check_info, command_info, container_info, environment, health_check, image, volume,
+    NetworkInfo, Secret, TaskInfo, Volume, check_info, command_info, container_info, environment, health_check, image,
+    volume,
 };
 use proffer_sdk::offers::{Placement, TaskShape};
 use proffer_sdk::{Context, Pod, Task, operations, pod};
 use prost::Message as _;
 
 use super::Message;
+use crate::lifecycle::{BEFORE_STOP_VARIABLE, FILE_MODE_LABEL_PREFIX, ORDERED_DRAIN_LABEL, STOP_SIGNAL_LABEL};
 use crate::placeholders::{InstanceContext, fill};
 use crate::plan::{InstanceId, LaunchedSidecar, PortAssignment};
 use crate::spec::env::secret_of;
@@ -50,11 +52,8 @@ pub(crate) fn fresh_id(instance: &InstanceId) -> String {
 
 /// The resources of an instance, including its sidecars.
 pub(crate) fn shape(spec: &ServiceSpec) -> TaskShape {
-    let total = spec.total();
-    let mut shape = TaskShape::default().cpus(total.cpus).mem(total.mem);
-    if let Some(disk) = total.disk {
-        shape = shape.disk(disk);
-    }
+    let scalars = spec.scalars().into_iter();
+    let mut shape = scalars.fold(TaskShape::default(), |shape, (name, amount)| shape.scalar(name, amount));
     for port in &spec.ports {
         shape = match port.port {
             0 => shape.any_ports(1),
@@ -79,6 +78,10 @@ pub(crate) fn build(spec: &ServiceSpec, context: &InstanceContext<'_>) -> (Launc
     let main = main_task(spec, context);
     let mut bytes = main.encoded_len();
     let main = with_resources(Task::from(main), spec.cpus, spec.mem, spec.disk);
+    let main = spec
+        .limits
+        .iter()
+        .fold(main, |task, (name, limit)| task.limit(name, limit));
     let main = spec.ports.iter().fold(main, |task, port| match port.port {
         0 => task.port(&port.name),
         number => task.fixed_port(&port.name, number),
@@ -108,11 +111,16 @@ fn main_task(spec: &ServiceSpec, context: &InstanceContext<'_>) -> TaskInfo {
         true => run_command(&spec.run, context),
         false => exec_command(spec.words_with_init(|text| fill(text, context))),
     };
+    let mut environment = environment(&spec.env, context);
+    if let Some(line) = &spec.before_stop {
+        let line = secrets::of(fill(line, context).as_bytes());
+        environment.variables.push(secret_variable(BEFORE_STOP_VARIABLE, line));
+    }
     TaskInfo {
         name: spec.id.clone(),
         task_id: context.task.into(),
         command: Some(CommandInfo {
-            environment: Some(environment(&spec.env, context)),
+            environment: Some(environment),
             uris: uris(&spec.artifacts),
             user: spec.user_of(spec.image.as_deref()).map(str::to_owned),
             ..command
@@ -184,14 +192,9 @@ pub(crate) fn kill_policy(seconds: f64) -> KillPolicy {
 
 /// The specified variables, plus `SERVICE`, `INSTANCE` and `INSTANCE_INDEX`.
 fn environment(specified: &BTreeMap<String, String>, context: &InstanceContext<'_>) -> Environment {
-    let secrets = specified.iter().filter_map(|(name, value)| {
-        Some(environment::Variable {
-            name: name.clone(),
-            r#type: Some(environment::variable::Type::Secret.into()),
-            secret: Some(secrets::reference(secret_of(value)?)),
-            value: None,
-        })
-    });
+    let secrets = specified
+        .iter()
+        .filter_map(|(name, value)| Some(secret_variable(name, secrets::reference(secret_of(value)?))));
     let specified = specified.iter().filter(|(_, value)| secret_of(value).is_none());
     let specified = specified.map(|(name, value)| (name.clone(), fill(value, context)));
     let standard = [
@@ -207,6 +210,15 @@ fn environment(specified: &BTreeMap<String, String>, context: &InstanceContext<'
     });
     Environment {
         variables: variables.chain(secrets).collect(),
+    }
+}
+
+fn secret_variable(name: &str, secret: Secret) -> environment::Variable {
+    environment::Variable {
+        name: name.to_owned(),
+        r#type: Some(environment::variable::Type::Secret.into()),
+        secret: Some(secret),
+        value: None,
     }
 }
 
@@ -255,7 +267,10 @@ fn container(spec: &ServiceSpec, context: &InstanceContext<'_>) -> Option<Contai
         mode: volume::Mode::Ro.into(),
         source: Some(volume::Source {
             r#type: Some(volume::source::Type::Secret.into()),
-            secret: Some(secrets::of(fill(&file.content, context).as_bytes())),
+            secret: Some(match &file.secret {
+                Some(name) => secrets::reference(name),
+                None => secrets::of(fill(&file.content, context).as_bytes()),
+            }),
             ..Default::default()
         }),
         ..Default::default()
@@ -304,6 +319,16 @@ fn labels(spec: &ServiceSpec, index: u32, sidecar: Option<&str>) -> Labels {
     };
     let mut labels = vec![label("service", &spec.id), label("instance", &index.to_string())];
     labels.extend(sidecar.map(|name| label("sidecar", name)));
+    if spec.members.is_some() {
+        labels.push(label(ORDERED_DRAIN_LABEL, "true"));
+    }
+    if sidecar.is_none() {
+        labels.extend(spec.stop_signal.iter().map(|name| label(STOP_SIGNAL_LABEL, name)));
+        labels.extend(spec.files.iter().filter_map(|file| {
+            let key = format!("{FILE_MODE_LABEL_PREFIX}{}", file.path);
+            Some(label(&key, &file.mode?.to_string()))
+        }));
+    }
     labels.extend(spec.labels.iter().map(|(key, value)| label(key, value)));
     Labels { labels }
 }

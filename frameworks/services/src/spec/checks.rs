@@ -183,7 +183,7 @@ impl Probe {
         }
     }
 
-    fn validate(&self, ports: &[PortSpec]) -> Result<(), Rejection> {
+    pub(super) fn validate(&self, ports: &[PortSpec]) -> Result<(), Rejection> {
         match self {
             Self::Command(command) => check_text("command", command, 1, TEXT_BYTES_MAX),
             Self::Http { port, path } => {

@@ -1,13 +1,13 @@
 //! Init steps: commands that run to completion before the main command.
 
 use proffer_proto::Rejection;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::fields::FieldReader;
 use super::problems::Problems;
 use super::values::{check_count, check_label};
-use super::{Run, ServiceSpec};
+use super::{Mode, Run, ServiceSpec};
 
 /// The maximum number of init steps.
 pub const INIT_MAX: usize = 16;
@@ -19,6 +19,17 @@ pub struct InitStep {
     pub name: String,
     #[serde(flatten)]
     pub run: Run,
+    /// By default the step runs at every start.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub once: Option<Once>,
+}
+
+/// The scope in which an init step runs only once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Once {
+    /// The persistent volumes of an instance.
+    Volume,
 }
 
 impl InitStep {
@@ -27,51 +38,98 @@ impl InitStep {
         let step = Self {
             name: fields.required("name", "a string"),
             run: Run::read(&mut fields, None),
+            once: fields.optional("once", "volume"),
         };
         fields.finish(step)
     }
 }
 
-pub(super) fn validate(steps: &[InitStep]) -> Problems {
-    let mut problems = Problems::from(check_count("init", steps.len(), INIT_MAX));
-    let mut names = Vec::new();
-    for (index, step) in steps.iter().enumerate() {
-        let mut step_problems = Problems::default();
-        step_problems.push(check_label("name", &step.name));
-        step_problems.push(step.run.validate());
-        if names.contains(&step.name.as_str()) {
-            let problem = format!("repeats {:?}", step.name);
-            step_problems.push(Rejection::new("name", problem, "unique names"));
-        }
-        names.push(&step.name);
-        problems.push(step_problems.at(index).within("init"));
-    }
-    problems
-}
-
 /// The shell script that runs the init steps in order, exits at the first failure, and then executes the main command.
-/// For each step, its arguments are the step's name, the length of its argv, and the argv. Then follow `-` and the main
-/// command.
-const SCRIPT: &str = r#"while [ "$1" != - ]; do
-    name=$1 words=$2 line=
-    shift 2
+///
+/// Its arguments are the paths of the volumes and `-`. For each step follow its name, `always` or `once`, the length of
+/// its argv, and the argv. Then come `-` and the main command.
+///
+/// A step that runs once is skipped if a volume has its marker. Markers are written only after the step's data is on
+/// disk, so that a power cut cannot leave a marker without the data. Until then the volume has no file of ours, because
+/// programs such as `initdb` require an empty directory. `sync -f` flushes one file system, but is not in POSIX.
+const SCRIPT: &str = r#"quote() {
+    quoted=$(printf '%sx' "$1" | sed "s/'/'\\\\''/g")
+    quoted="'${quoted%x}'"
+}
+is_done() {
+    eval "set -- $volumes"
+    for volume; do [ -e "$volume/.proffer-init-$name" ] && return 0; done
+    return 1
+}
+flush() {
+    for volume; do sync -f "$volume" 2>/dev/null || sync || return; done
+}
+mark_done() {
+    eval "set -- $volumes"
+    flush "$@" || return
+    for volume; do true > "$volume/.proffer-init-$name" || return; done
+    flush "$@"
+}
+volumes=
+while [ "$1" != - ]; do
+    quote "$1"
+    volumes="$volumes $quoted"
+    shift
+done
+shift
+while [ "$1" != - ]; do
+    name=$1 when=$2 words=$3 line=
+    shift 3
     while [ "$words" -gt 0 ]; do
-        quoted=$(printf '%sx' "$1" | sed "s/'/'\\\\''/g")
-        line="$line '${quoted%x}'"
+        quote "$1"
+        line="$line $quoted"
         shift
         words=$((words - 1))
     done
+    [ "$when" = once ] && is_done && continue
     ( eval "exec $line" )
     code=$?
     if [ "$code" -ne 0 ]; then
         echo "init $name failed with $code" >&2
         exit "$code"
     fi
+    if [ "$when" = once ] && ! mark_done; then
+        echo "init $name succeeded, but could not be recorded in its volume" >&2
+        exit 1
+    fi
 done
 shift
 exec "$@""#;
 
 impl ServiceSpec {
+    pub(super) fn validate_init(&self) -> Problems {
+        let mut problems = Problems::from(check_count("init", self.init.len(), INIT_MAX));
+        let mut names = Vec::new();
+        for (index, step) in self.init.iter().enumerate() {
+            let mut step_problems = Problems::default();
+            step_problems.push(check_label("name", &step.name));
+            step_problems.push(step.run.validate());
+            if names.contains(&step.name.as_str()) {
+                let problem = format!("repeats {:?}", step.name);
+                step_problems.push(Rejection::new("name", problem, "unique names"));
+            }
+            if step.once.is_some() && self.marker_directories().next().is_none() {
+                let accepted = "`once: volume` together with a writable persistent volume";
+                step_problems.push(Rejection::new("once", "has no volume to apply to", accepted));
+            }
+            names.push(&step.name);
+            problems.push(step_problems.at(index).within("init"));
+        }
+        problems
+    }
+
+    /// The paths of the volumes that record finished steps.
+    fn marker_directories(&self) -> impl Iterator<Item = &str> {
+        let writable = self.volumes.iter().filter(|volume| volume.mode == Mode::Rw);
+        let persistent = writable.filter(|volume| volume.persistent_mib().is_some());
+        persistent.map(|volume| volume.path.as_str())
+    }
+
     /// The argv that runs the init steps and then the main command. `fill` expands placeholders.
     pub fn words_with_init(&self, fill: impl Fn(&str) -> String) -> Vec<String> {
         let words = |run: &Run| match run {
@@ -79,9 +137,15 @@ impl ServiceSpec {
             Run::Argv(argv) | Run::Arguments(argv) => argv.iter().map(|word| fill(word)).collect(),
         };
         let mut all: Vec<String> = ["/bin/sh", "-c", SCRIPT, "init"].map(str::to_owned).into();
+        all.extend(self.marker_directories().map(|path| match path.starts_with('/') {
+            true => path.to_owned(),
+            false => format!("./{path}"),
+        }));
+        all.push("-".to_owned());
         for step in &self.init {
             let step_words = words(&step.run);
             all.push(step.name.clone());
+            all.push(if step.once.is_some() { "once" } else { "always" }.to_owned());
             all.push(step_words.len().to_string());
             all.extend(step_words);
         }
@@ -99,6 +163,7 @@ mod tests {
         InitStep {
             name: name.to_owned(),
             run: Run::Argv(argv.iter().map(|word| (*word).to_owned()).collect()),
+            once: None,
         }
     }
 

@@ -10,7 +10,7 @@ const ACCEPTED: &str =
 
 impl ServiceSpec {
     /// Applies overrides of the form `FIELD=VALUE`. A value is parsed as JSON if possible, but is always a string in
-    /// `env` and `labels`. `null` removes a field.
+    /// `env`, `labels`, `files` and commands. `null` removes a field.
     pub fn with(&self, changes: &[String]) -> Result<Self, Rejection> {
         let mut spec =
             serde_json::to_value(self).map_err(|error| Rejection::new("", error.to_string(), "a specification"))?;
@@ -20,21 +20,15 @@ impl ServiceSpec {
                 .filter(|(path, _)| !path.is_empty())
                 .ok_or_else(|| Rejection::new("", format!("is {change:?}"), ACCEPTED))?;
             let segments = parse_path(path)?;
-            let is_text = segments.len() == 2
-                && matches!(&segments[0], Segment::Field(name) if name == "env" || name == "labels");
+            let is_text = is_text(&segments);
             let parsed = || serde_json::from_str(value).unwrap_or_else(|_| Value::from(value));
             let value = if is_text && value != "null" {
                 Value::from(value)
             } else {
                 parsed()
             };
-            // `command` and `argv` exclude each other, so setting one removes the other.
-            if let ([Segment::Field(name)], Value::Object(fields)) = (&segments[..], &mut spec) {
-                match name.as_str() {
-                    "command" => drop(fields.remove("argv")),
-                    "argv" => drop(fields.remove("command")),
-                    _ => {}
-                }
+            if !value.is_null() {
+                remove_alternative(&mut spec, &segments);
             }
             set_at_path(&mut spec, path, &segments, value)?;
         }
@@ -50,9 +44,39 @@ enum Segment {
     Index(usize),
 }
 
+/// Returns true for a field that is a string even if its value looks like a number or a boolean.
+fn is_text(segments: &[Segment]) -> bool {
+    match segments {
+        [Segment::Field(map), _] if map == "env" || map == "labels" => true,
+        [Segment::Field(list), Segment::Index(_), _] if list == "files" => true,
+        [.., Segment::Field(name)] => matches!(name.as_str(), "command" | "before_stop" | "gate"),
+        _ => false,
+    }
+}
+
+/// Removes the field that cannot be combined with the one that is being set.
+fn remove_alternative(spec: &mut Value, segments: &[Segment]) {
+    let (parent, name, pair) = match segments {
+        [Segment::Field(name)] => (Some(spec), name, ["command", "argv"]),
+        [Segment::Field(map), Segment::Field(name), ..] if map == "autoscale" => {
+            (spec.get_mut(map), name, ["cpu", "metric"])
+        }
+        [Segment::Field(list), Segment::Index(index), Segment::Field(name)] if list == "files" => {
+            let file = spec.get_mut(list).and_then(|files| files.get_mut(index));
+            (file, name, ["content", "secret"])
+        }
+        _ => return,
+    };
+    if let Some(Value::Object(fields)) = parent
+        && let Some(position) = pair.iter().position(|field| field == name)
+    {
+        fields.remove(pair[1 - position]);
+    }
+}
+
 fn parse_path(path: &str) -> Result<Vec<Segment>, Rejection> {
-    // Names of variables and labels may have dots.
-    for map in ["env", "labels"] {
+    // Names of variables, labels and resources may have dots.
+    for map in ["env", "labels", "resources"] {
         if let Some(name) = path.strip_prefix(map).and_then(|rest| rest.strip_prefix('.')) {
             return Ok(vec![Segment::Field(map.to_owned()), Segment::Field(name.to_owned())]);
         }

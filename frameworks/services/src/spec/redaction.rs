@@ -12,7 +12,14 @@ impl ServiceSpec {
     pub(crate) fn hide_contents(&mut self) {
         redact_task(&mut self.run, &mut self.env, &mut self.artifacts);
         self.init.iter_mut().for_each(|step| redact_command(&mut step.run));
-        self.files.iter_mut().for_each(|file| hide(&mut file.content));
+        let inline = self.files.iter_mut().filter(|file| file.secret.is_none());
+        inline.for_each(|file| hide(&mut file.content));
+        self.before_stop.iter_mut().for_each(hide);
+        self.members
+            .iter_mut()
+            .flat_map(|members| &mut members.gate)
+            .for_each(hide);
+        self.after_ready.iter_mut().for_each(|step| hide(&mut step.command));
         self.health.iter_mut().for_each(|check| redact_probe(&mut check.probe));
         self.readiness
             .iter_mut()
@@ -64,6 +71,7 @@ mod tests {
         let text = format!(
             "{{id: web, command: MARKER, {task}, ports: [{{name: http}}], init: [{{name: a, argv: [x, MARKER]}}],
               files: [{{path: a, content: MARKER}}], readiness: {{http: {{port: http, path: '/up?key=MARKER'}}}},
+              before_stop: MARKER, members: {{gate: MARKER}}, after_ready: [{{name: a, command: MARKER}}],
               sidecars: [{{name: b, image: app, arguments: [MARKER], {task}}}]}}"
         );
         let mut spec = ServiceSpec::from_yaml(&text).unwrap();

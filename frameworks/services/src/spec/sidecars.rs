@@ -8,6 +8,7 @@ use serde_json::Value;
 
 use super::fields::FieldReader;
 use super::problems::Problems;
+use super::resources::read_size;
 use super::values::{check_count, check_label, check_range};
 use super::{Artifact, HealthCheck, MOUNTS_MAX, PortSpec, Run, ServiceSpec, artifacts, env, image};
 
@@ -65,8 +66,8 @@ impl Sidecar {
             run: Run::read(&mut fields, image.as_ref()),
             image,
             cpus: fields.optional("cpus", "a number").unwrap_or(defaults.cpus),
-            mem: fields.optional("mem", "a number of MiB").unwrap_or(defaults.mem),
-            disk: fields.optional("disk", "a number of MiB"),
+            mem: fields.nested("mem", read_size).unwrap_or(defaults.mem),
+            disk: fields.nested("disk", read_size),
             env: fields
                 .optional("env", "a map of strings; quote numbers")
                 .unwrap_or_default(),

@@ -2,6 +2,7 @@
 
 use super::*;
 
+mod members;
 mod schema;
 
 const WEB: &str = "

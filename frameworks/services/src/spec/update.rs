@@ -216,27 +216,44 @@ impl ServiceSpec {
         self.update.over_capacity.unwrap_or(default)
     }
 
-    /// Rejects a surge for services with persistent volumes, because extra instances would leave volumes behind.
+    /// The kind of service that cannot have extra instances during an update, if this is one. They would leave
+    /// volumes behind, join the members' cluster, or share an agent.
+    fn forbids_surge(&self) -> Option<&'static str> {
+        let kinds = [
+            (self.is_stateful(), "instances with persistent volumes"),
+            (self.members.is_some(), "a service with `members`"),
+            (self.per_agent, "a service with `instances: per-agent`"),
+        ];
+        kinds.into_iter().find_map(|(applies, kind)| applies.then_some(kind))
+    }
+
     pub(super) fn validate_capacity(&self) -> Result<(), Rejection> {
-        if self.update.strategy == Strategy::BlueGreen && self.is_stateful() {
-            let accepted = "rolling for instances with persistent volumes";
-            return Err(Rejection::new("update.strategy", "is blue-green", accepted));
+        let Some(kind) = self.forbids_surge() else {
+            return Ok(());
+        };
+        if self.update.strategy == Strategy::BlueGreen {
+            return Err(Rejection::new(
+                "update.strategy",
+                "is blue-green",
+                format!("rolling for {kind}"),
+            ));
         }
         match self.update.over_capacity {
-            Some(share) if share > 0.0 && self.is_stateful() => Err(Rejection::new(
+            Some(share) if share > 0.0 => Err(Rejection::new(
                 "update.over_capacity",
                 format!("is {share}"),
-                "0 for instances with persistent volumes",
+                format!("0 for {kind}"),
             )),
             _ => Ok(()),
         }
     }
 
-    /// Returns true if an instance needs something exclusive: a fixed port, an agent or a writable directory.
+    /// Returns true if an instance needs something exclusive: a fixed port, a GPU, an agent or a writable directory.
     fn is_exclusive(&self) -> bool {
         let limits_count = |operator: &Operator| matches!(operator, Operator::Unique | Operator::MaxPer(_));
         self.ports.iter().any(|port| port.port != 0)
-            || self.is_stateful()
+            || self.forbids_surge().is_some()
+            || self.gpus > 0
             || self.volumes.iter().any(|volume| volume.mode == Mode::Rw)
             || self
                 .constraints

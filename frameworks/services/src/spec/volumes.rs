@@ -1,4 +1,4 @@
-//! The `volumes` and `files` fields: host paths, persistent volumes and inline files.
+//! The `volumes` field: host paths and persistent volumes, and the limits that they share with `files`.
 
 use proffer_proto::Rejection;
 use serde::{Deserialize, Serialize};
@@ -6,13 +6,12 @@ use serde_json::Value;
 
 use super::fields::FieldReader;
 use super::problems::Problems;
-use super::values::{check_count, check_file_path, check_range, check_sandbox_path, check_text};
+use super::resources::{SIZE_ACCEPTED, read_size};
+use super::values::{check_count, check_range, check_sandbox_path, check_text};
+use super::{FILES_BYTES_MAX, FileSpec};
 
 /// The limit on volumes and files together, which is the agent's mount limit.
 pub const MOUNTS_MAX: usize = 32;
-
-/// The total size limit of a service's inline files.
-pub const FILES_BYTES_MAX: usize = 512 * 1024;
 
 /// A host path or persistent volume to mount.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -49,14 +48,6 @@ pub enum Mode {
     Rw,
 }
 
-/// A file with inline content.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct FileSpec {
-    /// A path in the sandbox, or an absolute path in the image.
-    pub path: String,
-    pub content: String,
-}
-
 impl VolumeSpec {
     pub(super) fn read(value: Value) -> Result<Self, Problems> {
         let mut fields = FieldReader::new(value)?;
@@ -66,7 +57,10 @@ impl VolumeSpec {
         let host = fields.optional("host", "an absolute path on the agent's host");
         let persistent = fields.nested("persistent", |value| {
             let mut fields = FieldReader::new(value)?;
-            let size = fields.required("size", "a number of MiB");
+            if !fields.has("size") {
+                fields.reject(Rejection::new("size", "is missing", SIZE_ACCEPTED));
+            }
+            let size = fields.nested("size", read_size).unwrap_or_default();
             fields.finish(PersistentVolume { size })
         });
         let accepted = "either `host`, an absolute path on the agent's host, or `persistent`";
@@ -120,17 +114,6 @@ impl VolumeSpec {
     }
 }
 
-impl FileSpec {
-    pub(super) fn read(value: Value) -> Result<Self, Problems> {
-        let mut fields = FieldReader::new(value)?;
-        let file = Self {
-            path: fields.required("path", "a path in the sandbox, or an absolute path in the image"),
-            content: fields.required("content", "text"),
-        };
-        fields.finish(file)
-    }
-}
-
 pub(super) fn validate(volumes: &[VolumeSpec], files: &[FileSpec], has_image: bool) -> Problems {
     let mut problems = Problems::from(check_count("volumes", volumes.len(), MOUNTS_MAX));
     problems.push(check_count("files", files.len(), MOUNTS_MAX));
@@ -146,7 +129,7 @@ pub(super) fn validate(volumes: &[VolumeSpec], files: &[FileSpec], has_image: bo
         problems.push(volume_problems.at(index).within("volumes"));
     }
     for (index, file) in files.iter().enumerate() {
-        let mut file_problems = Problems::from(check_file_path("path", &file.path, has_image));
+        let mut file_problems = file.validate(has_image);
         file_problems.push(check_unique_path(&mut paths, &file.path));
         problems.push(file_problems.at(index).within("files"));
     }

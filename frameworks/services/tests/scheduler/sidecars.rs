@@ -31,6 +31,7 @@ fn with_sidecars(instances: u32) -> ServiceSpec {
         files: vec![FileSpec {
             path: "conf".to_owned(),
             content: "x".to_owned(),
+            ..FileSpec::default()
         }],
         ..web(instances)
     }

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::*;
 
-/// A specification with every field.
+/// A specification with the common fields.
 fn full() -> Value {
     json!({
         "id": "web", "image": "r.example:5000/team/app:1", "command": "x", "init": [{"name": "prepare", "command": "touch x"}], "instances": 3, "cpus": 0.5, "mem": 64, "disk": 10,
@@ -73,6 +73,30 @@ fn side_by_side() -> Value {
     json!({"id": "web", "command": "x", "update": {"strategy": "blue-green", "retire_after_seconds": 5}})
 }
 
+/// A specification of members, with their life cycle and resources.
+fn members() -> Value {
+    json!({
+        "id": "db", "command": "x", "limits": {"cpus": 2, "mem": "1GiB"}, "gpus": 1, "resources": {"licenses": 1},
+        "members": {"start": "serial", "gate": "x", "gate_timeout_seconds": 5, "publish_unready": true},
+        "stop_signal": "INT", "before_stop": "x", "after_ready": [{"name": "a", "command": "x", "timeout_seconds": 5}],
+        "init": [{"name": "a", "command": "x", "once": "volume"}], "volumes": [{"persistent": {"size": "1 GB"}, "path": "data"}],
+        "generated": {"id": "uuid"}, "on_secret_change": "restart",
+        "files": [{"path": "a", "secret": "db/key", "mode": "0640", "on_change": "ignore"}],
+    })
+}
+
+/// Specifications without a fixed number of instances.
+fn scaled() -> [Value; 3] {
+    [
+        json!({"id": "web", "command": "x", "instances": "per-agent"}),
+        json!({"id": "web", "command": "x", "autoscale": {"min": 1, "max": 8, "cpu": 0.7, "scale_down_after_seconds": 9}}),
+        json!({
+            "id": "web", "command": "x", "ports": [{"name": "http"}],
+            "autoscale": {"min": 1, "max": 8, "metric": {"port": "http", "path": "/load", "target": 100}},
+        }),
+    ]
+}
+
 /// The values substituted for every field.
 fn strange() -> Vec<Value> {
     let long = "x".repeat(200_000);
@@ -126,6 +150,10 @@ const BEYOND: &[&str] = &[
     "outside `shared`",
     "for a service with `sidecars`",
     "`init` together with",
+    "at least the request",
+    "at least `min`",
+    "the name of a signal",
+    "a writable persistent volume",
 ];
 
 fn schema() -> Value {
@@ -135,8 +163,9 @@ fn schema() -> Value {
 #[test]
 fn schema_and_parser_agree() {
     let schema = schema();
-    let compared = [full(), compiled(), of_image(), side_by_side()]
+    let compared = [full(), compiled(), of_image(), side_by_side(), members()]
         .iter()
+        .chain(&scaled())
         .map(|base| compare(&schema, base))
         .sum::<usize>();
     assert!(compared > 2_000, "{compared}");
@@ -148,7 +177,8 @@ fn the_schema_describes_every_field() {
     let named: BTreeSet<_> = schema["properties"].as_object().unwrap().keys().cloned().collect();
     let mut known: BTreeSet<_> = full().as_object().unwrap().keys().cloned().collect();
     known.extend(of_image().as_object().unwrap().keys().cloned());
-    known.insert("argv".to_owned());
+    known.extend(members().as_object().unwrap().keys().cloned());
+    known.extend(["argv", "autoscale"].map(str::to_owned));
     assert_eq!(named, known);
     for (name, field) in schema["properties"].as_object().unwrap() {
         assert!(field["description"].is_string(), "{name}");
