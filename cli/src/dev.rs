@@ -1,6 +1,8 @@
 //! `proffer dev`: a local cluster with the schedulers of the bundled frameworks.
 
 mod access;
+mod addresses;
+mod agents;
 mod schedulers;
 
 use std::collections::BTreeSet;
@@ -14,19 +16,19 @@ use proffer_proto::permissions::shell_word;
 
 use crate::credentials::{Contexts, DEFAULT_MASTER, LOCAL};
 use crate::exit::Failure;
-use crate::local::{AgentOptions, ClusterOptions, LocalCluster, program_for_all};
+use crate::local::{ClusterOptions, LocalCluster, program_for_all};
 use crate::preflight;
+use addresses::Subnet;
 use schedulers::Schedulers;
 
-/// A directory that tasks may write to besides their sandboxes, because streaming jobs often write their results there.
-const WRITABLE: &str = "/var/tmp";
+const DEFAULT_DIRECTORY: &str = "/var/tmp/proffer-dev";
 /// Default user of the schedulers' tasks, because agents reject root tasks.
 const TASK_USER: &str = "nobody";
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct DevArgs {
     /// Directory for the state of the cluster. The next `proffer dev` continues from there.
-    #[arg(long, default_value = "/var/tmp/proffer-dev", value_name = "PATH")]
+    #[arg(long, default_value = DEFAULT_DIRECTORY, value_name = "PATH")]
     pub(crate) dir: PathBuf,
     /// Address of the first master; further masters use the next ports.
     #[arg(long, default_value = "127.0.0.1:5050", value_name = "IP:PORT")]
@@ -34,9 +36,9 @@ pub(crate) struct DevArgs {
     /// Number of masters; a group of three survives the loss of one.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=9))]
     pub(crate) masters: u16,
-    /// Number of agents; they share the ports 31000 to 31999 evenly.
-    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=50))]
-    pub(crate) agents: u16,
+    /// Number of agents; each has its own loopback address.
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=50))]
+    pub(crate) agents: u8,
     /// Resources of each agent, such as `cpus:2;mem:1024`; by default an even share of the machine.
     #[arg(long)]
     pub(crate) resources: Option<String>,
@@ -49,6 +51,12 @@ pub(crate) struct DevArgs {
     /// Start only masters and agents, without the schedulers of services and streaming jobs.
     #[arg(long)]
     pub(crate) no_schedulers: bool,
+    /// Directory of local images: `NAME:TAG.tar` from `docker save`, OCI layouts `NAME/`, and `.aci` files.
+    #[arg(long, value_name = "DIR")]
+    pub(crate) image_dir: Option<PathBuf>,
+    /// More flags for every agent, such as `-- --host-volumes /srv`; see `proffer agent --help`.
+    #[arg(last = true, value_name = "AGENT_FLAGS")]
+    pub(crate) agent_flags: Vec<String>,
 }
 
 /// Starts the cluster and runs until it is interrupted.
@@ -64,6 +72,7 @@ pub(crate) async fn run(args: &DevArgs) -> Result<(), Failure> {
     let _lock = lock_against_cleanup(&args.dir);
     #[cfg(feature = "streaming")]
     let _store_lock = lock_against_cleanup(create_snapshot_store()?);
+    let subnet = Subnet::open(&args.dir, args.dir == Path::new(DEFAULT_DIRECTORY))?;
     let program = program_for_all(&args.dir)?;
     let options = ClusterOptions {
         program: program.clone(),
@@ -71,7 +80,7 @@ pub(crate) async fn run(args: &DevArgs) -> Result<(), Failure> {
         masters: usize::from(args.masters),
         master_listen: args.listen.clone(),
         master_args: Vec::new(),
-        agents: (0..args.agents).map(|index| agent(args, index)).collect(),
+        agents: agents::options(args, &subnet),
         environment: Vec::new(),
         has_key: true,
         own_process_group: true,
@@ -81,7 +90,7 @@ pub(crate) async fn run(args: &DevArgs) -> Result<(), Failure> {
         true => None,
         false => {
             let user = (!args.allow_root_tasks).then_some(TASK_USER);
-            Some(Schedulers::start(&cluster.masters(), &program, &args.dir, user).await?)
+            Some(Schedulers::start(&cluster.masters(), &program, &args.dir, user, subnet.dns()).await?)
         }
     };
     let leader = cluster.leader(Duration::from_secs(10)).await?;
@@ -99,6 +108,9 @@ pub(crate) async fn run(args: &DevArgs) -> Result<(), Failure> {
     }
     for (name, address) in schedulers.iter().flat_map(Schedulers::addresses) {
         eprintln!("  {name} {address}");
+    }
+    if cfg!(feature = "services") && schedulers.is_some() {
+        eprintln!("  dns     {}", subnet.dns());
     }
     eprintln!("  state   {}", args.dir.display());
     let token = cluster.master_work_directory(0).join(administrator::FILE);
@@ -120,7 +132,9 @@ pub(crate) async fn run(args: &DevArgs) -> Result<(), Failure> {
     if let Some(schedulers) = schedulers {
         schedulers.stop().await;
     }
-    cluster.stop().await;
+    // The masters forget the volumes of an agent that leaves.
+    let members = agents::with_state(&cluster).await;
+    cluster.stop_keeping(&members).await;
     Ok(())
 }
 
@@ -185,42 +199,4 @@ async fn watch(cluster: &mut LocalCluster, schedulers: &mut Option<Schedulers>) 
 
 fn exit_failure(what: &str, log: &str) -> Failure {
     Failure::failed(format!("{what} exited unexpectedly; the end of its log:\n{log}"))
-}
-
-fn agent(args: &DevArgs, index: u16) -> AgentOptions {
-    let share = 1000 / args.agents;
-    let (begin, end) = (31000 + index * share, 31000 + (index + 1) * share - 1);
-    let amounts = args.resources.clone().unwrap_or_else(|| share_of_machine(args.agents));
-    let resources = if amounts.contains("ports") {
-        amounts
-    } else {
-        format!("{amounts};ports:[{begin}-{end}]")
-    };
-    let mut flags = vec![format!("--writable={WRITABLE}")];
-    if args.allow_root_tasks {
-        flags.push("--allow-root-tasks".to_owned());
-    }
-    flags.extend(
-        args.writable
-            .iter()
-            .map(|path| format!("--writable={}", path.display())),
-    );
-    AgentOptions {
-        resources: Some(resources),
-        attributes: None,
-        args: flags,
-    }
-}
-
-/// An even share of the cores, of three quarters of the memory, and of 10 GiB of disk.
-fn share_of_machine(agents: u16) -> String {
-    let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get) as f64;
-    let memory_mib = rustix::system::sysinfo().totalram as f64 / (1024.0 * 1024.0) * 0.75;
-    let agents = f64::from(agents);
-    format!(
-        "cpus:{:.3};mem:{};disk:{}",
-        cores / agents,
-        (memory_mib / agents) as u64,
-        (10_240.0 / agents) as u64
-    )
 }

@@ -169,8 +169,8 @@ impl Builder {
                     "cpus:{};mem:{};disk:{};ports:[{begin}-{end}];{}",
                     self.cpus, self.mem_mib, self.disk_mib, self.more_resources
                 )),
-                attributes: None,
                 args: self.agent_args.clone(),
+                ..AgentOptions::default()
             })
             .collect();
         let directory = PathBuf::from(format!("/var/tmp/proffer-test-{}-{}", std::process::id(), self.name));

@@ -107,7 +107,7 @@ impl Caller {
 }
 
 /// Returns true if the IP address belongs to this host. The test is to bind a socket to it.
-fn is_local(address: SocketAddr) -> bool {
+pub(crate) fn is_local(address: SocketAddr) -> bool {
     address.ip().is_loopback() || std::net::UdpSocket::bind(SocketAddr::new(address.ip(), 0)).is_ok()
 }
 

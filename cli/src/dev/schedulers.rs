@@ -1,5 +1,6 @@
 //! Runs the schedulers of the bundled frameworks for a local cluster.
 
+use std::net::SocketAddrV4;
 use std::path::Path;
 use std::time::Duration;
 
@@ -26,6 +27,9 @@ const NAMES: &[&str] = &[
     "streaming",
 ];
 
+/// The default role of services. The role `*` cannot have persistent volumes.
+const SERVICES_ROLE: &str = "services";
+
 /// The running schedulers; they are killed when this is dropped.
 pub(super) struct Schedulers(Vec<Scheduler>);
 
@@ -38,18 +42,22 @@ struct Scheduler {
 
 impl Schedulers {
     /// Starts the schedulers and waits until they have subscribed. Tasks run as `user`, who must be able to execute
-    /// `program`.
+    /// `program`. The DNS server of services listens on `dns`.
     pub(super) async fn start(
         masters: &Masters,
         program: &Path,
         directory: &Path,
         user: Option<&str>,
+        dns: SocketAddrV4,
     ) -> Result<Self, Failure> {
         let mut started = Vec::new();
         let tokens = access::tokens(masters, NAMES, user).await?;
         for (name, token) in NAMES.iter().copied().zip(tokens) {
             let mut args = vec![name.to_owned(), format!("--master={masters}")];
             args.extend(user.map(|user| format!("--user={user}")));
+            if name == "services" {
+                args.extend([format!("--role={SERVICES_ROLE}"), format!("--dns={dns}")]);
+            }
             let process = LocalProcess::start_in_own_group(ProcessSpec {
                 name: name.to_owned(),
                 program: program.to_owned(),

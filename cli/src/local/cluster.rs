@@ -1,5 +1,6 @@
 //! A local cluster: master and agent processes on this machine.
 
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
@@ -53,6 +54,8 @@ impl ClusterOptions {
 
 #[derive(Debug, Clone, Default)]
 pub struct AgentOptions {
+    /// The loopback address of the agent and its tasks; 127.0.0.1 when unset.
+    pub address: Option<Ipv4Addr>,
     /// The resources as the agent's `--resources` takes them; detected when unset.
     pub resources: Option<String>,
     /// The attributes as the agent's `--attributes` takes them.
@@ -203,7 +206,8 @@ impl LocalCluster {
 
     fn agent_spec(&mut self, index: usize) -> Result<ProcessSpec, LocalError> {
         // A restarted agent must keep its address.
-        let port = ReservedPort::consecutive("127.0.0.1:0", 1)?.remove(0);
+        let ip = self.options.agents[index].address.unwrap_or(Ipv4Addr::LOCALHOST);
+        let port = ReservedPort::consecutive(&format!("{ip}:0"), 1)?.remove(0);
         let address = port.address.to_string();
         self.ports.push(port);
         let mut environment = self.options.environment.clone();
@@ -240,20 +244,29 @@ impl LocalCluster {
     }
 
     /// Stops the agents with their tasks, then the masters. A process that does not exit in time is killed.
-    pub async fn stop(mut self) {
-        for agent in &mut self.agents {
-            agent.signal(Signal::USR1);
-        }
-        for agent in &mut self.agents {
-            agent.wait(STOP_TIMEOUT).await;
-        }
-        for master in &mut self.masters {
-            master.signal(Signal::TERM);
-        }
-        for master in &mut self.masters {
-            master.wait(STOP_TIMEOUT).await;
-        }
+    pub async fn stop(self) {
+        self.stop_keeping(&[]).await;
+    }
+
+    /// Like [`Self::stop`], but the agents with these addresses stay members of the cluster: they stop after the
+    /// masters, which thus never learn that they leave.
+    pub async fn stop_keeping(mut self, members: &[Ipv4Addr]) {
+        let is_member = |agent: &AgentOptions| agent.address.is_some_and(|address| members.contains(&address));
+        let agents = self.agents.iter_mut().zip(&self.options.agents);
+        let (staying, leaving): (Vec<_>, Vec<_>) = agents.partition(|(_, options)| is_member(options));
+        stop_all(leaving.into_iter().map(|(agent, _)| agent).collect(), Signal::USR1).await;
+        stop_all(self.masters.iter_mut().collect(), Signal::TERM).await;
+        stop_all(staying.into_iter().map(|(agent, _)| agent).collect(), Signal::USR1).await;
         drop(self.ports);
+    }
+}
+
+async fn stop_all(mut processes: Vec<&mut LocalProcess>, signal: Signal) {
+    for process in &mut processes {
+        process.signal(signal);
+    }
+    for process in processes {
+        process.wait(STOP_TIMEOUT).await;
     }
 }
 

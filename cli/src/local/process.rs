@@ -49,7 +49,7 @@ pub enum LocalError {
         existing: usize,
         wanted: usize,
     },
-    #[error("cannot reserve the address {address} for a master")]
+    #[error("cannot reserve the address {address}")]
     Port {
         address: String,
         #[source]

@@ -1,6 +1,7 @@
 //! `proffer dev`: a cluster in one command, with the schedulers of services and streaming jobs.
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::process::Stdio;
@@ -49,10 +50,7 @@ impl Dev {
                 pages = address.to_owned();
             }
             let last = line.split_whitespace().last().unwrap_or_default();
-            ports.extend(
-                last.strip_prefix("127.0.0.1:")
-                    .and_then(|port| port.parse::<u16>().ok()),
-            );
+            ports.extend(last.parse::<SocketAddr>().map(|address| address.port()));
             if line.contains("Ctrl-C") {
                 break;
             }
@@ -146,10 +144,10 @@ async fn services_and_jobs_run_on_dev_without_further_ado() -> anyhow::Result<()
     let resources = "cpus:4;mem:2048;ports:[19910-19929]";
     let dev = Dev::start("dev-schedulers", &["--resources", resources]).await?;
     let file = |name: &str| dev.directory.join(name).display().to_string();
-    // The master, the agent and the two schedulers, and nothing else.
+    // The master, the agent, the two schedulers and DNS, and nothing else.
     let listening = &listening(&file(""))? | &listening(&dev.master)?;
     ensure!(
-        listening == dev.ports && dev.ports.len() == 4,
+        listening == dev.ports && dev.ports.len() == 5,
         "{listening:?} of {:?}",
         dev.ports
     );

@@ -1,7 +1,7 @@
 //! The gRPC probe, by the health checking protocol (`grpc.health.v1`).
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 
 use hyper_util::rt::TokioIo;
 use tonic::Code;
@@ -9,8 +9,7 @@ use tonic::client::Grpc;
 use tonic::transport::Endpoint;
 use tonic_prost::ProstCodec;
 
-use super::{Output, Result, connect};
-use crate::container::cgroups::Hierarchy;
+use super::{Host, Output, Result, connect};
 use crate::core::checks::ProbeOutcome;
 
 /// `grpc.health.v1.HealthCheckRequest`.
@@ -29,14 +28,9 @@ pub(super) struct HealthCheckResponse {
 
 const SERVING: i32 = 1;
 
-pub(super) async fn probe(
-    address: (IpAddr, u16),
-    service: &str,
-    hierarchy: Option<&Hierarchy>,
-    output: &Output,
-) -> Result {
-    let mut stream = Some(TokioIo::new(connect(address, hierarchy).await?));
-    let address = SocketAddr::from(address);
+pub(super) async fn probe(address: (IpAddr, u16), service: &str, host: Host<'_>, output: &Output) -> Result {
+    let (stream, address) = connect(address, host).await?;
+    let mut stream = Some(TokioIo::new(stream));
     let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(|error| error.to_string())?;
     // Allow only this connection; the channel would otherwise reconnect by itself.
     let dial = move |_| {

@@ -9,16 +9,14 @@ use proffer_http::client::send_once;
 use proffer_proto::redact;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use super::{Result, connect, tls};
-use crate::container::cgroups::Hierarchy;
+use super::{Host, Result, connect, tls};
 use crate::core::checks::ProbeOutcome;
 
-pub(super) async fn probe(tls: bool, address: (IpAddr, u16), path: &str, hierarchy: Option<&Hierarchy>) -> Result {
-    let stream = connect(address, hierarchy).await?;
-    let authority = SocketAddr::from(address);
+pub(super) async fn probe(tls: bool, address: (IpAddr, u16), path: &str, host: Host<'_>) -> Result {
+    let (stream, authority) = connect(address, host).await?;
     let scheme = if tls { "https" } else { "http" };
     let status = match tls {
-        true => match tls::handshake(stream, address.0).await {
+        true => match tls::handshake(stream, authority.ip()).await {
             Ok(stream) => get(stream, authority, path).await,
             Err(error) => Err(format!("TLS: {error}")),
         },

@@ -8,7 +8,7 @@ mod tests;
 mod tls;
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use proffer_units::format_duration;
 use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, mpsc};
 
-use crate::auth::caller::is_outside;
+use crate::auth::caller::{is_local, is_outside};
 use crate::container::cgroups::Hierarchy;
 use crate::core::Input;
 use crate::core::checks::{CheckRequest, CheckResult, Probe, ProbeOutcome};
@@ -53,6 +53,15 @@ impl Output {
     }
 }
 
+/// The host whose ports a network probe connects to.
+#[derive(Debug, Clone, Copy, Default)]
+struct Host<'a> {
+    /// The agent's IP address.
+    address: Option<IpAddr>,
+    /// The cgroups of the agent's containers.
+    hierarchy: Option<&'a Hierarchy>,
+}
+
 /// Runs a check in the background and reports the result to the driver.
 pub(crate) fn run(launcher: &Arc<Launcher>, request: Box<CheckRequest>, events: &mpsc::Sender<Event>) {
     let (launcher, events) = (Arc::clone(launcher), events.clone());
@@ -80,16 +89,19 @@ async fn run_probe(launcher: &Launcher, request: &CheckRequest, output: &Output)
         _ => &NETWORK_PROBES,
     };
     let _permit = permits.acquire().await;
-    let hierarchy = launcher.containerizer.hierarchy();
+    let host = Host {
+        address: Some(launcher.config.address),
+        hierarchy: launcher.containerizer.hierarchy(),
+    };
     let probe = async {
         match &request.probe {
             Probe::Command(command) => command::probe(launcher, request, command, output).await,
-            Probe::Http { tls, address, path, .. } => http::probe(*tls, *address, path, hierarchy).await,
-            Probe::Tcp { address } => match connect(*address, hierarchy).await {
+            Probe::Http { tls, address, path, .. } => http::probe(*tls, *address, path, host).await,
+            Probe::Tcp { address } => match connect(*address, host).await {
                 Ok(_connected) => Ok((ProbeOutcome::Connected(true), String::new())),
                 Err(problem) => Ok((ProbeOutcome::Connected(false), problem)),
             },
-            Probe::Grpc { address, service } => grpc::probe(*address, service, hierarchy, output).await,
+            Probe::Grpc { address, service } => grpc::probe(*address, service, host, output).await,
         }
     };
     let (outcome, message) = with_timeout(request.timeout, probe).await;
@@ -112,10 +124,31 @@ async fn with_timeout(limit: Duration, probe: impl Future<Output = Result>) -> (
     }
 }
 
-/// Connects to a task's port. Fails if a process outside all containers holds the port, because the task then cannot
-/// have bound it.
-async fn connect((host, port): (IpAddr, u16), hierarchy: Option<&Hierarchy>) -> std::result::Result<TcpStream, String> {
-    let address = SocketAddr::new(host, port);
+/// Connects to a task's port, and returns the address that accepted. A task in the host's network may listen on
+/// 127.0.0.1 or on the agent's address, so both are tried. An agent with its own loopback address tries that first,
+/// because 127.0.0.1 is shared with other agents.
+async fn connect((ip, port): (IpAddr, u16), host: Host<'_>) -> std::result::Result<(TcpStream, SocketAddr), String> {
+    let (first, second) = match host.address.filter(|own| ip == Ipv4Addr::LOCALHOST && *own != ip) {
+        Some(own) if own.is_loopback() => (own, Some(ip)),
+        own => (ip, own),
+    };
+    let first = SocketAddr::new(first, port);
+    let problem = match connect_to(first, host.hierarchy).await {
+        Ok(stream) => return Ok((stream, first)),
+        Err(problem) => problem,
+    };
+    // An advertised address may belong to a router.
+    match second
+        .map(|ip| SocketAddr::new(ip, port))
+        .filter(|second| is_local(*second))
+    {
+        Some(second) => Ok((connect_to(second, host.hierarchy).await.map_err(|_| problem)?, second)),
+        None => Err(problem),
+    }
+}
+
+/// Fails if a process outside all containers holds the port, because the task then cannot have bound it.
+async fn connect_to(address: SocketAddr, hierarchy: Option<&Hierarchy>) -> std::result::Result<TcpStream, String> {
     let connected = TcpStream::connect(address).await;
     let stream = connected.map_err(|error: io::Error| format!("failed to connect to {address}: {error}"))?;
     match stream.local_addr() {

@@ -15,7 +15,7 @@ use tonic::{Request, Response, Status};
 use tonic_prost::ProstCodec;
 
 use super::grpc::{HealthCheckRequest, HealthCheckResponse};
-use super::{Output, connect, grpc, http, with_timeout};
+use super::{Host, Output, connect, grpc, http, with_timeout};
 use crate::core::checks::ProbeOutcome;
 
 const HOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
@@ -40,14 +40,16 @@ async fn a_web_server_is_asked_for_its_status() {
         .route("/bad", get(|| async { StatusCode::SERVICE_UNAVAILABLE }));
     let port = serve(router).await;
     for (path, status) in [("/good?a=b", 200), ("/bad", 503), ("/none", 404)] {
-        let (outcome, message) = http::probe(false, (HOST, port), path, None).await.unwrap();
+        let (outcome, message) = http::probe(false, (HOST, port), path, Host::default()).await.unwrap();
         assert_eq!(outcome, ProbeOutcome::HttpStatus(status), "{message}");
         let shown = path.trim_end_matches("?a=b");
         assert!(message.ends_with(&format!("{shown}: status {status}")), "{message}");
     }
-    let problem = http::probe(false, (HOST, nobody().await), "/", None).await.unwrap_err();
+    let problem = http::probe(false, (HOST, nobody().await), "/", Host::default())
+        .await
+        .unwrap_err();
     assert!(problem.contains("failed to connect to 127.0.0.1:"), "{problem}");
-    assert!(connect((HOST, port), None).await.is_ok());
+    assert!(connect((HOST, port), Host::default()).await.is_ok());
 
     // A server that does not speak HTTP fails the probe.
     let listener = TcpListener::bind((HOST, 0)).await.unwrap();
@@ -58,7 +60,7 @@ async fn a_web_server_is_asked_for_its_status() {
             let _ = stream.write_all(b"SSH-2.0-none\r\n\r\n").await;
         }
     });
-    assert!(http::probe(false, (HOST, port), "/", None).await.is_err());
+    assert!(http::probe(false, (HOST, port), "/", Host::default()).await.is_err());
 }
 
 #[tokio::test]
@@ -107,11 +109,11 @@ async fn a_certificate_that_nobody_knows_is_good_enough() {
                 .await;
         }
     });
-    let (outcome, message) = http::probe(true, (HOST, port), "/x", None).await.unwrap();
+    let (outcome, message) = http::probe(true, (HOST, port), "/x", Host::default()).await.unwrap();
     assert_eq!(outcome, ProbeOutcome::HttpStatus(200), "{message}");
     assert!(message.starts_with("GET https://127.0.0.1:"), "{message}");
     let plain = nobody().await;
-    assert!(http::probe(true, (HOST, plain), "/", None).await.is_err());
+    assert!(http::probe(true, (HOST, plain), "/", Host::default()).await.is_err());
 }
 
 #[tokio::test]
@@ -138,11 +140,14 @@ async fn a_grpc_service_is_asked_whether_it_serves() {
     });
     tokio::spawn(async move { axum::serve(listener, router).await });
     assert_eq!(
-        grpc::probe((HOST, port), "", None, &Output::default()).await.unwrap().0,
+        grpc::probe((HOST, port), "", Host::default(), &Output::default())
+            .await
+            .unwrap()
+            .0,
         ProbeOutcome::Serving(true)
     );
     assert_eq!(connections.load(Ordering::SeqCst), 1);
-    let (outcome, message) = grpc::probe((HOST, port), "tired", None, &Output::default())
+    let (outcome, message) = grpc::probe((HOST, port), "tired", Host::default(), &Output::default())
         .await
         .unwrap();
     assert_eq!(
@@ -150,18 +155,20 @@ async fn a_grpc_service_is_asked_whether_it_serves() {
         (ProbeOutcome::Serving(false), "not SERVING: status 2")
     );
     assert_eq!(
-        grpc::probe((HOST, port), "unheard", None, &Output::default())
+        grpc::probe((HOST, port), "unheard", Host::default(), &Output::default())
             .await
             .unwrap()
             .0,
         ProbeOutcome::Serving(false)
     );
     let output = Output::default();
-    let message = grpc::probe((HOST, port), "closed", None, &output).await.unwrap_err();
+    let message = grpc::probe((HOST, port), "closed", Host::default(), &output)
+        .await
+        .unwrap_err();
     assert!(!message.contains("not for you"), "{message}");
     assert_eq!(output.into_text(), "not for you");
     assert!(
-        grpc::probe((HOST, nobody().await), "", None, &Output::default())
+        grpc::probe((HOST, nobody().await), "", Host::default(), &Output::default())
             .await
             .unwrap_err()
             .contains("failed to connect")
@@ -184,7 +191,11 @@ async fn a_question_that_nobody_answers_ends_with_its_time_and_its_connection_wi
         }
     });
     let limit = Duration::from_millis(50);
-    let (outcome, message) = with_timeout(limit, grpc::probe((HOST, port), "", None, &Output::default())).await;
+    let (outcome, message) = with_timeout(
+        limit,
+        grpc::probe((HOST, port), "", Host::default(), &Output::default()),
+    )
+    .await;
     assert_eq!(
         (outcome, message.as_str()),
         (ProbeOutcome::Nothing, "no response within 50 ms")
@@ -207,4 +218,20 @@ async fn a_pause_of_the_agent_does_not_fail_a_check() {
         let _ = response.send(Ok((ProbeOutcome::Connected(true), String::new())));
     });
     assert_eq!(outcome.0, ProbeOutcome::Connected(true));
+}
+
+#[tokio::test]
+async fn a_task_may_listen_on_the_agents_address_or_on_localhost() {
+    let own = IpAddr::from([127, 38, 0, 2]);
+    let host = Host {
+        address: Some(own),
+        hierarchy: None,
+    };
+    let local = tokio::net::TcpListener::bind((HOST, 0)).await.unwrap();
+    let port = local.local_addr().unwrap().port();
+    assert_eq!(connect((HOST, port), host).await.unwrap().1.ip(), HOST);
+    let _own = tokio::net::TcpListener::bind((own, port)).await.unwrap();
+    assert_eq!(connect((HOST, port), host).await.unwrap().1.ip(), own);
+    let problem = connect((HOST, nobody().await), host).await.unwrap_err();
+    assert!(problem.contains("127.38.0.2"), "{problem}");
 }

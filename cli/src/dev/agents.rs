@@ -1,0 +1,77 @@
+//! The settings of the agents of a local cluster.
+
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
+use proffer_sdk::operator::OperatorClient;
+
+use super::DevArgs;
+use super::addresses::Subnet;
+use crate::local::{AgentOptions, LocalCluster};
+
+/// A directory that tasks may write to besides their sandboxes, because streaming jobs often write their results there.
+const WRITABLE: &str = "/var/tmp";
+/// The ports that every agent offers, for tasks that request a port by number.
+const FIXED_PORTS: &str = "80-80,443-443,1024-30999";
+/// The first and the number of the ports that the agents divide among themselves.
+const DYNAMIC_PORTS: (u16, u16) = (31_000, 1000);
+/// The timeout for listing the agents at shutdown.
+const LIST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Returns the options of all agents.
+pub(super) fn options(args: &DevArgs, subnet: &Subnet) -> Vec<AgentOptions> {
+    let mut flags = vec![format!("--writable={WRITABLE}")];
+    flags.extend(args.allow_root_tasks.then(|| "--allow-root-tasks".to_owned()));
+    let writable = args.writable.iter();
+    flags.extend(writable.map(|path| format!("--writable={}", path.display())));
+    let image_dir = args.image_dir.iter();
+    flags.extend(image_dir.map(|path| format!("--image-dir={}", path.display())));
+    flags.extend(args.agent_flags.iter().cloned());
+    let agent = |index| AgentOptions {
+        address: Some(subnet.agent(index)),
+        resources: Some(resources(args, index)),
+        attributes: None,
+        args: flags.clone(),
+    };
+    (0..args.agents).map(agent).collect()
+}
+
+/// Returns the addresses of the agents that have persistent volumes or reservations. If the masters do not answer, any
+/// agent may have some.
+pub(super) async fn with_state(cluster: &LocalCluster) -> Vec<Ipv4Addr> {
+    let mut operator = OperatorClient::new(cluster.masters()).timeout(LIST_TIMEOUT);
+    let Ok(response) = operator.get_agents().await else {
+        let addresses = cluster.agent_addresses().iter();
+        return addresses
+            .filter_map(|address| address.split(':').next()?.parse().ok())
+            .collect();
+    };
+    let agents = response.agents.into_iter();
+    agents
+        .filter(|agent| (agent.total_resources.iter()).any(|resource| !resource.reservations.is_empty()))
+        .filter_map(|agent| agent.agent_info.hostname.parse().ok())
+        .collect()
+}
+
+fn resources(args: &DevArgs, index: u8) -> String {
+    let amounts = args.resources.clone().unwrap_or_else(|| share_of_machine(args.agents));
+    if amounts.contains("ports") {
+        return amounts;
+    }
+    let share = DYNAMIC_PORTS.1 / u16::from(args.agents);
+    let first = DYNAMIC_PORTS.0 + u16::from(index) * share;
+    format!("{amounts};ports:[{FIXED_PORTS},{first}-{}]", first + share - 1)
+}
+
+/// An even share of the cores, of three quarters of the memory, and of 10 GiB of disk.
+fn share_of_machine(agents: u8) -> String {
+    let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get) as f64;
+    let memory_mib = rustix::system::sysinfo().totalram as f64 / (1024.0 * 1024.0) * 0.75;
+    let agents = f64::from(agents);
+    format!(
+        "cpus:{:.3};mem:{};disk:{}",
+        cores / agents,
+        (memory_mib / agents) as u64,
+        (10_240.0 / agents) as u64
+    )
+}
