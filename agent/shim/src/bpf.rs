@@ -23,6 +23,10 @@ pub enum Hook {
     Inet4Bind,
     /// `bind(2)` of an IPv6 socket, IPv4-mapped addresses included.
     Inet6Bind,
+    /// `connect(2)` of an IPv4 socket.
+    Inet4Connect,
+    /// `connect(2)` of an IPv6 socket, IPv4-mapped addresses included.
+    Inet6Connect,
     /// An access to a device node.
     Device,
     /// A packet that a socket is about to receive.
@@ -36,6 +40,8 @@ impl Hook {
         match self {
             Hook::Inet4Bind => 8,
             Hook::Inet6Bind => 9,
+            Hook::Inet4Connect => 10,
+            Hook::Inet6Connect => 11,
             Hook::Device => 6,
             Hook::Ingress => 0,
             Hook::Egress => 1,
@@ -44,7 +50,7 @@ impl Hook {
 
     fn program_type(self) -> u32 {
         match self {
-            Hook::Inet4Bind | Hook::Inet6Bind => PROG_TYPE_CGROUP_SOCK_ADDR,
+            Hook::Inet4Bind | Hook::Inet6Bind | Hook::Inet4Connect | Hook::Inet6Connect => PROG_TYPE_CGROUP_SOCK_ADDR,
             Hook::Device => PROG_TYPE_CGROUP_DEVICE,
             Hook::Ingress | Hook::Egress => PROG_TYPE_CGROUP_SKB,
         }
