@@ -31,6 +31,10 @@ pub const BEFORE_STOP_VARIABLE: &str = "PROFFER_BEFORE_STOP";
 /// The variable in which the before-stop command gets the [`StopReason`].
 pub const STOP_REASON_VARIABLE: &str = "STOP_REASON";
 
+/// The variable of a task's environment with the command line that the web UI shows in place of the real one. A
+/// scheduler sets it if the real one has a secret or a wrapper.
+pub const COMMAND_LINE_VARIABLE: &str = "PROFFER_COMMAND_LINE";
+
 /// The executor ID of requests and replies.
 pub const EXECUTOR_ID: &str = "proffer.lifecycle";
 

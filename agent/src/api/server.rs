@@ -83,6 +83,7 @@ pub(crate) fn router(api: Api, executor_api: axum::Router) -> axum::Router {
         .route("/files/download", get(files::download))
         .route("/files/follow", get(files::follow))
         .route("/files/acknowledge", post(files::acknowledge))
+        .route("/files/command", get(files::command))
         .route("/files/debug", get(files::debug))
         .with_state(api.clone());
     grpc.into_axum_router()

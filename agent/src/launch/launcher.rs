@@ -187,6 +187,7 @@ impl Launcher {
             true => fetch::chown_sandbox(&spec)?,
             false => self.create_sandbox(request, &spec)?,
         }
+        sandbox::command::record(&spec.sandbox, &request.task);
         self.fetch_artifacts(launch, &spec, log)?;
 
         self.advance(launch, Stage::Start);

@@ -1,10 +1,10 @@
 //! The endpoints that serve files from task sandboxes. `/files/browse`, `/files/read`, `/files/download`,
-//! `/files/follow` and `/files/acknowledge` take a virtual `path` of the form
+//! `/files/follow`, `/files/acknowledge` and `/files/command` take a virtual `path` of the form
 //! `/frameworks/<framework>/executors/<executor>/runs/<container>/<file>`. `/files/debug` lists the virtual paths of
 //! all sandboxes.
 //!
-//! All but `/files/follow` and `/files/acknowledge` are as in Mesos. Downloads and followed files are streamed in bounded memory. A stream
-//! has no gaps: if bytes are removed before they are sent, the response is aborted.
+//! All but `/files/follow`, `/files/acknowledge` and `/files/command` are as in Mesos. Downloads and followed files are
+//! streamed in bounded memory. A stream has no gaps: if bytes are removed before they are sent, the response is aborted.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -26,8 +26,8 @@ use super::{Api, Reply, blocking, error_response};
 use crate::core::Core;
 use crate::spec::ContainerId;
 use crate::storage::checkpoint::layout::{InvalidId, Layout};
-use crate::storage::sandbox::files;
 use crate::storage::sandbox::watch::Watch;
+use crate::storage::sandbox::{self, files};
 
 /// The size of one read.
 const CHUNK_BYTES: u64 = 256 << 10;
@@ -80,6 +80,12 @@ pub(super) async fn read(State(api): State<Api>, Query(parameters): Query<QueryP
     };
     let (offset, data) = with_sandbox(&api, parameters.path, read).await?;
     Ok(Json(json!({ "offset": offset, "data": String::from_utf8_lossy(&data) })).into_response())
+}
+
+/// Serves the command line of a sandbox's task, which is null if none was recorded.
+pub(super) async fn command(State(api): State<Api>, Query(parameters): Query<QueryParameters>) -> Reply {
+    let command = with_sandbox(&api, parameters.path, sandbox::command::read).await?;
+    Ok(Json(json!({ "command": command })).into_response())
 }
 
 /// Serves the mapping from virtual paths to sandbox directories.

@@ -174,7 +174,7 @@ fn open_any(sandbox: &Path, relative: &Path, flags: OFlags, path: &str) -> Resul
 }
 
 /// Splits a virtual path into a sandbox, which may be nested in a pod, and the path within it.
-fn resolve<'a>(layout: &Layout, path: &'a str) -> Result<(PathBuf, &'a str), Error> {
+pub(super) fn resolve<'a>(layout: &Layout, path: &'a str) -> Result<(PathBuf, &'a str), Error> {
     let (run, relative) = resolve_run(layout, path)?;
     let (first, rest) = relative.split_once('/').unwrap_or((relative, ""));
     match first {

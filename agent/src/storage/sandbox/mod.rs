@@ -1,5 +1,6 @@
 //! Task sandboxes: creation and permissions, file access, and garbage collection.
 
+pub(crate) mod command;
 pub(crate) mod files;
 pub(crate) mod gc;
 mod rotated_log;
