@@ -24,5 +24,6 @@ mod redact;
 pub mod report;
 pub mod scheduler;
 pub mod worker;
+mod worker_summary;
 
 pub use self::program::main;

@@ -1,7 +1,7 @@
 //! Reports from workers: the HTTP API on the data port, the fatal error in the masters' state, and exit codes.
 //!
 //! ```text
-//! GET  /v1/status      a Status; worker 0 reports for the whole job, the others for themselves
+//! GET  /v1/status      a Status; worker 0 reports for the whole job and adds `per_worker`, the others for themselves
 //! GET  /metrics        the same for Prometheus
 //! POST /v1/savepoint   ends the epoch and returns a Savepoint once committed                           worker 0 only
 //! POST /v1/stop        a StopRequest; returns 202 at once; CommitEntry::ended shows the result         worker 0 only

@@ -93,6 +93,7 @@ pub struct Streaming {
     /// The last seen commit entry of each job, with its version.
     pub(super) commit_entries: HashMap<String, (CommitEntry, u64)>,
     pub(super) monitors: HashMap<String, AttemptMonitors>,
+    pub(super) worker_summaries: monitors::WorkerSummaries,
     pub(super) cleanups: Vec<Cleanup>,
     watches: Vec<Monitor>,
     catalogue: watch::Sender<Arc<Catalogue>>,
@@ -155,6 +156,7 @@ impl Streaming {
             jobs,
             commit_entries: HashMap::new(),
             monitors: HashMap::new(),
+            worker_summaries: Arc::default(),
             cleanups: Vec::new(),
             watches: Vec::new(),
             catalogue,

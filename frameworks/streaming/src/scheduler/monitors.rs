@@ -1,9 +1,12 @@
 //! Background monitors: watches on the keys that workers write in the masters' state, status polling of each job's
 //! coordinator (worker 0), and TCP probes of the workers' hosts.
 
+use std::collections::BTreeMap;
 use std::io::ErrorKind;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use proffer_sdk::Sender;
 use proffer_sdk::state::{Change, Entry, State};
 use proffer_stream_engine::state::location::StoreLocation;
@@ -16,6 +19,10 @@ use super::store::{guarded_id, parse};
 use super::worker::Contact;
 use crate::assignment::SNAPSHOT_PREFIX;
 use crate::report::Phase;
+use crate::worker_summary::{DetailedStatus, WorkerSummary};
+
+/// The latest metrics of each job's workers, by job name, with the number of their attempt.
+pub(super) type WorkerSummaries = Arc<Mutex<BTreeMap<String, (u64, Vec<WorkerSummary>)>>>;
 
 /// The prefixes of the keys that workers write: the entry that names a job's committed snapshot, and its last fatal
 /// error.
@@ -91,12 +98,18 @@ fn to_message(prefix: &str, entry: &Entry) -> Option<Message> {
 }
 
 /// Polls the status of an attempt's worker 0.
-pub(super) fn poll_status(name: String, contact: Contact, sender: Sender<Message>) -> Monitor {
+pub(super) fn poll_status(
+    name: String,
+    contact: Contact,
+    summaries: WorkerSummaries,
+    sender: Sender<Message>,
+) -> Monitor {
     Monitor(tokio::spawn(async move {
         let mut polls = 0;
         let mut is_running = false;
         loop {
-            if let Ok(mut status) = contact.status().await {
+            if let Ok(DetailedStatus { mut status, per_worker }) = contact.detailed_status().await {
+                summaries.lock().insert(name.clone(), (status.attempt, per_worker));
                 // Overwrite the reported job name. Older workers report the job's id instead, and no worker may publish
                 // metrics under another job's name.
                 status.job.clone_from(&name);

@@ -77,10 +77,12 @@ impl Program for StreamingProgram {
             .tick(TICK);
         // Start with all roles suppressed. A role is revived when one of its jobs needs resources.
         options.suppressed_roles = streaming.roles.subscribed().iter().cloned().collect();
+        let worker_summaries = streaming.worker_summaries.clone();
         let driver = Driver::new(streaming, options);
         let sender = driver.sender();
         term.spawn(web_ui::follow(
             catalogue.clone(),
+            worker_summaries,
             driver.publisher(),
             self.config.role.clone(),
         ));

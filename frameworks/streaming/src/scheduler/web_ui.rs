@@ -1,8 +1,9 @@
 //! Publishes the status of jobs to the masters, for the web UI and `proffer status`.
 
+mod credentials;
 mod history;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,22 +11,27 @@ use proffer_sdk::Publisher;
 use proffer_sdk::proto::v1::scheduler::Subject;
 use proffer_sdk::proto::v1::scheduler::subject::{Condition, Figure, Part};
 use proffer_units::{format_duration, unix_time};
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use self::history::{JobHistory, Sample};
 use super::catalogue::{Catalogue, JobStatus};
 use super::job::JobPhase;
+use super::monitors::WorkerSummaries;
 use super::record::Outcome;
-use crate::report::{Status, Vertex};
+use crate::report::Status;
 use crate::scheduler::redact;
+use crate::worker_summary::WorkerSummary;
 
 /// The workload kind of jobs.
 const KIND: &str = "job";
 
 /// The minimum interval between publications.
 const INTERVAL: Duration = Duration::from_millis(500);
+
+/// Longer scripts are truncated, because a published workload is limited to 64 KiB.
+const SQL_BYTES_MAX: usize = 16 << 10;
 
 /// A job with a smaller watermark lag is keeping up.
 const LAG_MAX_MS: i64 = 60_000;
@@ -42,16 +48,28 @@ const NO_BOTTLENECK_REASON: &str =
     "No step is busy: a source is slow, or an idle partition is holding back the watermark.";
 
 /// Publishes each change until the catalogue's sender is dropped.
-pub(super) async fn follow(mut catalogue: watch::Receiver<Arc<Catalogue>>, publisher: Publisher, role: String) {
+pub(super) async fn follow(
+    mut catalogue: watch::Receiver<Arc<Catalogue>>,
+    summaries: WorkerSummaries,
+    publisher: Publisher,
+    role: String,
+) {
     let mut histories: BTreeMap<String, JobHistory> = BTreeMap::new();
     loop {
         let current = Arc::clone(&catalogue.borrow_and_update());
         histories.retain(|name, _| current.jobs.contains_key(name));
+        summaries.lock().retain(|name, _| current.jobs.contains_key(name));
         let (now, at_s) = (Instant::now(), unix_time::now().as_secs());
         let jobs = current.jobs.iter().map(|(name, job)| {
             let history = histories.entry(name.clone()).or_insert_with(|| JobHistory::new(now));
             history.record(now, &sample(at_s, job));
-            to_workload(job, history, &role)
+            let attempt = job.attempt.as_ref().map(|attempt| attempt.number);
+            let workers = summaries.lock().get(name).cloned();
+            let workers = workers
+                .filter(|(number, _)| Some(*number) == attempt)
+                .unwrap_or_default()
+                .1;
+            to_workload(job, history, &workers, &role)
         });
         publisher.publish_all(KIND, jobs);
         tokio::time::sleep(INTERVAL).await;
@@ -63,13 +81,13 @@ pub(super) async fn follow(mut catalogue: watch::Receiver<Arc<Catalogue>>, publi
 
 fn sample(at_s: u64, job: &JobStatus) -> Sample {
     let report = job.report.as_ref().filter(|_| job.phase != JobPhase::Ended);
-    let snapshot = report.and_then(|report| report.snapshot.as_ref());
     Sample {
         at_s,
         restarts: job.restarts,
         lag_ms: lag_ms(report),
-        read: report.map(|report| rows_read(&report.vertices)),
-        took_ms: snapshot.map_or(0, |snapshot| snapshot.took_ms),
+        read: report.map(|report| WorkerSummary::of(&report.vertices, 0).rows_read_per_s),
+        snapshot: report.and_then(|report| report.snapshot),
+        snapshot_age_ms: report.map_or(0, |report| report.committed_age_ms),
     }
 }
 
@@ -78,10 +96,12 @@ fn lag_ms(report: Option<&Status>) -> i64 {
     vertices.filter_map(|vertex| vertex.lag_ms).max().unwrap_or_default()
 }
 
-/// The total input rate of all sources, in rows per second.
-fn rows_read(vertices: &[Vertex]) -> f64 {
-    let sources = vertices.iter().filter(|vertex| vertex.inputs.is_empty());
-    sources.map(|source| source.rows_in_per_s.round()).sum()
+fn seconds(millis: i64) -> f64 {
+    millis.max(0) as f64 / 1_000.0
+}
+
+fn percent(share: f64) -> f64 {
+    (share * 100.0).round()
 }
 
 /// The health summary of a job. `finding` is the id under which the masters list the problem, if there is one.
@@ -114,16 +134,12 @@ impl HealthSummary {
     }
 }
 
-fn to_workload(job: &JobStatus, history: &JobHistory, role: &str) -> Subject {
+fn to_workload(job: &JobStatus, history: &JobHistory, workers: &[WorkerSummary], role: &str) -> Subject {
     // The masters show the field `details` only to callers with the `read` permission. The other fields need only the
     // `list` permission, so they are built from the redacted status.
-    let (last_failure, job) = (&job.last_failure, &redact::job(job));
+    let (details, job) = (details(job, history, workers), &redact::job(job));
     let (spec, report) = (&job.versions.spec, job.report.as_ref());
     let health = summarize(job, history);
-    let vertices: &[Vertex] = report.map_or(&[], |report| &report.vertices);
-    let read: BTreeSet<&String> = vertices.iter().flat_map(|vertex| &vertex.inputs).collect();
-    let sinks = vertices.iter().filter(|vertex| !read.contains(&vertex.name));
-    let rate = |rate: f64| rate.round();
     let has_ended = job.phase == JobPhase::Ended;
     let metric = |name: &str, value: f64, unit: &str| Figure {
         name: name.to_owned(),
@@ -136,10 +152,11 @@ fn to_workload(job: &JobStatus, history: &JobHistory, role: &str) -> Subject {
         metric("restarts", job.restarts as f64, ""),
     ];
     if let Some(report) = report.filter(|_| !has_ended) {
+        let total = WorkerSummary::of(&report.vertices, report.memory_bytes);
         figures.extend([
-            metric("behind", (lag_ms(Some(report)).max(0) / 1_000) as f64, "s"),
-            metric("read", rows_read(vertices), "rows/s"),
-            metric("written", sinks.map(|sink| rate(sink.rows_in_per_s)).sum(), "rows/s"),
+            metric("behind", seconds(total.lag_ms.unwrap_or_default()), "s"),
+            metric("read", total.rows_read_per_s, "rows/s"),
+            metric("written", total.rows_written_per_s, "rows/s"),
             metric("snapshot-age", (report.committed_age_ms / 1_000) as f64, "s"),
             metric("memory", (report.memory_bytes >> 20 << 20) as f64, "bytes"),
         ]);
@@ -148,31 +165,6 @@ fn to_workload(job: &JobStatus, history: &JobHistory, role: &str) -> Subject {
             figures.push(metric("snapshot-size", snapshot.bytes as f64, "bytes"));
         }
     }
-    let share = |share: f64| (share * 100.0).round();
-    let steps = vertices.iter().map(|vertex| {
-        json!({
-            "name": vertex.name,
-            "inputs": vertex.inputs,
-            "in": rate(vertex.rows_in_per_s),
-            "out": rate(vertex.rows_out_per_s),
-            "rows": vertex.rows_in,
-            "busy": share(vertex.busy),
-            "held_back": share(vertex.held_back),
-            "behind_s": vertex.lag_ms.map(|lag| lag / 1_000),
-            "state_bytes": vertex.state_bytes >> 16 << 16,
-            "late": vertex.late,
-            "rejected": vertex.rejected,
-        })
-    });
-    let savepoints = job.savepoints.iter();
-    let details = json!({
-        "version": job.versions.version,
-        "attempt": job.attempt.as_ref().map(|attempt| attempt.number),
-        "steps": steps.collect::<Vec<_>>(),
-        "savepoints": savepoints.map(|savepoint| json!({ "epoch": savepoint.epoch, "at_ms": savepoint.at_ms })).collect::<Vec<_>>(),
-        "last_failure": last_failure,
-        "history": history.history(),
-    });
     let workers = job.attempt.iter().filter(|attempt| !attempt.over);
     let workers = workers.flat_map(|attempt| attempt.workers.iter().enumerate());
     let is_running = matches!(job.phase, JobPhase::Running | JobPhase::Draining | JobPhase::Stopping);
@@ -205,6 +197,50 @@ fn to_workload(job: &JobStatus, history: &JobHistory, role: &str) -> Subject {
         finding: health.finding.map(str::to_owned),
         reason: health.reason,
     }
+}
+
+/// Returns the content of a job's page that needs the `read` permission.
+fn details(job: &JobStatus, history: &JobHistory, workers: &[WorkerSummary]) -> Value {
+    let steps = job.report.iter().flat_map(|report| &report.vertices).map(|vertex| {
+        json!({
+            "name": vertex.name,
+            "inputs": vertex.inputs,
+            "in": vertex.rows_in_per_s.round(),
+            "out": vertex.rows_out_per_s.round(),
+            "rows": vertex.rows_in,
+            "busy": percent(vertex.busy),
+            "held_back": percent(vertex.held_back),
+            "behind_s": vertex.lag_ms.map(seconds),
+            "state_bytes": vertex.state_bytes >> 16 << 16,
+            "late": vertex.late,
+            "rejected": vertex.rejected,
+        })
+    });
+    let workers = workers.iter().map(|worker| {
+        json!({
+            "read": worker.rows_read_per_s,
+            "written": worker.rows_written_per_s,
+            "busy": percent(worker.busy),
+            "behind_s": worker.lag_ms.map(seconds),
+            "state_bytes": worker.state_bytes,
+            "memory_bytes": worker.memory_bytes >> 20 << 20,
+        })
+    });
+    let savepoints = job.savepoints.iter();
+    let savepoints = savepoints.map(|savepoint| json!({ "epoch": savepoint.epoch, "at_ms": savepoint.at_ms }));
+    let sql = job.versions.spec.sql.as_deref();
+    json!({
+        "version": job.versions.version,
+        "attempt": job.attempt.as_ref().map(|attempt| attempt.number),
+        "steps": steps.collect::<Value>(),
+        "workers": workers.collect::<Value>(),
+        "snapshots": history.snapshots(),
+        "savepoints": savepoints.collect::<Value>(),
+        "last_failure": job.last_failure,
+        "history": history.history(),
+        "sql": sql.map(|sql| credentials::hide(&sql[..sql.floor_char_boundary(SQL_BYTES_MAX)])),
+        "sql_truncated": sql.is_some_and(|sql| sql.len() > SQL_BYTES_MAX),
+    })
 }
 
 fn trouble_of(report: Option<&Status>, worker: usize) -> Option<String> {

@@ -20,6 +20,7 @@ use super::record::Worker;
 use super::spec::JobSpec;
 use crate::assignment::{ASSIGNMENT_VARIABLE, Assignment, Savepoint, Tuning};
 use crate::report::{Status, Stop, StopRequest};
+use crate::worker_summary::DetailedStatus;
 
 /// The grace period in a worker's kill policy. It applies to kills that do not come from this scheduler.
 const KILL_GRACE: Duration = Duration::from_secs(5);
@@ -235,6 +236,10 @@ impl Contact {
     /// # Errors
     /// There is no response within a second.
     pub async fn status(&self) -> Result<Status, AskError> {
+        Ok(self.detailed_status().await?.status)
+    }
+
+    pub(super) async fn detailed_status(&self) -> Result<DetailedStatus, AskError> {
         let request = self.request("GET", "/v1/status").within(REQUEST_TIMEOUT);
         self.parse(&self.send(request).await?)
     }

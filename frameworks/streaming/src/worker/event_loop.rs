@@ -32,6 +32,7 @@ use super::rates::{self, RateMeter, now_ms};
 use super::recovery::LostProgress;
 use crate::assignment::{Assignment, Ended, VertexTotals};
 use crate::report::{Exit, Phase, Status, Stop, Trouble, Vertex, WorkerError, worker_error_key};
+use crate::worker_summary::{DetailedStatus, WorkerSummary};
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
 /// The timeouts for reporting a fatal error, and for the peers to exit.
@@ -496,7 +497,7 @@ impl EventLoop {
 
     fn on_control_request(&mut self, request: ControlRequest) -> Result<(), Shutdown> {
         match request {
-            ControlRequest::Status(reply) => drop(reply.send(self.status())),
+            ControlRequest::Status(reply) => drop(reply.send(self.detailed_status())),
             ControlRequest::Savepoint(reply) => match self.require_coordinator() {
                 Ok(lead) => {
                     let effects = lead.savepoint(reply);
@@ -548,6 +549,19 @@ impl EventLoop {
                     .and_then(|name| edges.get_mut(name));
                 combined.map_or_else(Vec::new, |inputs| std::mem::replace(inputs, vec![vertex.name.clone()]))
             });
+        }
+    }
+
+    fn detailed_status(&self) -> DetailedStatus {
+        let clock = i64::try_from(now_ms()).unwrap_or(i64::MAX);
+        let per_worker = self.lead.iter().flat_map(|lead| &lead.worker_metrics).map(|metrics| {
+            let mut vertices = rates::sum(std::iter::once(&*metrics.vertices), clock);
+            self.connect_vertices(&mut vertices);
+            WorkerSummary::of(&vertices, metrics.memory_bytes)
+        });
+        DetailedStatus {
+            status: self.status(),
+            per_worker: per_worker.collect(),
         }
     }
 

@@ -21,7 +21,8 @@ use tokio::time::timeout;
 
 use super::event_loop::Input;
 use crate::assignment::Savepoint;
-use crate::report::{Status, Stop, StopRequest};
+use crate::report::{Stop, StopRequest};
+use crate::worker_summary::DetailedStatus;
 use crate::{metrics, redact};
 
 const HEADERS_TIMEOUT: Duration = Duration::from_secs(15);
@@ -32,7 +33,7 @@ const BUFFER_BYTES_MAX: usize = 16_384;
 /// A request to the event loop.
 #[derive(Debug)]
 pub(super) enum ControlRequest {
-    Status(oneshot::Sender<Status>),
+    Status(oneshot::Sender<DetailedStatus>),
     /// The reply comes after the savepoint is committed.
     Savepoint(oneshot::Sender<Result<Savepoint, HttpError>>),
     Stop(Stop, oneshot::Sender<Result<(), HttpError>>),
@@ -96,12 +97,12 @@ impl HttpApi {
             (&Method::GET, "/v1/status") => {
                 let mut status = self.ask(ControlRequest::Status).await?;
                 if self.authenticate(&request).is_err() {
-                    redact::report(&mut status);
+                    redact::report(&mut status.status);
                 }
                 Ok(json_response(StatusCode::OK, &status))
             }
             (&Method::GET, "/metrics") => {
-                let text = metrics::render_reports(&[&self.ask(ControlRequest::Status).await?]);
+                let text = metrics::render_reports(&[&self.ask(ControlRequest::Status).await?.status]);
                 Ok(page(StatusCode::OK, "text/plain; version=0.0.4", text.into()))
             }
             (&Method::POST, "/v1/savepoint") => {

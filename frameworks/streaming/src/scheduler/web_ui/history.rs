@@ -1,10 +1,12 @@
-//! The recent history of a job: lag trend, restarts and chart points.
+//! The recent history of a job: lag trend, restarts, snapshots and chart points.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use serde::Serialize;
 use tokio::time::Instant;
+
+use crate::report::Snapshot;
 
 /// The interval over which the lag trend is measured.
 const TREND_INTERVAL: Duration = Duration::from_secs(60);
@@ -13,6 +15,8 @@ const RESTART_WINDOW: Duration = Duration::from_secs(600);
 /// The number and spacing of chart points: half an hour in total.
 const POINTS: usize = 60;
 const POINT_INTERVAL: Duration = Duration::from_secs(30);
+/// The number of snapshots that are listed.
+const SNAPSHOTS_MAX: usize = 10;
 
 /// One sample of a job's metrics.
 #[derive(Debug, Clone, Copy, Default)]
@@ -24,8 +28,17 @@ pub(super) struct Sample {
     pub(super) lag_ms: i64,
     /// Input rows per second; `None` while it is not running.
     pub(super) read: Option<f64>,
-    /// The duration of the latest snapshot.
-    pub(super) took_ms: u64,
+    /// The latest snapshot.
+    pub(super) snapshot: Option<Snapshot>,
+    pub(super) snapshot_age_ms: u64,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct CommittedSnapshot {
+    /// The Unix time of the commit.
+    at_ms: u64,
+    #[serde(flatten)]
+    snapshot: Snapshot,
 }
 
 #[derive(Debug)]
@@ -37,13 +50,14 @@ pub(super) struct JobHistory {
     restarts: VecDeque<(Instant, u64)>,
     last_point_at: Option<Instant>,
     history: ChartPoints,
+    snapshots: VecDeque<CommittedSnapshot>,
 }
 
 /// The chart points of the last half hour, oldest first. The lists have equal lengths.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct ChartPoints {
     at_s: VecDeque<u64>,
-    behind_s: VecDeque<i64>,
+    behind_s: VecDeque<f64>,
     read: VecDeque<u64>,
     took_ms: VecDeque<u64>,
 }
@@ -56,6 +70,7 @@ impl JobHistory {
             restarts: VecDeque::new(),
             last_point_at: None,
             history: ChartPoints::default(),
+            snapshots: VecDeque::new(),
         }
     }
 
@@ -72,6 +87,18 @@ impl JobHistory {
         }
         while self.restarts.len() > 1 && now - self.restarts[1].0 >= RESTART_WINDOW {
             self.restarts.pop_front();
+        }
+        if let Some(snapshot) = job.snapshot
+            && self
+                .snapshots
+                .back()
+                .is_none_or(|last| last.snapshot.epoch != snapshot.epoch)
+        {
+            if self.snapshots.len() == SNAPSHOTS_MAX {
+                self.snapshots.pop_front();
+            }
+            let at_ms = (job.at_s * 1_000).saturating_sub(job.snapshot_age_ms / 1_000 * 1_000);
+            self.snapshots.push_back(CommittedSnapshot { at_ms, snapshot });
         }
         if let Some(read) = job.read.filter(|_| {
             self.last_point_at
@@ -92,6 +119,11 @@ impl JobHistory {
         first.zip(last).map_or(0, |(first, last)| last.1 - first.1)
     }
 
+    /// The snapshots that the recent samples had, oldest first.
+    pub(super) fn snapshots(&self) -> &VecDeque<CommittedSnapshot> {
+        &self.snapshots
+    }
+
     pub(super) fn history(&self) -> &ChartPoints {
         &self.history
     }
@@ -100,9 +132,9 @@ impl JobHistory {
 impl ChartPoints {
     fn push(&mut self, job: &Sample, read: f64) {
         add(&mut self.at_s, job.at_s);
-        add(&mut self.behind_s, job.lag_ms.max(0) / 1_000);
+        add(&mut self.behind_s, job.lag_ms.max(0) as f64 / 1_000.0);
         add(&mut self.read, read.max(0.0).round() as u64);
-        add(&mut self.took_ms, job.took_ms);
+        add(&mut self.took_ms, job.snapshot.map_or(0, |snapshot| snapshot.took_ms));
     }
 }
 
@@ -126,9 +158,13 @@ mod tests {
         for second in 0..3600 {
             let job = Sample {
                 at_s: second,
-                lag_ms: second.cast_signed() * 1_000,
+                lag_ms: second.cast_signed() * 1_000 + 250,
                 read: (second != 3_570).then_some(0.6),
-                took_ms: 7,
+                snapshot: Some(Snapshot {
+                    epoch: second / 2,
+                    took_ms: 7,
+                    ..Snapshot::default()
+                }),
                 ..Sample::default()
             };
             past.record(begin + Duration::from_secs(second), &job);
@@ -138,9 +174,15 @@ mod tests {
         assert_eq!((points.len(), &points[0]), (POINTS, &json!(1_800)));
         // A job that is not running adds no points.
         assert_eq!(points[POINTS - 1], 3_571);
-        assert_eq!(history["behind_s"][POINTS - 1], 3_571);
+        assert_eq!(history["behind_s"][POINTS - 1], 3_571.25);
         assert_eq!((&history["read"][0], &history["took_ms"][0]), (&json!(1), &json!(7)));
         assert!(past.lag_is_growing());
+        let snapshots = json!(past.snapshots());
+        assert_eq!(snapshots.as_array().unwrap().len(), SNAPSHOTS_MAX);
+        assert_eq!(
+            (&snapshots[0]["epoch"], &snapshots[0]["at_ms"]),
+            (&json!(1_790), &json!(3_580_000))
+        );
     }
 
     #[test]
