@@ -4,6 +4,7 @@ use crate::agent_map::Map;
 use crate::chart::Chart;
 use crate::dataflow::Flow;
 use crate::model::{Amounts, Millis, RESOURCE_KINDS};
+use crate::output::Span;
 use crate::state_labels::Icon;
 use crate::text;
 
@@ -352,15 +353,19 @@ pub struct FindingRow {
 pub struct Log {
     /// The file's name.
     pub name: String,
-    pub text: String,
+    pub spans: Vec<Span>,
     /// The file offset of the text's end.
     pub end: u64,
-    /// A note on the omitted beginning; may be empty.
+    /// A note on what is omitted; may be empty.
     pub before: String,
     /// The download URL.
     pub download: String,
     /// True if the file may still grow.
     pub may_grow: bool,
+    /// The search field, if any.
+    pub filter: Option<Filter>,
+    /// The links to related files.
+    pub choices: Vec<Choice>,
 }
 
 /// A field of a confirmation form.
@@ -424,6 +429,8 @@ pub enum Body {
     Flow(Flow),
     /// A file.
     Log(Log),
+    /// Preformatted text, such as a specification or a script.
+    Code(Vec<Span>),
     /// A confirmation form.
     Confirmation(Confirmation),
     /// A paragraph.

@@ -23,6 +23,7 @@ pub mod links;
 pub mod live;
 pub mod model;
 pub mod model_builder;
+pub mod output;
 mod pages;
 mod pagination;
 pub mod query;

@@ -18,6 +18,12 @@ pub fn task(framework_id: &str, id: &str) -> String {
     format!("/ui/tasks/{}/{}", encoded(framework_id, ""), encoded(id, ""))
 }
 
+/// Returns the URL of the list of an instance's tasks.
+pub fn instance_tasks(framework_id: &str, instance: &str) -> String {
+    let (framework, instance) = (encoded(framework_id, ""), encoded(instance, ""));
+    format!("/ui/tasks?framework={framework}&instance={instance}")
+}
+
 /// Returns the URL of a file or directory in a task's sandbox.
 pub fn file(framework_id: &str, id: &str, path: &str) -> String {
     format!("{}/files/{}", task(framework_id, id), encoded(path, "/"))

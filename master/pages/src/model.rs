@@ -314,6 +314,26 @@ impl Task {
         self.statuses.update_time()
     }
 
+    /// Returns the value of a label.
+    pub fn label(&self, key: &str) -> Option<&str> {
+        let label = self.labels.iter().find(|(candidate, _)| candidate == key);
+        label.map(|(_, value)| value.as_str())
+    }
+
+    /// Returns the kind and name of its workload, from the labels that the bundled schedulers set.
+    pub fn workload(&self) -> Option<(&'static str, &str)> {
+        let service = self.label("service").map(|name| (SERVICE, name));
+        service.or_else(|| Some((JOB, self.label("streaming.job")?)))
+    }
+
+    /// Returns its instance or worker, such as `web.2` for the task `web.2.1f3a`.
+    pub fn instance(&self) -> Option<&str> {
+        let (_, name) = self.workload()?;
+        let (index, _) = self.id.strip_prefix(name)?.strip_prefix('.')?.split_once('.')?;
+        index.parse::<u32>().ok()?;
+        Some(&self.id[..name.len() + 1 + index.len()])
+    }
+
     /// Returns the virtual path of its sandbox in the agent's file API.
     pub fn sandbox(&self) -> String {
         let executor = self.executor.as_ref().unwrap_or(&self.id);

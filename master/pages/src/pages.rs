@@ -12,8 +12,10 @@ mod offers;
 mod overview;
 mod roles;
 mod search;
+mod service_versions;
 mod services;
 mod streaming;
+mod task_groups;
 mod tasks;
 mod workloads;
 
@@ -40,6 +42,10 @@ pub struct Extras {
     pub files: Option<Result<Vec<FileInfo>, String>>,
     /// The tail of a file or of a task's output.
     pub log: Option<Result<Log, String>>,
+    /// A task's command line.
+    pub command: Option<String>,
+    /// A service's status, as its scheduler reports it.
+    pub service: Option<Value>,
     /// A service's version history.
     pub versions: Option<Result<Value, String>>,
     /// An agent's resource usage over the last 30 minutes.
@@ -116,7 +122,7 @@ pub(crate) fn show(view: &View<'_>, route: &PageRoute) -> PageResult {
         PageRoute::Agent(id) => agents::detail(view, id),
         PageRoute::Tasks => tasks::list(view).into(),
         PageRoute::Task { framework, id } => tasks::detail(view, framework, id),
-        PageRoute::File { framework, id, path } => files::show(view, framework, id, path).into(),
+        PageRoute::File { framework, id, path } => files::show(view, framework, id, path),
         PageRoute::Frameworks => frameworks::list(view).into(),
         PageRoute::Framework(id) => frameworks::detail(view, id),
         PageRoute::Services => services::list(view).into(),

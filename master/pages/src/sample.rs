@@ -14,6 +14,7 @@ use crate::model::{
     Agent, AgentState, Amounts, Event, Framework, FrameworkState, Instance, JOB, Machine, Master, Millis, Model, Offer,
     Role, SERVICE, Status, Task, Workload, WorkloadMetric,
 };
+use crate::output::{Decoder, Span};
 use crate::pages::Extras;
 use crate::query::Query;
 use crate::roles;
@@ -24,6 +25,10 @@ use crate::usage::{Container, PressureSample, Usage, UsageSample};
 pub const NOW: Millis = 1_772_375_168_000;
 
 const MINUTE: Millis = 60_000;
+
+/// Output with every colour, so that the accessibility tests check their contrast.
+const COLOURED_OUTPUT: &str = "\x1b[2m14:26:01\x1b[0m \x1b[32mINFO\x1b[0m decoding \x1b[34m9811.jpg\x1b[0m\n\
+    \x1b[33mWARN\x1b[0m \x1b[35mslow\x1b[0m \x1b[36mdisk\x1b[0m\n\x1b[1;31mERROR\x1b[0m decoding 9812.jpg";
 
 /// A xorshift random number generator.
 struct Random(u64);
@@ -150,7 +155,7 @@ fn workloads(model: &Model) -> Vec<Workload> {
         ("workers", 4.0, ""),
         ("wanted", 4.0, ""),
         ("restarts", 7.0, ""),
-        ("behind", 3.0, "s"),
+        ("behind", 3.4, "s"),
         ("read", 225_420.0, "rows/s"),
         ("written", 1_204.0, "rows/s"),
         ("snapshot-age", 1.0, "s"),
@@ -176,7 +181,12 @@ fn workloads(model: &Model) -> Vec<Workload> {
         },
         Workload {
             metrics: job.map(metric).into(),
-            details: json!({"steps": steps, "history": history, "attempt": 8, "savepoints": [{"epoch": 812, "at_ms": NOW - MINUTE}]}),
+            details: json!({
+                "steps": steps, "history": history, "attempt": 8, "savepoints": [{"epoch": 812, "at_ms": NOW - MINUTE}],
+                "snapshots": [{"epoch": 871, "at_ms": NOW, "took_ms": 340, "bytes": 25 << 20, "new_bytes": 3 << 20}],
+                "workers": [{"read": 56_355, "written": 301, "busy": 97, "behind_s": 0.25, "state_bytes": 6 << 20, "memory_bytes": 90 << 20}],
+                "sql": "INSERT INTO report\nSELECT city, COUNT(*) FROM won GROUP BY city;",
+            }),
             ..workload(JOB, "clicks", "clicks keeps up.")
         },
     ]
@@ -241,11 +251,27 @@ pub fn extras(model: &Model, address: &str) -> Extras {
                     ..Usage::default()
                 })
             });
+            extras.command = Some(format!("exec ./{} --port $PORT", task.name));
             extras.log = Some(Ok(Log {
                 name: "stdout".to_owned(),
-                text: "decoding 9811.jpg\ndecoding 9812.jpg".to_owned(),
+                spans: Decoder::default().decode(COLOURED_OUTPUT),
                 ..Log::default()
             }));
+        }
+        PageRoute::Service { name, .. } => {
+            let instance = |index: u64| json!({"index": index, "version": 40 + index % 2});
+            extras.service =
+                Some(json!({"instance_version": 41, "instances": (0..4).map(instance).collect::<Vec<_>>()}));
+            let differences = json!([
+                {"field": "mem", "from": 256, "to": 512},
+                {"field": format!("env.{name}"), "from": null, "to": name},
+                {"field": "files[0].content", "from": "a\nb\n", "to": "a\nc\n", "lines": ["@@ -1,2 +1,2 @@", " a", "-b", "+c"]},
+            ]);
+            extras.versions = Some(Ok(json!({
+                "version": 41, "at_ms": NOW - MINUTE, "by": name, "stable": 40, "differences": differences,
+                "yaml": format!("id: {name}\ninstances: 4\nmem: 512\n"),
+                "history": [{"version": 40, "at_ms": NOW - 90 * MINUTE}],
+            })));
         }
         PageRoute::File { path, .. } if path.is_empty() => {
             extras.files = Some(Ok(["stdout", "stderr", "report.html"].map(file).into()));
@@ -253,7 +279,7 @@ pub fn extras(model: &Model, address: &str) -> Extras {
         PageRoute::File { path, .. } => {
             extras.log = Some(Ok(Log {
                 name: path,
-                text: "<h1>This is text</h1>\n".to_owned(),
+                spans: vec![Span::new("", "<h1>This is text</h1>\n")],
                 may_grow: true,
                 ..Log::default()
             }));

@@ -145,10 +145,11 @@ pub fn reply(model: &Model, now: Millis, request: RenderRequest<'_>, extras: &Ex
         "" => request.path.to_owned(),
         query => format!("{}?{query}", request.path),
     };
-    let is_live = !matches!(
-        route,
-        PageRoute::Confirm(_) | PageRoute::Keys | PageRoute::NotFound | PageRoute::Find
-    );
+    let is_live = match route {
+        PageRoute::Confirm(_) | PageRoute::Keys | PageRoute::NotFound | PageRoute::Find => false,
+        PageRoute::File { .. } => query.get("q").is_none(),
+        _ => true,
+    };
     let page = Page {
         title: format!("{} · {}", heading.title, name(&model.cluster)),
         theme: request.theme,

@@ -1,5 +1,8 @@
 //! The status icons and labels of agent, framework and task states.
 
+use std::os::unix::process::ExitStatusExt as _;
+use std::process::ExitStatus;
+
 use proffer_proto::v1::TaskState;
 use proffer_proto::v1::scheduler::subject::Condition;
 
@@ -113,11 +116,30 @@ pub(crate) fn reason(task: &Task) -> String {
 
 /// Describes how a task's process exited.
 pub(crate) fn exit(status: &Status) -> Option<String> {
-    let wait_status = status.exit?;
-    let (code, signal) = (wait_status >> 8 & 0xff, wait_status & 0x7f);
-    Some(match signal {
-        0 => format!("its command exited with code {code}"),
-        9 => "it was killed (signal 9)".to_owned(),
-        signal => format!("it was terminated by signal {signal}"),
+    let exit = ExitStatus::from_raw(status.exit?);
+    Some(match (exit.code(), exit.signal()) {
+        (Some(code), _) => format!("its command exited with code {code}"),
+        (None, Some(9)) => "it was killed (signal 9)".to_owned(),
+        (None, signal) => format!("it was terminated by signal {}", signal?),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wait_status_is_an_exit_code_or_a_signal() {
+        let described = |wait_status| {
+            exit(&Status {
+                exit: Some(wait_status),
+                ..Status::default()
+            })
+        };
+        assert_eq!(described(7 << 8).unwrap(), "its command exited with code 7");
+        // With a core dump.
+        assert_eq!(described(0x80 | 11).unwrap(), "it was terminated by signal 11");
+        // A stopped process has not exited.
+        assert_eq!(described(19 << 8 | 0x7f), None);
+    }
 }

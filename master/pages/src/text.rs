@@ -84,31 +84,8 @@ pub fn plain(text: &str) -> String {
         .collect()
 }
 
-/// Sanitizes program output: keeps line breaks, strips terminal escape sequences, and replaces other control
-/// characters.
-pub fn sanitize_output(text: &str) -> String {
-    let mut sanitized = String::with_capacity(text.len());
-    let mut chars = text.chars().peekable();
-    while let Some(character) = chars.next() {
-        match character {
-            '\n' | '\t' => sanitized.push(character),
-            // A lone carriage return becomes a line break, so that overwritten text stays visible.
-            '\r' if chars.peek() == Some(&'\n') => {}
-            '\r' => sanitized.push('\n'),
-            '\u{1b}' => match chars.next() {
-                // Skip to the end of a control sequence or a title.
-                Some('[') => drop(chars.find(|character| ('@'..='~').contains(character))),
-                Some(']') => drop(chars.find(|character| matches!(character, '\u{7}' | '\u{1b}'))),
-                _ => {}
-            },
-            character => sanitized.push(visible(character).unwrap_or(character)),
-        }
-    }
-    sanitized
-}
-
 /// Returns the visible replacement of an invisible character.
-fn visible(character: char) -> Option<char> {
+pub(crate) fn visible(character: char) -> Option<char> {
     match character {
         '\0'..='\u{1f}' => char::from_u32(0x2400 + character as u32),
         '\u{7f}' => Some('\u{2421}'),
@@ -219,10 +196,6 @@ mod tests {
     #[test]
     fn names_cannot_hide_what_they_are() {
         assert_eq!(plain("a\u{1b}[31mb\u{202e}c\n"), "a␛[31mb\u{fffd}c␊");
-        assert_eq!(
-            sanitize_output("\u{1b}[1;31mred\u{1b}[0m\r\n50 %\r60 %\t\u{1b}]0;title\u{7}\u{8}"),
-            "red\n50 %\n60 %\t␈"
-        );
         let long = name(&"x".repeat(10_000));
         assert_eq!(long.chars().count(), NAME_CHARS_MAX + 1);
     }

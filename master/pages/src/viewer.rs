@@ -35,6 +35,11 @@ impl Viewer {
         }
     }
 
+    /// Returns true if the viewer may run programs in a task's container.
+    pub fn may_exec(&self, model: &Model, task: &Task) -> bool {
+        self.owns(model.framework(&task.framework_id), &task.role) || self.require(Right::Exec, &task.role).is_ok()
+    }
+
     /// Checks that the viewer may perform an action. If its object is not in the model, permission for any such object
     /// suffices, so that hidden and missing objects look the same.
     ///

@@ -40,12 +40,15 @@ export function tail(log) {
   });
 
   const append = blocks(log);
-  let waiting = "";
+  /** The spans that are not drawn yet, each as `[class, text]`. */
+  let waiting = [];
   const draw = () => {
-    append(waiting);
+    for (const [style, text] of waiting) {
+      append(style, text);
+      if (!follows) missed += text.split("\n").length - 1;
+    }
     if (follows) to_end();
-    else missed += waiting.split("\n").length - 1;
-    waiting = "";
+    waiting = [];
     show();
   };
 
@@ -55,8 +58,10 @@ export function tail(log) {
       const first = event.data.indexOf("\n");
       end = Number(event.data.slice(0, first));
       // Draw once per animation frame, so that a slow browser does not fall behind.
-      if (!waiting) requestAnimationFrame(draw);
-      waiting = (waiting + event.data.slice(first + 1)).slice(-CHARS_MAX);
+      if (!waiting.length) requestAnimationFrame(draw);
+      waiting = waiting.concat(JSON.parse(event.data.slice(first + 1)));
+      let chars = 0;
+      waiting.splice(0, waiting.findLastIndex(([, text]) => (chars += text.length) > CHARS_MAX) + 1);
     },
   };
   follow(document.body.dataset.live, events, () => `&from=${end}`);
@@ -64,23 +69,28 @@ export function tail(log) {
   show();
 }
 
-/** Returns a function that appends text and drops the oldest. */
+const span = (className, textContent = "") => Object.assign(document.createElement("span"), { className, textContent });
+
+/** Returns a function that appends styled text and drops the oldest. */
 function blocks(log) {
-  const begin = () => log.appendChild(document.createElement("span"));
+  const begin = () => log.appendChild(span("block"));
   const there = [...log.childNodes];
   let chars = log.textContent.length;
+  let length = chars;
   let last = begin();
-  last.append(...there);
-  return (text) => {
+  for (const node of there) last.append(node);
+  const add = (style, text) => text && last.append(style ? span(style, text) : text);
+  return (style, text) => {
     chars += text.length;
-    const length = last.textContent.length + text.length;
+    length += text.length;
     // End a block at a line break, unless the line is very long.
     const cut = length < BLOCK ? 0 : text.lastIndexOf("\n") + 1 || (length > 16 * BLOCK ? text.length : 0);
     if (cut) {
-      last.append(text.slice(0, cut));
+      add(style, text.slice(0, cut));
       last = begin();
+      length = text.length - cut;
     }
-    last.append(text.slice(cut));
+    add(style, text.slice(cut));
     while (chars > CHARS_MAX && log.childNodes.length > 2) {
       chars -= log.firstChild.textContent.length;
       log.firstChild.remove();

@@ -41,5 +41,6 @@ if (keys) add_toggle(keys);
 enable_dialogs();
 enable_arrow_keys();
 const log = document.querySelector("#log .log");
-if (log) tail(log);
-else if (document.body.dataset.live) follow(document.body.dataset.live);
+const { live } = document.body.dataset;
+if (live && log) tail(log);
+else if (live) follow(live);

@@ -2,9 +2,10 @@
 
 use proffer_proto::v1::FileInfo;
 
-use super::{PageContent, View, forbidden, not_found};
-use crate::components::{Body, Cell, Heading, Link, Row, Section, Table, table_cell};
+use super::{PageContent, PageResult, View, forbidden, not_found, removable_filter, tasks};
+use crate::components::{Body, Cell, Choice, Filter, Heading, Link, Log, Row, Section, Table, table_cell};
 use crate::links;
+use crate::query::Query;
 use crate::state_labels;
 use crate::text::{bytes, clock, name, timestamp};
 
@@ -14,12 +15,14 @@ const DIRECTORY_TYPE: u32 = 0o040_000;
 /// The maximum number of links to other instances. The service's page lists all.
 const INSTANCE_LINKS_MAX: usize = 20;
 
-pub(super) fn show(view: &View<'_>, framework: &str, id: &str, path: &str) -> PageContent {
-    let Some(task) = view.model.task(framework, id) else {
-        return not_found(format!("There is no task {}", name(id)), Vec::new());
+pub(super) fn show(view: &View<'_>, framework: &str, id: &str, path: &str) -> PageResult {
+    let task = match tasks::find_task(view, framework, id) {
+        Ok(task) if task.id == id && task.framework_id == framework => task,
+        Ok(task) => return PageResult::Redirect(links::file(&task.framework_id, &task.id, path)),
+        Err(_) => return not_found(format!("There is no task {}", name(id)), Vec::new()).into(),
     };
     if let Err(error) = view.viewer.may_read(view.model, task) {
-        return forbidden(&error);
+        return forbidden(&error).into();
     }
     let file = |path: &str| links::file(framework, id, path);
     let mut breadcrumbs = vec![
@@ -34,8 +37,12 @@ pub(super) fn show(view: &View<'_>, framework: &str, id: &str, path: &str) -> Pa
     match &view.extras.log {
         Some(Ok(log)) => {
             actions.push(Link::new("Download", &log.download));
-            let section = Section::new("log", "", Body::Log(log.clone()));
-            sections.push(section);
+            let log = Log {
+                filter: Some(Filter::new(view.query, "Search this file")),
+                choices: streams(view, path, file),
+                ..log.clone()
+            };
+            sections.push(Section::new("log", "", Body::Log(log)));
         }
         Some(Err(error)) => sections.push(Section::new("log", "", Body::note(error))),
         None => {}
@@ -69,6 +76,21 @@ pub(super) fn show(view: &View<'_>, framework: &str, id: &str, path: &str) -> Pa
         sections,
         ..PageContent::default()
     }
+    .into()
+}
+
+/// Builds the chips that switch between standard output and standard error, and the one that clears the search.
+fn streams(view: &View<'_>, path: &str, link: impl Fn(&str) -> String) -> Vec<Choice> {
+    const STREAMS: [&str; 2] = ["stdout", "stderr"];
+    let search = view.query.get("q").unwrap_or_default();
+    let choice = |stream: &str| Choice {
+        text: stream.to_owned(),
+        count: String::new(),
+        href: Query::read(&link(stream), "").with(&[("q", search)]),
+        selected: stream == path,
+    };
+    let streams = STREAMS.into_iter().filter(|_| STREAMS.contains(&path)).map(choice);
+    streams.chain(removable_filter(view.query, "q", "Search")).collect()
 }
 
 /// Builds links to the same file of a workload's other instances.

@@ -1,17 +1,18 @@
-//! The service list, and the page of one service: instances, rollout and versions.
+//! The service list, and the page of one service: instances, rollout, versions and specification.
 //!
 //! A service is a `Workload`: the status that the services scheduler publishes to the master, with named metrics such
 //! as `ready` and `wanted`.
 
 use std::collections::HashMap;
 
+use proffer_proto::v1::scheduler::subject::Condition;
 use serde_json::Value;
 
-use super::{PageContent, PageResult, View, with_empty_text, workloads};
+use super::{PageContent, PageResult, View, service_versions, with_empty_text, workloads};
 use crate::actions::{Action, WorkloadAction};
 use crate::components::{Bar, Body, Cell, Link, Row, Section, Stat, Table, TableCell, table_cell};
 use crate::links;
-use crate::model::{Instance, SERVICE, Task, Workload};
+use crate::model::{Instance, SERVICE, Task, Workload, is_failed};
 use crate::pagination::Key;
 use crate::state_labels;
 use crate::text::{count, name, plain};
@@ -78,7 +79,7 @@ pub(super) fn detail(view: &View<'_>, framework: &str, id: &str) -> PageResult {
         false => count(listed),
     };
     sections.push(Section::new("instances", "Instances", Body::Table(instances(view, service))).note(note));
-    sections.extend(versions(view));
+    sections.extend(service_versions::sections(view));
     sections.push(workloads::details(view, service));
     let action = |text: &str, action| Link::new(text, Action::on_workload(action, service).page());
     let actions = match view.may(&Action::on_workload(WorkloadAction::Scale, service)) && !service.path.is_empty() {
@@ -98,18 +99,36 @@ pub(super) fn detail(view: &View<'_>, framework: &str, id: &str) -> PageResult {
 }
 
 fn instances(view: &View<'_>, service: &Workload) -> Table {
-    let tasks = instance_tasks(view, service);
+    let (tasks, terminated) = (instance_tasks(view, service), last_terminated(view, service));
+    let status = view.extras.service.as_ref().unwrap_or(&Value::Null);
+    let reported = status["instances"].as_array().into_iter().flatten();
+    let reported: HashMap<String, &Value> = reported.map(|status| (status["index"].to_string(), status)).collect();
     let rows = service.instances.iter().map(|instance| {
         let task = tasks.get(instance.task.as_str()).copied();
         let ports = task.map(|task| endpoints(view, task)).unwrap_or_default();
+        let reported = reported.get(&instance.name).copied().unwrap_or(&Value::Null);
+        let version = match reported["version"].as_u64() {
+            Some(version) if status["instance_version"] == version => Cell::Text(count(version)),
+            Some(version) => Cell::Text(format!("{}, outdated", count(version))),
+            None => Cell::none(),
+        };
+        let previous = terminated.get(format!("{}.{}", service.name, instance.name).as_str());
+        let previous = previous.filter(|task| instance.condition != Condition::Good || is_failed(task.state));
+        let previous = previous.map_or_else(Cell::none, |task| {
+            let href = format!("{}#output", links::task(&task.framework_id, &task.id));
+            Cell::Link(Link::new("output", href))
+        });
+        let message = reported["waits_for"].as_str().unwrap_or(&instance.text);
         Row {
             key: instance.name.clone(),
             cells: [
                 instance_cells(view, service, instance, task),
                 vec![
+                    table_cell("", version),
                     table_cell("", Cell::Text(ports)),
                     table_cell("num", Cell::time(task.and_then(|task| task.update_time()), view.now)),
-                    table_cell("long", Cell::Text(plain(&instance.text))),
+                    table_cell("", previous),
+                    table_cell("message", Cell::Text(plain(message))),
                 ],
             ]
             .concat(),
@@ -120,11 +139,29 @@ fn instances(view: &View<'_>, service: &Workload) -> Table {
         ("State", ""),
         ("Task", ""),
         ("Agent", ""),
+        ("Version", ""),
         ("Endpoints", ""),
         ("Since", "num"),
-        ("Message", ""),
+        ("Last exit", ""),
+        ("Message", "message"),
     ];
     Table::new(&headers, rows, "The service has no instances.")
+}
+
+/// Returns the main task of each instance that terminated last, by instance such as `web.2`.
+fn last_terminated<'a>(view: &View<'a>, service: &Workload) -> HashMap<&'a str, &'a Task> {
+    let tasks = view.model.tasks.iter().filter(|task| {
+        task.state.is_terminal()
+            && task.framework_id == service.framework_id
+            && task.workload() == Some((SERVICE, service.name.as_str()))
+            && task.label("sidecar").is_none()
+    });
+    let mut tasks: Vec<&Task> = tasks.collect();
+    tasks.sort_by_key(|task| task.update_time());
+    tasks
+        .into_iter()
+        .filter_map(|task| Some((task.instance()?, task)))
+        .collect()
 }
 
 /// Returns the tasks of a workload's instances, by id.
@@ -180,51 +217,4 @@ fn endpoints(view: &View<'_>, task: &Task) -> String {
     let host = task.agent.map_or("", |at| view.model.agents[at].host.as_str());
     let ports = task.ports.iter().take(3).map(|port| format!("{host}:{port}"));
     name(&ports.collect::<Vec<_>>().join(", "))
-}
-
-/// Builds the table of the service's version history.
-fn versions(view: &View<'_>) -> Option<Section> {
-    let response = match view.extras.versions.as_ref()? {
-        Ok(response) => response,
-        Err(error) => {
-            let body = Body::note(error);
-            return Some(Section::new("versions", "Versions", body));
-        }
-    };
-    let text = |value: &Value| value.as_str().map(plain).unwrap_or_default();
-    let row = |version: &Value, is_current: bool| {
-        let number = version["version"].as_u64().unwrap_or_default();
-        let at = version["at_ms"].as_i64().filter(|at| *at > 0);
-        let is_stable = response["stable"].as_u64() == Some(number);
-        let status = match (is_current, is_stable) {
-            (true, _) => "current",
-            (false, true) => "last stable",
-            _ => "",
-        };
-        let error = match text(&version["reverts"]) {
-            error if error.is_empty() => format!("{} instances", version["spec"]["instances"]),
-            error => format!("automatic rollback: {error}"),
-        };
-        Row {
-            key: number.to_string(),
-            cells: vec![
-                table_cell("num", Cell::Text(count(number))),
-                table_cell("", Cell::Text(status.to_owned())),
-                table_cell("num", Cell::time(at, view.now)),
-                table_cell("", Cell::Text(text(&version["by"]))),
-                table_cell("long", Cell::Text(error)),
-            ],
-        }
-    };
-    let history = response["history"].as_array().map_or(&[][..], Vec::as_slice);
-    let earlier = history.iter().rev().map(|version| row(version, false));
-    let headers = [
-        ("Version", "num"),
-        ("", ""),
-        ("Created", "num"),
-        ("By", ""),
-        ("Description", ""),
-    ];
-    let table = Table::new(&headers, std::iter::once(row(response, true)).chain(earlier), "");
-    Some(Section::new("versions", "Versions", Body::Table(table)))
 }

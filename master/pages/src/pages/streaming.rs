@@ -1,4 +1,4 @@
-//! The list of streaming jobs, and the page of one job: dataflow, lag, snapshots and workers.
+//! The list of streaming jobs, and the page of one job: dataflow, lag, workers, snapshots and SQL.
 //!
 //! A job is a `Workload`: the status that the streaming scheduler publishes to the master, with named metrics such as
 //! `behind` (the lag). A step is one operator of its dataflow.
@@ -9,9 +9,11 @@ use super::services::{instance_cells, instance_tasks};
 use super::{PageContent, PageResult, View, with_empty_text, workloads};
 use crate::actions::{Action, WorkloadAction};
 use crate::chart::{Chart, Line, Unit};
-use crate::components::{Body, Cell, Link, Row, Section, Stat, Table, table_cell};
+use crate::components::{Body, Cell, Link, Row, Section, Stat, Table, TableCell, table_cell};
 use crate::dataflow::{Flow, Step};
-use crate::model::{JOB, Millis, Workload};
+use crate::model::{Instance, JOB, Millis, Workload};
+use crate::output::Span;
+use crate::pagination::Key;
 use crate::text::{bytes, count, duration, name, plain};
 
 /// A step that takes this percentage of the workers' time is a bottleneck.
@@ -24,7 +26,7 @@ pub(super) fn list(view: &View<'_>) -> PageContent {
         workloads::Col::number(
             "behind",
             "Lag",
-            |job| job.number("behind").into(),
+            |job| Key::Number((job.metric("behind").unwrap_or_default() * 1000.0) as i64),
             |job| {
                 let lag = job.metrics.iter().find(|metric| metric.name == "behind");
                 let divisor = lag.map(|lag| [Some(workloads::format_metric(lag)), trend(job)]);
@@ -68,6 +70,7 @@ pub(super) fn detail(view: &View<'_>, framework: &str, id: &str) -> PageResult {
         sections.push(Section::new("failure", "Last failure", body));
     }
     sections.push(Section::new("workers", "Workers", Body::Table(workers(view, job))));
+    sections.extend(snapshots(view, job));
     let savepoints = job.details["savepoints"].as_array().map_or(&[][..], Vec::as_slice);
     if !savepoints.is_empty() {
         let pair = |savepoint: &Value| {
@@ -77,6 +80,7 @@ pub(super) fn detail(view: &View<'_>, framework: &str, id: &str) -> PageResult {
         let pairs = savepoints.iter().rev().map(pair).collect();
         sections.push(Section::new("savepoints", "Savepoints", Body::Pairs(pairs)));
     }
+    sections.extend(script(job));
     sections.push(workloads::details(view, job));
     let action = |text: &str, action| Link::new(text, Action::on_workload(action, job).page());
     let has_ended = job.metric("behind").is_none();
@@ -209,7 +213,6 @@ fn table(steps: &[Value]) -> Table {
             .iter()
             .filter_map(|at| steps[*at]["name"].as_str())
             .map(name);
-        let lag = step["behind_s"].as_i64();
         Row {
             key: step["name"].as_str().map(plain).unwrap_or_default(),
             cells: vec![
@@ -219,10 +222,7 @@ fn table(steps: &[Value]) -> Table {
                 table_cell("num", Cell::Text(number(step, "out"))),
                 table_cell("num", Cell::Text(format!("{} %", number(step, "busy")))),
                 table_cell("num", Cell::Text(format!("{} %", number(step, "held_back")))),
-                table_cell(
-                    "num",
-                    lag.map_or_else(Cell::none, |lag| Cell::Text(duration(lag.max(0).saturating_mul(1000)))),
-                ),
+                table_cell("num", lag(step)),
                 table_cell(
                     "num",
                     Cell::Text(bytes(step["state_bytes"].as_u64().unwrap_or_default())),
@@ -247,14 +247,35 @@ fn table(steps: &[Value]) -> Table {
     Table::new(&headers, steps.iter().map(row), "")
 }
 
+/// Formats the lag of a step or a worker.
+fn lag(metrics: &Value) -> Cell {
+    let lag = metrics["behind_s"].as_f64();
+    lag.map_or_else(Cell::none, |lag| Cell::Text(workloads::seconds(lag)))
+}
+
+/// Formats a published number, or a dash.
+fn number_cell(value: &Value, format: fn(u64) -> String) -> TableCell {
+    let number = value.as_f64().map(|number| Cell::Text(format(number as u64)));
+    table_cell("num", number.unwrap_or_else(Cell::none))
+}
+
 fn workers(view: &View<'_>, job: &Workload) -> Table {
     let tasks = instance_tasks(view, job);
-    let row = |part: &crate::model::Instance| {
-        let task = tasks.get(part.task.as_str()).copied();
-        let mut cells = instance_cells(view, job, part, task);
-        cells.push(table_cell("long", Cell::Text(plain(&part.text))));
+    let row = |worker: &Instance| {
+        let task = tasks.get(worker.task.as_str()).copied();
+        let metrics = &job.details["workers"][worker.name.parse().unwrap_or(usize::MAX)];
+        let mut cells = instance_cells(view, job, worker, task);
+        cells.extend([
+            number_cell(&metrics["read"], count),
+            number_cell(&metrics["written"], count),
+            number_cell(&metrics["busy"], |busy| format!("{busy} %")),
+            table_cell("num", lag(metrics)),
+            number_cell(&metrics["state_bytes"], bytes),
+            number_cell(&metrics["memory_bytes"], bytes),
+            table_cell("message", Cell::Text(plain(&worker.text))),
+        ]);
         Row {
-            key: part.name.clone(),
+            key: worker.name.clone(),
             cells,
         }
     };
@@ -263,7 +284,56 @@ fn workers(view: &View<'_>, job: &Workload) -> Table {
         ("State", ""),
         ("Task", ""),
         ("Agent", ""),
-        ("Message", ""),
+        ("Read/s", "num"),
+        ("Written/s", "num"),
+        ("Busy", "num"),
+        ("Lag", "num"),
+        ("State size", "num"),
+        ("Memory", "num"),
+        ("Message", "message"),
     ];
     Table::new(&headers, job.instances.iter().map(row), "The job has no workers.")
+}
+
+/// Builds the table of recent snapshots, newest first.
+fn snapshots(view: &View<'_>, job: &Workload) -> Option<Section> {
+    let snapshots = job.details["snapshots"].as_array().filter(|list| !list.is_empty())?;
+    let row = |snapshot: &Value| {
+        let epoch = match snapshot["epoch"].as_u64().unwrap_or_default() {
+            u64::MAX => "final".to_owned(),
+            epoch => count(epoch),
+        };
+        Row {
+            key: epoch.clone(),
+            cells: vec![
+                table_cell("", Cell::Text(epoch)),
+                table_cell("num", Cell::time(snapshot["at_ms"].as_i64(), view.now)),
+                number_cell(&snapshot["took_ms"], |took| duration(took.cast_signed())),
+                number_cell(&snapshot["bytes"], bytes),
+                number_cell(&snapshot["new_bytes"], bytes),
+            ],
+        }
+    };
+    let headers = [
+        ("Epoch", ""),
+        ("Committed", "num"),
+        ("Duration", "num"),
+        ("Size", "num"),
+        ("New data", "num"),
+    ];
+    let table = Table::new(&headers, snapshots.iter().rev().map(row), "");
+    Some(Section::new("snapshots", "Recent snapshots", Body::Table(table)))
+}
+
+/// Builds the section with the job's SQL, from which the scheduler has removed the credentials.
+fn script(job: &Workload) -> Option<Section> {
+    let script = job.details["sql"].as_str()?.replace("\r\n", "\n");
+    let note = match job.details["sql_truncated"] == true {
+        true => format!(
+            "the beginning; `proffer stream show {} -o json` has all of it",
+            job.arguments()
+        ),
+        false => "without credentials".to_owned(),
+    };
+    Some(Section::new("sql", "SQL", Body::Code(vec![Span::new("", &script)])).note(note))
 }

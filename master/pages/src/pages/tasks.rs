@@ -5,18 +5,20 @@ use std::rc::Rc;
 
 use proffer_proto::v1::TaskState;
 
+use super::task_groups::{self, Earlier, EarlierByTask};
 use super::{
     PageContent, PageResult, View, contains_ignoring_case, filter_chips, find, frameworks, not_found, removable_filter,
-    with_empty_text,
+    with_empty_text, workloads,
 };
 use crate::actions::Action;
 use crate::components::{self, Body, Cell, FeedEntry, Filter, Heading, Link, Section, Stat, Table};
 use crate::links;
-use crate::model::{Millis, Status, Task, is_failed};
+use crate::model::{JOB, Millis, SERVICE, Status, Task, is_failed};
+use crate::output::Span;
 use crate::pagination::{Column, Key, List};
 use crate::query::Query;
 use crate::state_labels::{self, Icon};
-use crate::text::{self, clock, count, duration, name, plain, pluralize, short_clock, timestamp};
+use crate::text::{self, clock, count, duration, name, plain, pluralize, quoted, short_clock, timestamp};
 use crate::usage::{self, Usage, UsageSample};
 
 /// A state filter: URL value, label and predicate.
@@ -44,14 +46,15 @@ pub(super) fn list(view: &View<'_>) -> PageContent {
     let state = query
         .get("state")
         .and_then(|requested| STATES.iter().find(|(key, ..)| *key == requested));
-    let [framework, agent, role, search_text] =
-        ["framework", "agent", "role", "q"].map(|parameter| query.get(parameter));
+    let [framework, agent, role, instance, search_text] =
+        ["framework", "agent", "role", "instance", "q"].map(|parameter| query.get(parameter));
     let matches_filter = |task: &Task| {
         let passes = |expected: Option<&str>, value: &String| expected.is_none_or(|expected| expected == value);
         state.is_none_or(|(.., predicate)| predicate(task.state))
             && passes(framework, &task.framework_id)
             && passes(agent, &task.agent_id)
             && passes(role, &task.role)
+            && (instance.is_none() || task.instance() == instance)
             && search_text.is_none_or(|expected| contains_ignoring_case(&[&task.id, &task.name], expected))
     };
     let rows = model.tasks.iter().filter(|task| matches_filter(task)).collect();
@@ -67,6 +70,7 @@ pub(super) fn list(view: &View<'_>) -> PageContent {
     chips.extend(removable_filter(query, "framework", "Framework"));
     chips.extend(removable_filter(query, "agent", "Agent"));
     chips.extend(removable_filter(query, "role", "Role"));
+    chips.extend(removable_filter(query, "instance", "Instance"));
     let table = Table {
         filter: Some(Filter::new(query, "Name or id")),
         choices: chips,
@@ -108,8 +112,8 @@ fn task_usage(usages: &UsageByTask<'_>, task: &Task) -> Option<UsageSample> {
     usages.get(&(task.framework_id.as_str(), task.id.as_str())).copied()
 }
 
-/// Builds a table of tasks.
-pub(super) fn table<'a>(view: &View<'a>, rows: Vec<&'a Task>, query: &Query, omitted: OmittedColumn) -> Table {
+/// Builds a table of tasks, grouped by instance unless the query selects one.
+pub(super) fn table<'a>(view: &View<'a>, mut rows: Vec<&'a Task>, query: &Query, omitted: OmittedColumn) -> Table {
     let (model, now) = (view.model, view.now);
     let framework = move |task: &Task| task.framework.map_or("", |at| model.frameworks[at].name.as_str());
     let agent = move |task: &Task| task.agent.map_or("", |at| model.agents[at].host.as_str());
@@ -123,6 +127,9 @@ pub(super) fn table<'a>(view: &View<'a>, rows: Vec<&'a Task>, query: &Query, omi
             |task| Cell::named(&task.id, links::task(&task.framework_id, &task.id)),
         ),
     ];
+    if query.get("instance").is_none() {
+        columns.extend(earlier_column(task_groups::group(&mut rows)));
+    }
     if omitted != OmittedColumn::Framework {
         columns.push(Col::text(
             "framework",
@@ -176,11 +183,11 @@ pub(super) fn table<'a>(view: &View<'a>, rows: Vec<&'a Task>, query: &Query, omi
             "Reason",
             |task| Key::Text(task.statuses.last().map_or("", |status| status.reason)),
             |task| match task.state {
-                TaskState::TaskRunning | TaskState::TaskFinished => Cell::Muted(String::new()),
+                TaskState::TaskRunning | TaskState::TaskFinished => Cell::Text(String::new()),
                 _ => Cell::Text(name(&state_labels::reason(task))),
             },
         )
-        .class("long"),
+        .class("message"),
     ]);
     let list = List {
         columns,
@@ -191,17 +198,46 @@ pub(super) fn table<'a>(view: &View<'a>, rows: Vec<&'a Task>, query: &Query, omi
     list.table(rows, query)
 }
 
+/// Builds the column with the earlier tasks of each instance, if there are any.
+fn earlier_column<'a>(earlier: EarlierByTask<'a>) -> Option<Col<'a>> {
+    if earlier.is_empty() {
+        return None;
+    }
+    let earlier = Rc::new(earlier);
+    let of = move |task: &'a Task| earlier.get(&(task.framework_id.as_str(), task.id.as_str())).copied();
+    let order = of.clone();
+    let cell = move |task: &&'a Task| {
+        let Some((Earlier { tasks, failed }, instance)) = of(task).zip(task.instance()) else {
+            return Cell::Text(String::new());
+        };
+        let text = match failed {
+            0 => pluralize(tasks, "task"),
+            _ if failed == tasks => format!("{} failed", count(failed)),
+            _ => format!("{} of {} failed", count(failed), count(tasks)),
+        };
+        Cell::Link(Link::new(text, links::instance_tasks(&task.framework_id, instance)))
+    };
+    let order = move |task: &&'a Task| Key::from(order(task).unwrap_or_default().tasks);
+    Some(Col::number("earlier", "Earlier", order, cell))
+}
+
 fn rank(task: &Task) -> i64 {
     ((state_labels::task(task.state).0 as i64) << 42) - task.update_time().unwrap_or_default()
 }
 
+/// Finds a task by its id or a prefix. Its framework may be given by id, id prefix or name.
+pub(super) fn find_task<'a>(view: &View<'a>, framework: &str, id: &str) -> Result<&'a Task, Vec<&'a Task>> {
+    let model = view.model;
+    let is_named = |task: &Task| task.framework.is_some_and(|at| model.frameworks[at].name == framework);
+    let tasks = model.tasks.iter();
+    let candidates = tasks.filter(|task| task.framework_id.starts_with(framework) || is_named(task));
+    let exact = model.task(framework, id);
+    exact.map_or_else(|| find(candidates, id, |task| &task.id), Ok)
+}
+
 pub(super) fn detail(view: &View<'_>, framework: &str, id: &str) -> PageResult {
     let model = view.model;
-    let candidates = model
-        .tasks
-        .iter()
-        .filter(|task| task.framework_id.starts_with(framework));
-    let task = match find(candidates, id, |task| &task.id) {
+    let task = match find_task(view, framework, id) {
         Ok(task) if task.id == id && task.framework_id == framework => task,
         Ok(task) => return PageResult::Redirect(links::task(&task.framework_id, &task.id)),
         Err(similar) => {
@@ -222,9 +258,16 @@ pub(super) fn detail(view: &View<'_>, framework: &str, id: &str) -> PageResult {
         }
     };
     let mut sections = vec![Section::new("figures", "", Body::Stats(stats(view, task)))];
+    if let Some(command) = &view.extras.command {
+        sections.push(Section::new(
+            "command",
+            "Command",
+            Body::Code(vec![Span::new("", command)]),
+        ));
+    }
     sections.extend(history_charts(view, task));
     match &view.extras.log {
-        Some(Ok(log)) if !log.text.is_empty() => {
+        Some(Ok(log)) if !log.spans.is_empty() => {
             let output = links::file(&task.framework_id, &task.id, &log.name);
             let note = format!("the last lines of {}", log.name);
             let content = Section::new("output", "Output", Body::Log(log.clone())).note(note);
@@ -284,12 +327,13 @@ fn heading(view: &View<'_>, task: &Task) -> Heading {
         };
         actions.extend(view.button("Kill…", &action));
     }
-    let breadcrumbs = match task.framework {
-        Some(at) => Link::new(
+    let breadcrumbs = match (workloads::of_task(view, task), task.framework) {
+        (Some(workload), _) => Link::new(name(&workload.name), links::workload(workload)),
+        (None, Some(at)) => Link::new(
             name(&view.model.frameworks[at].name),
             links::framework(&task.framework_id),
         ),
-        None => Link::new(name(&task.framework_id), links::framework(&task.framework_id)),
+        (None, None) => Link::new(name(&task.framework_id), links::framework(&task.framework_id)),
     };
     Heading {
         breadcrumbs: vec![Link::new("Tasks", "/ui/tasks"), breadcrumbs],
@@ -386,6 +430,24 @@ fn status_line(view: &View<'_>, status: &Status) -> FeedEntry {
 fn details(view: &View<'_>, task: &Task) -> Vec<(String, Cell)> {
     let mut pairs = vec![("Id".to_owned(), Cell::Mono(plain(&task.id)))];
     let mut pair = |title: &str, cell: Cell| pairs.push((title.to_owned(), cell));
+    if let Some(workload) = workloads::of_task(view, task) {
+        let title = match workload.kind.as_str() {
+            SERVICE => "Service",
+            JOB => "Job",
+            _ => "Workload",
+        };
+        pair(title, Cell::named(&workload.name, links::workload(workload)));
+    }
+    if let Some(instance) = task.instance() {
+        let href = links::instance_tasks(&task.framework_id, instance);
+        pair("Instance", Cell::named(&format!("all tasks of {instance}"), href));
+    }
+    if task.state == TaskState::TaskRunning && view.viewer.may_exec(view.model, task) {
+        pair(
+            "Shell",
+            Cell::Mono(format!("proffer exec -it {} -- sh", quoted(&task.id))),
+        );
+    }
     if let Some(at) = task.framework {
         pair(
             "Framework",
@@ -407,8 +469,12 @@ fn details(view: &View<'_>, task: &Task) -> Vec<(String, Cell)> {
         let ports: Vec<String> = task.ports.iter().map(u64::to_string).collect();
         pair("Ports", Cell::Text(ports.join(", ")));
     }
-    for (label, value) in &task.labels {
-        pair(&name(label), Cell::Text(name(value)));
+    if !task.labels.is_empty() {
+        let labels = task
+            .labels
+            .iter()
+            .map(|(key, value)| format!("{}={}", name(key), name(value)));
+        pair("Labels", Cell::Text(labels.collect::<Vec<_>>().join(", ")));
     }
     pairs
 }

@@ -4,7 +4,7 @@
 use super::{PageResult, View, not_found};
 use crate::components::{Body, Cell, Filter, Heading, Link, Section, Table};
 use crate::links;
-use crate::model::{FrameworkState, JOB, Workload, WorkloadMetric};
+use crate::model::{FrameworkState, JOB, Task, Workload, WorkloadMetric};
 use crate::pagination::{Column, Key, List};
 use crate::query::Query;
 use crate::state_labels::{self, Icon};
@@ -59,11 +59,16 @@ pub(super) fn format_metric(metric: &WorkloadMetric) -> String {
     match metric.unit.as_str() {
         "" if metric.value.fract() == 0.0 => count(rounded),
         "" => format!("{:.1}", metric.value),
-        "s" => duration(i64::try_from(rounded).unwrap_or(i64::MAX).saturating_mul(1000)),
+        "s" => seconds(metric.value),
         "ms" => duration(i64::try_from(rounded).unwrap_or(i64::MAX)),
         "bytes" => bytes(rounded),
         unit => format!("{} {}", count(rounded), name(unit)),
     }
+}
+
+/// Formats a duration given in seconds, such as `340 ms`.
+pub(super) fn seconds(seconds: f64) -> String {
+    duration((seconds * 1000.0).round() as i64)
 }
 
 /// Builds a workload table with a name filter.
@@ -122,6 +127,16 @@ pub(super) fn find<'a>(
             ))
         }
     }
+}
+
+/// Returns the workload that a task belongs or belonged to.
+pub(super) fn of_task<'a>(view: &View<'a>, task: &Task) -> Option<&'a Workload> {
+    let workloads = view.model.workloads.iter();
+    let mut workloads = workloads.filter(|workload| workload.framework_id == task.framework_id);
+    workloads.find(|workload| {
+        task.workload() == Some((workload.kind.as_str(), workload.name.as_str()))
+            || workload.instances.iter().any(|instance| instance.task == task.id)
+    })
 }
 
 /// Returns the heading of a workload's page.

@@ -86,7 +86,8 @@ pub fn named(text: &str) -> Model {
     }
     for workload in &mut model.workloads {
         (workload.name, workload.text, workload.reason) = (text.to_owned(), text.to_owned(), text.to_owned());
-        workload.details = serde_json::json!({"steps": [{"name": text, "inputs": [text]}], "last_failure": text});
+        workload.details =
+            serde_json::json!({"steps": [{"name": text, "inputs": [text]}], "last_failure": text, "sql": text});
     }
     model.events[0].subject = text.to_owned();
     model

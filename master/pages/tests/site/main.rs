@@ -7,3 +7,4 @@ mod lists;
 mod pages;
 mod reasons;
 mod sources;
+mod workloads;

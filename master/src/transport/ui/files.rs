@@ -10,6 +10,7 @@ use http::{HeaderValue, StatusCode, header};
 use proffer_http::client::{Request, Stream};
 use proffer_pages::components::Log;
 use proffer_pages::model::{AgentState, Task};
+use proffer_pages::output::{self, Decoder, Span};
 use proffer_pages::{Extras, Model, links, text};
 use proffer_proto::access::{PassRequest, Right};
 use proffer_proto::v1::{FileInfo, TimeInfo};
@@ -18,11 +19,14 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep_until};
 
 use super::{Site, live};
+use crate::view;
 
 /// The timeout for the start of an agent's response.
 pub(super) const AGENT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How much of a file's tail is shown.
 const TAIL_BYTES: u64 = 64 << 10;
+/// How much of a file's tail is searched.
+const SEARCH_BYTES: u64 = 8 << 20;
 /// How many lines of output a task's page shows.
 const OUTPUT_LINES: usize = 20;
 const OUTPUT_BYTES: u64 = 8 << 10;
@@ -117,7 +121,7 @@ impl<'a> Sandbox<'a> {
         extra_query: &str,
     ) -> Result<T, String> {
         let response = self.request(operation, path, extra_query).await.send().await;
-        let response = response.map_err(|error| format!("Failed to reach the agent at {}: {error}.", self.address))?;
+        let response = response.map_err(|error| self.unreachable(&error))?;
         if !response.status.is_success() {
             return Err(response.text());
         }
@@ -144,7 +148,7 @@ impl<'a> Sandbox<'a> {
             _ => &chunk.data,
         };
         Ok(Log {
-            text: text::sanitize_output(whole_lines),
+            spans: Decoder::default().decode(whole_lines),
             end: size,
             before: if from > 0 {
                 format!(
@@ -155,10 +159,55 @@ impl<'a> Sandbox<'a> {
             } else {
                 String::new()
             },
+            may_grow: !self.task.state.is_terminal(),
+            ..self.log_of(path)
+        })
+    }
+
+    /// Finds the lines that contain `needle` in the tail of a file.
+    async fn search(&self, path: &str, needle: &str) -> Result<Log, String> {
+        let size = self.get_json::<FileChunk>("read", path, "&offset=-1").await?.offset;
+        let download = |from: u64| async move {
+            let range = format!("&offset={from}&length={SEARCH_BYTES}");
+            let request = self.request("download", path, &range).await;
+            request.send().await.map_err(|error| self.unreachable(&error))
+        };
+        let mut response = download(size.saturating_sub(SEARCH_BYTES)).await?;
+        // Log rotation has removed that offset. Offset 0 means the oldest byte that is retained.
+        if response.status == StatusCode::GONE {
+            response = download(0).await?;
+        }
+        if !response.status.is_success() {
+            return Err(response.text());
+        }
+        let (searched, needle) = (response.body.len() as u64, needle.to_owned());
+        let search = move || output::search(&String::from_utf8_lossy(&response.body), &needle);
+        let matches = view::reader_permit().await.run(search).await;
+        let matches = matches.map_err(|refusal| refusal.text)?;
+        let mut note = text::pluralize(matches.total as u64, "matching line");
+        if searched < size {
+            note += &format!(" in the last {} of {}", text::bytes(searched), text::bytes(size));
+        }
+        if matches.shown < matches.total {
+            note += &format!(". The last {} are shown", text::count(matches.shown as u64));
+        }
+        Ok(Log {
+            spans: matches.spans,
+            before: note + ".",
+            ..self.log_of(path)
+        })
+    }
+
+    fn log_of(&self, path: &str) -> Log {
+        Log {
             name: path.to_owned(),
             download: format!("{}?download", links::file(&self.task.framework_id, &self.task.id, path)),
-            may_grow: !self.task.state.is_terminal(),
-        })
+            ..Log::default()
+        }
+    }
+
+    fn unreachable(&self, error: &dyn std::error::Error) -> String {
+        format!("Failed to reach the agent at {}: {error}.", self.address)
     }
 
     async fn list(&self, path: &str) -> Result<Vec<FileInfo>, String> {
@@ -194,40 +243,58 @@ pub(super) async fn last_lines(site: &Site, model: &Model, framework: &str, id: 
         Err(problem) => return Some(Err(problem)),
     };
     let last_lines_of = |mut log: Log| {
-        let lines: Vec<&str> = log.text.trim_end().lines().collect();
-        log.text = lines[lines.len().saturating_sub(OUTPUT_LINES)..].join("\n");
+        log.spans = output::last_lines(&log.spans, OUTPUT_LINES);
         (log.before, log.may_grow) = (String::new(), false);
         log
     };
     if sandbox.task.state.is_terminal()
         && let Ok(log) = sandbox.read_tail("stderr", OUTPUT_BYTES).await.map(last_lines_of)
-        && !log.text.is_empty()
+        && !log.spans.is_empty()
     {
         return Some(Ok(log));
     }
     Some(sandbox.read_tail("stdout", OUTPUT_BYTES).await.map(last_lines_of))
 }
 
-/// Loads a directory listing, or the tail of a file.
-pub(super) async fn load(site: &Site, model: &Model, framework: &str, id: &str, path: &str, extras: &mut Extras) {
+/// Returns a task's command line, if the caller may read it and its agent has recorded it.
+pub(super) async fn command(site: &Site, model: &Model, framework: &str, id: &str) -> Option<String> {
+    let sandbox = Sandbox::of(site, model, framework, id).ok()?;
+    let response: serde_json::Value = sandbox.get_json("command", "", "").await.ok()?;
+    response["command"].as_str().map(str::to_owned)
+}
+
+/// Loads a directory listing, the tail of a file, or the lines of a file that contain `needle`.
+pub(super) async fn load(
+    site: &Site,
+    model: &Model,
+    framework: &str,
+    id: &str,
+    path: &str,
+    needle: Option<&str>,
+) -> Extras {
+    let listing = |files| Extras {
+        files: Some(files),
+        ..Extras::default()
+    };
     let sandbox = match Sandbox::of(site, model, framework, id) {
         Ok(sandbox) => sandbox,
-        Err(problem) => {
-            extras.files = Some(Err(problem));
-            return;
-        }
+        Err(problem) => return listing(Err(problem)),
     };
-    if path.is_empty() {
-        extras.files = Some(sandbox.list("").await);
-        return;
+    let log = match (path, needle) {
+        ("", _) => return listing(sandbox.list("").await),
+        (_, Some(needle)) => sandbox.search(path, needle).await,
+        (_, None) => sandbox.read_tail(path, TAIL_BYTES).await,
+    };
+    // The path may be a directory.
+    if log.is_err()
+        && let Ok(files) = sandbox.list(path).await
+        && !files.is_empty()
+    {
+        return listing(Ok(files));
     }
-    match sandbox.read_tail(path, TAIL_BYTES).await {
-        Ok(log) => extras.log = Some(Ok(log)),
-        // The path may be a directory.
-        Err(problem) => match sandbox.list(path).await {
-            Ok(files) if !files.is_empty() => extras.files = Some(Ok(files)),
-            _ => extras.log = Some(Err(problem)),
-        },
+    Extras {
+        log: Some(log),
+        ..Extras::default()
     }
 }
 
@@ -283,6 +350,7 @@ pub(super) struct FileFollower {
     bytes: Vec<u8>,
     /// The number of bytes skipped because output arrived too fast.
     skipped: u64,
+    decoder: Decoder,
     has_ended: bool,
     last_sent: Instant,
     _permit: OwnedSemaphorePermit,
@@ -313,6 +381,7 @@ pub(super) async fn follow(
             offset: from,
             bytes: Vec::new(),
             skipped: 0,
+            decoder: Decoder::default(),
             has_ended: false,
             last_sent: Instant::now(),
             _permit: permit,
@@ -345,13 +414,10 @@ impl FileFollower {
         }
         self.last_sent = Instant::now();
         let mut out = String::new();
-        let output = self.sanitize_output();
-        if !output.is_empty() {
-            proffer_pages::live::event(
-                &mut out,
-                "log",
-                &format!("{}\n{output}", self.offset - self.bytes.len() as u64),
-            );
+        let spans = self.take_spans();
+        if !spans.is_empty() {
+            let end = self.offset - self.bytes.len() as u64;
+            proffer_pages::live::event(&mut out, "log", &format!("{end}\n{}", output::to_json(&spans)));
         }
         live::heartbeat(&mut out);
         Some(out.into())
@@ -366,16 +432,19 @@ impl FileFollower {
     }
 
     /// Takes the displayable output. An incomplete UTF-8 character stays buffered.
-    fn sanitize_output(&mut self) -> String {
+    fn take_spans(&mut self) -> Vec<Span> {
         let complete = match std::str::from_utf8(&self.bytes) {
             Err(error) if error.error_len().is_none() && !self.has_ended => error.valid_up_to(),
             _ => self.bytes.len(),
         };
         let bytes: Vec<u8> = self.bytes.drain(..complete).collect();
-        let output = text::sanitize_output(&String::from_utf8_lossy(&bytes));
-        match std::mem::take(&mut self.skipped) {
-            0 => output,
-            skipped => format!("\n… {} skipped …\n{output}", text::bytes(skipped)),
+        let mut spans = Vec::new();
+        if self.skipped > 0 {
+            let skipped = text::bytes(std::mem::take(&mut self.skipped));
+            spans.push(Span::new("faint", &format!("\n… {skipped} skipped …\n")));
+            self.decoder = Decoder::default();
         }
+        spans.extend(self.decoder.decode(&String::from_utf8_lossy(&bytes)));
+        spans
     }
 }

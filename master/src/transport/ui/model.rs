@@ -202,11 +202,16 @@ impl Site {
     }
 
     /// Fetches a service's version history from its scheduler.
-    pub(super) async fn versions(&self, service: &Workload) -> Result<Value, String> {
+    async fn versions(&self, service: &Workload) -> Result<Value, String> {
+        self.get_from_scheduler(service, "/versions").await
+    }
+
+    /// Fetches a workload's path, followed by `suffix`, with the caller's permissions.
+    pub(super) async fn get_from_scheduler(&self, workload: &Workload, suffix: &str) -> Result<Value, String> {
         let ask = call::Ask {
-            framework_id: service.framework_id.as_str().into(),
+            framework_id: workload.framework_id.as_str().into(),
             method: "GET".to_owned(),
-            path: format!("{}/versions", service.path),
+            path: format!("{}{suffix}", workload.path),
             timeout: Some(SCHEDULER_TIMEOUT),
             ..call::Ask::default()
         };

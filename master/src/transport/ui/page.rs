@@ -7,18 +7,21 @@ use axum::response::{IntoResponse as _, Redirect, Response};
 use http::{HeaderMap, StatusCode, header};
 use proffer_http::Refusal;
 use proffer_pages::actions::Action;
-use proffer_pages::model::SERVICE;
+use proffer_pages::model::{SERVICE, Workload};
 use proffer_pages::query::Query;
 use proffer_pages::route::PageRoute;
 use proffer_pages::site::{self, RenderRequest, Reply, Theme};
 use proffer_pages::usage::Usage;
 use proffer_pages::{Extras, Model};
+use serde_json::Value;
 
 use super::{Site, files, headers, model, usage};
 use crate::transport::operator_http::forward::FORWARDED_BY;
 use crate::view;
 
 const HTML: &str = "text/html; charset=utf-8";
+/// The status of a larger service is too expensive to fetch every second.
+const STATUS_INSTANCES_MAX: u64 = 2_000;
 
 /// The parts of a request that select and style a page.
 #[derive(Debug, Clone)]
@@ -137,7 +140,13 @@ pub(super) async fn extras(site: &Site, model: &Model, route: &PageRoute, query:
                 .workload(SERVICE, framework, name)
                 .filter(|service| !service.path.is_empty())
             {
-                extras.versions = Some(site.versions(service).await);
+                let version = Query::read("", query)
+                    .get("version")
+                    .and_then(|version| version.parse().ok());
+                let versions = format!("/versions?describe={}", version.unwrap_or(0_u64));
+                let (versions, status) =
+                    tokio::join!(site.get_from_scheduler(service, &versions), status_of(site, service));
+                (extras.versions, extras.service) = (Some(versions), status);
             }
         }
         PageRoute::Agent(id) => {
@@ -153,7 +162,9 @@ pub(super) async fn extras(site: &Site, model: &Model, route: &PageRoute, query:
         }
         PageRoute::Task { framework, id } => {
             let lines = files::last_lines(site, model, framework, id);
-            (extras.log, extras.usage) = tokio::join!(lines, usage_of(site, model, framework, id));
+            let command = files::command(site, model, framework, id);
+            (extras.log, extras.command, extras.usage) =
+                tokio::join!(lines, command, usage_of(site, model, framework, id));
         }
         PageRoute::Confirm(verb) => {
             let query = Query::read("", query);
@@ -163,10 +174,20 @@ pub(super) async fn extras(site: &Site, model: &Model, route: &PageRoute, query:
                 extras.consequences = site.dry_run(model, &action, &query).await;
             }
         }
-        PageRoute::File { framework, id, path } => files::load(site, model, framework, id, path, &mut extras).await,
+        PageRoute::File { framework, id, path } => {
+            extras = files::load(site, model, framework, id, path, Query::read("", query).get("q")).await;
+        }
         _ => {}
     }
     extras
+}
+
+/// Fetches the status of a service's instances, unless there are too many.
+async fn status_of(site: &Site, service: &Workload) -> Option<Value> {
+    if service.number("wanted") > STATUS_INSTANCES_MAX {
+        return None;
+    }
+    site.get_from_scheduler(service, "").await.ok()
 }
 
 /// Fetches the resource usage of a running task.

@@ -1,0 +1,155 @@
+//! The versions on a service's page: the history, and the specification and changes of the selected version.
+//!
+//! The scheduler compares and formats the specifications after it has redacted them for the viewer.
+
+use serde_json::Value;
+
+use super::View;
+use crate::components::{Body, Cell, Link, Row, Section, Table, table_cell};
+use crate::output::Span;
+use crate::text::{count, name, plain};
+
+/// The number of changed fields that a row of the history names.
+const FIELDS_MAX: usize = 4;
+
+/// Builds the sections. The query parameter `version` selects a version; the default is the current one.
+pub(super) fn sections(view: &View<'_>) -> Vec<Section> {
+    let response = match &view.extras.versions {
+        None => return Vec::new(),
+        Some(Err(error)) => return vec![Section::new("versions", "Versions", Body::note(error))],
+        Some(Ok(response)) => response,
+    };
+    let versions: Vec<&Value> = std::iter::once(response)
+        .chain(list(&response["history"]).iter().rev())
+        .collect();
+    let mut sections = vec![Section::new(
+        "versions",
+        "Versions",
+        Body::Table(history(view, &versions)),
+    )];
+    let selected = versions.iter().position(|version| version["yaml"].is_string());
+    match (selected, view.query.get("version")) {
+        (Some(at), _) => sections.extend(describe(versions[at], versions.get(at + 1).copied())),
+        (None, Some(requested)) => {
+            let body = Body::note(&format!("The history has no version {}.", name(requested)));
+            sections.push(Section::new("specification", "Specification", body));
+        }
+        // An older scheduler does not describe versions.
+        (None, None) => {}
+    }
+    sections
+}
+
+fn list(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}
+
+fn number(version: &Value) -> u64 {
+    version["version"].as_u64().unwrap_or_default()
+}
+
+/// Builds the table of versions, which are ordered from newest to oldest.
+fn history(view: &View<'_>, versions: &[&Value]) -> Table {
+    let stable = versions[0]["stable"].as_u64();
+    let row = |(at, version): (usize, &&Value)| {
+        let status = match at {
+            0 => "current",
+            _ if stable == Some(number(version)) => "last stable",
+            _ => "",
+        };
+        let key = number(version).to_string();
+        let href = format!("{}#specification", view.query.with(&[("version", &key)]));
+        let created = version["at_ms"].as_i64().filter(|at| *at > 0);
+        Row {
+            cells: vec![
+                table_cell("", Cell::Link(Link::new(format!("Version {key}"), href))),
+                table_cell("", Cell::Text(status.to_owned())),
+                table_cell("num", Cell::time(created, view.now)),
+                table_cell("", Cell::Text(name(version["by"].as_str().unwrap_or_default()))),
+                table_cell("message", Cell::Text(summary(version))),
+            ],
+            key,
+        }
+    };
+    let headers = [
+        ("Version", ""),
+        ("Status", ""),
+        ("Created", "num"),
+        ("By", ""),
+        ("Changes", "message"),
+    ];
+    Table::new(&headers, versions.iter().enumerate().map(row), "")
+}
+
+/// Summarizes how a version differs from the one before it.
+fn summary(version: &Value) -> String {
+    if let Some(reason) = version["reverts"].as_str() {
+        return format!("automatic rollback: {}", plain(reason));
+    }
+    let Some(differences) = version["differences"].as_array() else {
+        return String::new();
+    };
+    let describe = |difference: &Value| {
+        let field = name(difference["field"].as_str().unwrap_or_default());
+        match (&difference["from"], &difference["to"]) {
+            (Value::Number(from), Value::Number(to)) => format!("{field} {from} → {to}"),
+            _ => field,
+        }
+    };
+    let fields: Vec<String> = differences.iter().take(FIELDS_MAX).map(describe).collect();
+    match differences.len() {
+        0 if version["redacted"] == true => "a restart, or changes of hidden fields".to_owned(),
+        0 => "a restart with the same specification".to_owned(),
+        1..=FIELDS_MAX => fields.join(", "),
+        all => format!("{} and {} more", fields.join(", "), count((all - FIELDS_MAX) as u64)),
+    }
+}
+
+/// Builds the sections with a version's specification, and with its differences from the previous version.
+fn describe(version: &Value, previous: Option<&Value>) -> Vec<Section> {
+    let hidden = match version["redacted"] == true {
+        true => "; commands, variables and files need the `read` permission",
+        false => "",
+    };
+    let yaml = Span::new("", version["yaml"].as_str().unwrap_or_default());
+    let specification = Section::new("specification", "Specification", Body::Code(vec![yaml]));
+    let specification = specification.note(format!("version {}{hidden}", number(version)));
+    let Some(previous) = previous else {
+        return vec![specification];
+    };
+    let body = match list(&version["differences"]) {
+        [] => Body::note("No visible field has changed."),
+        differences => Body::Code(differences.iter().flat_map(diff_lines).collect()),
+    };
+    let note = format!("from version {} to {}", number(previous), number(version));
+    let changes = Section::new("changes", "Changes", body).note(note);
+    vec![specification.wide("c6"), changes.wide("c6")]
+}
+
+/// Formats the change of one field like a unified diff.
+fn diff_lines(difference: &Value) -> Vec<Span> {
+    let line = |text: &str| {
+        let class = match text.chars().next() {
+            Some('-') => "red",
+            Some('+') => "green",
+            Some('@') => "faint",
+            _ => "",
+        };
+        Span::new(class, &format!("{}\n", plain(text)))
+    };
+    let field = plain(difference["field"].as_str().unwrap_or_default());
+    let mut spans = vec![Span::new("bold", &format!("{field}\n"))];
+    match list(&difference["lines"]) {
+        [] => {
+            for (sign, value) in [('-', &difference["from"]), ('+', &difference["to"])] {
+                match value {
+                    Value::Null => {}
+                    Value::String(text) if !text.is_empty() => spans.push(line(&format!("{sign} {text}"))),
+                    value => spans.push(line(&format!("{sign} {value}"))),
+                }
+            }
+        }
+        lines => spans.extend(lines.iter().filter_map(Value::as_str).map(line)),
+    }
+    spans
+}
