@@ -1,20 +1,33 @@
 //! Placeholders in an instance's command, environment and files.
 //!
 //! `{{name}}` expands to a value, and `{{{{` to two braces. Names are checked when a specification is parsed, so an
-//! accepted template always expands. Values are fixed at launch.
-//!
-//! | name | value |
-//! |---|---|
-//! | `service`, `task`, `version` | the id of the service, of the task, and the version of the specification |
-//! | `instance`, `instances` | the index of the instance, and the desired number of instances |
-//! | `host`, `agent` | the host name and the id of the agent |
-//! | `attribute.NAME` | an attribute of the agent; empty if it has none |
-//! | `port.NAME` | a port of the instance |
-//! | `peers.NAME` | `host:port` of that port of every other instance that has one, by index, separated by commas |
+//! accepted template always expands. Values are fixed at launch. `docs/services-specification.md` lists them.
+
+mod member_format;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
 use proffer_proto::Rejection;
 
 use crate::agent_metadata::{AgentMetadata, PortAssignment};
+use member_format::MemberFormat;
+
+/// The maximum number of addresses in `{{service.NAME.PORT}}`.
+pub(crate) const SERVICE_ADDRESSES_MAX: usize = 100;
+
+/// The index, host and ports of an instance.
+pub type Member<'a> = (u32, &'a str, &'a [PortAssignment]);
+
+/// A named port of another service.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ServicePort {
+    pub service: String,
+    pub port: String,
+}
+
+/// The hosts and port numbers behind the ports of other services.
+pub type ServiceAddresses = BTreeMap<ServicePort, Vec<(String, u16)>>;
 
 /// The values of placeholders.
 #[derive(Clone, Copy, Debug)]
@@ -28,8 +41,35 @@ pub struct InstanceContext<'a> {
     pub instances: u32,
     pub agent: &'a AgentMetadata,
     pub ports: &'a [PortAssignment],
-    /// The index, host and ports of each instance, in index order. It may include this instance.
-    pub peers: &'a [(u32, &'a str, &'a [PortAssignment])],
+    /// The placed instances in index order, including this one. The extra instances of an update are not among them.
+    pub peers: &'a [Member<'a>],
+    /// The service's generated values, by name.
+    pub generated: &'a BTreeMap<String, String>,
+    pub addresses: &'a ServiceAddresses,
+}
+
+/// What templates need to know about other instances and services.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct References {
+    /// True if `{{members}}` is used.
+    pub members: bool,
+    /// True if `{{peers.NAME}}` is used.
+    pub peers: bool,
+    pub services: BTreeSet<ServicePort>,
+}
+
+impl References {
+    /// Adds the references of a template.
+    pub(crate) fn add(&mut self, template: &str) {
+        for placeholder in placeholders(template) {
+            match placeholder {
+                Placeholder::Members(_) => self.members = true,
+                Placeholder::Peers(_) => self.peers = true,
+                Placeholder::Address { service, port, .. } => drop(self.services.insert(service_port(service, port))),
+                _ => {}
+            }
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,13 +77,30 @@ enum Placeholder<'a> {
     Service,
     Version,
     Task,
-    Instance,
+    Instance {
+        offset: u32,
+    },
     Instances,
     Host,
+    BindAddress,
     Agent,
     Attribute(&'a str),
     Port(&'a str),
     Peers(&'a str),
+    Members(MemberFormat<'a>),
+    Generated(&'a str),
+    Address {
+        service: &'a str,
+        port: &'a str,
+        part: AddressPart,
+    },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum AddressPart {
+    List,
+    FirstHost,
+    FirstPort,
 }
 
 enum Part<'a> {
@@ -53,29 +110,45 @@ enum Part<'a> {
 
 /// Checks that all placeholders are valid.
 pub(crate) fn check(field: &str, template: &str, ports: &[&str]) -> Result<(), Rejection> {
+    let reject = |problem: String| Rejection::new(field, problem, accepted_placeholders(ports));
     for part in tokenize(template) {
-        let part = part.map_err(|problem| Rejection::new(field, problem, accepted_placeholders(ports)))?;
-        if let Part::Value(Placeholder::Port(name) | Placeholder::Peers(name)) = part
-            && !ports.contains(&name)
-        {
-            let problem = format!("has a placeholder for the unknown port `{name}`");
-            return Err(Rejection::new(field, problem, accepted_placeholders(ports)));
+        let named = match part.map_err(reject)? {
+            Part::Value(Placeholder::Port(name) | Placeholder::Peers(name)) => vec![name],
+            Part::Value(Placeholder::Members(format)) => format.ports().collect(),
+            _ => continue,
+        };
+        if let Some(name) = named.iter().find(|name| !ports.contains(name)) {
+            return Err(reject(format!("has a placeholder for the unknown port `{name}`")));
         }
     }
     Ok(())
 }
 
-/// Returns the number of placeholders, and the number of `peers` placeholders.
-pub(crate) fn count(template: &str) -> (usize, usize) {
-    tokenize(template).fold((0, 0), |(all, peers), part| match part {
-        Ok(Part::Value(name)) => (all + 1, peers + usize::from(matches!(name, Placeholder::Peers(_)))),
-        _ => (all, peers),
+/// Returns the number of placeholders, and the most addresses that they expand to in a service with `instances`.
+pub(crate) fn count(template: &str, instances: usize) -> (usize, usize) {
+    placeholders(template).fold((0, 0), |(all, addresses), placeholder| {
+        let more = match placeholder {
+            Placeholder::Peers(_) => instances,
+            Placeholder::Members(format) => format.weight().saturating_mul(instances),
+            Placeholder::Address { .. } => SERVICE_ADDRESSES_MAX,
+            _ => 0,
+        };
+        (all + 1, addresses.saturating_add(more))
+    })
+}
+
+/// The names in the `{{generated.NAME}}` placeholders of a template.
+pub fn generated_names(template: &str) -> impl Iterator<Item = &str> {
+    placeholders(template).filter_map(|placeholder| match placeholder {
+        Placeholder::Generated(name) => Some(name),
+        _ => None,
     })
 }
 
 fn accepted_placeholders(ports: &[&str]) -> String {
-    let mut accepted = "{{service}}, {{version}}, {{task}}, {{instance}}, {{instances}}, {{host}}, {{agent}}, \
-                        {{attribute.NAME}}"
+    let mut accepted = "{{service}}, {{version}}, {{task}}, {{instance}}, {{instance+N}}, {{instances}}, {{host}}, \
+                        {{bind_address}}, {{agent}}, {{attribute.NAME}}, {{generated.NAME}}, {{service.NAME.PORT}}, \
+                        {{members \"FORMAT\" \"SEPARATOR\"}}"
         .to_owned();
     for port in ports {
         accepted.push_str(&format!(", {{{{port.{port}}}}}, {{{{peers.{port}}}}}"));
@@ -97,7 +170,14 @@ pub fn fill(template: &str, context: &InstanceContext<'_>) -> String {
     expanded
 }
 
-/// Splits a template into text and placeholders.
+fn placeholders(template: &str) -> impl Iterator<Item = Placeholder<'_>> {
+    tokenize(template).filter_map(|part| match part {
+        Ok(Part::Value(placeholder)) => Some(placeholder),
+        _ => None,
+    })
+}
+
+/// Splits a template into text and placeholders. It stops after the first error.
 fn tokenize(template: &str) -> impl Iterator<Item = Result<Part<'_>, String>> {
     let mut rest = template;
     std::iter::from_fn(move || {
@@ -107,9 +187,9 @@ fn tokenize(template: &str) -> impl Iterator<Item = Result<Part<'_>, String>> {
         let (part, after) = if let Some(after) = rest.strip_prefix("{{{{") {
             (Ok(Part::Text("{{")), after)
         } else if let Some(inside) = rest.strip_prefix("{{") {
-            match inside.split_once("}}") {
-                Some((name, after)) => (Placeholder::parse(name.trim()).map(Part::Value), after),
-                None => (Err("has `{{` without `}}`".to_owned()), ""),
+            match Placeholder::parse(inside) {
+                Ok((placeholder, after)) => (Ok(Part::Value(placeholder)), after),
+                Err(problem) => (Err(problem), ""),
             }
         } else {
             let end = rest.find("{{").unwrap_or(rest.len());
@@ -121,22 +201,53 @@ fn tokenize(template: &str) -> impl Iterator<Item = Result<Part<'_>, String>> {
 }
 
 impl<'a> Placeholder<'a> {
-    fn parse(text: &'a str) -> Result<Self, String> {
-        Ok(match text {
+    /// Parses the text after `{{`. Also returns the text after the closing braces.
+    fn parse(text: &'a str) -> Result<(Self, &'a str), String> {
+        if let Some(arguments) = text.trim_start().strip_prefix("members") {
+            return MemberFormat::parse(arguments).map(|(format, after)| (Self::Members(format), after));
+        }
+        let (name, after) = text.split_once("}}").ok_or("has `{{` without `}}`")?;
+        let name = name.trim();
+        let placeholder = Self::named(name).ok_or_else(|| format!("has the unknown placeholder `{{{{{name}}}}}`"))?;
+        Ok((placeholder, after))
+    }
+
+    fn named(text: &'a str) -> Option<Self> {
+        Some(match text {
             "service" => Self::Service,
             "version" => Self::Version,
             "task" => Self::Task,
-            "instance" => Self::Instance,
             "instances" => Self::Instances,
             "host" => Self::Host,
+            "bind_address" => Self::BindAddress,
             "agent" => Self::Agent,
             _ => match text.split_once('.') {
                 Some(("attribute", name)) if !name.is_empty() => Self::Attribute(name),
+                Some(("generated", name)) if !name.is_empty() => Self::Generated(name),
                 Some(("port", name)) => Self::Port(name),
                 Some(("peers", name)) => Self::Peers(name),
-                _ => return Err(format!("has the unknown placeholder `{{{{{text}}}}}`")),
+                Some(("service", path)) => Self::address(path)?,
+                _ => Self::Instance {
+                    offset: offset_of(text, "instance")?,
+                },
             },
         })
+    }
+
+    fn address(path: &'a str) -> Option<Self> {
+        let mut names = path.splitn(3, '.');
+        let (service, port) = (names.next()?, names.next()?);
+        let part = match names.next() {
+            None => AddressPart::List,
+            Some("host") => AddressPart::FirstHost,
+            Some("port") => AddressPart::FirstPort,
+            Some(_) => return None,
+        };
+        let is_name = |name: &str| {
+            let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
+            (1..=63).contains(&name.len()) && name.bytes().all(is_allowed)
+        };
+        (is_name(service) && is_name(port)).then_some(Self::Address { service, port, part })
     }
 
     fn value(&self, context: &InstanceContext<'_>) -> String {
@@ -144,23 +255,62 @@ impl<'a> Placeholder<'a> {
             Self::Service => context.service.to_owned(),
             Self::Version => context.version.to_string(),
             Self::Task => context.task.to_owned(),
-            Self::Instance => context.instance.to_string(),
+            Self::Instance { offset } => (u64::from(context.instance) + u64::from(*offset)).to_string(),
             Self::Instances => context.instances.to_string(),
             Self::Host => context.agent.hostname.clone(),
+            Self::BindAddress => match context.agent.hostname.parse::<IpAddr>() {
+                Ok(address) => address.to_string(),
+                Err(_) => "0.0.0.0".to_owned(),
+            },
             Self::Agent => context.agent.agent_id.clone(),
             Self::Attribute(name) => context.agent.value(name).unwrap_or_default().to_owned(),
             Self::Port(name) => port(context.ports, name)
                 .map(|port| port.to_string())
                 .unwrap_or_default(),
             Self::Peers(name) => {
-                let address = |(index, host, ports): &(u32, &str, &[PortAssignment])| {
+                let address = |(index, host, ports): &Member<'_>| {
                     let is_peer = *index != context.instance && !host.is_empty();
                     let port = port(ports, name).filter(|_| is_peer)?;
                     Some(format!("{host}:{port}"))
                 };
                 context.peers.iter().filter_map(address).collect::<Vec<_>>().join(",")
             }
+            Self::Members(format) => format.expand(context.peers),
+            Self::Generated(name) => context.generated.get(*name).cloned().unwrap_or_default(),
+            Self::Address { service, port, part } => {
+                let addresses = context.addresses.get(&service_port(service, port));
+                part.of(addresses.map_or(&[], Vec::as_slice))
+            }
         }
+    }
+}
+
+impl AddressPart {
+    fn of(self, addresses: &[(String, u16)]) -> String {
+        match (self, addresses.first()) {
+            (Self::FirstHost, Some((host, _))) => host.clone(),
+            (Self::FirstPort, Some((_, port))) => port.to_string(),
+            _ => {
+                let listed = addresses.iter().take(SERVICE_ADDRESSES_MAX);
+                let listed: Vec<String> = listed.map(|(host, port)| format!("{host}:{port}")).collect();
+                listed.join(",")
+            }
+        }
+    }
+}
+
+fn service_port(service: &str, port: &str) -> ServicePort {
+    ServicePort {
+        service: service.to_owned(),
+        port: port.to_owned(),
+    }
+}
+
+/// Parses `NAME` as 0, and `NAME+N` as N.
+fn offset_of(text: &str, name: &str) -> Option<u32> {
+    match text.strip_prefix(name)?.trim_start() {
+        "" => Some(0),
+        sum => sum.strip_prefix('+')?.trim_start().parse().ok(),
     }
 }
 
@@ -169,72 +319,4 @@ fn port(ports: &[PortAssignment], name: &str) -> Option<u16> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn ports(port: u16) -> Vec<PortAssignment> {
-        vec![PortAssignment {
-            name: "http".to_owned(),
-            port,
-        }]
-    }
-
-    #[test]
-    fn placeholders_expand_to_launch_values() {
-        let machine = AgentMetadata {
-            agent_id: "a7".to_owned(),
-            hostname: "h7".to_owned(),
-            attributes: [("rack".to_owned(), "r1".to_owned())].into(),
-        };
-        let (first, second) = (ports(1), ports(2));
-        let context = InstanceContext {
-            service: "web",
-            version: 4,
-            task: "web.2.x",
-            instance: 2,
-            instances: 3,
-            agent: &machine,
-            ports: &first,
-            peers: &[
-                (0, "h1", &second),
-                (1, "", &second),
-                (2, "h7", &first),
-                (3, "h2", &[]),
-                (4, "h3", &second),
-            ],
-        };
-        for (template, expanded) in [
-            ("", ""),
-            ("plain $PORT0 {} }}", "plain $PORT0 {} }}"),
-            ("{{service}}-{{ instance }}/{{instances}}", "web-2/3"),
-            (
-                "{{host}}:{{port.http}} on {{agent}} in {{attribute.rack}}{{attribute.none}}",
-                "h7:1 on a7 in r1",
-            ),
-            ("--join={{peers.http}}", "--join=h1:2,h3:2"),
-            ("{{task}} v{{version}}", "web.2.x v4"),
-            ("{{{{service}}", "{{service}}"),
-            ("{{{{{{host}}", "{{h7"),
-        ] {
-            assert_eq!(fill(template, &context), expanded, "{template}");
-            check("command", template, &["http"]).unwrap();
-        }
-    }
-
-    #[test]
-    fn invalid_placeholders_are_rejected_with_their_field() {
-        for (template, problem) in [
-            ("{{hots}}", "unknown placeholder"),
-            ("{{}}", "unknown placeholder"),
-            ("{{attribute.}}", "unknown placeholder"),
-            ("{{host", "without"),
-            ("{{port.admin}}", "`admin`"),
-            ("{{peers.admin}}", "`admin`"),
-        ] {
-            let rejection = check("argv[1]", template, &["http"]).unwrap_err();
-            assert_eq!(rejection.field, "argv[1]");
-            assert!(rejection.problem.contains(problem), "{rejection}");
-            assert!(rejection.accepted.contains("{{peers.http}}"), "{rejection}");
-        }
-    }
-}
+mod tests;

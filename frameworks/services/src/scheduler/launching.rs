@@ -416,6 +416,8 @@ fn build_instances(service: &Service, decisions: Vec<InstancePlacement>) -> Vec<
                 agent: &launch.agent,
                 ports: &launch.ports,
                 peers: &peers,
+                generated: &BTreeMap::new(),
+                addresses: &BTreeMap::new(),
             };
             let (task, bytes) = task::build(spec, &context);
             (*count, *total) = (*count + 1, *total + bytes);

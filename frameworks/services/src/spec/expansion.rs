@@ -1,33 +1,51 @@
-//! Limits on the expansion of placeholders, such as `{{port.http}}`, in a service's commands, variables and files.
+//! The placeholders, such as `{{port.http}}`, in a service's commands, variables and files: what they refer to, and the
+//! limits on their expansion.
 
 use proffer_proto::Rejection;
 
 use super::ServiceSpec;
-use crate::placeholders;
+use crate::placeholders::{self, References};
 
 /// The maximum number of placeholders in one service.
 const PLACEHOLDERS_MAX: usize = 10_000;
 
-/// The maximum number of addresses that `{{peers.NAME}}` may expand to in one instance.
-const PEERS_MAX: usize = 100_000;
+/// The maximum number of addresses that the placeholders of one instance may expand to.
+const ADDRESSES_MAX: usize = 100_000;
 
 impl ServiceSpec {
+    /// What the templates need to know about other instances and services.
+    pub fn references(&self) -> References {
+        let mut references = References::default();
+        self.templates().iter().for_each(|(_, text)| references.add(text));
+        references
+    }
+
     /// Checks the limits. This check is separate from [`validate`](Self::validate), so that stored services that exceed
     /// the limits can still be loaded.
     pub(crate) fn check_expansion(&self) -> Result<(), Rejection> {
-        let (mut placeholders, mut peers) = (0, 0);
+        let (mut placeholders, mut addresses) = (0, 0_usize);
         for (field, text) in self.templates() {
-            let (all, of_peers) = placeholders::count(text);
-            placeholders += all;
-            peers += of_peers;
+            let (more_placeholders, more_addresses) = placeholders::count(text, self.instances as usize);
+            placeholders += more_placeholders;
+            addresses = addresses.saturating_add(more_addresses);
             if placeholders > PLACEHOLDERS_MAX {
                 let accepted = format!("up to {PLACEHOLDERS_MAX} placeholders in one service");
                 return Err(Rejection::new(field, "has too many placeholders", accepted));
             }
-            let addresses = peers.saturating_mul(self.instances as usize);
-            if addresses > PEERS_MAX {
-                let problem = format!("expands to {addresses} addresses of peers");
-                let accepted = format!("up to {PEERS_MAX}: the uses of `peers` times `instances`");
+            if addresses > ADDRESSES_MAX {
+                let problem = format!("expands to {addresses} addresses");
+                let accepted = format!(
+                    "up to {ADDRESSES_MAX}: `instances` for each use of `peers` or `members`, and {} for each of \
+                     `service.NAME.PORT`",
+                    placeholders::SERVICE_ADDRESSES_MAX
+                );
+                return Err(Rejection::new(field, problem, accepted));
+            }
+            let mut references = References::default();
+            references.add(text);
+            if references.services.iter().any(|named| named.service == self.id) {
+                let problem = "names the service's own address, for which its instances would wait forever";
+                let accepted = "the address of another service, or `{{members \"{host}:{port.NAME}\"}}`";
                 return Err(Rejection::new(field, problem, accepted));
             }
         }
@@ -44,6 +62,12 @@ mod tests {
         for (placeholder, uses, instances, is_accepted) in [
             ("{{peers.p}}", 100, 1_000, true),
             ("{{peers.p}}", 101, 1_000, false),
+            (r#"{{members "{host}"}}"#, 100, 1_000, true),
+            (r#"{{members "{host}"}}"#, 101, 1_000, false),
+            (&format!(r#"{{{{members "{}"}}}}"#, "x".repeat(64)), 51, 1_000, false),
+            ("{{service.db.p}}", 1_000, 1, true),
+            ("{{service.db.p}}", 1_001, 1, false),
+            ("{{service.web.p}}", 1, 1, false),
             ("{{host}}", 10_000, 100_000, true),
             ("{{host}}", 10_001, 1, false),
         ] {

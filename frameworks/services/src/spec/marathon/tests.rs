@@ -383,6 +383,8 @@ fn double_braces_are_escaped() {
         },
         ports: &[],
         peers: &[],
+        generated: &Default::default(),
+        addresses: &Default::default(),
     };
     let filled = |text: &str| crate::placeholders::fill(text, &facts);
     let Run::Command(cmd) = &spec.run else {
