@@ -93,6 +93,9 @@ pub struct VolumeLocation {
     pub host: String,
     /// The volume ids.
     pub volumes: Vec<String>,
+    /// The ports that the instance keeps with them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub ports: Vec<PortAssignment>,
 }
 
 /// The progress of a rolling update.
@@ -183,7 +186,7 @@ pub struct Instance {
     /// The image digest.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub image: Option<String>,
-    /// Why it is not ready. Set only in responses about a single service.
+    /// What it waits for. Placement obstacles are set only in responses about a single service.
     #[serde(skip_serializing_if = "Option::is_none", rename = "waits_for")]
     pub pending_reason: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -384,6 +387,7 @@ fn volume_location(volume_set: &VolumeSet) -> VolumeLocation {
         agent_id: volume_set.agent.agent_id.clone(),
         host: volume_set.agent.hostname.clone(),
         volumes: volume_set.volumes.iter().map(|volume| volume.id.clone()).collect(),
+        ports: volume_set.ports.clone(),
     }
 }
 

@@ -9,6 +9,7 @@ mod attribute_counts;
 mod failed_ports;
 mod networks;
 mod offer_constraints;
+pub mod reservation;
 mod round;
 pub mod volume_affinity;
 

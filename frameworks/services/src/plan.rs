@@ -78,6 +78,8 @@ pub enum Input {
     Launched(Vec<Launch>),
     /// A task status update.
     Task(TaskUpdate),
+    /// Services that began (true) or ceased (false) to wait for the address of another service.
+    AwaitsAddress(BTreeMap<String, bool>),
     /// The liveness of the agents that have instances.
     AgentLiveness(AgentLiveness),
     /// The scheduler was disconnected or stalled for this long. The time does not count towards any timeout.
@@ -299,7 +301,17 @@ impl Plan {
                     self.reconcile_all_slots(now, &id, effects);
                 }
             }
-            Input::Recovered(launch) => self.assign_launch(now, launch, false, effects),
+            Input::Recovered(launch) => {
+                self.volume_sets.adopt_ports(&launch, effects);
+                self.assign_launch(now, launch, false, effects);
+            }
+            Input::AwaitsAddress(changes) => {
+                for (id, awaits) in changes {
+                    if let Some(service) = self.services.get_mut(&id) {
+                        service.set_awaits_address(awaits);
+                    }
+                }
+            }
             Input::VolumeSet(volume_set) => self.volume_sets.insert(now, *volume_set, effects),
             Input::Drain(agent_id) => {
                 if self.draining.insert(agent_id) {
@@ -363,7 +375,9 @@ impl Plan {
                 }
             }
         }
+        self.update_member_lists(now, effects);
         self.volume_sets.sweep(now, &self.services, effects);
+        self.update_member_lists(now, effects);
         self.request_offers(now, effects);
     }
 
@@ -378,6 +392,16 @@ impl Plan {
             effects.push(Effect::SaveLaunches(moved));
         }
         self.volume_sets.refresh(agents, effects);
+    }
+
+    fn update_member_lists(&mut self, now: Millis, effects: &mut Vec<Effect>) {
+        for id in std::mem::take(&mut self.volume_sets.changed) {
+            if let Some(service) = self.services.get_mut(&id)
+                && service.update_member_list(now, &self.volume_sets)
+            {
+                self.advance_rollout(now, &id, effects);
+            }
+        }
     }
 
     /// Applies changes in agent liveness to all services.
@@ -410,6 +434,7 @@ impl Plan {
         if let Some(service) = self.services.get_mut(&id) {
             service.apply_draining(&self.draining);
             service.apply_liveness(self.outage_detector.unresponsive());
+            service.update_member_list(now, &self.volume_sets);
         }
         self.reconcile_all_slots(now, &id, effects);
     }
@@ -417,7 +442,10 @@ impl Plan {
     fn assign_launch(&mut self, now: Millis, launch: Launch, is_reconciled: bool, effects: &mut Vec<Effect>) {
         let instance = launch.instance.clone();
         let refused = match self.services.get_mut(&instance.service) {
-            Some(service) => service.assign_launch(now, launch, is_reconciled),
+            Some(service) => {
+                self.volume_sets.touch(service);
+                service.assign_launch(now, launch, is_reconciled)
+            }
             None => Some(launch),
         };
         if let Some(service) = self.services.get_mut(&instance.service)
@@ -474,6 +502,7 @@ impl Plan {
             effects.push(service.restart_effect());
         }
         if outcome.has_terminated {
+            self.volume_sets.touch(service);
             effects.push(Effect::Forget(main));
         }
         self.reconcile_slot(now, instance, effects);
@@ -633,7 +662,7 @@ impl Plan {
 
     /// Revives offers when an instance becomes missing, and suppresses them when none is.
     fn request_offers(&mut self, now: Millis, effects: &mut Vec<Effect>) {
-        let mut needs_revive = false;
+        let mut needs_revive = self.volume_sets.find_growing(&self.services);
         let mut missing = false;
         for service in self.services.values_mut() {
             needs_revive |= service.request_offers(now);

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::time::Duration;
 
-use proffer_proto::v1::scheduler::{Call, OfferConstraints};
+use proffer_proto::v1::scheduler::{Call, OfferConstraints, event};
 use proffer_proto::v1::{FrameworkId, InverseOffer, OperationStatus, TaskId, TaskStatus};
 use proffer_sdk::clock::Clock;
 use proffer_sdk::{Context, KnownTask, Offers, Roles, Scheduler};
@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use crate::agent_metadata::AgentsById;
 use crate::catalogue::{Catalogue, SchedulerStats};
+use crate::lifecycle;
 use crate::placement::FailedPorts;
 use crate::plan::{Effect, Input, Millis, ObservedState, Plan};
 use crate::store::{Recovered, Store, StoreError};
@@ -29,11 +30,14 @@ mod launching;
 mod maintenance;
 mod message;
 mod publishing;
+mod references;
 mod roles;
+mod stable_placement;
 mod stalls;
 mod state_repair;
 mod task;
 mod task_updates;
+mod volume_growth;
 
 pub(crate) use agent_liveness::{poll_interval, poll_liveness};
 use change::desired_service;
@@ -80,6 +84,7 @@ pub struct Services {
     /// False after the master rejected a framework update. Offer constraints are only hints, so they are then omitted.
     sends_constraints: bool,
     check_outputs: CheckOutputs,
+    volume_sizes: volume_growth::VolumeSizes,
     /// The offer constraints last sent to the master.
     constraints: Option<OfferConstraints>,
     timer: Option<(Millis, AbortHandle)>,
@@ -164,6 +169,7 @@ impl Services {
             active_roles: BTreeSet::new(),
             sends_constraints: true,
             check_outputs: CheckOutputs::default(),
+            volume_sizes: BTreeMap::new(),
             constraints: None,
             timer: None,
             published_at: 0,
@@ -215,6 +221,8 @@ impl Services {
         self.plan.refresh(agents, &mut effects);
         if !effects.is_empty() {
             self.apply_effects(context, effects);
+            // A new host name changes member lists.
+            self.step(context, Input::Tick);
         }
     }
 
@@ -262,6 +270,7 @@ impl Services {
         }
         self.suppress_idle_roles(context);
         self.release_drained_agents(context);
+        self.update_address_waits(context);
         self.publish_and_arm_timer(context);
     }
 
@@ -326,7 +335,7 @@ impl Scheduler for Services {
     async fn reregistered(&mut self, context: &mut Context<Message>) {
         self.update_roles(context).await;
         // A new subscription begins without demand.
-        if self.missing().next().is_some() {
+        if self.missing().next().is_some() || self.plan.volume_sets().growing().next().is_some() {
             self.request_offers(context);
         }
         self.repair_state(context).await;
@@ -340,11 +349,15 @@ impl Scheduler for Services {
         self.step(context, Input::Tick);
     }
 
-    async fn offers(&mut self, context: &mut Context<Message>, offers: Offers) {
+    async fn offers(&mut self, context: &mut Context<Message>, mut offers: Offers) {
         self.undrain_offered_agents(context, &offers);
-        let decisions = self.place(&offers);
+        let framework_id = context.framework_id().map(|id| id.value.clone()).unwrap_or_default();
+        let mut decisions = self.place(&framework_id, &offers);
+        self.prepare(context, &mut offers, std::mem::take(&mut decisions.prepared))
+            .await;
         if decisions.placed.is_empty() {
-            return self.accept(context, decisions);
+            self.accept(context, decisions);
+            return self.run_deferred_effects(context).await;
         }
         let launches: Vec<_> = decisions.placed.iter().map(|placed| placed.launch.clone()).collect();
         if let Err(error) = self.save_launches(&decisions, &launches).await {
@@ -433,11 +446,19 @@ impl Scheduler for Services {
             Message::Agents(agents) => self.refresh(context, &agents),
             Message::Heartbeat => {
                 self.heartbeat(context);
+                self.poll_volume_sizes(context);
                 self.update_roles(context).await;
             }
             Message::Wake => self.step(context, Input::Tick),
         }
         self.run_deferred_effects(context).await;
+    }
+
+    async fn executor_message(&mut self, context: &mut Context<Message>, message: event::Message) {
+        let is_from_agent = message.executor_id.value == lifecycle::EXECUTOR_ID;
+        if let Some(reply) = lifecycle::Reply::decode(&message.data).filter(|_| is_from_agent) {
+            self.record_volume_size(context, reply);
+        }
     }
 
     async fn rejected(&mut self, _context: &mut Context<Message>, call: &Call, _reason: &str) {

@@ -517,6 +517,7 @@ impl ServiceSpec {
             generated: BTreeMap::new(),
             on_secret_change: OnChange::Ignore,
             files: spec.files.iter().map(FileSpec::restart_relevant).collect(),
+            volumes: spec.volumes_without_sizes(),
             backoff: Backoff::default(),
             partition: Partition::default(),
             persistence: Persistence::default(),

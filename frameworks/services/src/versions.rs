@@ -5,6 +5,8 @@
 //! back to an earlier definition of the instances reuses that definition's instance version, so instances that still
 //! run that definition are not replaced.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::proxy_labels::ClaimSequences;
@@ -55,6 +57,9 @@ pub struct Versions {
     /// [`SECOND_SIDE_START`](crate::plan::SECOND_SIDE_START).
     #[serde(default)]
     pub base: u32,
+    /// For each service whose address the templates name: a role in which an author of a change could list it, or `all`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub visible_services: BTreeMap<String, String>,
     /// The earlier versions, oldest first.
     #[serde(default)]
     pub history: Vec<Version>,
@@ -92,6 +97,7 @@ impl Versions {
             claimed: ClaimSequences::new(),
             stable: None,
             base: 0,
+            visible_services: BTreeMap::new(),
             history: Vec::new(),
         }
     }
@@ -151,6 +157,7 @@ impl Versions {
             claimed: self.claimed.clone(),
             stable,
             base: self.base,
+            visible_services: self.visible_services.clone(),
             history,
         })
     }

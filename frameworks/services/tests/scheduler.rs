@@ -23,6 +23,8 @@ use tokio::net::TcpStream;
 mod images;
 #[path = "scheduler/masters.rs"]
 mod masters;
+#[path = "scheduler/reservations.rs"]
+mod reservations;
 #[path = "scheduler/sidecars.rs"]
 mod sidecars;
 #[path = "scheduler/silence.rs"]

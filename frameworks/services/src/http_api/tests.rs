@@ -14,6 +14,8 @@ use tower::ServiceExt as _;
 use super::*;
 use crate::{Config, Handle};
 
+mod references;
+
 /// A scheduler with the role `base` and the framework user root.
 struct Bench {
     master: FakeMaster,

@@ -1,32 +1,28 @@
-//! Volume affinity: places an instance on the agent that has its persistent volumes, or on one with enough disk to
-//! create them.
+//! Volume affinity: the operations that create, grow and destroy the persistent volumes of an instance, together with
+//! its [reservation](super::reservation).
 //!
 //! Each placement round puts at most one such instance on an agent. The launch accepts all offers of that agent, and
 //! the master offers the unused resources again at once.
 
 use proffer_proto::v1::offer::Operation;
 use proffer_proto::v1::{Offer, OfferId, Resource};
-use proffer_sdk::offers::{Matcher, Placement, TaskShape};
+use proffer_sdk::offers::{Placement, TaskShape};
 use proffer_sdk::operations;
 
-use crate::plan::InstanceId;
-use crate::plan::volume_sets::{PersistentVolume, VolumeSet};
-use crate::spec::{Mode, ServiceSpec, VolumeSpec};
+use crate::agent_metadata::PortAssignment;
+use crate::lifecycle::GROWS_VOLUME_LABEL;
+use crate::plan::volume_sets::{GROWTH_MIB_MIN, PersistentVolume, VolumeSet};
+use crate::spec::{Mode, PortSpec, ServiceSpec, VolumeSpec};
 
 use super::AgentMetadata;
+use super::reservation::{self, AgentOffers, Pool};
 
-/// The precision of the masters' resource amounts. A smaller increase of a volume's size is ignored.
-const GROWTH_MIB_MIN: f64 = 0.001;
-
-/// The placement of an instance with persistent volumes.
+/// A change of an instance's volumes or reservation.
 #[derive(Clone, Debug)]
-pub struct VolumePlacement {
-    /// The instance's volumes, as they will be after `operations`.
+pub struct VolumeChange {
+    /// The instance's record, as it will be after `operations`.
     pub volume_set: VolumeSet,
-    /// The operations before the launch: reserve disk, and create or grow volumes.
     pub operations: Vec<Operation>,
-    /// The task's resources, including its volumes.
-    pub placement: Placement,
 }
 
 /// Adds the disk for new volumes to the resources that an instance needs.
@@ -38,126 +34,119 @@ pub fn shape_with(shape: &TaskShape, volumes_mib: f64) -> TaskShape {
     }
 }
 
-/// Removes reserved disk, which is never used for new volumes, from the offers.
-pub fn without_reserved_disk(offers: &[&Offer]) -> Vec<Offer> {
+/// Removes reserved disk, which is never used for new volumes, from an offer.
+pub fn without_reserved_disk(mut offer: Offer) -> Offer {
     let is_usable = |resource: &Resource| resource.name != "disk" || resource.reservations.is_empty();
-    let stripped = offers.iter().map(|offer| Offer {
-        resources: offer
-            .resources
-            .iter()
-            .filter(|resource| is_usable(resource))
-            .cloned()
-            .collect(),
-        ..(*offer).clone()
-    });
-    stripped.collect()
+    offer.resources.retain(is_usable);
+    offer
 }
 
-/// Places an instance on the agent of `offers`, if it fits. `volume_set` has the volumes that were already created or
-/// requested for the instance. They must be on this agent.
-pub fn place_with_volumes(
-    offers: &[&Offer],
+/// Places an instance on the agent of its volume set, if it fits. Returns the change that must precede the launch, and
+/// the task's resources, including its volumes.
+pub fn place(
+    agent: AgentOffers<'_>,
     spec: &ServiceSpec,
     shape: &TaskShape,
-    instance: &InstanceId,
-    volume_set: Option<&VolumeSet>,
-    role: &str,
-) -> Option<VolumePlacement> {
-    let mut volume_set = volume_set.cloned().unwrap_or_else(|| VolumeSet {
-        id: uuid::Uuid::new_v4().simple().to_string()[..12].to_owned(),
-        instance: instance.clone(),
-        role: None,
-        agent: AgentMetadata::default(),
-        volumes: Vec::new(),
-        exists: false,
-        obsolete: false,
-        obsolete_at_ms: None,
-    });
-    volume_set.role = Some(role.to_owned());
-    // The agent's host name or attributes may have changed.
-    volume_set.agent = AgentMetadata::from_offer(offers[0]);
-    let (mut task_volumes, mut growing) = (Vec::new(), Vec::new());
-    let mut missing: Vec<(&VolumeSpec, PersistentVolume)> = Vec::new();
-    for (number, (volume_spec, size)) in persistent_volumes(spec).enumerate() {
-        let stored = volume_set
-            .volumes
-            .iter_mut()
-            .find(|stored| stored.path == volume_spec.path);
-        match stored.map(|stored| (find_offered_volume(offers, &stored.id), stored)) {
-            Some((Some(volume), stored)) => {
-                let growth_mib = size - mebibytes(volume);
-                if growth_mib < GROWTH_MIB_MIN {
-                    task_volumes.push(with_mount(volume.clone(), volume_spec));
-                } else {
-                    stored.size = size;
-                    growing.push((volume_spec, volume.clone(), growth_mib));
-                }
-            }
-            // The volume exists, but is in use or not offered yet.
-            Some(_) if volume_set.exists => return None,
-            Some((None, stored)) => missing.push((volume_spec, stored.clone())),
-            None => {
-                let id = format!("{instance}.{}.{number}", volume_set.id);
-                let path = volume_spec.path.clone();
-                missing.push((volume_spec, PersistentVolume { id, path, size }));
-            }
-        }
+    stored: &VolumeSet,
+) -> Option<(VolumeChange, Placement)> {
+    let mut change = VolumeChange {
+        volume_set: VolumeSet {
+            role: Some(agent.role.to_owned()),
+            // The agent's host name or attributes may have changed.
+            agent: AgentMetadata::from_offer(agent.offers[0]),
+            ..stored.clone()
+        },
+        operations: Vec::new(),
+    };
+    let mut pool = Pool::new(agent, stored);
+    let mut volumes = Vec::new();
+    for (volume_spec, size) in spec.persistent_volumes() {
+        let volume = change.provide_volume(agent, &mut pool, &volume_spec.path, size)?;
+        volumes.push(with_mount(volume, volume_spec));
     }
-    let volumes_mib = missing.iter().map(|(_, volume)| volume.size).sum::<f64>();
-    let volumes_mib = volumes_mib + growing.iter().map(|(_, _, growth_mib)| growth_mib).sum::<f64>();
-    let stripped = without_reserved_disk(offers);
-    let shape = shape_with(shape, volumes_mib);
-    let mut placement = Matcher::new(&stripped).place(&shape)?;
-    let mut operations = Vec::new();
-    for (volume_spec, volume, growth_mib) in growing {
-        let space = take_reserved_disk(&mut placement.resources, growth_mib, role)?;
-        let addition = merge(&space)?;
-        let grown = Resource {
-            scalar: Some(proffer_proto::v1::value::Scalar {
-                value: mebibytes(&volume) + mebibytes(&addition),
-            }),
-            ..volume.clone()
-        };
-        operations.push(operations::reserve(space));
-        operations.push(operations::grow(volume, addition));
-        task_volumes.push(with_mount(grown, volume_spec));
+    for (name, amount) in &shape.scalars {
+        pool.take_scalar(name, *amount)?;
     }
-    for (volume_spec, volume) in missing {
-        let space = take_reserved_disk(&mut placement.resources, volume.size, role)?;
-        let merged = merge(&space)?;
-        let created = operations::volume(merged, &volume.id, &volume_spec.path);
-        operations.push(operations::reserve(space));
-        operations.push(operations::create(vec![created.clone()]));
-        task_volumes.push(with_mount(created, volume_spec));
-        if volume_set.volumes.iter().all(|stored| stored.id != volume.id) {
-            volume_set.volumes.push(volume);
-        }
-    }
-    placement.resources.extend(task_volumes);
-    placement.offer_ids = ids(offers);
-    Some(VolumePlacement {
+    change.volume_set.ports = pool.take_ports(&spec.ports.iter().collect::<Vec<_>>())?;
+    change.operations.extend(pool.release_operation());
+    change.operations.extend(pool.reserve_operation());
+    let placement = Placement {
+        offer_ids: ids(agent.offers),
+        agent_id: agent.offers[0].agent_id.clone(),
+        hostname: agent.offers[0].hostname.clone(),
+        resources: pool.into_taken().into_iter().chain(volumes).collect(),
+        ports: change.volume_set.ports.iter().map(|port| port.port).collect(),
+    };
+    Some((change, placement))
+}
+
+/// Reserves the ports that an update adds, even while the instance runs, so that other members can list them.
+pub fn add_ports(agent: AgentOffers<'_>, spec: &ServiceSpec, stored: &VolumeSet) -> Option<VolumeChange> {
+    let (renamed, new): (Vec<&PortSpec>, Vec<&PortSpec>) = stored
+        .missing_ports(spec)
+        .partition(|port| stored.has_port_number(port.port));
+    let mut pool = Pool::new(agent, stored);
+    let mut added = pool.take_ports(&new)?;
+    added.extend(renamed.into_iter().map(|port| PortAssignment {
+        name: port.name.clone(),
+        port: port.port,
+    }));
+    let mut volume_set = stored.clone();
+    let is_replaced = |old: &PortAssignment| added.iter().any(|new| new.name == old.name || new.port == old.port);
+    volume_set.ports.retain(|old| !is_replaced(old));
+    volume_set.ports.extend(added);
+    Some(VolumeChange {
         volume_set,
-        operations,
-        placement,
+        operations: pool.reserve_operation().into_iter().collect(),
     })
 }
 
-/// The operations that destroy and unreserve the offered volumes of a set.
-pub fn destroy_operations(offers: &[&Offer], volume_set: &VolumeSet) -> Vec<Operation> {
-    let volumes = volume_set
-        .volumes
-        .iter()
-        .filter_map(|stored| find_offered_volume(offers, &stored.id));
-    let operations = volumes.flat_map(|volume| {
-        let mut space = volume.clone();
-        space.disk = None;
-        let has_single_reservation = |resource: &Resource| resource.reservations.len() == 1;
-        let unreserve = has_single_reservation(&space).then(|| operations::unreserve(vec![space]));
-        [Some(operations::destroy(vec![volume.clone()])), unreserve]
-            .into_iter()
-            .flatten()
-    });
-    operations.collect()
+/// Grows the volumes of a running instance, by reserving disk with [`GROWS_VOLUME_LABEL`]. The new size is recorded
+/// only when an offer shows that reservation.
+pub fn grow_in_use(agent: AgentOffers<'_>, spec: &ServiceSpec, stored: &VolumeSet) -> Option<VolumeChange> {
+    let mut volume_set = stored.clone();
+    let mut pool = Pool::new(agent, stored);
+    let mut space = Vec::new();
+    for volume in &mut volume_set.volumes {
+        let Some(size) = volume.wanted_size(spec) else { continue };
+        let reserved_mib = total_mib(&growth_reservations(agent, &volume.id));
+        let missing_mib = size - (volume.size - volume.growth) - reserved_mib;
+        if missing_mib < GROWTH_MIB_MIN {
+            (volume.size, volume.growth) = (volume.size - volume.growth + reserved_mib, reserved_mib);
+            volume.has_grown = true;
+        } else if let Some(pieces) = pool.take_volume_disk(missing_mib) {
+            let labels = [(GROWS_VOLUME_LABEL, volume.id.as_str())];
+            let pieces = pieces.into_iter();
+            space.extend(pieces.map(|piece| reservation::labelled(piece, agent.role, &labels)));
+        }
+    }
+    let operations = Vec::from_iter((!space.is_empty()).then(|| operations::reserve(space)));
+    (!operations.is_empty() || volume_set != *stored).then_some(VolumeChange { volume_set, operations })
+}
+
+/// The operations that destroy the offered volumes of a set, and release its reservations. There are none while its
+/// volumes are in use.
+pub fn destroy_operations(agent: AgentOffers<'_>, volume_set: &VolumeSet) -> Vec<Operation> {
+    let id = volume_set.reservation_id();
+    let mut reserved = agent.reservations(|other| other == id);
+    let mut operations = Vec::new();
+    for stored in &volume_set.volumes {
+        let Some(volume) = find_offered_volume(agent, &stored.id) else {
+            continue;
+        };
+        operations.push(operations::destroy(vec![volume.clone()]));
+        reserved.extend(growth_reservations(agent, &stored.id));
+        if volume.reservations.len() == 1 {
+            reserved.push(Resource {
+                disk: None,
+                ..volume.clone()
+            });
+        }
+    }
+    if !operations.is_empty() || volume_set.volumes.is_empty() {
+        operations.extend(reservation::release(reserved));
+    }
+    operations
 }
 
 /// The offers of an agent, as an ACCEPT names them.
@@ -165,16 +154,67 @@ pub fn ids(offers: &[&Offer]) -> Vec<OfferId> {
     offers.iter().map(|offer| offer.id.clone()).collect()
 }
 
-/// The persistent volumes of a specification with their sizes in MiB.
-fn persistent_volumes(spec: &ServiceSpec) -> impl Iterator<Item = (&VolumeSpec, f64)> {
-    spec.volumes
-        .iter()
-        .filter_map(|volume| Some((volume, volume.persistent_mib()?)))
+impl VolumeChange {
+    /// Finds, grows or creates the volume at `path`, and returns it as the task gets it.
+    fn provide_volume(
+        &mut self,
+        agent: AgentOffers<'_>,
+        pool: &mut Pool<'_>,
+        path: &str,
+        size: f64,
+    ) -> Option<Resource> {
+        let (prefix, exists) = (self.volume_set.reservation_id(), self.volume_set.exists);
+        let volumes = &mut self.volume_set.volumes;
+        let known = volumes.iter().position(|stored| stored.path == path);
+        let position = known.unwrap_or(volumes.len());
+        if known.is_none() {
+            volumes.push(PersistentVolume::new(format!("{prefix}.{position}"), path, size));
+        }
+        let stored = &mut volumes[position];
+        let Some(volume) = find_offered_volume(agent, &stored.id) else {
+            // A volume that exists is in use, or is not offered yet.
+            if exists && known.is_some() {
+                return None;
+            }
+            stored.size = size;
+            let space = reserve_disk(pool, size, agent.role)?;
+            let created = operations::volume(space.clone(), &stored.id, path);
+            self.operations.push(operations::reserve(vec![space]));
+            self.operations.push(operations::create(vec![created.clone()]));
+            return Some(created);
+        };
+        // Disk that was added while the volume was in use becomes part of the volume.
+        let added = growth_reservations(agent, &stored.id);
+        pool.add(added.iter().cloned().map(|mut piece| {
+            piece.reservations.clear();
+            piece
+        }));
+        // If the agent lacks the disk for the full size, the instance starts anyway, and the volume grows later.
+        let amounts = [total_mib(&added).max(size - mebibytes(volume)), total_mib(&added)];
+        let mut amounts = amounts.into_iter().filter(|amount| *amount >= GROWTH_MIB_MIN);
+        let addition = amounts.find_map(|amount| reserve_disk(pool, amount, agent.role));
+        stored.size = mebibytes(volume) + addition.as_ref().map_or(0.0, mebibytes);
+        stored.growth = 0.0;
+        let Some(addition) = addition else {
+            return Some(volume.clone());
+        };
+        stored.has_grown = true;
+        self.operations.extend(reservation::release(added));
+        self.operations.push(operations::reserve(vec![addition.clone()]));
+        self.operations.push(operations::grow(volume.clone(), addition));
+        Some(with_size(volume, stored.size))
+    }
 }
 
-fn find_offered_volume<'a>(offers: &[&'a Offer], id: &str) -> Option<&'a Resource> {
-    let mut resources = offers.iter().flat_map(|offer| &offer.resources);
-    resources.find(|resource| operations::volume_id(resource) == Some(id))
+fn find_offered_volume<'a>(agent: AgentOffers<'a>, id: &str) -> Option<&'a Resource> {
+    agent
+        .resources()
+        .find(|resource| operations::volume_id(resource) == Some(id))
+}
+
+fn growth_reservations(agent: AgentOffers<'_>, volume_id: &str) -> Vec<Resource> {
+    let is_growth = |resource: &&Resource| reservation::label_of(resource, GROWS_VOLUME_LABEL) == Some(volume_id);
+    agent.resources().filter(is_growth).cloned().collect()
 }
 
 /// Applies the specified mount path and mode to a volume.
@@ -188,90 +228,29 @@ fn with_mount(mut volume: Resource, volume_spec: &VolumeSpec) -> Resource {
     }
 }
 
-/// Takes `amount_mib` of disk from `resources`, and returns it as reserved for the role.
-fn take_reserved_disk(resources: &mut Vec<Resource>, amount_mib: f64, role: &str) -> Option<Vec<Resource>> {
-    let pieces = operations::carve(resources, "disk", amount_mib)?;
-    Some(
-        pieces
-            .into_iter()
-            .map(|piece| operations::reserved(piece, role))
-            .collect(),
-    )
+/// Takes disk from the pool, and returns it in one piece, as reserved for the role.
+fn reserve_disk(pool: &mut Pool<'_>, amount_mib: f64, role: &str) -> Option<Resource> {
+    let pieces = pool.take_volume_disk(amount_mib)?;
+    Some(operations::reserved(
+        with_size(pieces.first()?, total_mib(&pieces)),
+        role,
+    ))
+}
+
+fn with_size(disk: &Resource, size_mib: f64) -> Resource {
+    Resource {
+        scalar: Some(proffer_proto::v1::value::Scalar { value: size_mib }),
+        ..disk.clone()
+    }
 }
 
 fn mebibytes(resource: &Resource) -> f64 {
     resource.scalar.as_ref().map_or(0.0, |scalar| scalar.value)
 }
 
-/// Merges pieces of the same resource.
-fn merge(pieces: &[Resource]) -> Option<Resource> {
-    let mut merged = pieces.first()?.clone();
-    let value = pieces.iter().map(mebibytes).sum();
-    merged.scalar = Some(proffer_proto::v1::value::Scalar { value });
-    Some(merged)
+fn total_mib(pieces: &[Resource]) -> f64 {
+    pieces.iter().map(mebibytes).sum()
 }
 
 #[cfg(test)]
-mod tests {
-    use proffer_sdk::testing;
-
-    use super::*;
-    use crate::spec::{self, VolumeSource};
-
-    const ROLE: &str = "db";
-
-    fn spec(size: f64) -> ServiceSpec {
-        let volume = VolumeSpec {
-            source: VolumeSource::Persistent(spec::PersistentVolume { size }),
-            path: "data".to_owned(),
-            mode: Mode::Rw,
-        };
-        ServiceSpec {
-            volumes: vec![volume],
-            ..ServiceSpec::command("db", "x")
-        }
-    }
-
-    /// Places an instance on an agent with 1024 MiB of disk beside the volumes.
-    fn placed(spec: &ServiceSpec, volume_set: Option<&VolumeSet>, volumes: &[Resource]) -> Option<VolumePlacement> {
-        let mut offer = testing::offer("o1", "a1", 1.0, 128.0, 31000..=31000);
-        offer.resources.extend(volumes.iter().cloned());
-        let instance = InstanceId {
-            service: "db".to_owned(),
-            index: 0,
-        };
-        let shape = TaskShape::default().cpus(spec.cpus).mem(spec.mem);
-        place_with_volumes(&[&offer], spec, &shape, &instance, volume_set, ROLE)
-    }
-
-    fn volumes(placement: &VolumePlacement) -> Vec<Resource> {
-        let resources = placement.placement.resources.iter();
-        let volumes = resources.filter(|resource| operations::volume_id(resource).is_some());
-        volumes.cloned().collect()
-    }
-
-    #[test]
-    fn volumes_grow_if_there_is_capacity_and_never_shrink() {
-        let first = placed(&spec(64.0), None, &[]).unwrap();
-        let exists = volumes(&first);
-        assert_eq!((first.operations.len(), mebibytes(&exists[0])), (2, 64.0));
-        let volume_set = VolumeSet {
-            exists: true,
-            ..first.volume_set
-        };
-        for size in [64.0, 32.0] {
-            let same = placed(&spec(size), Some(&volume_set), &exists).unwrap();
-            assert!(same.operations.is_empty());
-            assert_eq!(volumes(&same), exists);
-        }
-        let larger = placed(&spec(80.5), Some(&volume_set), &exists).unwrap();
-        let grown = volumes(&larger);
-        assert_eq!((mebibytes(&grown[0]), larger.volume_set.volumes[0].size), (80.5, 80.5));
-        let reserved = &larger.operations[0].reserve.as_ref().unwrap().resources;
-        let growth = larger.operations[1].grow_volume.as_ref().unwrap();
-        assert_eq!(operations::volume_id(&growth.volume), operations::volume_id(&exists[0]));
-        assert_eq!((&growth.addition, mebibytes(&growth.addition)), (&reserved[0], 16.5));
-        assert_eq!(growth.addition.reservations, growth.volume.reservations);
-        assert!(placed(&spec(2_000.0), Some(&volume_set), &exists).is_none());
-    }
-}
+mod tests;

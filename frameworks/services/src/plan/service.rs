@@ -4,6 +4,7 @@
 //! run during a rolling update. In a blue-green update the old and the new version use two separate ranges of indices,
 //! called *sides*.
 
+mod member_list;
 mod rolling_update;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -45,6 +46,7 @@ pub struct Service {
     /// The index ranges at the last full reconciliation.
     ranges: IndexRanges,
     counters: SlotCounters,
+    dependencies: member_list::Dependencies,
 }
 
 /// The effect of a task update on its instance.
@@ -76,6 +78,7 @@ impl Service {
             blue_green: BlueGreen::new(desired.base),
             ranges: IndexRanges::default(),
             counters: SlotCounters::default(),
+            dependencies: member_list::Dependencies::of(&desired.spec),
         }
     }
 
@@ -180,6 +183,7 @@ impl Service {
     /// The instances that may be launched now.
     pub fn missing(&self, now: Millis) -> impl Iterator<Item = u32> + '_ {
         let due = self.counters.missing.range(..=(now, u32::MAX));
+        let due = due.take_while(|_| !self.dependencies.awaits_address);
         due.map(|(_, index)| *index)
     }
 
@@ -217,6 +221,7 @@ impl Service {
         }
         self.rollout.min_ready = min_ready;
         self.spec = desired.spec;
+        self.update_references();
         self.version = desired.version;
         self.instance_version = desired.instance_version;
         self.removed = false;
@@ -471,6 +476,7 @@ impl Service {
 
     fn summary(&self, index: u32, slot: &Slot) -> SlotSummary {
         let current = slot.version() == Some(self.instance_version) && !self.is_draining(slot);
+        let current = current && !self.dependencies.stale.contains(&index);
         let is_silent = self.is_silent(slot);
         let ready = slot.is_ready() && !is_silent;
         let timers = [self.abandon_at(slot), slot.failures_expire_at(&self.spec.backoff)];

@@ -1,6 +1,6 @@
 //! The life cycle of the persistent volumes of instances.
 //!
-//! The volumes of one instance form a [`VolumeSet`], which pins the instance to their agent:
+//! The volumes of one instance form a [`VolumeSet`], which pins the instance to their agent and records its ports:
 //!
 //! ```text
 //!   chosen ----- its task runs -----> exists --- unneeded, or agent timeout ------> obsolete ----- destroyed ----> (gone)
@@ -10,15 +10,18 @@
 //!
 //! A set is *chosen* when the scheduler has selected an agent and requested the volumes, which may or may not exist
 //! yet. A running task or an offer shows that they exist.
+//!
+//! A service that uses `{{members}}` without volumes has empty sets. They hold no data, so they become obsolete when
+//! their agent is drained or lost, and at a scale-down.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::agent_metadata::{AgentMetadata, AgentsById};
-use crate::spec::{ScaleDown, ServiceSpec};
+use crate::agent_metadata::{AgentMetadata, AgentsById, PortAssignment};
+use crate::spec::{PortSpec, ScaleDown, ServiceSpec};
 
-use super::{Effect, InstanceId, Millis, Phase, Service, millis};
+use super::{Effect, InstanceId, Launch, Millis, Phase, Service, millis};
 
 /// How long the scheduler requests offers in order to destroy obsolete volumes, counted from when they became obsolete
 /// or the scheduler started. Later, volumes are destroyed only if they happen to be offered.
@@ -27,7 +30,14 @@ const DESTROY_OFFERS_PERIOD: Millis = 60_000;
 /// How long the record of obsolete volumes is kept. There is a limit because their agent may never return.
 const OBSOLETE_RETENTION: Millis = 30 * 24 * 3_600_000;
 
-/// The persistent volumes of one instance, and their agent.
+/// How long an instance without volumes waits for its agent by default. Also the least time that an instance gets to
+/// start after it has waited for something else.
+const AGENT_TIMEOUT: Millis = 30_000;
+
+/// The precision of the masters' resource amounts. A smaller increase of a volume's size is ignored.
+pub(crate) const GROWTH_MIB_MIN: f64 = 0.000_9;
+
+/// The persistent volumes of one instance, their agent, and the instance's ports.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct VolumeSet {
     pub id: String,
@@ -38,6 +48,15 @@ pub struct VolumeSet {
     #[serde(rename = "machine")]
     pub agent: AgentMetadata,
     pub volumes: Vec<PersistentVolume>,
+    /// The ports that the instance keeps. Older records have none until a task of the instance is seen.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ports: Vec<PortAssignment>,
+    /// When the instance was placed, if that was before its first launch and the launch is still to come.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub placed_at_ms: Option<Millis>,
+    /// The digest of the member list that the instance's last task got.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub member_list: Option<String>,
     /// True once the volumes are known to exist.
     #[serde(default, rename = "made")]
     pub exists: bool,
@@ -50,6 +69,44 @@ pub struct VolumeSet {
 }
 
 impl VolumeSet {
+    /// Creates an empty set on a chosen agent.
+    pub fn new(id: &str, instance: InstanceId, agent: AgentMetadata) -> Self {
+        Self {
+            id: id.to_owned(),
+            instance,
+            role: None,
+            agent,
+            volumes: Vec::new(),
+            ports: Vec::new(),
+            placed_at_ms: None,
+            member_list: None,
+            exists: false,
+            obsolete: false,
+            obsolete_at_ms: None,
+        }
+    }
+
+    /// The id of the instance's reservation, which is also the prefix of its volume ids.
+    pub fn reservation_id(&self) -> String {
+        format!("{}.{}", self.instance, self.id)
+    }
+
+    pub fn port(&self, name: &str) -> Option<u16> {
+        self.ports.iter().find(|port| port.name == name).map(|port| port.port)
+    }
+
+    pub fn has_port_number(&self, number: u16) -> bool {
+        self.ports.iter().any(|port| port.port == number)
+    }
+
+    /// The ports of a specification that the instance does not have yet.
+    pub fn missing_ports<'a>(&'a self, spec: &'a ServiceSpec) -> impl Iterator<Item = &'a PortSpec> {
+        spec.ports.iter().filter(|port| {
+            let number = self.port(&port.name);
+            number.is_none_or(|number| port.port != 0 && port.port != number)
+        })
+    }
+
     /// Its role, or the scheduler's default role.
     pub fn role_or<'a>(&'a self, default_role: &'a str) -> &'a str {
         self.role.as_deref().unwrap_or(default_role)
@@ -62,8 +119,36 @@ pub struct PersistentVolume {
     pub id: String,
     /// The mount path in the container.
     pub path: String,
-    /// The size in MiB.
+    /// The size in MiB, including `growth`.
     pub size: f64,
+    /// The MiB that were added while the volume was in use. They have a reservation of their own until the next launch.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub growth: f64,
+    /// True if the volume was ever enlarged, so that its file system may be smaller than `size`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_grown: bool,
+}
+
+impl PersistentVolume {
+    pub fn new(id: String, path: &str, size: f64) -> Self {
+        Self {
+            id,
+            path: path.to_owned(),
+            size,
+            growth: 0.0,
+            has_grown: false,
+        }
+    }
+
+    /// The size in a specification, if that is larger.
+    pub fn wanted_size(&self, spec: &ServiceSpec) -> Option<f64> {
+        let (_, size) = spec.persistent_volumes().find(|(volume, _)| volume.path == self.path)?;
+        (size - self.size >= GROWTH_MIB_MIN).then_some(size)
+    }
+}
+
+fn is_zero(amount: &f64) -> bool {
+    *amount == 0.0
 }
 
 /// The volume sets of all instances.
@@ -73,6 +158,12 @@ pub struct VolumeSets {
     obsolete: BTreeMap<String, VolumeSet>,
     /// Until this time the scheduler requests offers, in order to destroy obsolete volumes.
     needs_offers_until: Millis,
+    /// The services whose member list may have changed in this step.
+    pub(super) changed: BTreeSet<String>,
+    /// The instances without a task that wait for something other than their agent (`None`), or did so until a time.
+    holds: BTreeMap<InstanceId, Option<Millis>>,
+    /// The running instances whose volumes must grow.
+    growing: BTreeSet<InstanceId>,
 }
 
 impl VolumeSets {
@@ -95,9 +186,51 @@ impl VolumeSets {
         self.obsolete.values()
     }
 
-    /// Returns true if offers are needed to destroy volumes.
+    /// The sets of running instances with a volume that is smaller than specified.
+    pub fn growing(&self) -> impl Iterator<Item = &VolumeSet> {
+        self.growing.iter().filter_map(|instance| self.of(instance))
+    }
+
+    /// Returns true if offers are needed to destroy or grow volumes.
     pub(super) fn request_offers(&self, now: Millis) -> bool {
-        now < self.needs_offers_until && self.obsolete.values().any(|volume_set| volume_set.exists)
+        let destroys = now < self.needs_offers_until && self.obsolete.values().any(|volume_set| volume_set.exists);
+        destroys || !self.growing.is_empty()
+    }
+
+    /// Finds the volumes that must grow. Returns true if there is a new one.
+    pub(super) fn find_growing(&mut self, services: &BTreeMap<String, Service>) -> bool {
+        let must_grow = |volume_set: &&VolumeSet| {
+            services.get(&volume_set.instance.service).is_some_and(|service| {
+                let slot = service.slots.get(&volume_set.instance.index);
+                // An outdated instance grows its volumes when it restarts, unless the update is reverted.
+                let stays = slot.is_some_and(|slot| slot.version() == Some(service.instance_version) && !slot.killing);
+                let mut volumes = volume_set.volumes.iter();
+                stays && volume_set.exists && volumes.any(|volume| volume.wanted_size(&service.spec).is_some())
+            })
+        };
+        let growing = self.active.values().filter(must_grow);
+        let growing = growing.map(|volume_set| volume_set.instance.clone()).collect();
+        let before = std::mem::replace(&mut self.growing, growing);
+        !self.growing.is_subset(&before)
+    }
+
+    /// Records the ports of a task that an older release launched, so that its instance keeps them.
+    pub(super) fn adopt_ports(&mut self, launch: &Launch, effects: &mut Vec<Effect>) {
+        if let Some(volume_set) = self.active.get_mut(&launch.instance)
+            && volume_set.ports.is_empty()
+            && !launch.ports.is_empty()
+            && volume_set.agent.agent_id == launch.agent.agent_id
+        {
+            volume_set.ports.clone_from(&launch.ports);
+            effects.push(Effect::SaveVolumeSet(Box::new(volume_set.clone())));
+        }
+    }
+
+    /// Notes that the member list of a service may have changed.
+    pub(super) fn touch(&mut self, service: &Service) {
+        if service.places_all_first() {
+            self.changed.insert(service.spec.id.clone());
+        }
     }
 
     /// Adds a new or recovered volume set. The instance's previous set becomes obsolete.
@@ -111,6 +244,7 @@ impl VolumeSets {
             // An older release stored this obsolete set without a timestamp.
             return self.mark_set_obsolete(now, volume_set, effects);
         }
+        self.changed.insert(volume_set.instance.service.clone());
         let previous = self.active.insert(volume_set.instance.clone(), volume_set.clone());
         if let Some(previous) = previous.filter(|previous| previous.id != volume_set.id) {
             self.mark_set_obsolete(now, previous, effects);
@@ -132,6 +266,7 @@ impl VolumeSets {
     pub(super) fn refresh(&mut self, agents: &AgentsById, effects: &mut Vec<Effect>) {
         for volume_set in self.active.values_mut() {
             if volume_set.agent.refresh(agents) {
+                self.changed.insert(volume_set.instance.service.clone());
                 effects.push(Effect::SaveVolumeSet(Box::new(volume_set.clone())));
             }
         }
@@ -139,6 +274,7 @@ impl VolumeSets {
 
     pub(super) fn mark_obsolete(&mut self, now: Millis, instance: &InstanceId, effects: &mut Vec<Effect>) {
         if let Some(volume_set) = self.active.remove(instance) {
+            self.changed.insert(instance.service.clone());
             self.mark_set_obsolete(now, volume_set, effects);
         }
     }
@@ -183,9 +319,12 @@ impl VolumeSets {
         for id in forgotten {
             self.forget_destroyed(&id, effects);
         }
-        let is_expired = |volume_set: &&VolumeSet| {
-            let service = services.get(&volume_set.instance.service);
-            service.is_some_and(|service| is_unneeded(now, service, volume_set))
+        self.update_holds(now, services);
+        let is_expired = |volume_set: &&VolumeSet| match services.get(&volume_set.instance.service) {
+            Some(service) => {
+                is_unneeded(service, volume_set) || self.abandoned_at(service, volume_set).is_some_and(|at| at <= now)
+            }
+            None => volume_set.volumes.is_empty(),
         };
         let expired = self
             .active
@@ -203,7 +342,7 @@ impl VolumeSets {
         let abandon_times = self
             .active
             .values()
-            .filter_map(|volume_set| abandoned_at(services.get(&volume_set.instance.service)?, volume_set));
+            .filter_map(|volume_set| self.abandoned_at(services.get(&volume_set.instance.service)?, volume_set));
         let offers_deadline = (!self.obsolete.is_empty()).then_some(self.needs_offers_until);
         let forgotten = self.obsolete.values().map(retention_expires_at);
         abandon_times
@@ -212,22 +351,47 @@ impl VolumeSets {
             .filter(|time| *time > now)
             .min()
     }
+
+    fn update_holds(&mut self, now: Millis, services: &BTreeMap<String, Service>) {
+        let holds = self.active.iter().filter_map(|(instance, volume_set)| {
+            let service = services.get(&instance.service)?;
+            if service.slots.get(&instance.index)?.task.is_some() {
+                return None;
+            }
+            let until = match service.is_held_back(volume_set) {
+                true => None,
+                false => Some(self.holds.get(instance)?.unwrap_or(now)),
+            };
+            Some((instance.clone(), until))
+        });
+        self.holds = holds.collect();
+    }
+
+    /// When an instance stops waiting for the agent of its volumes. A set that is only chosen can be abandoned at any
+    /// time. Waiting for other members or services never costs an instance its volumes.
+    fn abandoned_at(&self, service: &Service, volume_set: &VolumeSet) -> Option<Millis> {
+        let default = volume_set.volumes.is_empty().then_some(AGENT_TIMEOUT);
+        let timeout = replace_timeout(&service.spec)
+            .or(default)
+            .filter(|_| volume_set.exists)?;
+        let Phase::Missing { due } = service.slots.get(&volume_set.instance.index)?.phase else {
+            return None;
+        };
+        Some(match self.holds.get(&volume_set.instance) {
+            Some(until) => due.max((*until)?).saturating_add(timeout.max(AGENT_TIMEOUT)),
+            None => due.saturating_add(timeout),
+        })
+    }
 }
 
-fn is_unneeded(now: Millis, service: &Service, volume_set: &VolumeSet) -> bool {
+fn is_unneeded(service: &Service, volume_set: &VolumeSet) -> bool {
     let index = volume_set.instance.index;
     let surplus = !service.is_wanted(index) && !service.slots.contains_key(&index);
-    let deletes = service.spec.persistence.scale_down == ScaleDown::Delete;
-    (surplus && deletes) || abandoned_at(service, volume_set).is_some_and(|time| time <= now)
-}
-
-/// When an instance stops waiting for the agent of its volumes. A set that is only chosen can be abandoned at any time.
-fn abandoned_at(service: &Service, volume_set: &VolumeSet) -> Option<Millis> {
-    let replace_timeout = replace_timeout(&service.spec).filter(|_| volume_set.exists)?;
-    match service.slots.get(&volume_set.instance.index)?.phase {
-        Phase::Missing { due } => Some(due.saturating_add(replace_timeout)),
-        _ => None,
+    if !volume_set.volumes.is_empty() {
+        return surplus && service.spec.persistence.scale_down == ScaleDown::Delete;
     }
+    let moves = !service.has_stable_identity() || service.leaves(&volume_set.agent.agent_id);
+    surplus || moves && !service.has_task(index)
 }
 
 /// When an obsolete volume set is forgotten.

@@ -3,14 +3,14 @@
 
 use std::collections::BTreeMap;
 
-use proffer_proto::v1::Offer;
 use proffer_proto::v1::master::response::get_agents::Agent;
+use proffer_proto::v1::{Offer, Resource};
 use proffer_sdk::offers::{Matcher, TaskShape, WantedPort};
 use proffer_sdk::unschedulable::{Obstacle, Summary};
 
 use super::{Cluster, Scope, free_capacity_offer, impact, machine};
-use crate::catalogue::{Catalogue, Instance, ServiceStatus, State};
-use crate::placement::{AgentMetadata, missing_network, volume_affinity};
+use crate::catalogue::{Catalogue, Instance, ServiceStatus, State, VolumeLocation};
+use crate::placement::{AgentMetadata, missing_network, reservation, volume_affinity};
 use crate::plan::Millis;
 use crate::scheduler::shape;
 use crate::spec::constraints::regex;
@@ -36,21 +36,10 @@ pub fn pending_reasons<'a>(
             State::Ending => continue,
             _ if instance.silent => unresponsive_reason(instance),
             State::Missing if status.blocked_reason.is_some() => status.blocked_reason.clone().unwrap_or_default(),
+            State::Missing if instance.pending_reason.is_some() => instance.pending_reason.clone().unwrap_or_default(),
             State::Missing if instance.due_ms.is_some_and(|due| due > now) => backoff_reason(instance, now),
             State::Missing => match &instance.volumes {
-                Some(volumes) => {
-                    let agents = cluster
-                        .agents
-                        .iter()
-                        .filter(|agent| agent_id_of(agent) == volumes.agent_id)
-                        .cloned();
-                    let cluster = Cluster {
-                        agents: agents.collect(),
-                        ..cluster.clone()
-                    };
-                    let reason = explain_placement(&status.spec, catalogue, &cluster, scope, true);
-                    format!("its volumes are on {}: {reason}", volumes.host)
-                }
+                Some(volumes) => pinned_reason(&status.spec, volumes, catalogue, cluster, scope),
                 None => placement_reason
                     .get_or_insert_with(|| explain_placement(&status.spec, catalogue, cluster, scope, false))
                     .clone(),
@@ -80,6 +69,49 @@ pub fn needs_masters(status: &ServiceStatus, now: Millis) -> bool {
         .iter()
         .filter(|instance| instance.state == State::Missing);
     missing.any(|instance| instance.due_ms.is_none_or(|due| due <= now))
+}
+
+/// Explains why an instance cannot start on the agent that has its volumes and its reservation.
+fn pinned_reason(
+    spec: &ServiceSpec,
+    volumes: &VolumeLocation,
+    catalogue: &Catalogue,
+    cluster: &Cluster,
+    scope: Scope<'_>,
+) -> String {
+    let agents = cluster.agents.iter();
+    let mut agents: Vec<Agent> = agents
+        .filter(|agent| agent_id_of(agent) == volumes.agent_id)
+        .cloned()
+        .collect();
+    // For the instance itself, its reservation is free capacity.
+    let (name, mut reserved) = (format!("{}.{}", spec.id, volumes.index), Vec::new());
+    for resource in agents.iter_mut().flat_map(|agent| &mut agent.total_resources) {
+        if reservation::label_of(resource, reservation::INSTANCE_LABEL) == Some(&name) {
+            resource.reservations.pop();
+            reserved.push(resource.clone());
+        }
+    }
+    let reserved = impact::scalar_totals(&reserved);
+    let is_reserved = |(name, amount): (&String, &f64)| reserved.get(name.as_str()).is_some_and(|has| has >= amount);
+    let cluster = Cluster {
+        agents,
+        quota: match shape(spec).scalars.iter().all(is_reserved) {
+            true => Default::default(),
+            false => cluster.quota.clone(),
+        },
+        revocable: Vec::new(),
+    };
+    let mut spec = spec.clone();
+    for port in spec.ports.iter_mut().filter(|port| port.port == 0) {
+        let kept = volumes.ports.iter().find(|kept| kept.name == port.name);
+        port.port = kept.map_or(0, |kept| kept.port);
+    }
+    let reason = explain_placement(&spec, catalogue, &cluster, scope, true);
+    match volumes.volumes.is_empty() {
+        true => format!("it is placed on {}: {reason}", volumes.host),
+        false => format!("its volumes are on {}: {reason}", volumes.host),
+    }
 }
 
 fn unresponsive_reason(instance: &Instance) -> String {
@@ -163,7 +195,19 @@ pub(super) fn explain_placement<'a>(
             }));
         }
     }
-    summary.to_string()
+    let is_offered = |port: &u16| {
+        let mut ranges = cluster
+            .agents
+            .iter()
+            .flat_map(|agent| impact::ports(&agent.total_resources));
+        *port == 0 || ranges.any(|range| range.contains(port))
+    };
+    match spec.ports.iter().map(|port| port.port).find(|port| !is_offered(port)) {
+        Some(port) if !cluster.agents.is_empty() => {
+            format!("{summary}; add port {port} to `ports` in an agent's `--resources`, or choose another port")
+        }
+        _ => summary.to_string(),
+    }
 }
 
 /// Counts an agent under the first resource that `offer`, its free capacity, lacks.
@@ -190,7 +234,7 @@ fn check_resources(summary: &mut Summary, shape: &TaskShape, agent: &Agent, offe
             return summary.add(Obstacle::PortNotOffered { port, offered });
         }
         if !impact::ports(&offer.resources).any(|range| range.contains(&port)) {
-            let user = port_owner(catalogue, agent_id_of(agent), port);
+            let user = port_owner(catalogue, agent, port);
             return summary.add(Obstacle::PortInUse { port, user });
         }
     }
@@ -216,15 +260,25 @@ fn port_ranges(agent: &Agent) -> String {
     }
 }
 
-/// The instance that uses a port on an agent.
-fn port_owner(catalogue: &Catalogue, agent_id: &str, port: u16) -> Option<String> {
+/// The instance that uses a port on an agent, or else the one that has reserved it.
+fn port_owner(catalogue: &Catalogue, agent: &Agent, port: u16) -> Option<String> {
     let instances = catalogue
         .services
         .iter()
         .flat_map(|(id, service)| service.instances.iter().map(move |instance| (id, instance)));
-    let mut on_agent = instances.filter(|(_, instance)| instance.agent_id.as_deref() == Some(agent_id));
+    let mut on_agent = instances.filter(|(_, instance)| instance.agent_id.as_deref() == Some(agent_id_of(agent)));
     let user = on_agent.find(|(_, instance)| instance.ports.iter().any(|assigned| assigned.port == port));
     user.map(|(id, instance)| format!("{id}.{}", instance.index))
+        .or_else(|| {
+            let has_port = |resource: &&Resource| {
+                impact::ports(std::slice::from_ref(*resource)).any(|range| range.contains(&port))
+            };
+            let resource = agent.total_resources.iter().find(has_port)?;
+            let instance = reservation::label_of(resource, reservation::INSTANCE_LABEL)?;
+            // The catalogue has only the services that the caller may list.
+            let (service, _) = instance.split_once('.')?;
+            catalogue.services.contains_key(service).then(|| instance.to_owned())
+        })
 }
 
 /// If the agent violates the constraint, describes that in singular and plural.
@@ -361,7 +415,7 @@ mod tests {
                     }],
                     ..spec()
                 },
-                "5 agents: 4 do not offer port 80 (they offer 31000-31009), 1 is disconnected",
+                "5 agents: 4 do not offer port 80 (they offer 31000-31009), 1 is disconnected; add port 80 to `ports` in an agent's `--resources`, or choose another port",
             ),
             (
                 ServiceSpec { mem: 2048.0, ..spec() },

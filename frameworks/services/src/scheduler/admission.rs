@@ -176,6 +176,11 @@ impl Services {
                 return Err(Rejection::new("role", problem, accepted).into());
             }
         }
+        if role == "*" && !spec.is_stateful() && spec.references().members {
+            let problem = "is `*`, which cannot reserve the ports that `{{members}}` lists";
+            let accepted = "a named role, or a scheduler started with `--role NAME`";
+            return Err(Rejection::new("role", problem, accepted).into());
+        }
         let persistent = spec.volumes.iter().position(|volume| volume.persistent_mib().is_some());
         if let Some(index) = persistent.filter(|_| role == "*") {
             let field = format!("volumes[{index}].persistent");

@@ -234,6 +234,9 @@ impl Services {
             }
         };
         versions.current.author = author;
+        if versions.current.rollback_reason.is_none() {
+            self.grant_references(&caller, &mut versions);
+        }
         if let Some(stored) = stored {
             versions.claimed =
                 proxy_labels::renumber(&stored.claimed, &stored.current.spec, &versions.current.spec, sequence);

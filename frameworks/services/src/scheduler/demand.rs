@@ -19,14 +19,11 @@ impl Services {
         let mut missing: BTreeMap<&str, Vec<_>> = BTreeMap::new();
         // A role with persistent volumes needs offers from the agents of those volumes, so no constraints or demand are
         // sent for it.
-        let obsolete = self.plan.volume_sets().obsolete();
-        let mut with_volumes: BTreeSet<&str> = obsolete
-            .map(|volume_set| volume_set.role_or(self.roles.own()))
-            .collect();
+        let mut with_volumes: BTreeSet<&str> = self.roles_with_volume_changes().collect();
         for (service, indices) in self.missing() {
             let (role, count) = (self.role_of(service), u32::try_from(indices.len()).unwrap_or(u32::MAX));
             missing.entry(role).or_default().push((&service.spec, count));
-            with_volumes.extend(service.spec.is_stateful().then_some(role));
+            with_volumes.extend(service.has_stable_identity().then_some(role));
         }
         missing.retain(|role, _| active.contains(*role) && !with_volumes.contains(role));
         let mut constraints: Option<OfferConstraints> = None;
@@ -73,16 +70,18 @@ impl Services {
         }
     }
 
-    /// The subscribed roles with missing instances, or with volumes to destroy.
+    fn roles_with_volume_changes(&self) -> impl Iterator<Item = &str> {
+        let volume_sets = self.plan.volume_sets();
+        let changing = volume_sets.obsolete().chain(volume_sets.growing());
+        changing.map(|volume_set| volume_set.role_or(self.roles.own()))
+    }
+
+    /// The subscribed roles with missing instances, or with volumes to destroy or grow.
     fn roles_needing_offers(&self) -> BTreeSet<String> {
         let services = self.plan.services().values();
         let missing = services.filter(|service| service.missing(self.stepped_at).next().is_some());
-        let obsolete = self
-            .plan
-            .volume_sets()
-            .obsolete()
-            .map(|volume_set| volume_set.role_or(self.roles.own()));
-        let roles: BTreeSet<&str> = missing.map(|service| self.role_of(service)).chain(obsolete).collect();
+        let roles = missing.map(|service| self.role_of(service));
+        let roles: BTreeSet<&str> = roles.chain(self.roles_with_volume_changes()).collect();
         let subscribed = roles.into_iter().filter(|role| self.roles.subscribed().contains(*role));
         subscribed.map(str::to_owned).collect()
     }

@@ -59,6 +59,8 @@ impl Services {
                 .err()
                 .map(super::roles::permission_message);
             self.check_outputs.attach_to(service);
+            self.explain_references(service);
+            self.explain_volume_growth(service);
         }
         self.catalogue.send_if_modified(|current| {
             let changed = *current != catalogue;

@@ -4,10 +4,10 @@ use proffer_proto::Rejection;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::ServiceSpec;
 use super::fields::FieldReader;
 use super::problems::Problems;
 use super::values::check_range;
+use super::{ServiceSpec, VolumeSource, VolumeSpec};
 
 /// The life cycle policy of persistent volumes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
@@ -50,6 +50,23 @@ impl Persistence {
 }
 
 impl ServiceSpec {
+    /// The persistent volumes with their sizes in MiB.
+    pub fn persistent_volumes(&self) -> impl Iterator<Item = (&VolumeSpec, f64)> {
+        let volumes = self.volumes.iter();
+        volumes.filter_map(|volume| Some((volume, volume.persistent_mib()?)))
+    }
+
+    /// The volumes without the sizes of persistent ones, which change without a restart.
+    pub(super) fn volumes_without_sizes(&self) -> Vec<VolumeSpec> {
+        let mut volumes = self.volumes.clone();
+        for volume in &mut volumes {
+            if let VolumeSource::Persistent(persistent) = &mut volume.source {
+                persistent.size = 0.0;
+            }
+        }
+        volumes
+    }
+
     /// Returns true if the service has persistent volumes.
     pub fn is_stateful(&self) -> bool {
         self.volumes.iter().any(|volume| volume.persistent_mib().is_some())

@@ -223,6 +223,7 @@ impl ServiceSpec {
             (self.is_stateful(), "instances with persistent volumes"),
             (self.members.is_some(), "a service with `members`"),
             (self.per_agent, "a service with `instances: per-agent`"),
+            (self.references().members, "a service that uses `{{members}}`"),
         ];
         kinds.into_iter().find_map(|(applies, kind)| applies.then_some(kind))
     }

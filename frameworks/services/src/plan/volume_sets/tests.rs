@@ -65,16 +65,7 @@ impl Bench {
             ..AgentMetadata::default()
         };
         if let Some(id) = volume_set {
-            let volume_set = VolumeSet {
-                id: id.to_owned(),
-                instance: instance.clone(),
-                role: None,
-                agent: machine.clone(),
-                volumes: Vec::new(),
-                exists: false,
-                obsolete: false,
-                obsolete_at_ms: None,
-            };
+            let volume_set = with_volume(id, instance.clone(), machine.clone());
             self.kept.insert(id.to_owned(), volume_set.clone());
             self.step(now, Input::VolumeSet(Box::new(volume_set)));
         }
@@ -120,6 +111,13 @@ fn instance(index: u32) -> InstanceId {
     InstanceId {
         service: "db".to_owned(),
         index,
+    }
+}
+
+fn with_volume(id: &str, instance: InstanceId, agent: AgentMetadata) -> VolumeSet {
+    VolumeSet {
+        volumes: vec![PersistentVolume::new(format!("{id}.0"), "data", 64.0)],
+        ..VolumeSet::new(id, instance, agent)
     }
 }
 
@@ -242,16 +240,7 @@ fn undestroyable_volumes_are_forgotten_after_a_month_across_restarts() {
 #[test]
 fn an_instance_may_move_before_its_volumes_exist() {
     let mut bench = Bench::new(1, Persistence::default());
-    let volume_set = |id: &str| VolumeSet {
-        id: id.to_owned(),
-        instance: instance(0),
-        role: None,
-        agent: AgentMetadata::default(),
-        volumes: Vec::new(),
-        exists: false,
-        obsolete: false,
-        obsolete_at_ms: None,
-    };
+    let volume_set = |id: &str| with_volume(id, instance(0), AgentMetadata::default());
     bench.step(1, Input::VolumeSet(Box::new(volume_set("h1"))));
     bench.step(2, Input::VolumeSet(Box::new(volume_set("h2"))));
     assert_eq!(

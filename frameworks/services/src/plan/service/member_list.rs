@@ -1,0 +1,182 @@
+//! What an instance waits for before it starts: the placement of the other members, and the addresses of other services.
+//!
+//! An instance has a *stable identity* if it keeps its host and ports from task to task. Its [`VolumeSet`] records
+//! them, and has no volumes if the service only uses `{{members}}`. The *member list* has the identities of all desired
+//! instances. A running instance that was launched with another list is outdated, so a rolling update replaces it.
+
+use std::collections::BTreeSet;
+
+use super::{Service, progress_timeout};
+use crate::placeholders::{Member, References};
+use crate::plan::volume_sets::{VolumeSet, VolumeSets};
+use crate::plan::{InstanceId, Millis, Rollout, RolloutState};
+use crate::spec::ServiceSpec;
+
+/// The state of a service's references to its members and to other services.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Dependencies {
+    references: References,
+    /// True while an address of another service does not exist.
+    pub(super) awaits_address: bool,
+    /// The members without a confirmed host and ports.
+    unplaced: Vec<u32>,
+    /// The placed members that lack a port of the specification.
+    without_ports: Vec<u32>,
+    /// The members that were launched with another member list.
+    pub(super) stale: BTreeSet<u32>,
+}
+
+impl Dependencies {
+    pub(super) fn of(spec: &ServiceSpec) -> Self {
+        Self {
+            references: spec.references(),
+            ..Self::default()
+        }
+    }
+}
+
+impl Service {
+    pub fn references(&self) -> &References {
+        &self.dependencies.references
+    }
+
+    /// Returns true if instances keep their host and ports.
+    pub fn has_stable_identity(&self) -> bool {
+        self.references().members || self.spec.is_stateful()
+    }
+
+    /// Returns true if all members are placed before any starts.
+    pub fn places_all_first(&self) -> bool {
+        self.references().members || self.references().peers && self.spec.is_stateful()
+    }
+
+    /// Returns true while an address of another service does not exist.
+    pub fn awaits_address(&self) -> bool {
+        self.dependencies.awaits_address
+    }
+
+    /// The desired indices, without the extra instances of an update.
+    pub fn member_indices(&self) -> impl Iterator<Item = u32> + use<> {
+        self.blue_green.ranges(self.desired(), 0).iter()
+    }
+
+    /// The members that an instance waits for. One that has run before does not wait for new members, so that it can
+    /// restart while a scale-up lacks capacity.
+    pub fn awaited_members(&self, volume_set: Option<&VolumeSet>) -> &[u32] {
+        let is_new = volume_set.is_none_or(|volume_set| volume_set.placed_at_ms.is_some());
+        match is_new && !self.dependencies.unplaced.is_empty() {
+            true => &self.dependencies.unplaced,
+            false => &self.dependencies.without_ports,
+        }
+    }
+
+    /// The hosts and ports of the placed members, with their indices as templates show them.
+    pub fn member_list<'a>(&'a self, volume_sets: &'a VolumeSets) -> Vec<Member<'a>> {
+        let members = self.member_indices().filter_map(|index| {
+            let (agent, ports) = match self.identity(index, volume_sets) {
+                Some(volume_set) => (&volume_set.agent, &volume_set.ports),
+                None => {
+                    let task = self.slots.get(&index)?.task.as_ref()?;
+                    (&task.agent, &task.ports)
+                }
+            };
+            Some((Self::number(index), agent.hostname.as_str(), ports.as_slice()))
+        });
+        members.collect()
+    }
+
+    /// The digest of a member list, if the templates use it. The digest is stored, so its algorithm, FNV-1a, is fixed.
+    pub fn member_list_digest(&self, members: &[Member<'_>]) -> Option<String> {
+        if !self.references().members {
+            return None;
+        }
+        let mut text = String::new();
+        for (index, host, ports) in members {
+            text.push_str(&format!("\n{index} {host}"));
+            for name in self.spec.ports.iter().map(|port| &port.name) {
+                let number = ports.iter().find(|port| port.name == *name).map_or(0, |port| port.port);
+                text.push_str(&format!(" {number}"));
+            }
+        }
+        let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+        Some(format!("{:016x}", text.bytes().fold(0xcbf2_9ce4_8422_2325, step)))
+    }
+
+    /// The volume set of a member, once its placement is certain.
+    fn identity<'a>(&self, index: u32, volume_sets: &'a VolumeSets) -> Option<&'a VolumeSet> {
+        let volume_set = volume_sets.of(&InstanceId::new(&self.spec.id, index))?;
+        (self.has_stable_identity() && (volume_set.exists || self.has_task(index))).then_some(volume_set)
+    }
+
+    /// Returns true if the instance has a task that has not terminated.
+    pub fn has_task(&self, index: u32) -> bool {
+        self.slots.get(&index).is_some_and(|slot| slot.task.is_some())
+    }
+
+    /// Applies a new specification.
+    pub(super) fn update_references(&mut self) {
+        self.dependencies.references = self.spec.references();
+    }
+
+    /// Re-evaluates the member list. Returns true if the set of members with an old list has changed.
+    pub(in crate::plan) fn update_member_list(&mut self, now: Millis, volume_sets: &VolumeSets) -> bool {
+        let (mut unplaced, mut without_ports, mut placed) = (Vec::new(), Vec::new(), Vec::new());
+        for index in self.member_indices().take_while(|_| self.places_all_first()) {
+            match self.identity(index, volume_sets) {
+                Some(set) if self.references().members && set.missing_ports(&self.spec).next().is_some() => {
+                    without_ports.push(index);
+                }
+                Some(set) => placed.push(set),
+                // It runs a version from before the service had stable identities, and gets one at its restart.
+                None if self.has_task(index) => {}
+                None => unplaced.push(index),
+            }
+        }
+        let mut stale = BTreeSet::new();
+        if self.references().members && placed.len() == self.desired() as usize {
+            let digest = self.member_list_digest(&self.member_list(volume_sets));
+            let outdated = placed.iter().filter(|volume_set| volume_set.member_list != digest);
+            stale.extend(outdated.map(|volume_set| volume_set.instance.index));
+        }
+        (self.dependencies.unplaced, self.dependencies.without_ports) = (unplaced, without_ports);
+        if stale == self.dependencies.stale {
+            return false;
+        }
+        if !stale.is_subset(&self.dependencies.stale) {
+            self.resume_rollout(now);
+        }
+        self.dependencies.stale = stale;
+        self.rebuild_counters();
+        true
+    }
+
+    /// Resumes an update that paused while a new member could not be placed. One with a new version stays paused.
+    fn resume_rollout(&mut self, now: Millis) {
+        let mut versions = self.slots.values().filter_map(|slot| slot.version());
+        let is_paused = matches!(self.rollout.state, RolloutState::Failed { .. });
+        if is_paused && versions.all(|version| version == self.instance_version) {
+            self.rollout = Rollout::begin(now, progress_timeout(&self.spec), self.rollout.rollback_reason.take());
+        }
+    }
+
+    pub(in crate::plan) fn set_awaits_address(&mut self, awaits: bool) {
+        self.dependencies.awaits_address = awaits;
+        // Missing instances request offers again.
+        self.rebuild_counters();
+    }
+
+    /// Returns true if an instance without a task waits for something other than its agent.
+    pub(in crate::plan) fn is_held_back(&self, volume_set: &VolumeSet) -> bool {
+        let summary = self.counters.summaries.get(&volume_set.instance.index);
+        let is_launchable = summary.is_some_and(|summary| summary.missing.is_some());
+        !is_launchable || self.awaits_address() || !self.awaited_members(Some(volume_set)).is_empty()
+    }
+
+    /// Returns true if instances must leave the agent.
+    pub(in crate::plan) fn leaves(&self, agent_id: &str) -> bool {
+        self.draining.contains(agent_id)
+    }
+}
+
+#[cfg(test)]
+mod tests;

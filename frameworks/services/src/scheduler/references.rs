@@ -1,0 +1,215 @@
+//! The values of templates that refer to other instances and services, and the waits for them.
+//!
+//! `{{service.NAME.PORT}}` resolves within the service's role. A service of another role resolves only if somebody who
+//! changed the referring service could list it. Otherwise it looks like one that does not exist.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use proffer_proto::permissions::ALL;
+use proffer_sdk::{Caller, Context};
+
+use super::{Message, Services};
+use crate::catalogue::{ServiceStatus, State};
+use crate::placeholders::{InstanceContext, Member, SERVICE_ADDRESSES_MAX, ServiceAddresses, ServicePort};
+use crate::plan::{Input, InstanceId, Launch, PortAssignment, Service, Slot};
+use crate::versions::Versions;
+
+/// The number of members that a message names.
+const NAMED_MAX: usize = 5;
+
+/// The values that the templates of all instances of a service share.
+#[derive(Debug)]
+pub(super) struct SharedValues<'a> {
+    service: &'a Service,
+    peers: Vec<Member<'a>>,
+    generated: BTreeMap<String, String>,
+    addresses: ServiceAddresses,
+}
+
+impl SharedValues<'_> {
+    pub(super) fn context<'a>(&'a self, launch: &'a Launch) -> InstanceContext<'a> {
+        InstanceContext {
+            service: &self.service.spec.id,
+            version: self.service.version,
+            task: &launch.task_id,
+            instance: Service::number(launch.instance.index),
+            instances: self.service.spec.instances,
+            agent: &launch.agent,
+            ports: &launch.ports,
+            peers: &self.peers,
+            generated: &self.generated,
+            addresses: &self.addresses,
+        }
+    }
+}
+
+impl Services {
+    /// The template values for new or running `launches` of one blue-green side. They see each other as peers.
+    pub(super) fn shared_values<'a>(&'a self, service: &'a Service, launches: &[&'a Launch]) -> SharedValues<'a> {
+        let references = service.references();
+        let peers = match service.has_stable_identity() {
+            _ if !references.members && !references.peers => Vec::new(),
+            true => service.member_list(self.plan.volume_sets()),
+            false => stateless_peers(service, launches),
+        };
+        let addresses = references.services.iter().filter_map(|named| {
+            let target = self.resolve(service, named).ok()?;
+            Some((named.clone(), self.addresses(target, &named.port)))
+        });
+        SharedValues {
+            service,
+            peers,
+            generated: BTreeMap::new(),
+            addresses: addresses.collect(),
+        }
+    }
+
+    /// Finds the service behind an address, or returns why the address does not exist.
+    fn resolve(&self, service: &Service, named: &ServicePort) -> Result<&Service, &'static str> {
+        let versions = self.versions.get(&service.spec.id);
+        let granted = versions.and_then(|versions| versions.visible_services.get(&named.service));
+        let is_visible = |target: &&Service| {
+            let role = self.role_of(target);
+            role == self.role_of(service) || granted.is_some_and(|granted| granted == role || granted == ALL)
+        };
+        let target = self.plan.services().get(&named.service).filter(is_visible);
+        let target = target
+            .filter(|target| !target.removed)
+            .ok_or("that service does not exist, or is not visible to this one")?;
+        if target.spec.ports.iter().all(|port| port.name != named.port) {
+            return Err("that service has no such port");
+        }
+        let has_port = |(_, slot): (u32, &Slot)| address_of(slot, &named.port).is_some();
+        match target.serving() > 0 && serving(target).any(has_port) {
+            true => Ok(target),
+            false => Err("that service has no ready instance"),
+        }
+    }
+
+    /// The addresses of all members if they are stable, and otherwise those of the ready instances.
+    fn addresses(&self, target: &Service, port: &str) -> Vec<(String, u16)> {
+        if !target.has_stable_identity() {
+            let ready = serving(target).filter_map(|(_, slot)| address_of(slot, port));
+            return ready.take(SERVICE_ADDRESSES_MAX).collect();
+        }
+        let members = target.member_indices().filter_map(|index| {
+            let of_task = target.slots.get(&index).and_then(|slot| address_of(slot, port));
+            of_task.or_else(|| {
+                let volume_set = self.plan.volume_sets().of(&InstanceId::new(&target.spec.id, index));
+                let volume_set = volume_set.filter(|volume_set| volume_set.exists)?;
+                Some((volume_set.agent.hostname.clone(), volume_set.port(port)?))
+            })
+        });
+        members.take(SERVICE_ADDRESSES_MAX).collect()
+    }
+
+    /// The first address in a service's templates that does not exist, and the reason.
+    fn missing_address<'a>(&self, service: &'a Service) -> Option<(&'a ServicePort, &'static str)> {
+        let mut all = service.references().services.iter();
+        all.find_map(|named| Some((named, self.resolve(service, named).err()?)))
+    }
+
+    /// Reports to the plan which services wait for an address.
+    pub(super) fn update_address_waits(&mut self, context: &mut Context<Message>) {
+        let services = self.plan.services().iter();
+        let changed: BTreeMap<String, bool> = services
+            .filter(|(_, service)| self.missing_address(service).is_some() != service.awaits_address())
+            .map(|(id, service)| (id.clone(), !service.awaits_address()))
+            .collect();
+        if !changed.is_empty() {
+            self.step(context, Input::AwaitsAddress(changed));
+        }
+    }
+
+    /// Sets the reason of instances that wait for an address or for other members.
+    pub(super) fn explain_references(&self, status: &mut ServiceStatus) {
+        let service = self.plan.services().get(&status.spec.id);
+        let Some(service) = service.filter(|service| service.awaits_address() || service.places_all_first()) else {
+            return;
+        };
+        let address = self.missing_address(service).map(|(named, reason)| {
+            let ServicePort { service, port } = named;
+            format!("it waits for the address of `{service}`, port `{port}`: {reason}")
+        });
+        let instances = status.instances.iter_mut();
+        for instance in instances.filter(|instance| instance.state == State::Missing) {
+            let volume_set = self
+                .plan
+                .volume_sets()
+                .of(&InstanceId::new(&service.spec.id, instance.index));
+            let awaited = service.awaited_members(volume_set);
+            // A member that is not placed itself gets the reason for that.
+            let awaits_others = !awaited.is_empty() && awaited.binary_search(&instance.index).is_err();
+            let members = || awaits_others.then(|| members_reason(&service.spec.id, awaited));
+            if let Some(reason) = address.clone().or_else(members) {
+                instance.pending_reason = Some(reason);
+            }
+        }
+    }
+
+    /// Records which of the services that the templates name the author of a change may list.
+    pub(super) fn grant_references(&self, caller: &Caller, versions: &mut Versions) {
+        let default = self.roles.own();
+        for named in versions.current.spec.references().services {
+            let target = self.plan.services().get(&named.service);
+            let roles = [ALL, target.map_or(default, |target| self.role_of(target))];
+            if let Some(role) = roles.into_iter().find(|role| caller.lists_in(role)) {
+                versions.visible_services.insert(named.service, role.to_owned());
+            }
+        }
+        if !versions.visible_services.is_empty() {
+            let all = versions.history.iter().chain([&versions.current]);
+            let named = all.flat_map(|version| version.spec.references().services);
+            let named: std::collections::BTreeSet<String> = named.map(|named| named.service).collect();
+            versions.visible_services.retain(|service, _| named.contains(service));
+        }
+    }
+}
+
+/// The desired instances on the side of `launches` that have a task, or get one now.
+fn stateless_peers<'a>(service: &'a Service, launches: &[&'a Launch]) -> Vec<Member<'a>> {
+    let side = launches.first().map_or(0, |launch| launch.instance.index);
+    let running = service.slots.values().filter_map(|slot| slot.task.as_ref());
+    let all = running.chain(launches.iter().copied());
+    let by_number: BTreeMap<u32, &Launch> = all
+        .filter(|launch| Service::same_side(side, launch.instance.index))
+        .map(|launch| (Service::number(launch.instance.index), launch))
+        .collect();
+    let desired = by_number.range(..service.desired());
+    desired
+        .map(|(number, launch)| (*number, launch.agent.hostname.as_str(), launch.ports.as_slice()))
+        .collect()
+}
+
+/// The desired instances that get traffic, or the extra ones of an update if only those do.
+fn serving(service: &Service) -> impl Iterator<Item = (u32, &Slot)> {
+    let slots = service.slots.iter().map(|(index, slot)| (*index, slot));
+    let ready = slots.filter(|(index, slot)| service.serves(*index, slot)).enumerate();
+    let ready = ready.take_while(|(count, (index, _))| *count == 0 || Service::number(*index) < service.desired());
+    ready.map(|(_, instance)| instance)
+}
+
+/// The host and number of a port of an instance's task, as in service discovery.
+fn address_of(slot: &Slot, port: &str) -> Option<(String, u16)> {
+    let task = slot.task.as_ref()?;
+    let PortAssignment { port, .. } = task.ports.iter().find(|assigned| assigned.name == port)?;
+    let host = match slot.addresses.first() {
+        Some(IpAddr::V6(address)) => format!("[{address}]"),
+        Some(IpAddr::V4(address)) => address.to_string(),
+        None => task.agent.hostname.clone(),
+    };
+    Some((host, *port))
+}
+
+fn members_reason(service: &str, awaited: &[u32]) -> String {
+    let named = awaited.iter().take(NAMED_MAX);
+    let mut names = named
+        .map(|index| format!("{service}.{index}"))
+        .collect::<Vec<_>>()
+        .join(", ");
+    if awaited.len() > NAMED_MAX {
+        names.push_str(&format!(" and {} more", awaited.len() - NAMED_MAX));
+    }
+    format!("it waits until all members have a host and ports; not placed yet: {names}")
+}

@@ -1,0 +1,323 @@
+//! Placement of instances with a stable identity: those with persistent volumes, and the members of a service that uses
+//! `{{members}}`. Also destroys their volumes and releases their reservations.
+//!
+//! A service whose templates list its members is placed in three steps, each on new offers:
+//! 1. Each member's volumes and reservation are requested.
+//! 2. An offer shows them, which confirms the member's host and ports.
+//! 3. Once all members are confirmed, they are launched.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use proffer_proto::v1::{Offer, OfferId, OperationState, OperationStatus};
+use proffer_sdk::offers::Placement;
+use proffer_sdk::{Context, Offers, operations};
+
+use super::launching::{OfferDecisions, no_filter};
+use super::{Message, Services, task};
+use crate::placement::reservation::{self, AgentOffers};
+use crate::placement::volume_affinity::{self, VolumeChange};
+use crate::placement::{AgentMetadata, InstancePlacement, PlacementRound};
+use crate::plan::volume_sets::VolumeSet;
+use crate::plan::{Input, InstanceId, Millis, Service};
+
+/// The id prefix of operations that destroy volumes.
+const DESTROY_PREFIX: &str = "destroy.";
+
+/// How long an offer may take to confirm a placement, before the operations count as lost.
+const CONFIRMATION_TIMEOUT: Millis = 5_000;
+
+static NO_PORTS: BTreeSet<u16> = BTreeSet::new();
+
+/// A change of volumes or reservations without a launch, and the offers that it uses.
+pub(super) type Preparation = (Vec<OfferId>, VolumeChange);
+
+/// The offers for one role that no decision has used yet, by agent.
+#[derive(Debug)]
+pub(super) struct UnusedOffers<'a> {
+    role: &'a str,
+    framework_id: &'a str,
+    by_agent: BTreeMap<&'a str, Vec<&'a Offer>>,
+    held_ports: BTreeMap<&'a str, BTreeSet<u16>>,
+}
+
+impl UnusedOffers<'_> {
+    fn of(&self, agent_id: &str) -> Option<AgentOffers<'_>> {
+        Some(AgentOffers {
+            offers: self.by_agent.get(agent_id)?,
+            role: self.role,
+            framework_id: self.framework_id,
+            held_ports: self.held_ports.get(agent_id).unwrap_or(&NO_PORTS),
+        })
+    }
+
+    /// Marks an agent's offers as used, and returns their ids.
+    fn take(&mut self, agent_id: &str) -> Vec<OfferId> {
+        volume_affinity::ids(&self.by_agent.remove(agent_id).unwrap_or_default())
+    }
+
+    /// The offers without what belongs to an instance.
+    pub(super) fn undedicated(&self) -> impl Iterator<Item = Offer> {
+        self.by_agent.iter().flat_map(|(agent_id, offers)| {
+            let held_ports = self.held_ports.get(agent_id).unwrap_or(&NO_PORTS);
+            let offers = offers.iter();
+            offers.map(move |offer| reservation::without_dedicated(offer, held_ports))
+        })
+    }
+
+    fn prepare(&mut self, change: VolumeChange, decisions: &mut OfferDecisions) {
+        let offer_ids = match change.operations.is_empty() {
+            true => Vec::new(),
+            false => self.take(&change.volume_set.agent.agent_id),
+        };
+        decisions.prepared.push((offer_ids, change));
+    }
+}
+
+impl Services {
+    /// Makes the decisions about volumes and reservations, and returns the offers that remain.
+    pub(super) fn place_stable<'a>(
+        &'a self,
+        role: &'a str,
+        framework_id: &'a str,
+        offers: &'a [Offer],
+        decisions: &mut OfferDecisions,
+    ) -> UnusedOffers<'a> {
+        let mut unused = UnusedOffers {
+            role,
+            framework_id,
+            by_agent: BTreeMap::new(),
+            held_ports: BTreeMap::new(),
+        };
+        for offer in offers {
+            unused.by_agent.entry(&offer.agent_id.value).or_default().push(offer);
+        }
+        for volume_set in self.identities() {
+            let held = unused.held_ports.entry(&volume_set.agent.agent_id).or_default();
+            held.extend(volume_set.ports.iter().map(|port| port.port));
+        }
+        self.destroy_obsolete_volumes(&mut unused, decisions);
+        self.release_leftovers(&mut unused, decisions);
+        for (service, indices) in self.missing_in(role, true) {
+            self.place_members(service, indices.into_iter().collect(), &mut unused, decisions);
+        }
+        self.grow_volumes(&mut unused, decisions);
+        unused
+    }
+
+    /// The volume sets that keep their reservation: all but those of services that an update has made stateless.
+    fn identities(&self) -> impl Iterator<Item = &VolumeSet> {
+        self.plan.volume_sets().all().filter(|volume_set| {
+            let service = self.plan.services().get(&volume_set.instance.service);
+            !volume_set.obsolete && service.is_none_or(Service::has_stable_identity)
+        })
+    }
+
+    fn destroy_obsolete_volumes(&self, unused: &mut UnusedOffers<'_>, decisions: &mut OfferDecisions) {
+        for volume_set in self.plan.volume_sets().obsolete() {
+            let agent = unused.of(&volume_set.agent.agent_id);
+            let Some(agent) = agent.filter(|agent| agent.role == volume_set.role_or(self.roles.own())) else {
+                continue;
+            };
+            let mut operations = volume_affinity::destroy_operations(agent, volume_set);
+            let Some(last) = operations.pop() else { continue };
+            let unique = uuid::Uuid::new_v4().simple().to_string();
+            let id = format!("{DESTROY_PREFIX}{}.{unique}", volume_set.id);
+            operations.push(operations::named(last, &id));
+            decisions
+                .released
+                .push((unused.take(&volume_set.agent.agent_id), operations));
+        }
+    }
+
+    /// Releases reservations that no instance needs, such as those of a sidecar that outlived the volumes.
+    fn release_leftovers(&self, unused: &mut UnusedOffers<'_>, decisions: &mut OfferDecisions) {
+        let needed: BTreeSet<String> = self.identities().map(VolumeSet::reservation_id).collect();
+        for agent_id in unused.by_agent.keys().copied().collect::<Vec<_>>() {
+            let agent = unused.of(agent_id);
+            let leftovers = agent.map(|agent| agent.reservations(|id| !needed.contains(id)));
+            if let Some(operation) = leftovers.and_then(reservation::release) {
+                decisions.released.push((unused.take(agent_id), vec![operation]));
+            }
+        }
+    }
+
+    /// Launches the `missing` instances that may start, and places the members that they wait for.
+    fn place_members(
+        &self,
+        service: &Service,
+        missing: BTreeSet<u32>,
+        unused: &mut UnusedOffers<'_>,
+        decisions: &mut OfferDecisions,
+    ) {
+        let (spec, now) = (&service.spec, self.clock.now());
+        let shape = task::shape(spec);
+        let mut indices = missing.clone();
+        indices.extend(service.member_indices().take_while(|_| service.places_all_first()));
+        let mut unplaced = Vec::new();
+        for index in indices {
+            let Some(stored) = self.plan.volume_sets().of(&InstanceId::new(&spec.id, index)) else {
+                unplaced.extend((!service.has_task(index)).then_some(index));
+                continue;
+            };
+            let agent = unused.of(&stored.agent.agent_id);
+            let starts = missing.contains(&index) && service.awaited_members(Some(stored)).is_empty();
+            if !starts && (stored.exists || service.has_task(index)) {
+                let needs_ports = service.references().members && stored.missing_ports(spec).next().is_some();
+                let agent = agent.filter(|_| needs_ports);
+                if let Some(change) = agent.and_then(|agent| volume_affinity::add_ports(agent, spec, stored)) {
+                    unused.prepare(change, decisions);
+                }
+                continue;
+            }
+            let is_recent = stored.placed_at_ms.is_some_and(|at| now < at + CONFIRMATION_TIMEOUT);
+            match agent.and_then(|agent| volume_affinity::place(agent, spec, &shape, stored)) {
+                Some(placed) if starts => self.launch_member(service, placed, unused, decisions),
+                Some((mut change, _)) if change.operations.is_empty() => {
+                    change.volume_set.exists = true;
+                    unused.prepare(change, decisions);
+                }
+                _ if stored.exists || is_recent => {}
+                Some((change, _)) => self.request_placement(change, unused, decisions),
+                None => unplaced.push(index),
+            }
+        }
+        self.place_new_members(service, unplaced, unused, decisions);
+    }
+
+    /// Chooses agents for instances that have none yet, at most one instance for each agent.
+    fn place_new_members(
+        &self,
+        service: &Service,
+        indices: Vec<u32>,
+        unused: &mut UnusedOffers<'_>,
+        decisions: &mut OfferDecisions,
+    ) {
+        let spec = &service.spec;
+        let shape = task::shape(spec);
+        let total_shape = volume_affinity::shape_with(&shape, spec.persistent_volumes().map(|(_, size)| size).sum());
+        let mut in_use = self.member_agents(service, &indices);
+        for index in indices {
+            // An instance without volumes would be moved off a draining agent at once.
+            let stays = |offer: &Offer| spec.is_stateful() || !self.plan.draining().contains(&offer.agent_id.value);
+            let offers = unused.undedicated().filter(stays);
+            let (preferred, avoided): (Vec<Offer>, Vec<Offer>) = offers
+                .map(volume_affinity::without_reserved_disk)
+                .partition(|offer| self.is_preferred(offer));
+            let decision = [preferred, avoided].into_iter().find_map(|offers| {
+                let has_instance_on = self.has_instance_on(unused.role);
+                PlacementRound::new(&offers)
+                    .decide(spec, &total_shape, [index], &in_use, has_instance_on)
+                    .pop()
+            });
+            let Some(decision) = decision else { return };
+            let id = uuid::Uuid::new_v4().simple().to_string();
+            let volume_set = VolumeSet::new(&id[..12], InstanceId::new(&spec.id, index), decision.agent.clone());
+            let agent = unused.of(&decision.agent.agent_id);
+            match agent.and_then(|agent| volume_affinity::place(agent, spec, &shape, &volume_set)) {
+                Some((change, _)) if service.places_all_first() => self.request_placement(change, unused, decisions),
+                Some(placed) => self.launch_member(service, placed, unused, decisions),
+                None => {}
+            }
+            unused.take(&decision.agent.agent_id);
+            in_use.push(decision.agent);
+        }
+    }
+
+    /// The agents of a service's instances other than `unplaced`, including those that have no task at present.
+    fn member_agents(&self, service: &Service, unplaced: &[u32]) -> Vec<AgentMetadata> {
+        let unplaced: BTreeSet<&u32> = unplaced.iter().collect();
+        let slots = service.slots.iter().filter(|(index, _)| !unplaced.contains(index));
+        let agents = slots.filter_map(|(index, slot)| {
+            let volume_set = self.plan.volume_sets().of(&InstanceId::new(&service.spec.id, *index));
+            let of_task = slot.task.as_ref().map(|task| &task.agent);
+            of_task.or(volume_set.map(|volume_set| &volume_set.agent)).cloned()
+        });
+        agents.collect()
+    }
+
+    fn request_placement(
+        &self,
+        mut change: VolumeChange,
+        unused: &mut UnusedOffers<'_>,
+        decisions: &mut OfferDecisions,
+    ) {
+        change.volume_set.placed_at_ms = Some(self.clock.now());
+        unused.prepare(change, decisions);
+    }
+
+    fn launch_member(
+        &self,
+        service: &Service,
+        (mut change, placement): (VolumeChange, Placement),
+        unused: &mut UnusedOffers<'_>,
+        decisions: &mut OfferDecisions,
+    ) {
+        let volume_set = &mut change.volume_set;
+        volume_set.placed_at_ms = None;
+        volume_set.member_list = service.member_list_digest(&service.member_list(self.plan.volume_sets()));
+        unused.take(&volume_set.agent.agent_id);
+        let decision = InstancePlacement {
+            index: volume_set.instance.index,
+            placement,
+            agent: volume_set.agent.clone(),
+        };
+        if let Some(mut placed) = self.build_instances(service, vec![decision]).pop() {
+            placed.volumes = Some((change.volume_set, change.operations));
+            decisions.placed.push(placed);
+        }
+    }
+
+    fn grow_volumes(&self, unused: &mut UnusedOffers<'_>, decisions: &mut OfferDecisions) {
+        for stored in self.plan.volume_sets().growing() {
+            let mut prepared = decisions.prepared.iter();
+            if let Some(service) = self.plan.services().get(&stored.instance.service)
+                && self.role_of(service) == unused.role
+                && prepared.all(|(_, change)| change.volume_set.id != stored.id)
+                && let Some(agent) = unused.of(&stored.agent.agent_id)
+                && let Some(change) = volume_affinity::grow_in_use(agent, &service.spec, stored)
+            {
+                unused.prepare(change, decisions);
+            }
+        }
+    }
+
+    /// Stores and requests the changes that have no launch. The next step needs new offers, so none are filtered.
+    pub(super) async fn prepare(&mut self, context: &mut Context<Message>, offers: &mut Offers, all: Vec<Preparation>) {
+        if all.is_empty() {
+            return;
+        }
+        for (offer_ids, change) in all {
+            if let Err(error) = self.store.save_volume_set(&change.volume_set).await {
+                if !self.step_down_if_fenced(context, &error) {
+                    let error = &error as &dyn std::error::Error;
+                    tracing::error!(error, "failed to store the placement of an instance; retrying");
+                }
+                return;
+            }
+            if !change.operations.is_empty() {
+                context.accept(offer_ids, change.operations, no_filter());
+            }
+            self.step(context, Input::VolumeSet(Box::new(change.volume_set)));
+        }
+        offers.refuse_for(Duration::ZERO);
+        self.request_offers(context);
+    }
+
+    /// Handles the status of an operation that destroys volumes.
+    pub(super) fn forget_destroyed(&mut self, context: &mut Context<Message>, status: &OperationStatus) {
+        let id = status.operation_id.as_ref().map(|id| id.value.as_str());
+        let Some((volume_set, _)) = id.and_then(|id| id.strip_prefix(DESTROY_PREFIX)?.split_once('.')) else {
+            return;
+        };
+        match status.state() {
+            OperationState::OperationFinished => self.step(context, Input::Destroyed(volume_set.to_owned())),
+            state => tracing::warn!(
+                home = volume_set,
+                state = state.as_str_name(),
+                message = status.message(),
+                "failed to destroy volumes"
+            ),
+        }
+    }
+}

@@ -1,0 +1,57 @@
+//! Reservations of instances that an older release launched.
+
+use std::collections::BTreeMap;
+
+use proffer_sdk::operations;
+use proffer_sdk::proto::resources::Resources;
+
+use super::*;
+
+const VOLUME: &str = "db.0.3f2a9c01d4e7.0";
+
+#[tokio::test]
+async fn an_instance_of_an_older_release_keeps_its_volume_and_port_and_reserves_its_resources() {
+    let mut master = FakeMaster::start().await;
+    let state = Kept::of(master.masters(), "services/old");
+    let stored = include_str!("state-before-reservations.json");
+    for (key, value) in serde_json::from_str::<BTreeMap<String, serde_json::Value>>(stored).unwrap() {
+        state.put(&key, value.to_string()).await.unwrap();
+    }
+    let mut config = Config::replicated(master.masters(), "old");
+    config.program.role = "db".to_owned();
+    let services = run(config).await.unwrap();
+    master.subscribe().await;
+    let task_id = "db.0.77b0c5e19a42".into();
+    master.update(testing::status(&task_id, "a1", TaskState::TaskRunning));
+    let is_running = |catalogue: &proffer_services::Catalogue| catalogue.services["db"].running == 1;
+    let catalogue = services.remote().wait_for(is_running).await.unwrap();
+    assert_eq!(
+        catalogue.services["db"].update.outdated, 0,
+        "the upgrade restarts nothing"
+    );
+
+    master.update(testing::status(&task_id, "a1", TaskState::TaskLost));
+    master.call(call::Type::Revive).await;
+    let mut offer = big("o1", "a1");
+    offer.allocation_info = None;
+    let disk = operations::reserved(operations::scalar("disk", 64.0), "db");
+    offer.resources.push(operations::volume(disk, VOLUME, "data"));
+    offer
+        .resources
+        .iter_mut()
+        .for_each(|resource| resource.allocation_info = None);
+    master.offers(vec![offer]);
+    let accept = master.accept().await;
+    let [reserve, launch] = &accept.operations[..] else {
+        panic!("{accept:?}");
+    };
+    let reserved = Resources::from_wire(&reserve.reserve.as_ref().unwrap().resources).unwrap();
+    assert_eq!(
+        (reserved.cpus().thousandths(), reserved.mem().thousandths()),
+        (500, 64_000)
+    );
+    assert!(reserved.ports().values().eq([31_042]));
+    let task = &launch.launch.as_ref().unwrap().task_infos[0];
+    assert_eq!(env(task, "PORT_SQL"), "31042");
+    assert!(task.resources.iter().filter_map(operations::volume_id).eq([VOLUME]));
+}
