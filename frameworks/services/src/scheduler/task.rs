@@ -112,6 +112,9 @@ fn main_task(spec: &ServiceSpec, context: &InstanceContext<'_>) -> TaskInfo {
         false => exec_command(spec.words_with_init(|text| fill(text, context))),
     };
     let mut environment = environment(&spec.env, context);
+    if !spec.init.is_empty() || !spec.generated.is_empty() {
+        environment.variables.push(displayed_command(&spec.run));
+    }
     if let Some(line) = &spec.before_stop {
         let line = secrets::of(fill(line, context).as_bytes());
         environment.variables.push(secret_variable(BEFORE_STOP_VARIABLE, line));
@@ -135,11 +138,15 @@ fn main_task(spec: &ServiceSpec, context: &InstanceContext<'_>) -> TaskInfo {
 }
 
 fn sidecar_task(spec: &ServiceSpec, sidecar: &Sidecar, task_id: String, context: &InstanceContext<'_>) -> TaskInfo {
+    let mut environment = environment(&sidecar.env, context);
+    if !spec.generated.is_empty() {
+        environment.variables.push(displayed_command(&sidecar.run));
+    }
     TaskInfo {
         name: sidecar.name.clone(),
         task_id: task_id.into(),
         command: Some(CommandInfo {
-            environment: Some(environment(&sidecar.env, context)),
+            environment: Some(environment),
             uris: uris(&sidecar.artifacts),
             user: spec.user_of(sidecar.image.as_deref()).map(str::to_owned),
             ..run_command(&sidecar.run, context)
@@ -149,6 +156,20 @@ fn sidecar_task(spec: &ServiceSpec, sidecar: &Sidecar, task_id: String, context:
         kill_policy: Some(kill_policy(spec.kill_grace_seconds)),
         labels: Some(labels(spec, context.instance, Some(&sidecar.name))),
         ..TaskInfo::default()
+    }
+}
+
+/// The command as the specification has it, for the web UI. The real one may have generated passwords, or the wrapper
+/// of the init steps.
+fn displayed_command(run: &Run) -> environment::Variable {
+    let line = match run {
+        Run::Command(line) => line.clone(),
+        Run::Argv(words) | Run::Arguments(words) => serde_json::json!(words).to_string(),
+    };
+    environment::Variable {
+        name: crate::lifecycle::COMMAND_LINE_VARIABLE.to_owned(),
+        value: Some(line),
+        ..Default::default()
     }
 }
 
