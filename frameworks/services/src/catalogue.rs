@@ -10,7 +10,7 @@ use crate::plan::agent_outage::Outage;
 use crate::plan::min_ready::MinReady;
 use crate::plan::volume_sets::VolumeSet;
 use crate::plan::{
-    InstanceId, Launch, Millis, ObservedState, Phase, Plan, PortAssignment, RolloutState, Service, Slot,
+    InstanceId, Launch, Millis, ObservedState, Phase, Plan, PortAssignment, RolloutState, Service, Slot, StopCause,
 };
 use crate::proxy_labels::ClaimSequences;
 use crate::spec::ServiceSpec;
@@ -83,6 +83,34 @@ pub struct ServiceStatus {
     /// The persistent volumes that are kept for instances that a scale-down has removed.
     #[serde(skip_serializing_if = "Vec::is_empty", rename = "kept_volumes")]
     pub retained_volumes: Vec<VolumeLocation>,
+    /// The stops, serial starts and `after_ready` steps that wait.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub pending: Vec<PendingAction>,
+}
+
+/// Something that the scheduler has yet to do in a service, and what it waits for.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct PendingAction {
+    /// The instance, once it is chosen.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub index: Option<u32>,
+    pub kind: ActionKind,
+    pub reason: String,
+    /// The output of the last failed attempt of a command. Requires the `read` permission.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub output: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ActionKind {
+    /// The serial start of a member.
+    Start,
+    /// An `after_ready` step.
+    AfterReady,
+    /// The voluntary stop of a member.
+    #[serde(untagged)]
+    Stop(StopCause),
 }
 
 /// The location of an instance's persistent volumes.
@@ -281,6 +309,7 @@ impl Catalogue {
                 restarts: service.restarts,
                 instances,
                 retained_volumes: unused_sets.map(volume_location).collect(),
+                pending: Vec::new(),
             };
             (id.clone(), status)
         });
@@ -343,6 +372,21 @@ impl Instance {
 }
 
 impl ServiceStatus {
+    /// Adds the pending actions to the reasons of their instances.
+    pub fn explain_pending_actions(&mut self) {
+        for action in &self.pending {
+            let found = (self.instances).binary_search_by_key(&action.index, |instance| Some(instance.index));
+            let Ok(position) = found else { continue };
+            let reason = &mut self.instances[position].pending_reason;
+            let other = reason.take().filter(|_| action.kind != ActionKind::Start);
+            let other = other.map(|other| format!("{other}; ")).unwrap_or_default();
+            let output = action.output.iter().flat_map(|output| output.split_whitespace());
+            let output = output.collect::<Vec<_>>().join(" ");
+            let label = if output.is_empty() { "" } else { "; its output: " };
+            *reason = Some(format!("{other}{}{label}{output}", action.reason));
+        }
+    }
+
     /// The instances that are running and not being killed.
     pub fn running(&self) -> impl Iterator<Item = &Instance> {
         self.instances

@@ -32,14 +32,16 @@ pub mod restart_backoff;
 pub mod rollout;
 mod service;
 mod slot;
+mod stop_request;
 mod task_group;
 pub mod volume_sets;
 
 pub use blue_green::SECOND_SIDE_START;
 pub use instance::{CheckResults, InstanceId, Launch, LaunchedSidecar, Millis, ReadinessGates};
 pub use rollout::{Rollout, RolloutState};
-pub use service::Service;
+pub use service::{BROKEN_AFTER, Gate, Service, StopBlocker, StopCause};
 pub use slot::{Phase, Slot};
+pub use stop_request::{InstanceAction, StopRequest};
 pub use task_group::TaskGroup;
 
 pub use crate::agent_metadata::PortAssignment;
@@ -62,6 +64,17 @@ pub enum Input {
     Drain(String),
     /// An agent is no longer being drained.
     Undrain(String),
+    /// The tasks of members whose agents an operator drains. Such a drain leaves it to the scheduler to stop them.
+    DrainedTasks(BTreeSet<String>),
+    /// The stored requests to restart or replace instances. Must follow the recovery of launches and volumes.
+    StopRequests {
+        service: String,
+        requests: Vec<StopRequest>,
+    },
+    /// The command of the [`Gate`] with this serial number has succeeded.
+    GatePassed { service: String, serial: u64 },
+    /// An agent has begun to kill this task, perhaps for a previous scheduler.
+    Killing(String),
     /// The existing or planned persistent volumes of an instance.
     VolumeSet(Box<VolumeSet>),
     /// The obsolete persistent volumes with this [`VolumeSet`] id were destroyed.
@@ -323,6 +336,32 @@ impl Plan {
                     self.apply_draining(now, effects);
                 }
             }
+            Input::DrainedTasks(task_ids) => {
+                for service in self.services.values_mut() {
+                    service.set_drained_tasks(&task_ids);
+                }
+                self.reconcile_services(now, effects);
+            }
+            Input::StopRequests { service: id, requests } => {
+                if let Some(service) = self.services.get_mut(&id) {
+                    service.set_stop_requests(requests);
+                    self.advance_rollout(now, &id, effects);
+                }
+            }
+            Input::GatePassed { service: id, serial } => {
+                if let Some(service) = self.services.get_mut(&id) {
+                    service.pass_gate(serial);
+                    self.advance_rollout(now, &id, effects);
+                }
+            }
+            Input::Killing(task_id) => {
+                if let Some((instance, main)) = InstanceId::from_group_task_id(&task_id)
+                    && let Some(service) = self.services.get_mut(&instance.service)
+                    && main == task_id
+                {
+                    service.record_killing(instance.index, main);
+                }
+            }
             Input::Switched { service: id, base } => {
                 if let Some(service) = self.services.get_mut(&id) {
                     service.complete_switch(now, base);
@@ -517,12 +556,14 @@ impl Plan {
         update: TaskUpdate,
         effects: &mut Vec<Effect>,
     ) {
+        // A task whose volumes were given up would run on data that is about to be destroyed.
+        let has_lost_volumes = self.volume_sets.is_obsolete_on(instance, update.agent_id.as_deref());
         let service = self.services.get_mut(&instance.service);
         let free = service.filter(|service| {
             let slot = service.slots.get(&instance.index);
             let vacant = slot.is_some_and(|slot| slot.task.is_none());
             let stray = self.orphans.contains(&update.task_id) || self.orphans.contains(main);
-            vacant && service.is_wanted(instance.index) && !stray
+            vacant && service.is_wanted(instance.index) && !stray && !has_lost_volumes
         });
         let abandoned = self.abandoned.remove(main);
         // A sidecar's id alone is not enough to rebuild its instance's launch.
@@ -625,6 +666,11 @@ impl Plan {
         };
         if service.advance_rollout(now, effects) {
             let abandoned = service.reconcile_all_slots(now, effects);
+            self.abandon(abandoned, effects);
+        }
+        if let Some(service) = self.services.get_mut(id) {
+            let abandoned = service.advance_stops(now, &mut self.volume_sets, effects);
+            service.advance_serial_start();
             self.abandon(abandoned, effects);
         }
         if let Some(service) = self.services.get(id)

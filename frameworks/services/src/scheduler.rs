@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::time::Duration;
 
 use proffer_proto::v1::scheduler::{Call, OfferConstraints, event};
-use proffer_proto::v1::{FrameworkId, InverseOffer, OperationStatus, TaskId, TaskStatus};
+use proffer_proto::v1::{FrameworkId, InverseOffer, OperationStatus, TaskState, TaskStatus};
 use proffer_sdk::clock::Clock;
 use proffer_sdk::{Context, KnownTask, Offers, Roles, Scheduler};
 use tokio::sync::watch;
@@ -26,16 +26,20 @@ mod change;
 mod check_output;
 mod connection_draining;
 mod demand;
+mod instance_requests;
 mod launching;
 mod maintenance;
 mod message;
+mod pending_actions;
 mod publishing;
 mod references;
 mod roles;
 mod stable_placement;
 mod stalls;
 mod state_repair;
+mod stop_reason;
 mod task;
+mod task_commands;
 mod task_updates;
 mod volume_growth;
 
@@ -84,6 +88,8 @@ pub struct Services {
     /// False after the master rejected a framework update. Offer constraints are only hints, so they are then omitted.
     sends_constraints: bool,
     check_outputs: CheckOutputs,
+    commands: task_commands::TaskCommands,
+    pending_kills: stop_reason::PendingKills,
     volume_sizes: volume_growth::VolumeSizes,
     /// The offer constraints last sent to the master.
     constraints: Option<OfferConstraints>,
@@ -139,6 +145,10 @@ impl Services {
             plan.step(now, Input::Recovered(launch), &mut queued_effects);
         }
         plan.step(now, Input::Tick, &mut queued_effects);
+        for (service, stored) in versions.iter().filter(|(_, stored)| !stored.stop_requests.is_empty()) {
+            let (service, requests) = (service.clone(), stored.stop_requests.clone());
+            plan.step(now, Input::StopRequests { service, requests }, &mut queued_effects);
+        }
         // Publish now, so that clients see the services even before a master is connected.
         let counts = SchedulerStats::default();
         catalogue.send_replace(Catalogue::build(
@@ -169,6 +179,8 @@ impl Services {
             active_roles: BTreeSet::new(),
             sends_constraints: true,
             check_outputs: CheckOutputs::default(),
+            commands: task_commands::TaskCommands::default(),
+            pending_kills: stop_reason::PendingKills::new(),
             volume_sizes: BTreeMap::new(),
             constraints: None,
             timer: None,
@@ -236,7 +248,7 @@ impl Services {
                     task_id,
                     grace_ms,
                     drain_ms: 0,
-                } => kill(context, &task_id.as_str().into(), grace_ms),
+                } => self.kill(context, &task_id, grace_ms),
                 Effect::Kill {
                     task_id,
                     grace_ms,
@@ -247,6 +259,7 @@ impl Services {
                 Effect::Forget(task_id) => {
                     self.placed.remove(&task_id);
                     self.draining.remove(&task_id);
+                    self.pending_kills.remove(&task_id);
                     if let Err(error) = self.store.forget(&task_id) {
                         tracing::warn!(
                             task_id,
@@ -270,6 +283,7 @@ impl Services {
         }
         self.suppress_idle_roles(context);
         self.release_drained_agents(context);
+        self.run_commands(context);
         self.update_address_waits(context);
         self.publish_and_arm_timer(context);
     }
@@ -403,6 +417,9 @@ impl Scheduler for Services {
         self.check_outputs.record(&self.plan, &status);
         let draining = status.agent_id.as_ref().filter(|_| task_updates::is_draining(&status));
         let draining = draining.map(|agent| agent.value.clone());
+        if status.state() == TaskState::TaskKilling {
+            self.step(context, Input::Killing(status.task_id.value.clone()));
+        }
         let update = task_updates::to_task_update(status);
         let task_id = update.task_id.as_str();
         match update.state {
@@ -431,6 +448,12 @@ impl Scheduler for Services {
                 self.publish(context);
                 let _ = reply.send(result);
             }
+            Message::ChangeInstance(request, reply) => {
+                let result = self.change_instance(context, request).await;
+                self.publish(context);
+                let _ = reply.send(result);
+            }
+            Message::DrainedTasks(task_ids) => self.step(context, Input::DrainedTasks(task_ids)),
             Message::Admit(caller, spec, reply) => {
                 let id = spec.id.clone();
                 let _ = reply.send(self.admit(context, &caller, &id, Change::Spec(spec)).await);
@@ -446,6 +469,10 @@ impl Scheduler for Services {
             Message::Agents(agents) => self.refresh(context, &agents),
             Message::Heartbeat => {
                 self.heartbeat(context);
+                self.retry_stop_reasons(context);
+                if self.run_commands(context) {
+                    self.publish_and_arm_timer(context);
+                }
                 self.poll_volume_sizes(context);
                 self.update_roles(context).await;
             }
@@ -456,9 +483,21 @@ impl Scheduler for Services {
 
     async fn executor_message(&mut self, context: &mut Context<Message>, message: event::Message) {
         let is_from_agent = message.executor_id.value == lifecycle::EXECUTOR_ID;
-        if let Some(reply) = lifecycle::Reply::decode(&message.data).filter(|_| is_from_agent) {
-            self.record_volume_size(context, reply);
+        match lifecycle::Reply::decode(&message.data).filter(|_| is_from_agent) {
+            Some(lifecycle::Reply::Ran {
+                task_id,
+                id,
+                error,
+                output,
+            }) => {
+                let result = error.map_or(Ok(()), |error| Err(task_commands::Failure { error, output }));
+                self.on_command_result(context, &task_id, &id, result).await;
+            }
+            Some(lifecycle::Reply::StopReasonSet { task_id, .. }) => self.on_stop_reason_set(context, &task_id),
+            Some(reply) => self.record_volume_size(context, reply),
+            None => {}
         }
+        self.run_deferred_effects(context).await;
     }
 
     async fn rejected(&mut self, _context: &mut Context<Message>, call: &Call, _reason: &str) {
@@ -471,10 +510,6 @@ impl Scheduler for Services {
     async fn error(&mut self, _context: &mut Context<Message>, message: &str) {
         tracing::warn!(message, "the master closed the framework's subscription");
     }
-}
-
-fn kill(context: &mut Context<Message>, task_id: &TaskId, grace_ms: u64) {
-    context.kill_with(task_id, Some(task::kill_policy(grace_ms as f64 / 1_000.0)));
 }
 
 /// Sends a message to the event loop after a delay.

@@ -7,8 +7,11 @@
 
 use std::collections::BTreeMap;
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
+use crate::plan::StopRequest;
 use crate::proxy_labels::ClaimSequences;
 use crate::spec::ServiceSpec;
 
@@ -60,6 +63,12 @@ pub struct Versions {
     /// For each service whose address the templates name: a role in which an author of a change could list it, or `all`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub visible_services: BTreeMap<String, String>,
+    /// The requests to restart or replace single instances. Some may have been carried out.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stop_requests: Vec<StopRequest>,
+    /// The names of the `after_ready` steps that have succeeded.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub after_ready_done: BTreeSet<String>,
     /// The earlier versions, oldest first.
     #[serde(default)]
     pub history: Vec<Version>,
@@ -97,6 +106,8 @@ impl Versions {
             claimed: ClaimSequences::new(),
             stable: None,
             base: 0,
+            stop_requests: Vec::new(),
+            after_ready_done: BTreeSet::new(),
             visible_services: BTreeMap::new(),
             history: Vec::new(),
         }
@@ -157,6 +168,8 @@ impl Versions {
             claimed: self.claimed.clone(),
             stable,
             base: self.base,
+            stop_requests: self.stop_requests.clone(),
+            after_ready_done: self.after_ready_done.clone(),
             visible_services: self.visible_services.clone(),
             history,
         })
@@ -166,6 +179,17 @@ impl Versions {
     pub(crate) fn pin_role(&mut self, default_role: &str) {
         for version in self.history.iter_mut().chain([&mut self.current]) {
             version.spec.role.get_or_insert_with(|| default_role.to_owned());
+        }
+    }
+
+    /// Records that an `after_ready` step has succeeded. Forgets the steps that no stored version has.
+    pub(crate) fn with_step_done(&self, name: &str) -> Self {
+        let all = self.history.iter().chain([&self.current]);
+        let steps = all.flat_map(|version| &version.spec.after_ready).map(|step| &step.name);
+        let done = steps.filter(|step| *step == name || self.after_ready_done.contains(*step));
+        Self {
+            after_ready_done: done.cloned().collect(),
+            ..self.clone()
         }
     }
 

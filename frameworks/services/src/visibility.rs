@@ -32,6 +32,7 @@ impl ServiceStatus {
         let mut visible = caller.lists_in(&self.role).then(|| self.clone())?;
         if !caller.reads_in(&self.role) {
             visible.spec.hide_contents();
+            visible.pending.iter_mut().for_each(|action| action.output = None);
             visible
                 .instances
                 .iter_mut()

@@ -5,7 +5,9 @@
 //! called *sides*.
 
 mod member_list;
+mod ordered_stops;
 mod rolling_update;
+mod serial_start;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,6 +24,8 @@ use super::min_ready::MinReady;
 use super::rollout::{Canary, Rollout, RolloutState, UpdateBounds};
 use super::slot::AbandonedTask;
 use super::{CheckResults, DesiredService, Effect, Launch, Millis, ObservedState, Phase, Slot, TaskUpdate, millis};
+
+pub use ordered_stops::{BROKEN_AFTER, Gate, StopBlocker, StopCause};
 
 /// The desired and actual state of one service.
 #[derive(Clone, Debug)]
@@ -46,6 +50,9 @@ pub struct Service {
     /// The index ranges at the last full reconciliation.
     ranges: IndexRanges,
     counters: SlotCounters,
+    stops: ordered_stops::Stops,
+    /// For a serial start: the highest index that has had a task.
+    highest_started: Option<u32>,
     dependencies: member_list::Dependencies,
 }
 
@@ -78,6 +85,8 @@ impl Service {
             blue_green: BlueGreen::new(desired.base),
             ranges: IndexRanges::default(),
             counters: SlotCounters::default(),
+            stops: ordered_stops::Stops::default(),
+            highest_started: None,
             dependencies: member_list::Dependencies::of(&desired.spec),
         }
     }
@@ -174,6 +183,14 @@ impl Service {
         self.counters.serving
     }
 
+    /// The first instance, if all desired instances are ready with the current version.
+    pub fn first_when_all_ready(&self) -> Option<&Slot> {
+        let first = self.blue_green.ranges(self.desired(), 0).iter().next()?;
+        self.slots
+            .get(&first)
+            .filter(|_| self.counters.updated == self.desired())
+    }
+
     /// The number of outdated instances that are not being killed.
     pub fn outdated(&self) -> u32 {
         let outdated = self.counters.outdated_ready.len() + self.counters.outdated_unready.len();
@@ -197,7 +214,8 @@ impl Service {
             .map(|(due, _)| *due);
         let timer = self.counters.timers.first().map(|(at, _)| *at);
         let times = [due, timer, self.rollout.deadline(now), self.blue_green.retires_at()];
-        times.into_iter().flatten().filter(|time| *time > now).min()
+        let times = times.into_iter().chain([self.stops.wake_at(now)]);
+        times.flatten().filter(|time| *time > now).min()
     }
 
     /// Marks the missing instances as having requested offers. Returns true if any had not.
@@ -256,10 +274,13 @@ impl Service {
         }
     }
 
-    /// Sets the draining agents. Instances with persistent volumes cannot move, and ignore them.
+    /// Sets the draining agents. Instances with persistent volumes cannot move, and ignore them. Members move
+    /// by [`ordered_stops`].
     pub(super) fn apply_draining(&mut self, agents: &BTreeSet<String>) {
+        self.set_maintenance(agents);
         let empty = BTreeSet::new();
-        let agents = if self.spec.is_stateful() { &empty } else { agents };
+        let moves = !self.spec.is_stateful() && self.spec.members.is_none();
+        let agents = if moves { agents } else { &empty };
         if self.draining != *agents {
             self.draining.clone_from(agents);
             self.rebuild_counters();
@@ -269,6 +290,7 @@ impl Service {
     /// Excludes an outage of the scheduler, which lasted for `gap` until now, from the timeouts.
     pub(super) fn postpone(&mut self, now: Millis, gap: Millis) {
         self.rollout.postpone(now, gap);
+        self.stops.postpone(now, gap);
         let abandons_volumes = self.spec.persistence.replace_after_seconds.is_some();
         let mut postponed = Vec::new();
         for (index, slot) in &mut self.slots {
@@ -423,13 +445,14 @@ impl Service {
     ) -> Option<AbandonedTask> {
         let (wanted, surplus) = (self.is_wanted(index), !self.allowed_indices().contains(index));
         let unneeded = !self.indices().contains(index);
+        let is_ordered = self.is_ordered();
         let abandon_at = self.slots.get(&index).and_then(|slot| self.abandon_at(slot));
         let slot = self.slots.get_mut(&index)?;
         slot.expire_failures(now, &self.spec.backoff);
         let is_unreachable = matches!(slot.phase, Phase::Unreachable { .. });
         let is_timed_out = is_unreachable && surplus || abandon_at.is_some_and(|time| time <= now);
         let abandoned = if is_timed_out { slot.abandon(now) } else { None };
-        if surplus && !self.blue_green.is_retiring(index) {
+        if surplus && !self.blue_green.is_retiring(index) && !is_ordered {
             slot.kill(&self.spec, effects);
         }
         let can_remove = unneeded && slot.task.is_none();
@@ -483,6 +506,7 @@ impl Service {
         let gets_traffic = slot.was_ready() && self.blue_green.serves(index);
         SlotSummary {
             missing: match slot.phase {
+                Phase::Missing { .. } if self.waits_to_start(index) => None,
                 // The old version's specification is gone, and the new version does not belong on the serving side.
                 Phase::Missing { due } if !(self.blue_green.is_awaiting() && self.blue_green.serves(index)) => {
                     Some(due)

@@ -51,6 +51,8 @@ pub struct Slot {
     pub task: Option<Launch>,
     /// True once a kill was requested.
     pub killing: bool,
+    /// True once its agent has reported that it is killing the task, whoever asked for that.
+    pub(super) reports_killing: bool,
     /// False for a task that a previous scheduler launched, until the master has confirmed its state.
     pub is_reconciled: bool,
     /// The latest check results.
@@ -95,6 +97,7 @@ impl Slot {
         self.phase = Phase::Starting;
         self.task = Some(launch);
         self.killing = false;
+        self.reports_killing = false;
         self.is_reconciled = is_reconciled;
         (self.ready_since, self.has_been_ready) = (None, false);
         self.checks = CheckResults::default();

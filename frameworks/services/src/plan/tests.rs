@@ -3,6 +3,8 @@
 use super::*;
 use crate::spec::{Backoff, Partition, UpdatePolicy};
 
+mod members;
+mod members_model;
 mod model;
 
 /// A service with a restart backoff of one millisecond.

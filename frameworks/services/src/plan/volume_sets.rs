@@ -191,6 +191,12 @@ impl VolumeSets {
         self.growing.iter().filter_map(|instance| self.of(instance))
     }
 
+    /// Returns true if an instance has volumes on an agent, and all of them are obsolete.
+    pub(super) fn is_obsolete_on(&self, instance: &InstanceId, agent_id: Option<&str>) -> bool {
+        let is_there = |set: &VolumeSet| set.instance == *instance && Some(set.agent.agent_id.as_str()) == agent_id;
+        self.obsolete().any(is_there) && !self.of(instance).is_some_and(is_there)
+    }
+
     /// Returns true if offers are needed to destroy or grow volumes.
     pub(super) fn request_offers(&self, now: Millis) -> bool {
         let destroys = now < self.needs_offers_until && self.obsolete.values().any(|volume_set| volume_set.exists);

@@ -3,7 +3,7 @@
 //! A framework is notified of a lost agent only when the masters mark it unreachable, after more than a minute. The
 //! masters notice the disconnection within seconds, so this module polls them. The agent may be healthy and only cut
 //! off from the masters, so the module then probes an instance on each disconnected agent. The same poll returns the
-//! current host names and attributes of the agents.
+//! current host names and attributes of the agents, and which of them are drained.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
@@ -17,6 +17,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::Message;
+use super::maintenance::{drained_tasks, member_tasks};
 use crate::agent_metadata::{AgentMetadata, AgentsById};
 use crate::catalogue::Catalogue;
 use crate::plan::agent_outage::AgentLiveness;
@@ -57,10 +58,12 @@ pub(crate) async fn poll_liveness(masters: Masters, catalogue: watch::Receiver<C
     let mut operator = OperatorClient::new(masters).timeout(POLL_TIMEOUT);
     let mut missing_since: HashMap<String, Instant> = HashMap::new();
     let mut last = None;
+    let mut last_drained = BTreeSet::new();
     loop {
         let mut interval = INTERVAL;
         let endpoints = probe_endpoints(&catalogue.borrow());
         let volume_agents = volume_agents(&catalogue.borrow());
+        let members = member_tasks(&catalogue.borrow());
         let is_needed = |endpoints: &Endpoints| !endpoints.is_empty() || !volume_agents.is_empty() || last.is_some();
         if let Some(endpoints) = endpoints.filter(is_needed) {
             match operator.get_agents().await {
@@ -69,6 +72,11 @@ pub(crate) async fn poll_liveness(masters: Masters, catalogue: watch::Receiver<C
                     let used = metadata_of(&agents, |id| endpoints.contains_key(id) || volume_agents.contains(id));
                     if sender.send(Message::Agents(used)).is_err() {
                         return;
+                    }
+                    let drained = drained_tasks(members, &agents);
+                    if drained != last_drained {
+                        last_drained.clone_from(&drained);
+                        let _ = sender.send(Message::DrainedTasks(drained));
                     }
                     let liveness = assess_liveness(&agents, &endpoints, &mut missing_since).await;
                     if last.as_ref() != Some(&liveness) {

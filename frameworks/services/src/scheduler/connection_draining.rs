@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use proffer_sdk::Context;
 
-use super::{Message, Services, kill, send_after};
+use super::{Message, Services, send_after};
 
 impl Services {
     /// Kills a task after `drain_ms`.
@@ -22,7 +22,7 @@ impl Services {
     /// Kills a task after its drain period, unless it has already terminated.
     pub(super) fn kill_after_drain(&mut self, context: &mut Context<Message>, task_id: &str, grace_ms: u64) {
         if self.draining.remove(task_id) {
-            kill(context, &task_id.into(), grace_ms);
+            self.kill(context, task_id, grace_ms);
         }
     }
 }

@@ -5,15 +5,18 @@
 //! instances on the agent are being killed.
 //!
 //! When an operator drains an agent, the agent itself kills its tasks. At the first status update about such a kill,
-//! the scheduler starts replacing all instances on that agent.
+//! the scheduler starts replacing all instances on that agent. The tasks of members are exempt: the scheduler finds
+//! the drain by polling the masters, and stops them one at a time.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
+use proffer_proto::v1::master::response::GetAgents;
 use proffer_proto::v1::scheduler::{Call, call};
 use proffer_proto::v1::{Filters, InverseOffer, Offer, OfferId, Unavailability};
 use proffer_sdk::Context;
 
 use super::{Message, Services};
+use crate::catalogue::Catalogue;
 use crate::plan::{Input, Millis};
 
 /// The lead time before maintenance at which instances begin to move.
@@ -92,6 +95,27 @@ impl Services {
         let now = self.clock.now();
         is_available_for(offer, now, AVOID_LEAD) && !self.plan.is_suspect(now, &offer.agent_id.value)
     }
+}
+
+/// The agent id and the task id of each member.
+pub(super) fn member_tasks(catalogue: &Catalogue) -> Vec<(String, String)> {
+    let ordered = (catalogue.services.values()).filter(|service| service.spec.members.is_some());
+    let members = ordered.flat_map(|service| &service.instances);
+    let tasks = members.filter_map(|member| member.agent_id.clone().zip(member.task_id.clone()));
+    tasks.collect()
+}
+
+/// The tasks among `members` whose agents are drained. `members` must be older than `agents`, so that a stale response
+/// cannot name a task that was launched after a reactivation.
+pub(super) fn drained_tasks(members: Vec<(String, String)>, agents: &GetAgents) -> BTreeSet<String> {
+    let drained = agents.agents.iter().filter(|agent| agent.drain_info.is_some());
+    let drained: BTreeSet<&str> = (drained.filter_map(|agent| agent.agent_info.id.as_ref()))
+        .map(|id| id.as_str())
+        .collect();
+    let tasks = members
+        .into_iter()
+        .filter(|(agent, _)| drained.contains(agent.as_str()));
+    tasks.map(|(_, task_id)| task_id).collect()
 }
 
 /// Declines an inverse offer, so that the master repeats it after `seconds`.

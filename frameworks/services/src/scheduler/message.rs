@@ -1,10 +1,13 @@
 //! Messages to the scheduler's event loop, and their replies.
 
+use std::collections::BTreeSet;
+
 use proffer_proto::Rejection;
 use proffer_sdk::{Caller, Forbidden};
 use tokio::sync::oneshot;
 
 use crate::agent_metadata::AgentsById;
+use crate::plan::InstanceId;
 use crate::plan::agent_outage::AgentLiveness;
 use crate::spec::ServiceSpec;
 use crate::store::StoreError;
@@ -17,6 +20,8 @@ pub enum Message {
     Change(Request, oneshot::Sender<Result<Accepted, ChangeError>>),
     /// Authorizes a specification without applying it. The reply has the specification with its defaults filled in.
     Admit(Caller, Box<ServiceSpec>, oneshot::Sender<Result<Admitted, ChangeError>>),
+    /// Restarts or replaces one instance.
+    ChangeInstance(InstanceRequest, oneshot::Sender<Result<InstanceAccepted, ChangeError>>),
     /// Fetches the version history of a service.
     Versions(String, oneshot::Sender<Option<Versions>>),
     /// Removes a service.
@@ -37,6 +42,8 @@ pub enum Message {
     AgentLiveness(AgentLiveness),
     /// The current metadata of the agents that have instances or volumes.
     Agents(AgentsById),
+    /// The tasks of members on agents that an operator drains have changed.
+    DrainedTasks(BTreeSet<String>),
     /// A periodic message for stall detection.
     Heartbeat,
     /// A timer has expired.
@@ -55,6 +62,38 @@ pub struct Request {
     pub author: Option<String>,
     /// The caller to authorize.
     pub caller: Caller,
+}
+
+/// A request about one instance.
+#[derive(Debug)]
+pub struct InstanceRequest {
+    pub instance: InstanceId,
+    pub change: InstanceChange,
+    /// The required current version of the service.
+    pub expected: Option<u64>,
+    /// The caller to authorize.
+    pub caller: Caller,
+}
+
+/// A change of one instance.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum InstanceChange {
+    /// Start a new task with the same volumes.
+    Restart,
+    /// Start a new task with empty volumes. An instance that has volumes needs `destroy_volumes` as a confirmation.
+    Replace { destroy_volumes: bool },
+    /// Cancel a replacement that still waits.
+    CancelReplace,
+}
+
+/// The result of an accepted [`InstanceChange`].
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+pub struct InstanceAccepted {
+    /// The task that is to stop.
+    pub task_id: Option<String>,
+    /// The ids of the volumes that are to be destroyed.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub volumes: Vec<String>,
 }
 
 /// An authorized change, and the versions to which it applies.

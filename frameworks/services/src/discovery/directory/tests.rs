@@ -60,6 +60,7 @@ pub(crate) fn web(ready: &[bool]) -> Catalogue {
         instances,
         outage: None,
         retained_volumes: Vec::new(),
+        pending: Vec::new(),
     };
     Catalogue {
         services: [("web".to_owned(), status)].into(),

@@ -174,7 +174,7 @@ impl Service {
 
     /// Returns true if instances must leave the agent.
     pub(in crate::plan) fn leaves(&self, agent_id: &str) -> bool {
-        self.draining.contains(agent_id)
+        self.draining.contains(agent_id) || self.stops.evacuates(agent_id)
     }
 }
 

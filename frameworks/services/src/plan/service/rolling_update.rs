@@ -28,7 +28,10 @@ impl Service {
             self.rollout.extend(now.saturating_add(progress_timeout(&self.spec)));
         }
         if self.rollout.evaluate(now, progress_timeout(&self.spec), count) {
-            let failure = self.last_failure();
+            let gate = self
+                .gate()
+                .map(|gate| format!("; the gate has not succeeded in instance {}", gate.index));
+            let failure = gate.or_else(|| self.last_failure());
             if let (RolloutState::Failed { reason }, Some(failure)) = (&mut self.rollout.state, failure) {
                 reason.push_str(&failure);
             }
@@ -46,7 +49,7 @@ impl Service {
         if self.rollout.is_rolling() {
             if self.blue_green.is_awaiting() {
                 self.advance_blue_green(effects);
-            } else if self.blue_green.retires_at().is_none() {
+            } else if self.blue_green.retires_at().is_none() && !self.is_ordered() {
                 self.kill_outdated(effects);
             }
         }
@@ -92,7 +95,7 @@ impl Service {
         }
     }
 
-    fn kill(&mut self, index: u32, effects: &mut Vec<Effect>) {
+    pub(super) fn kill(&mut self, index: u32, effects: &mut Vec<Effect>) {
         if let Some(slot) = self.slots.get_mut(&index) {
             slot.kill(&self.spec, effects);
         }
@@ -101,7 +104,7 @@ impl Service {
 
     /// Returns true if another instance may get the new version. Until a canary has passed, only the canary instances
     /// may.
-    fn canary_allows_more(&self) -> bool {
+    pub(super) fn canary_allows_more(&self) -> bool {
         let updated = self.slots.len() - self.outdated() as usize;
         self.rollout
             .pending_canary()

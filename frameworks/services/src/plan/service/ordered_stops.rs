@@ -1,0 +1,403 @@
+//! Ordered stops: the one rule for every voluntary stop of a member.
+//!
+//! An update, a restart, a replacement, a scale-down, a drain and maintenance only give a member a [`StopCause`]. The
+//! member stops when no other member is stopping, all others are ready, and the gate has passed in it.
+//!
+//! The exception is a *broken* member, which has not been ready for [`BROKEN_AFTER`]. It needs neither the gate nor
+//! ready peers, or a service without a quorum could never be repaired. The period starts again after each stop,
+//! because members often lose readiness while they elect a new leader.
+//!
+//! A service without `members` has only the causes that users request, and its instances stop at once.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Serialize;
+
+use super::Service;
+use crate::plan::slot::AbandonedTask;
+use crate::plan::volume_sets::VolumeSets;
+use crate::plan::{Effect, InstanceAction, InstanceId, Millis, Phase, Slot, StopRequest};
+
+/// The time without readiness after which a member is broken.
+pub const BROKEN_AFTER: Millis = 30_000;
+
+/// Why a member has to stop, most urgent first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum StopCause {
+    Drain,
+    Maintenance,
+    Replace,
+    Restart,
+    ScaleDown,
+    Update,
+}
+
+/// Why a member does not stop yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StopBlocker {
+    /// Its agent is unresponsive, or the master has not confirmed its task.
+    Agent,
+    /// The update is paused, or observes the members that have the new version.
+    Rollout,
+    /// The member with this index is stopping.
+    Stopping(u32),
+    /// The member with this index is not ready.
+    NotReady(u32),
+    /// The member with this index stops first.
+    Turn(u32),
+    /// The gate has not passed.
+    Gate,
+}
+
+/// A demand to run the gate in the member that stops next.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Gate {
+    pub index: u32,
+    /// Changes whenever earlier results become stale, for example because a peer lost readiness meanwhile.
+    pub serial: u64,
+    task_id: String,
+    /// The version of the specification that has the command.
+    version: u64,
+    has_passed: bool,
+}
+
+/// The state of a service's voluntary stops.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Stops {
+    requests: BTreeMap<u32, StopRequest>,
+    /// The instances that were stopped in order to be replaced.
+    replacing: BTreeSet<u32>,
+    /// The tasks on agents that an operator drains, with those agents.
+    drained: BTreeMap<String, String>,
+    /// For each agent with imminent maintenance, the tasks that it had when that became known. A task that is placed
+    /// there later had no other agent, and stopping it would repeat forever.
+    maintenance: BTreeMap<String, BTreeSet<String>>,
+    unready_since: BTreeMap<u32, Millis>,
+    was_stopping: bool,
+    gate: Option<Gate>,
+    gate_serial: u64,
+    pending: BTreeMap<u32, (StopCause, StopBlocker)>,
+}
+
+impl Stops {
+    /// The times at which members with a pending stop become broken.
+    pub(super) fn wake_at(&self, now: Millis) -> Option<Millis> {
+        let unready = self.pending.keys().filter_map(|index| self.unready_since.get(index));
+        let broken_at = unready.map(|since| since + BROKEN_AFTER);
+        broken_at.filter(|time| *time > now).min()
+    }
+
+    /// Excludes an outage of the scheduler from the timeouts. A gate that began before it must run again.
+    pub(super) fn postpone(&mut self, now: Millis, gap: Millis) {
+        if let Some(gate) = &mut self.gate {
+            self.gate_serial += 1;
+            gate.serial = self.gate_serial;
+        }
+        for since in self.unready_since.values_mut() {
+            *since = now.min(*since + gap);
+        }
+    }
+
+    /// Returns true if members that can move must leave the agent.
+    pub(super) fn evacuates(&self, agent_id: &str) -> bool {
+        self.maintenance.contains_key(agent_id) || self.drained.values().any(|agent| agent == agent_id)
+    }
+
+    fn is_broken(&self, now: Millis, index: u32) -> bool {
+        let since = self.unready_since.get(&index);
+        since.is_some_and(|since| since + BROKEN_AFTER <= now)
+    }
+
+    fn replacement(&self, index: u32) -> Option<&StopRequest> {
+        let request = self.requests.get(&index);
+        request.filter(|request| request.action == InstanceAction::Replace)
+    }
+}
+
+impl Service {
+    /// Why an instance has to stop, and what it waits for.
+    pub fn pending_stop(&self, index: u32) -> Option<(StopCause, StopBlocker)> {
+        self.stops.pending.get(&index).copied()
+    }
+
+    /// The requests that have not been carried out yet.
+    pub fn stop_requests(&self) -> impl Iterator<Item = &StopRequest> {
+        self.stops.requests.values()
+    }
+
+    /// The gate that has to run now.
+    pub fn gate(&self) -> Option<&Gate> {
+        self.stops.gate.as_ref()
+    }
+
+    /// Returns true if an instance that stops now will run again with its data.
+    pub fn returns(&self, index: u32) -> bool {
+        self.is_wanted(index) && self.stops.replacement(index).is_none()
+    }
+
+    /// Returns true if voluntary stops follow the rule. A service that is removed stops at once.
+    pub(super) fn is_ordered(&self) -> bool {
+        self.spec.members.is_some() && !self.removed
+    }
+
+    pub(in crate::plan) fn set_stop_requests(&mut self, requests: Vec<StopRequest>) {
+        self.stops.requests = requests.into_iter().map(|request| (request.index, request)).collect();
+    }
+
+    pub(in crate::plan) fn pass_gate(&mut self, serial: u64) {
+        if let Some(gate) = self.stops.gate.as_mut().filter(|gate| gate.serial == serial) {
+            gate.has_passed = true;
+        }
+    }
+
+    pub(in crate::plan) fn record_killing(&mut self, index: u32, main: &str) {
+        if let Some(slot) = self.slots.get_mut(&index) {
+            slot.reports_killing |= task_id(slot).is_some_and(|own| own == main);
+        }
+    }
+
+    pub(in crate::plan) fn set_drained_tasks(&mut self, task_ids: &BTreeSet<String>) {
+        let own = self.slots.values().filter_map(|slot| slot.task.as_ref());
+        let drained = own.filter(|task| task_ids.contains(&task.task_id));
+        self.stops.drained = drained
+            .map(|task| (task.task_id.clone(), task.agent.agent_id.clone()))
+            .collect();
+    }
+
+    /// Records the agents with imminent maintenance.
+    pub(super) fn set_maintenance(&mut self, agents: &BTreeSet<String>) {
+        self.stops.maintenance.retain(|agent, _| agents.contains(agent));
+        for agent in agents.iter().filter(|_| self.spec.members.is_some()) {
+            let on_agent = self
+                .slots
+                .values()
+                .filter(|slot| slot.agent_id() == Some(agent.as_str()));
+            let tasks = self.stops.maintenance.entry(agent.clone());
+            tasks.or_insert_with(|| on_agent.filter_map(task_id).cloned().collect());
+        }
+    }
+
+    /// Stops the instances that may stop now, and discards the volumes of replaced ones. Returns the abandoned tasks.
+    pub(in crate::plan) fn advance_stops(
+        &mut self,
+        now: Millis,
+        volume_sets: &mut VolumeSets,
+        effects: &mut Vec<Effect>,
+    ) -> Vec<AbandonedTask> {
+        self.stops.pending.clear();
+        if self.removed {
+            self.stops.requests.clear();
+        }
+        self.forget_finished_requests(volume_sets);
+        let abandoned = self.replace_down_instances(now, volume_sets, effects);
+        if self.is_ordered() {
+            self.track_readiness(now);
+            self.stop_next_member(now, effects);
+        } else {
+            self.stops.gate = None;
+            self.stops.unready_since.clear();
+            for index in self.stops.requests.keys().copied().collect::<Vec<_>>() {
+                self.kill(index, effects);
+            }
+        }
+        abandoned
+    }
+
+    fn forget_finished_requests(&mut self, volume_sets: &VolumeSets) {
+        let (id, slots, stops) = (&self.spec.id, &self.slots, &mut self.stops);
+        stops.requests.retain(|index, request| match &request.volume_set {
+            Some(old) => {
+                let current = volume_sets.of(&InstanceId::new(id, *index));
+                current.is_some_and(|current| current.id == *old)
+            }
+            None => request.task_id.is_some() && slots.get(index).and_then(task_id) == request.task_id.as_ref(),
+        });
+        stops.replacing.retain(|index| stops.requests.contains_key(index));
+    }
+
+    /// Carries out the replacement of instances that have no task, or one that cannot be reached.
+    fn replace_down_instances(
+        &mut self,
+        now: Millis,
+        volume_sets: &mut VolumeSets,
+        effects: &mut Vec<Effect>,
+    ) -> Vec<AbandonedTask> {
+        let mut abandoned = Vec::new();
+        for index in self.stops.requests.keys().copied().collect::<Vec<_>>() {
+            let phase = self.slots.get(&index).map(|slot| slot.phase);
+            let is_down = !matches!(phase, Some(Phase::Starting | Phase::Running { .. }));
+            let Some(request) = self.stops.replacement(index).filter(|_| is_down) else {
+                continue;
+            };
+            let needs_peers = self.is_ordered() && request.was_ready && !self.stops.replacing.contains(&index);
+            let unready_peer = self.unready().find(|other| *other != index);
+            if let Some(peer) = unready_peer.filter(|_| needs_peers) {
+                let pending = (StopCause::Replace, StopBlocker::NotReady(peer));
+                self.stops.pending.insert(index, pending);
+                continue;
+            }
+            self.stops.requests.remove(&index);
+            self.stops.replacing.remove(&index);
+            volume_sets.mark_obsolete(now, &InstanceId::new(&self.spec.id, index), effects);
+            if let Some(slot) = self.slots.get_mut(&index) {
+                abandoned.extend(slot.abandon(now));
+                slot.retry(now);
+            }
+            self.update_counters(index);
+        }
+        abandoned
+    }
+
+    fn track_readiness(&mut self, now: Millis) {
+        let is_stopping = self.slots.values().any(|slot| slot.killing);
+        if std::mem::replace(&mut self.stops.was_stopping, is_stopping) || is_stopping {
+            self.stops.unready_since.clear();
+        }
+        let is_observed = |index: &u32| {
+            let slot = &self.slots[index];
+            slot.task.is_some() && self.is_responsive(slot)
+        };
+        let since = |index: u32| (index, self.stops.unready_since.get(&index).copied().unwrap_or(now));
+        self.stops.unready_since = self.unready().filter(is_observed).map(since).collect();
+    }
+
+    fn stop_next_member(&mut self, now: Millis, effects: &mut Vec<Effect>) {
+        let mut queue: Vec<(StopCause, u32)> = (self.slots.iter())
+            .filter_map(|(index, slot)| Some((self.stop_cause(*index, slot)?, *index)))
+            .collect();
+        queue.sort_by_key(|(cause, index)| match cause {
+            StopCause::ScaleDown => (*cause, u32::MAX - index),
+            _ => (*cause, *index),
+        });
+        let stopping = self.slots.iter().find(|(_, slot)| is_stopping(slot));
+        let stopping = stopping.map(|(index, _)| *index);
+        // Two suffice to find, for any member, another one that is not ready.
+        let unready: Vec<u32> = self.unready().take(2).collect();
+        let blocker = |cause, index| self.stop_blocker(now, cause, index, stopping, &unready);
+        let mut queue: Vec<_> = (queue.into_iter())
+            .map(|(cause, index)| (index, cause, blocker(cause, index)))
+            .collect();
+        let next = queue.iter().find(|(.., blocker)| blocker.is_none());
+        let next = next.map(|(index, ..)| *index);
+        let is_cleared = self.check_gate(now, next);
+        if let Some(index) = next.filter(|_| is_cleared) {
+            if self.stops.replacement(index).is_some() {
+                self.stops.replacing.insert(index);
+            }
+            self.kill(index, effects);
+            self.stops.was_stopping = true;
+            queue.retain(|(other, ..)| *other != index);
+        }
+        for (index, cause, blocker) in queue {
+            let blocker = match (blocker, next) {
+                (Some(blocker), _) => blocker,
+                (None, Some(next)) if is_cleared => StopBlocker::Stopping(next),
+                (None, Some(next)) if next != index => StopBlocker::Turn(next),
+                (None, _) => StopBlocker::Gate,
+            };
+            self.stops.pending.insert(index, (cause, blocker));
+        }
+    }
+
+    fn stop_cause(&self, index: u32, slot: &Slot) -> Option<StopCause> {
+        let task_id = task_id(slot).filter(|_| !slot.is_terminating())?;
+        let maintenance = slot.agent_id().and_then(|agent| self.stops.maintenance.get(agent));
+        let summary = self.counters.summaries.get(&index);
+        Some(match () {
+            () if !self.is_wanted(index) => StopCause::ScaleDown,
+            () if self.stops.replacement(index).is_some() => StopCause::Replace,
+            () if self.stops.drained.contains_key(task_id) => StopCause::Drain,
+            // A member with volumes cannot move, so it serves until its agent is drained.
+            () if maintenance.is_some_and(|tasks| tasks.contains(task_id)) && !self.spec.is_stateful() => {
+                StopCause::Maintenance
+            }
+            () if self.stops.requests.contains_key(&index) => StopCause::Restart,
+            () if summary.is_some_and(|summary| summary.outdated) => StopCause::Update,
+            () => return None,
+        })
+    }
+
+    /// Applies the rule, apart from the gate.
+    fn stop_blocker(
+        &self,
+        now: Millis,
+        cause: StopCause,
+        index: u32,
+        stopping: Option<u32>,
+        unready: &[u32],
+    ) -> Option<StopBlocker> {
+        let is_broken = self.stops.is_broken(now, index);
+        // A kill for an unresponsive agent would take effect at an unknown time.
+        if !self.is_responsive(&self.slots[&index]) {
+            return Some(StopBlocker::Agent);
+        }
+        if cause == StopCause::Update {
+            let is_observing = self.rollout.is_observing() && self.counters.current > 0 && !is_broken;
+            if !self.rollout.is_rolling() || is_observing || !self.canary_allows_more() {
+                return Some(StopBlocker::Rollout);
+            }
+        }
+        if let Some(other) = stopping {
+            return Some(StopBlocker::Stopping(other));
+        }
+        let holds_replica = self.stops.replacement(index).is_some_and(|request| request.was_ready);
+        if is_broken && !holds_replica {
+            return None;
+        }
+        if let Some(other) = unready.iter().find(|other| **other != index) {
+            return Some(StopBlocker::NotReady(*other));
+        }
+        let highest = *self.slots.keys().next_back()?;
+        (cause == StopCause::ScaleDown && index < highest && !self.is_wanted(highest))
+            .then_some(StopBlocker::Turn(highest))
+    }
+
+    /// Returns true if the next member needs no gate, or has passed it. Otherwise demands the gate.
+    fn check_gate(&mut self, now: Millis, next: Option<u32>) -> bool {
+        let previous = self.stops.gate.take();
+        let Some(index) = next else { return false };
+        let has_gate = self.spec.members.as_ref().is_some_and(|members| members.gate.is_some());
+        if !has_gate || self.stops.is_broken(now, index) {
+            return true;
+        }
+        let slot = &self.slots[&index];
+        let Some(task_id) = task_id(slot).filter(|_| matches!(slot.phase, Phase::Running { .. })) else {
+            return false;
+        };
+        self.stops.gate = match previous.filter(|gate| gate.task_id == *task_id && gate.version == self.version) {
+            Some(gate) if gate.has_passed => return true,
+            Some(gate) => Some(gate),
+            None => {
+                self.stops.gate_serial += 1;
+                Some(Gate {
+                    index,
+                    serial: self.stops.gate_serial,
+                    task_id: task_id.clone(),
+                    version: self.version,
+                    has_passed: false,
+                })
+            }
+        };
+        false
+    }
+
+    /// The members that are not known to be ready.
+    fn unready(&self) -> impl Iterator<Item = u32> + '_ {
+        let is_ready = |slot: &Slot| slot.is_ready() && self.is_responsive(slot) && !is_stopping(slot);
+        let unready = self.slots.iter().filter(move |(_, slot)| !is_ready(slot));
+        unready.map(|(index, _)| *index)
+    }
+
+    fn is_responsive(&self, slot: &Slot) -> bool {
+        slot.is_reconciled && !self.is_silent(slot) && !matches!(slot.phase, Phase::Unreachable { .. })
+    }
+}
+
+fn task_id(slot: &Slot) -> Option<&String> {
+    slot.task.as_ref().map(|task| &task.task_id)
+}
+
+fn is_stopping(slot: &Slot) -> bool {
+    slot.task.is_some() && (slot.is_terminating() || slot.reports_killing)
+}

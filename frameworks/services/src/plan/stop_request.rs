@@ -1,0 +1,30 @@
+//! Requests to restart or replace one instance.
+
+use serde::{Deserialize, Serialize};
+
+/// A stored request to restart or replace one instance. It names the task or the volumes that must go, so it is
+/// idempotent: a later scheduler ignores a request that has been carried out.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StopRequest {
+    pub index: u32,
+    pub action: InstanceAction,
+    /// The instance's task at the time of the request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub task_id: Option<String>,
+    /// The id of the volume set to destroy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub volume_set: Option<String>,
+    /// True if the instance was ready at the time of the request. Its data then counts as a live replica, and is
+    /// destroyed only while all other members are ready.
+    pub was_ready: bool,
+}
+
+/// What a user asks of one instance.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum InstanceAction {
+    /// Start a new task, with the same volumes.
+    Restart,
+    /// Start a new task with empty volumes, on any agent.
+    Replace,
+}

@@ -1,0 +1,129 @@
+//! Requests to restart or replace one instance. A request is stored with its service before the plan gets it, so it
+//! survives a failover.
+
+use proffer_proto::Rejection;
+use proffer_sdk::Context;
+
+use super::message::{InstanceAccepted, InstanceChange, InstanceRequest};
+use super::{ChangeError, Message, Services};
+use crate::plan::{Input, InstanceAction, InstanceId, Service, StopRequest};
+use crate::versions::{Change, Versions};
+
+impl Services {
+    /// Stores or cancels a request.
+    pub(super) async fn change_instance(
+        &mut self,
+        context: &mut Context<Message>,
+        request: InstanceRequest,
+    ) -> Result<InstanceAccepted, ChangeError> {
+        let InstanceRequest {
+            instance,
+            change,
+            expected,
+            caller,
+        } = request;
+        let id = instance.service.clone();
+        self.admit(context, &caller, &id, Change::Restart).await?;
+        let (Some(stored), Some(service)) = (self.versions.get(&id), self.plan.services().get(&id)) else {
+            return Err(ChangeError::Unknown(id));
+        };
+        let found = stored.current.version;
+        if let Some(expected) = expected.filter(|expected| *expected != found) {
+            return Err(ChangeError::Conflict { id, expected, found });
+        }
+        let request = self.check_instance_change(service, &instance, change)?;
+        let others = service.stop_requests().filter(|other| other.index != instance.index);
+        let added = (change != InstanceChange::CancelReplace).then_some(&request);
+        let requests: Vec<StopRequest> = others.chain(added).cloned().collect();
+        let destroyed = self
+            .plan
+            .volume_sets()
+            .of(&instance)
+            .filter(|_| request.volume_set.is_some());
+        let accepted = InstanceAccepted {
+            task_id: request.task_id.clone(),
+            volumes: (destroyed.iter().flat_map(|set| &set.volumes))
+                .map(|volume| volume.id.clone())
+                .collect(),
+        };
+        let updated = Versions {
+            stop_requests: requests.clone(),
+            ..stored.clone()
+        };
+        if let Err(error) = self.store.save_service(&updated).await {
+            self.step_down_if_fenced(context, &error);
+            return Err(error.into());
+        }
+        self.versions.insert(id.clone(), updated);
+        let kind = match change {
+            InstanceChange::Restart => "restart-requested",
+            InstanceChange::Replace { .. } => "replace-requested",
+            InstanceChange::CancelReplace => "replace-cancelled",
+        };
+        tracing::info!(%instance, kind, "instance change accepted");
+        context.report(kind, &id, &format!("instance {}", instance.index));
+        self.step(context, Input::StopRequests { service: id, requests });
+        Ok(accepted)
+    }
+
+    fn check_instance_change(
+        &self,
+        service: &Service,
+        instance: &InstanceId,
+        change: InstanceChange,
+    ) -> Result<StopRequest, Rejection> {
+        let index = instance.index;
+        let reject =
+            |problem: &str, accepted: &str| Rejection::new("index", format!("is {index}, {problem}"), accepted);
+        let slot = service.slots.get(&index);
+        let mut pending = service.stop_requests();
+        let replacement = pending.find(|request| request.index == index && request.action == InstanceAction::Replace);
+        let (action, volume_set) = match (change, replacement) {
+            (InstanceChange::CancelReplace, None) => {
+                return Err(reject(
+                    "which is not being replaced",
+                    "an instance that waits to be replaced",
+                ));
+            }
+            // Its `before_stop` command may already have removed it from its peers.
+            (InstanceChange::CancelReplace, Some(_)) if slot.is_some_and(|slot| slot.killing) => {
+                return Err(reject(
+                    "which is already stopping",
+                    "an instance that waits to be replaced",
+                ));
+            }
+            (InstanceChange::CancelReplace, Some(replacement)) => return Ok(replacement.clone()),
+            (InstanceChange::Restart, Some(_)) => {
+                return Err(reject(
+                    "which is being replaced",
+                    "another instance, or cancel the replacement",
+                ));
+            }
+            (InstanceChange::Restart, None) => (InstanceAction::Restart, None),
+            (InstanceChange::Replace { .. }, _) => (InstanceAction::Replace, self.plan.volume_sets().of(instance)),
+        };
+        let Some(slot) = slot else {
+            let accepted = format!("an index that `proffer service show {}` lists", instance.service);
+            return Err(reject("but the service has no such instance", &accepted));
+        };
+        if slot.task.is_none() && volume_set.is_none() {
+            return Err(reject("which has no task", "an instance that has started"));
+        }
+        let with_data = volume_set.filter(|volume_set| !volume_set.volumes.is_empty());
+        if let Some(volume_set) = with_data.filter(|_| change == InstanceChange::Replace { destroy_volumes: false }) {
+            let problem = format!(
+                "is not set, but replacing {instance} destroys its data on {}",
+                volume_set.agent.hostname
+            );
+            return Err(Rejection::new("destroy_volumes", problem, "true (`--destroy-volumes`)"));
+        }
+        Ok(StopRequest {
+            index,
+            action,
+            task_id: slot.task.as_ref().map(|task| task.task_id.clone()),
+            volume_set: volume_set.map(|volume_set| volume_set.id.clone()),
+            // An unconfirmed task may well be ready.
+            was_ready: !slot.is_reconciled || slot.is_ready() && !service.is_silent(slot),
+        })
+    }
+}

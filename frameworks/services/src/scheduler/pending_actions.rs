@@ -1,0 +1,92 @@
+//! Descriptions of the stops, serial starts and `after_ready` steps that wait.
+
+use super::Services;
+use super::task_commands::{Command, step_target};
+use crate::catalogue::{ActionKind, PendingAction};
+use crate::plan::{InstanceId, Service, StopBlocker, StopCause};
+
+impl Services {
+    pub(super) fn pending_actions(&self, id: &str) -> Vec<PendingAction> {
+        let Some(service) = self.plan.services().get(id) else {
+            return Vec::new();
+        };
+        let members = service.slots.keys().filter(|_| service.spec.members.is_some());
+        let members = members.filter_map(|index| {
+            let stop = self.pending_stop(service, *index);
+            stop.or_else(|| self.pending_start(service, *index))
+        });
+        members.chain(self.pending_step(service)).collect()
+    }
+
+    fn pending_stop(&self, service: &Service, index: u32) -> Option<PendingAction> {
+        let (cause, blocker) = service.pending_stop(index)?;
+        let id = &service.spec.id;
+        let purpose = match cause {
+            StopCause::Drain => "for the drain of its agent",
+            StopCause::Maintenance => "for the maintenance of its agent",
+            StopCause::Replace => "to be replaced",
+            StopCause::Restart => "to be restarted",
+            StopCause::ScaleDown => "for the scale-down",
+            StopCause::Update => "for the update",
+        };
+        let gate = self.commands.gates.get(id).filter(|_| blocker == StopBlocker::Gate);
+        let condition = match blocker {
+            StopBlocker::Agent => "when its agent responds".to_owned(),
+            StopBlocker::Rollout if !service.rollout.is_rolling() => "when the paused update resumes".to_owned(),
+            StopBlocker::Rollout => "when the updated members have stayed ready".to_owned(),
+            StopBlocker::Stopping(other) => format!("when {id}.{other} has stopped"),
+            StopBlocker::NotReady(other) => format!("when {id}.{other} is ready"),
+            StopBlocker::Turn(other) => format!("after {id}.{other}"),
+            StopBlocker::Gate => format!("when its gate succeeds{}", failures(gate)),
+        };
+        Some(PendingAction {
+            index: Some(index),
+            kind: ActionKind::Stop(cause),
+            reason: format!("it stops {purpose} {condition}"),
+            output: output(gate),
+        })
+    }
+
+    fn pending_start(&self, service: &Service, index: u32) -> Option<PendingAction> {
+        let id = &service.spec.id;
+        // A member without its volumes waits for a place first.
+        let is_placed =
+            || !service.spec.is_stateful() || self.plan.volume_sets().of(&InstanceId::new(id, index)).is_some();
+        (service.waits_to_start(index) && is_placed()).then(|| PendingAction {
+            index: Some(index),
+            kind: ActionKind::Start,
+            reason: format!("it starts when {id}.{} is ready", index - 1),
+            output: None,
+        })
+    }
+
+    fn pending_step(&self, service: &Service) -> Option<PendingAction> {
+        let name = &self.next_step(service).filter(|_| service.desired() > 0)?.name;
+        let command = self.commands.steps.get(&service.spec.id);
+        let index = step_target(service).map(|launch| launch.instance.index);
+        let state = match index {
+            Some(_) => "has not succeeded yet",
+            None => "runs when all instances are ready",
+        };
+        Some(PendingAction {
+            index,
+            kind: ActionKind::AfterReady,
+            reason: format!("the after_ready step `{name}` {state}{}", failures(command)),
+            output: output(command),
+        })
+    }
+}
+
+/// Describes the failed attempts of a command, as a suffix for a message.
+fn failures<T>(command: Option<&Command<T>>) -> String {
+    match command.and_then(|command| Some((command.failures, &command.last_failure.as_ref()?.error))) {
+        None => String::new(),
+        Some((1, error)) => format!("; it failed: {error}"),
+        Some((count, error)) => format!("; it failed {count} times, most recently: {error}"),
+    }
+}
+
+fn output<T>(command: Option<&Command<T>>) -> Option<String> {
+    let output = &command?.last_failure.as_ref()?.output;
+    (!output.is_empty()).then(|| output.clone())
+}
