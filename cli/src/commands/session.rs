@@ -6,7 +6,9 @@
 
 pub(crate) mod stdio;
 
+use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
+use std::process::ExitStatus;
 
 use proffer_proto::access::Right;
 use proffer_proto::v1::agent::call::{self, AttachContainerInput, attach_container_input};
@@ -207,9 +209,7 @@ pub(crate) fn write_output(message: Result<Option<ProcessIo>, String>) -> Option
 
 /// The exit code of a wait status, or 128 plus the signal, as shells report it.
 pub(crate) fn exit_code(wait_status: i32) -> u8 {
-    let code = match wait_status & 0x7f {
-        0 => (wait_status >> 8) & 0xff,
-        signal => 128 + signal,
-    };
-    u8::try_from(code).unwrap_or(1)
+    let status = ExitStatus::from_raw(wait_status);
+    let code = status.code().or(status.signal().map(|signal| 128 + signal));
+    code.and_then(|code| u8::try_from(code).ok()).unwrap_or(1)
 }

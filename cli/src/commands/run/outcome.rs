@@ -109,6 +109,7 @@ mod tests {
         );
         assert_eq!(code(failed, own, Some(3 << 8), false), Some(3));
         assert_eq!(code(failed, own, Some(15), false), Some(143));
+        assert_eq!(code(failed, own, Some(0x80 | 11), false), Some(139), "with a core dump");
         assert_eq!(code(failed, None, None, false), None);
         assert_eq!(code(failed, limit, Some(0), false), Some(124));
         assert_eq!(code(killed, Some(Reason::AgentDraining), Some(0), false), Some(1));
