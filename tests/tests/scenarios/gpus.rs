@@ -10,7 +10,7 @@ use proffer_sdk::Framework;
 use proffer_tests::{Cluster, TestFramework, place, require_isolation};
 use rustix::fs::{CWD, FileType, Mode, makedev, mknodat};
 
-use crate::shell;
+use crate::{proffer, shell, succeed};
 
 /// Two fake GPUs: device nodes of the kernel log, which the host can open for writing but a container cannot.
 struct Nodes(PathBuf);
@@ -86,12 +86,33 @@ async fn seen(cluster: &mut Cluster, framework: &TestFramework, task: &TaskInfo)
     }
 }
 
+/// Runs commands on an agent with GPUs: with and without a GPU, and with and without a limit above the request.
+async fn commands_get_what_they_request(master: &str, nodes: &Nodes) -> anyhow::Result<()> {
+    let count = format!("ls {} {} 2>/dev/null | wc -l", nodes.path(0), nodes.path(1));
+    let run = ["run", "--cpus=0.5", "--mem=16MiB"];
+    for (flags, expected) in [(&[][..], "0\n"), (&["--gpus=1", "--resource=licenses=1"], "1\n")] {
+        let (output, _) = succeed(master, &[&run, flags, &["--", "sh", "-c", &count]].concat()).await?;
+        assert_eq!(output, expected, "{flags:?}");
+    }
+    let allocate = ["--", "dd", "if=/dev/zero", "of=/dev/null", "bs=48M", "count=1"];
+    for (limit, code) in [("--cpus-limit=1", 137), ("--mem-limit=128MiB", 0)] {
+        let output = proffer(master, &[&run[..], &[limit], &allocate].concat()).await?;
+        assert_eq!(output.status.code(), Some(code), "{output:?}");
+    }
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn gpus_are_given_whole_to_one_task_at_a_time() -> anyhow::Result<()> {
     require_isolation!();
     let nodes = Nodes::make()?;
     let devices = format!("--devices=gpus={},gpus={}", nodes.path(0), nodes.path(1));
-    let mut cluster = Cluster::builder("gpus").agent_arg(devices).start().await?;
+    let mut cluster = Cluster::builder("gpus")
+        .more_resources("licenses:1")
+        .agent_arg(devices)
+        .start()
+        .await?;
+    commands_get_what_they_request(&cluster.addresses(), &nodes).await?;
     let info = Framework::new("gpus")
         .capability(capability::Type::GpuResources)
         .build();

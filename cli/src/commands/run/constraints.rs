@@ -1,15 +1,19 @@
 //! Placement constraints of `proffer run`, and diagnosis of the ones that no agent meets.
 
+use std::collections::BTreeMap;
+
 use proffer_proto::networks;
 use proffer_proto::resources::{Ranges, Resources};
 use proffer_proto::v1::Attribute;
 use proffer_proto::v1::master::response::get_agents::Agent;
 
 /// Requirements on an agent besides CPUs and memory.
-#[derive(Debug, Default, PartialEq, Eq)]
+#[derive(Debug, Default, PartialEq)]
 pub(super) struct Constraints {
     pub(super) attributes: Vec<(String, String)>,
     pub(super) network: Option<String>,
+    /// The amounts of GPUs and other scalar resources.
+    pub(super) resources: BTreeMap<String, f64>,
     pub(super) host_ports: Vec<u16>,
 }
 
@@ -37,6 +41,19 @@ impl Constraints {
                 return Some(format!("an agent; {} has the network {network}", no_agent(&met)));
             }
             met.push(format!("the network {network}"));
+        }
+        for (name, amount) in &self.resources {
+            let total = |agent: &Agent| {
+                let resources = Resources::from_wire(&agent.total_resources);
+                resources.map_or(0.0, |resources| resources.scalar(name).as_f64())
+            };
+            let largest = agents.iter().map(|agent| total(agent)).fold(0.0, f64::max);
+            agents.retain(|agent| total(agent) >= *amount);
+            if agents.is_empty() {
+                let no_agent = no_agent(&met);
+                return Some(format!("an agent; {no_agent} has {amount} {name} (largest {largest})"));
+            }
+            met.push(format!("{amount} {name}"));
         }
         let resources = agents
             .iter()

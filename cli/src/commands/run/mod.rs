@@ -10,6 +10,7 @@ mod network;
 mod outcome;
 mod output;
 mod pending;
+mod resources;
 mod scheduler;
 
 use std::path::{Path, PathBuf};
@@ -19,6 +20,7 @@ use std::time::Duration;
 use proffer_agent::spec::output_labels;
 use proffer_proto::access::Right;
 use proffer_proto::roles;
+use proffer_proto::v1::framework_info::capability;
 use proffer_proto::v1::{ContainerId, TaskStatus};
 use proffer_sdk::offers::Constraint;
 use proffer_sdk::operator::AgentTokens;
@@ -36,6 +38,7 @@ use network::{Network, PublishedPort};
 use outcome::Outcome;
 use output::{AgentEndpoint, CopyResult, OutputStream};
 use pending::PendingReporter;
+use resources::ResourceArgs;
 use scheduler::{Event, RunScheduler, TaskControl, TaskLocation};
 
 /// How long the task survives while this process is disconnected from the master.
@@ -51,12 +54,8 @@ const UNPRIVILEGED_USER: &str = "nobody";
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct RunArgs {
-    /// CPUs for the command.
-    #[arg(long, default_value_t = 1.0, value_name = "NUMBER", value_parser = cpus)]
-    cpus: f64,
-    /// Memory for the command, such as 256MiB or 2GiB; a plain number is in MiB.
-    #[arg(long, default_value = "256MiB", value_name = "SIZE", value_parser = mebibytes)]
-    mem: f64,
+    #[command(flatten)]
+    resources: ResourceArgs,
     /// Name of the task; by default the program's name.
     #[arg(long)]
     name: Option<String>,
@@ -110,23 +109,6 @@ pub(crate) struct RunArgs {
     command: Vec<String>,
 }
 
-fn cpus(text: &str) -> Result<f64, String> {
-    let number = text.parse().ok().filter(|cpus: &f64| cpus.is_finite() && *cpus > 0.0);
-    number.ok_or_else(|| "expected a number above 0, such as 0.5".into())
-}
-
-/// Parses a size and returns it in MiB.
-fn mebibytes(text: &str) -> Result<f64, String> {
-    let size = match text.parse::<f64>() {
-        Ok(size) => size,
-        Err(_) => proffer_settings::bytes(text)? as f64 / f64::from(1 << 20),
-    };
-    let is_size = size.is_finite() && size > 0.0;
-    is_size
-        .then_some(size)
-        .ok_or_else(|| "expected a size such as 256MiB or 2GiB".into())
-}
-
 impl RunArgs {
     /// Returns the program and its arguments, or `None` if the image's entry point runs.
     fn program(&self) -> Option<(&String, &[String])> {
@@ -159,6 +141,7 @@ impl RunArgs {
         Constraints {
             attributes: self.attribute.clone(),
             network,
+            resources: self.resources.others(),
             host_ports: self.publish.iter().filter_map(|published| published.host).collect(),
         }
     }
@@ -188,7 +171,7 @@ impl RunArgs {
             _ => task,
         };
         let task = if self.pull { task.newest_image() } else { task };
-        let task = task.cpus(self.cpus).mem(self.mem).kill_grace(KILL_GRACE);
+        let task = self.resources.apply(task).kill_grace(KILL_GRACE);
         let task = task.label(output_labels::ATTACHED, "true");
         let task = self.env.iter().fold(task, |task, (name, value)| task.env(name, value));
         let task = self
@@ -233,6 +216,7 @@ impl RunArgs {
     fn options(&self, cluster: &ClusterArgs, role: &str) -> Result<Options, Failure> {
         let mut framework = Framework::new(format!("run-{}", self.name()))
             .role(role)
+            .capability(capability::Type::GpuResources)
             .failover_timeout(FAILOVER_TIMEOUT);
         let is_root = rustix::process::geteuid().is_root();
         let has_credential = matches!(cluster.master.credential(), Ok(Some(_)));
@@ -247,8 +231,7 @@ impl RunArgs {
             framework = framework.user(user);
         }
         // Declare the minimum, so that the master can explain which offers are too small.
-        let needed = format!("cpus:{};mem:{}", self.cpus, self.mem);
-        let framework = framework.minimum(role, &[&needed]);
+        let framework = framework.minimum(role, &[&self.resources.to_text()]);
         let framework = framework.map_err(Failure::usage)?;
         let options = Options::new(cluster.master.clone(), framework);
         if self.attribute.is_empty() {
@@ -271,12 +254,14 @@ enum Exit {
 
 /// Runs the command and returns its exit code.
 pub(crate) async fn run(cluster: &ClusterArgs, args: &RunArgs) -> Result<ExitCode, Failure> {
+    args.resources.validate()?;
     let role = args.role(cluster).await?;
     let constraints = args.constraints(cluster).await;
     let mut signals = Signals::new()?;
     let (events, mut received) = mpsc::unbounded_channel();
     let scheduler = RunScheduler {
         task: args.task(),
+        other_resources: args.resources.others(),
         has_input: args.interactive,
         network: args.network(),
         required_network: constraints.network.clone(),
@@ -456,26 +441,5 @@ fn scheduler_failure(ended: Result<Result<RunScheduler, RunError>, tokio::task::
         }
         Ok(Err(error)) => Failure::rejected(error),
         _ => Failure::failed("this command's scheduler stopped unexpectedly"),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn sizes_are_read_with_and_without_units() {
-        for (text, expected) in [
-            ("256MiB", 256.0),
-            ("2GiB", 2048.0),
-            ("512KiB", 0.5),
-            ("64", 64.0),
-            ("1.5GiB", 1536.0),
-        ] {
-            assert_eq!(mebibytes(text), Ok(expected), "{text}");
-        }
-        for bad in ["", "MiB", "-1", "0", "1 quart", "1G", "inf"] {
-            assert!(mebibytes(bad).is_err(), "{bad}");
-        }
     }
 }

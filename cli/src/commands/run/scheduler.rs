@@ -1,10 +1,11 @@
 //! The single-task scheduler behind `proffer run`.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use proffer_proto::v1::scheduler::Call;
 use proffer_proto::v1::{
-    AgentId, ContainerId, ContainerInfo, DurationInfo, FrameworkId, KillPolicy, TaskId, TaskState, TaskStatus,
+    AgentId, ContainerId, ContainerInfo, DurationInfo, FrameworkId, KillPolicy, Offer, TaskId, TaskState, TaskStatus,
     container_info, task_status,
 };
 use proffer_sdk::offers::{Matcher, is_conflict};
@@ -54,6 +55,8 @@ pub(super) struct TaskLocation {
 /// Launches one task and reports its progress as events.
 pub(super) struct RunScheduler {
     pub(super) task: Task,
+    /// The scalar resources that the task needs besides CPUs and memory.
+    pub(super) other_resources: BTreeMap<String, f64>,
     /// True if the task's standard input is a pipe.
     pub(super) has_input: bool,
     pub(super) network: Network,
@@ -92,10 +95,16 @@ impl Scheduler for RunScheduler {
             return;
         }
         let required = self.required_network.as_deref();
-        let eligible = offers
-            .iter()
-            .filter(|offer| required.is_none_or(|name| has_network(&offer.attributes, name)));
-        let Some(location) = Matcher::new(eligible).place(self.task.shape()) else {
+        let eligible = || {
+            let offers = offers.iter();
+            offers.filter(|offer| required.is_none_or(|name| has_network(&offer.attributes, name)))
+        };
+        let mut shape = self.task.shape().clone();
+        shape.scalars.extend(self.other_resources.clone());
+        // If possible, leave the CPUs and memory next to free GPUs to the tasks that need those.
+        let has_no_gpus = |offer: &&Offer| offer.resources.iter().all(|resource| resource.name != "gpus");
+        let preferred = Matcher::new(eligible().filter(has_no_gpus)).place(&shape);
+        let Some(location) = preferred.or_else(|| Matcher::new(eligible()).place(&shape)) else {
             return;
         };
         let offer = offers.iter().find(|offer| location.offer_ids.contains(&offer.id));

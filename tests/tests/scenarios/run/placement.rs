@@ -24,6 +24,8 @@ async fn a_waiting_command_names_what_no_agent_has() -> anyhow::Result<()> {
     for (flag, reason) in [
         ("--attribute=rack=r9", "no agent has rack=r9"),
         ("--publish=80:80", &ports),
+        ("--gpus=1", "no agent has 1 gpus (largest 0)"),
+        ("--resource=licenses=2", "no agent has 2 licenses"),
         ("--cpus=2", "too small for it (free: cpus:1.8"),
     ] {
         Running::with(&master, &[flag, "--", "true"])?
