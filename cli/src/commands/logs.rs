@@ -17,6 +17,8 @@ use crate::exit::{Failure, FailureKind};
 const CHUNK_BYTES: u64 = 64 * 1024;
 /// Polling interval for a followed file.
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(200);
+/// Interval between attempts to reach an agent while its task is followed.
+const RECONNECT_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout for asking the master whether the task has ended; the request is then retried.
 const TASK_STATE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -120,17 +122,7 @@ pub(crate) async fn copy(
     mut write: impl FnMut(Stream, &[u8]) -> Result<(), WriteError>,
 ) -> Result<(), CopyError> {
     let mut operator = cluster.operator();
-    let tokens = session::agent_tokens(cluster, task);
-    let mut agent = connect_to_agent(cluster, &mut operator, task, &tokens).await?;
-    if let Some(path) = &args.token_file {
-        agent = agent
-            .token(&session::read_token(path)?)
-            .map_err(session::agent_failure)?;
-    } else {
-        // Fetch the scoped token first: later, a denial would look like a missing file.
-        let scoped_token = tokens.token(Right::Read).await;
-        scoped_token.map_err(session::token_failure)?;
-    }
+    let mut agent = connect_for_reading(cluster, &mut operator, task, args).await?;
     let executor = super::executor_id(task);
     let pod_subdirectory = if is_in_pod(task) {
         format!("tasks/{}/", task.task_id)
@@ -160,7 +152,7 @@ pub(crate) async fn copy(
     }
     // While no master leads, the agent still serves the output.
     let mut operator = operator.timeout(TASK_STATE_TIMEOUT);
-    let mut is_outage_reported = false;
+    let (mut is_outage_reported, mut is_agent_down) = (false, false);
     let mut task = task.clone();
     loop {
         // Checked before the files are read, so that the last output is not missed.
@@ -180,10 +172,24 @@ pub(crate) async fn copy(
             }
             Ok(is_finished) => is_finished,
         };
-        let mut is_behind = false;
-        for reader in &mut readers {
-            is_behind |= reader.catch_up(&mut agent, &mut write).await?;
-        }
+        let is_behind = match catch_up(&mut readers, &mut agent, &mut write).await {
+            // Tasks outlive a restart of their agent.
+            Err(CopyError::Read(failure)) if failure.kind == FailureKind::Unreachable && !is_finished => {
+                if !std::mem::replace(&mut is_agent_down, true) {
+                    warn(format_args!(
+                        "the agent of task {} does not respond; retrying",
+                        task.task_id
+                    ));
+                }
+                tokio::time::sleep(RECONNECT_INTERVAL).await;
+                if let Ok(reconnected) = connect_for_reading(cluster, &mut operator, &task, args).await {
+                    agent = reconnected;
+                }
+                continue;
+            }
+            is_behind => is_behind?,
+        };
+        is_agent_down = false;
         if is_finished {
             break;
         }
@@ -198,6 +204,36 @@ pub(crate) async fn copy(
         Some(reader) => Err(Failure::failed(format!("{} is incomplete", reader.description)).into()),
         None => Ok(()),
     }
+}
+
+/// Connects to the task's agent, with a token that may read the task's files.
+async fn connect_for_reading(
+    cluster: &ClusterArgs,
+    operator: &mut OperatorClient,
+    task: &Task,
+    args: &LogOptions,
+) -> Result<AgentClient, Failure> {
+    let tokens = session::agent_tokens(cluster, task);
+    let agent = connect_to_agent(cluster, operator, task, &tokens).await?;
+    if let Some(path) = &args.token_file {
+        return agent.token(&session::read_token(path)?).map_err(session::agent_failure);
+    }
+    // Fetch the scoped token first: later, a denial would look like a missing file.
+    tokens.token(Right::Read).await.map_err(session::token_failure)?;
+    Ok(agent)
+}
+
+/// Copies each file up to its present end, and returns whether one has grown meanwhile.
+async fn catch_up(
+    readers: &mut [FileReader],
+    agent: &mut AgentClient,
+    write: &mut impl FnMut(Stream, &[u8]) -> Result<(), WriteError>,
+) -> Result<bool, CopyError> {
+    let mut is_behind = false;
+    for reader in readers {
+        is_behind |= reader.catch_up(agent, write).await?;
+    }
+    Ok(is_behind)
 }
 
 /// Fails if the task's last status reports lost output.

@@ -54,6 +54,19 @@ pub(crate) async fn tasks(
     selector: &InstanceSelector,
     sidecar_args: &SidecarArgs,
 ) -> Result<BTreeMap<u32, Task>, Failure> {
+    let found = latest(task_history(scheduler, selector, sidecar_args).await?);
+    match found.is_empty() {
+        true => Err(no_task_failure(scheduler, selector, sidecar_args)),
+        false => Ok(found),
+    }
+}
+
+/// Returns every known task of the selected instances, with its index.
+pub(super) async fn task_history(
+    scheduler: &SchedulerArgs,
+    selector: &InstanceSelector,
+    sidecar_args: &SidecarArgs,
+) -> Result<Vec<(u32, Task)>, Failure> {
     let cluster = &scheduler.cluster;
     let mut operator = cluster.operator();
     let mut frameworks = operator.get_frameworks().await.or_fail(cluster)?.frameworks;
@@ -67,30 +80,45 @@ pub(crate) async fn tasks(
     let id = choice.and_then(|choice| choice.framework.framework_info.id.as_ref());
     let existing = all_tasks(operator.get_tasks().await.or_fail(cluster)?);
     let existing = existing.into_iter().filter(|task| id == Some(&task.framework_id));
-    let found = latest(selector, sidecar_args, existing);
-    if found.is_empty() {
-        let description = match selector.index {
-            Some(index) => format!("instance {index} of the {} `{}`", scheduler.noun, selector.service),
-            None => format!("the {} `{}`", scheduler.noun, selector.service),
-        };
-        let description = match &sidecar_args.member {
-            Some(name) => format!("the sidecar `{name}` of {description}"),
-            None => description,
-        };
-        let text = format!(
-            "no task found for {description} in the framework `{}`",
-            scheduler.framework
-        );
-        return Err(Failure::not_found(text));
-    }
-    Ok(found)
+    Ok(select(selector, sidecar_args, existing))
 }
 
-fn latest(
+pub(super) fn no_task_failure(
+    scheduler: &SchedulerArgs,
+    selector: &InstanceSelector,
+    sidecar_args: &SidecarArgs,
+) -> Failure {
+    let description = match selector.index {
+        Some(index) => format!("instance {index} of the {} `{}`", scheduler.noun, selector.service),
+        None => format!("the {} `{}`", scheduler.noun, selector.service),
+    };
+    let description = match &sidecar_args.member {
+        Some(name) => format!("the sidecar `{name}` of {description}"),
+        None => description,
+    };
+    Failure::not_found(format!(
+        "no task found for {description} in the framework `{}`",
+        scheduler.framework
+    ))
+}
+
+fn select(
     selector: &InstanceSelector,
     sidecar_args: &SidecarArgs,
     tasks: impl Iterator<Item = Task>,
-) -> BTreeMap<u32, Task> {
+) -> Vec<(u32, Task)> {
+    let selected = tasks.filter_map(|task| {
+        let (service, index, sidecar) = parse_task_id(&task.task_id.value)?;
+        let is_selected = service == selector.service
+            && selector.index.is_none_or(|wanted| wanted == index)
+            && sidecar == sidecar_args.member.as_deref();
+        is_selected.then_some((index, task))
+    });
+    selected.collect()
+}
+
+/// Picks the active or else the most recent task of each index.
+pub(super) fn latest(tasks: Vec<(u32, Task)>) -> BTreeMap<u32, Task> {
     let mut found: BTreeMap<u32, Task> = BTreeMap::new();
     let rank = |task: &Task| {
         let last = task
@@ -100,16 +128,7 @@ fn latest(
             .max_by(f64::total_cmp);
         (is_active(task), last.unwrap_or_default())
     };
-    for task in tasks {
-        let Some((service, index, sidecar)) = parse_task_id(&task.task_id.value) else {
-            continue;
-        };
-        if service != selector.service
-            || selector.index.is_some_and(|wanted| wanted != index)
-            || sidecar != sidecar_args.member.as_deref()
-        {
-            continue;
-        }
+    for (index, task) in tasks {
         match found.get(&index) {
             Some(existing) if rank(existing) >= rank(&task) => {}
             _ => drop(found.insert(index, task)),
@@ -163,7 +182,7 @@ mod tests {
             let member = SidecarArgs {
                 member: member.map(str::to_owned),
             };
-            let found = latest(&selector, &member, tasks.iter().cloned());
+            let found = latest(select(&selector, &member, tasks.iter().cloned()));
             found
                 .values()
                 .map(|task| task.task_id.value.clone())

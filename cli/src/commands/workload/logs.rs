@@ -4,11 +4,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use proffer_proto::v1::Task;
+use proffer_proto::v1::{Task, TaskState};
 use tokio::task::JoinSet;
 
-use super::SchedulerArgs;
-use super::instances::{InstanceSelector, SidecarArgs, tasks};
+use super::client::SchedulerClient;
+use super::instances::{InstanceSelector, SidecarArgs, latest, no_task_failure, task_history};
+use super::{SchedulerArgs, percent_encoded};
 use crate::commands::logs::{CopyError, LogOptions, copy};
 use crate::commands::session::stdio::{Stream, warn};
 use crate::exit::Failure;
@@ -27,26 +28,40 @@ pub(crate) async fn run(
     sidecar: &SidecarArgs,
     options: &LogOptions,
 ) -> Result<(), Failure> {
-    let mut seen_tasks = BTreeSet::new();
-    let mut copies: JoinSet<Result<(), CopyError>> = JoinSet::new();
+    let history = task_history(scheduler, selector, sidecar).await?;
+    if history.is_empty() {
+        let failure = no_task_failure(scheduler, selector, sidecar);
+        if !options.follow || !exists(scheduler, &selector.service).await {
+            return Err(failure);
+        }
+        warn(format_args!("{failure}; waiting for one"));
+    }
+    let start_copy = |copies: &mut JoinSet<_>, (index, task): (u32, Task), options: &LogOptions| {
+        // With several instances, each line is prefixed with the instance's name.
+        let name = selector
+            .index
+            .is_none()
+            .then(|| format!("{}.{index}", selector.service));
+        copies.spawn(copy_task(scheduler.clone(), task, options.clone(), name));
+    };
+    let mut copies = JoinSet::new();
+    let mut seen = SeenTasks::default();
+    let history = if options.follow {
+        seen.take_new(history)
+    } else {
+        history
+    };
+    for task in latest(history) {
+        start_copy(&mut copies, task, options);
+    }
+    if !options.follow {
+        return join_all(&mut copies).await;
+    }
+    // Tasks that start later are printed from their beginning.
     let mut options = options.clone();
-    let mut current_tasks = tasks(scheduler, selector, sidecar).await?;
+    options.tail = None;
+    let mut is_outage_reported = false;
     loop {
-        for (index, task) in current_tasks {
-            if seen_tasks.insert(task.task_id.value.clone()) {
-                // With several instances, each line is prefixed with the instance's name.
-                let name = selector
-                    .index
-                    .is_none()
-                    .then(|| format!("{}.{index}", selector.service));
-                copies.spawn(copy_task(scheduler.clone(), task, options.clone(), name));
-            }
-        }
-        if !options.follow {
-            return join_all(&mut copies).await;
-        }
-        // Tasks that start later are printed from their beginning.
-        options.tail = None;
         tokio::time::sleep(POLL_INTERVAL).await;
         while let Some(copied) = copies.try_join_next() {
             match copied {
@@ -55,13 +70,41 @@ pub(crate) async fn run(
                 _ => {}
             }
         }
-        current_tasks = match tasks(scheduler, selector, sidecar).await {
-            Ok(current_tasks) => current_tasks,
-            Err(failure) => {
-                warn(failure);
-                Default::default()
+        match task_history(scheduler, selector, sidecar).await {
+            Ok(history) => {
+                is_outage_reported = false;
+                for task in seen.take_new(history) {
+                    start_copy(&mut copies, task, &options);
+                }
             }
-        };
+            Err(failure) if !std::mem::replace(&mut is_outage_reported, true) => warn(failure),
+            Err(_) => {}
+        }
+    }
+}
+
+/// Returns true if the scheduler knows the service or job.
+async fn exists(scheduler: &SchedulerArgs, name: &str) -> bool {
+    let path = format!("/v1/{}s/{}", scheduler.noun, percent_encoded(name));
+    match SchedulerClient::find_registered(scheduler).await {
+        Ok(client) => client.request("GET", &path, None).await.is_ok(),
+        Err(_) => false,
+    }
+}
+
+/// The ids of the tasks that a follower has handled.
+#[derive(Default)]
+struct SeenTasks(BTreeSet<String>);
+
+impl SeenTasks {
+    /// Returns the unseen tasks, including those that started and ended since the last call. A task that is still
+    /// starting has no output files yet, and is returned by a later call.
+    fn take_new(&mut self, mut tasks: Vec<(u32, Task)>) -> Vec<(u32, Task)> {
+        tasks.retain(|(_, task)| {
+            let is_starting = matches!(task.state(), TaskState::TaskStaging | TaskState::TaskStarting);
+            !is_starting && self.0.insert(task.task_id.value.clone())
+        });
+        tasks
     }
 }
 
@@ -141,6 +184,27 @@ impl LinePrefixer {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_follower_gets_each_task_once_as_soon_as_it_has_started() {
+        let mut seen = SeenTasks::default();
+        let mut poll = |tasks: &[(&str, TaskState)]| -> String {
+            let task = |(id, state): &(&str, TaskState)| Task {
+                task_id: (*id).into(),
+                state: (*state).into(),
+                ..Task::default()
+            };
+            let new = seen.take_new(tasks.iter().map(|listed| (0, task(listed))).collect());
+            new.into_iter().map(|(_, task)| task.task_id.value).collect()
+        };
+        let (running, failed) = (TaskState::TaskRunning, TaskState::TaskFailed);
+        assert_eq!(poll(&[("a", running)]), "a");
+        assert_eq!(poll(&[("a", failed), ("b", TaskState::TaskStaging)]), "");
+        assert_eq!(
+            poll(&[("a", failed), ("b", failed), ("c", failed), ("d", running)]),
+            "bcd"
+        );
+    }
 
     #[test]
     fn every_line_has_its_name_however_it_came() {
