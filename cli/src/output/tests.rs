@@ -91,6 +91,7 @@ fn ambiguous() -> serde_json::Value {
                  *a &a !a !!str %a @a `a #a a:b ünï 🚀 \u{85} \u{a0} \u{2028} \u{feff} \u{ffff}";
     let mut texts: Vec<String> = words.split(' ').map(str::to_owned).collect();
     texts.push("k".repeat(2000));
+    texts.extend(["a\n\n  b\n---\n# c\n \n", "a\r\nb", "a\n\u{2028}b", "a\n\u{85}b"].map(str::to_owned));
     // Every text of up to three of these characters.
     let alphabet = || "a1 :#-\n\t\"'\\[,.".chars().map(String::from).chain([String::new()]);
     for first in alphabet() {
@@ -105,6 +106,12 @@ fn ambiguous() -> serde_json::Value {
         "numbers": [0, -1, u64::MAX, 4.0, 0.1, 1e21, 1e-7, -2.5],
         "nested": [[], {}, [[1, [2]], { "a": [{ "b": null, "c": [true] }] }]],
     })
+}
+
+#[test]
+fn yaml_has_texts_with_several_lines_as_blocks() {
+    let text = encode(Format::Yaml, &json!([{ "a": "one\n\n  two\n", "b": "one\ntwo" }])).unwrap();
+    assert_eq!(text, "- a: |\n    one\n\n      two\n  b: |-\n    one\n    two\n");
 }
 
 #[test]

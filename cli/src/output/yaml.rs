@@ -33,6 +33,17 @@ fn entry(key: &Value, value: &Value) -> Vec<String> {
         _ if key.len() > IMPLICIT_KEY_BYTES_MAX => (format!("? {key}"), indented(": ", value)),
         Value::Sequence(items) if !items.is_empty() => (format!("{key}:"), lines(value)),
         Value::Mapping(entries) if !entries.is_empty() => (format!("{key}:"), indented("  ", value)),
+        Value::String(text) if is_literal(text) => {
+            let indent = |line: &str| {
+                if line.is_empty() {
+                    String::new()
+                } else {
+                    format!("  {line}")
+                }
+            };
+            let chomping = if text.ends_with('\n') { "" } else { "-" };
+            (format!("{key}: |{chomping}"), text.lines().map(indent).collect())
+        }
         other => (format!("{key}: {}", scalar(other)), Vec::new()),
     };
     std::iter::once(head).chain(body).collect()
@@ -43,7 +54,14 @@ fn entry(key: &Value, value: &Value) -> Vec<String> {
 fn indented(marker: &str, value: &Value) -> Vec<String> {
     let prefixes = std::iter::once(marker).chain(std::iter::repeat("  "));
     let lines = prefixes.zip(lines(value));
-    lines.map(|(prefix, line)| format!("{prefix}{line}")).collect()
+    let indent = |(prefix, line): (&str, String)| {
+        if line.is_empty() {
+            line
+        } else {
+            format!("{prefix}{line}")
+        }
+    };
+    lines.map(indent).collect()
 }
 
 /// A scalar or an empty collection.
@@ -73,4 +91,14 @@ fn is_plain(text: &str) -> bool {
         && text.chars().all(|c| c.is_ascii_alphanumeric() || " _-./".contains(c))
         && !text.ends_with(' ')
         && !RESERVED.iter().any(|word| word.eq_ignore_ascii_case(text))
+}
+
+/// Returns true if the text has several lines, and a literal block without further indicators preserves it.
+fn is_literal(text: &str) -> bool {
+    let needs_escape = |c: char| matches!(c, '\u{fffe}' | '\u{ffff}');
+    text.contains('\n')
+        && !text.starts_with(char::is_whitespace)
+        && !text.ends_with("\n\n")
+        && !text.contains(needs_escape)
+        && super::printable(text) == text
 }
