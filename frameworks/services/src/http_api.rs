@@ -6,6 +6,8 @@
 //! PUT    /v1/services/{id}             a specification, JSON or YAML; creates or updates the service
 //! DELETE /v1/services/{id}             removes the service
 //! GET    /v1/services/{id}/versions    the version history
+//! GET    /v1/services/{id}/spec        the specification; ?version=N for an earlier one
+//! GET    /v1/services/{id}/diff        the differences between two versions; ?from=A&to=B
 //! POST   /v1/services/{id}/plan        a dry run of a specification
 //! POST   /v1/services/{id}/scale       {"instances": 3}
 //! POST   /v1/services/{id}/restart     restarts all instances
@@ -49,6 +51,8 @@ use crate::spec::ServiceSpec;
 use crate::versions::Change;
 use crate::{ChangeError, Remote, RequestError};
 
+mod history;
+
 /// The size limit of a specification.
 const BODY_BYTES_MAX: usize = 1024 * 1024;
 
@@ -79,6 +83,8 @@ pub(crate) fn router(remote: Remote) -> Router {
         .route("/v1/services", get(services))
         .route("/v1/services/{id}", get(service).put(put).delete(remove))
         .route("/v1/services/{id}/versions", get(versions))
+        .route("/v1/services/{id}/spec", get(history::spec))
+        .route("/v1/services/{id}/diff", get(history::diff))
         .route("/v1/services/{id}/plan", post(plan))
         .route("/v1/services/{id}/scale", post(scale))
         .route("/v1/services/{id}/restart", post(restart))

@@ -11,6 +11,7 @@
 //! | [`placeholders`] | pure: `{{name}}` placeholders in commands, variables and files |
 //! | [`proxy_labels`] | pure: the host names and listeners that labels claim, and the order of claims |
 //! | [`versions`] | pure: version history and rollback |
+//! | [`diff`] | pure: the comparison of two specifications |
 //! | [`plan`] | pure: the reconciliation state machine: launches, kills, restarts and rolling updates |
 //! | [`placement`] | pure: the choice of an agent, and offer constraints |
 //! | [`preview`] | pure: the dry run of a change |
@@ -29,6 +30,7 @@
 
 pub mod agent_metadata;
 pub mod catalogue;
+pub mod diff;
 pub mod discovery;
 pub mod dns;
 mod http_api;

@@ -7,9 +7,9 @@ use proffer_proto::v1::master::response::get_loans;
 use proffer_proto::v1::quota::QuotaStatus;
 use proffer_proto::v1::{Offer, Resource};
 use serde::Serialize;
-use serde_json::Value;
 
 use crate::catalogue::{Catalogue, State};
+use crate::diff::differences;
 use crate::placement::{AgentMetadata, PlacementRound};
 use crate::plan::SECOND_SIDE_START;
 use crate::plan::rollout::UpdateBounds;
@@ -20,6 +20,7 @@ use crate::versions::{Change, Versions};
 mod impact;
 mod pending_reasons;
 
+pub use crate::diff::Difference;
 pub use impact::{Preemption, QuotaUse};
 pub use pending_reasons::{needs_masters, pending_reasons};
 
@@ -93,16 +94,6 @@ impl<'a> From<&'a str> for Scope<'a> {
     fn from(role: &'a str) -> Self {
         Self::new(role, |_| true)
     }
-}
-
-/// One changed field.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Difference {
-    /// The path of the field in the specification.
-    pub field: String,
-    /// The old value; null if unset.
-    pub from: Value,
-    pub to: Value,
 }
 
 /// One instance that would be started.
@@ -244,39 +235,6 @@ fn free_capacity_offer(agent: &Agent, role: &str) -> Option<Offer> {
         resources: free.to_wire(),
         ..Offer::default()
     })
-}
-
-/// Compares two specifications field by field.
-fn differences(from: Option<&ServiceSpec>, to: &ServiceSpec) -> Vec<Difference> {
-    let value = |spec: &ServiceSpec| serde_json::to_value(spec).unwrap_or_default();
-    let mut differences = Vec::new();
-    compare("", &from.map(value).unwrap_or_default(), &value(to), &mut differences);
-    differences
-}
-
-fn compare(field: &str, from: &Value, to: &Value, differences: &mut Vec<Difference>) {
-    if from == to {
-        return;
-    }
-    let (Value::Object(old), Value::Object(new)) = (from, to) else {
-        return differences.push(Difference {
-            field: field.to_owned(),
-            from: from.clone(),
-            to: to.clone(),
-        });
-    };
-    let mut names: Vec<&String> = old.keys().chain(new.keys()).collect();
-    names.sort();
-    names.dedup();
-    for name in names {
-        let path = if field.is_empty() {
-            name.clone()
-        } else {
-            format!("{field}.{name}")
-        };
-        let get = |map: &serde_json::Map<String, Value>| map.get(name).cloned().unwrap_or_default();
-        compare(&path, &get(old), &get(new), differences);
-    }
 }
 
 #[cfg(test)]

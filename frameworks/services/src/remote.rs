@@ -235,6 +235,11 @@ impl Remote {
         Ok(versions.and_then(|versions| versions.visible_to(&self.caller, &self.role)))
     }
 
+    /// Returns true if the caller gets this specification without its commands, variables and files.
+    pub(crate) fn redacts(&self, spec: &ServiceSpec) -> bool {
+        !self.caller.reads_in(spec.role_or(&self.role))
+    }
+
     /// Removes a service, and returns false if it did not exist. Its instances stop asynchronously.
     pub async fn remove(&self, id: &str) -> Result<bool, RequestError> {
         let remove = |reply| Message::Remove(self.caller.clone(), id.to_owned(), reply);

@@ -23,6 +23,7 @@ mod generated;
 mod image;
 mod init;
 mod lifecycle;
+pub mod manifest;
 pub mod marathon;
 pub(crate) mod network;
 mod overrides;

@@ -16,6 +16,7 @@ use crate::until;
 
 mod chaos;
 mod maintenance;
+mod manifests;
 mod sidecars;
 mod standby;
 mod updates;

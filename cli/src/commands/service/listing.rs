@@ -9,10 +9,12 @@ use std::time::Duration;
 
 use proffer_pages::text::plain;
 use proffer_services::ServiceSpec;
+use proffer_services::diff::Difference;
 use proffer_units::{format_duration, unix_time};
 use serde::Serialize;
 use serde_json::Value;
 
+use super::history::diff_lines;
 use crate::commands::OutputArgs;
 use crate::exit::Failure;
 use crate::output::{Dual, Format, OptionalText, columns, document, lines, optional, print, printable, yes_or_no};
@@ -375,8 +377,8 @@ pub(super) fn plan(output: &OutputArgs, spec: &ServiceSpec, plan: &Value) -> Res
     text.extend(role(plan));
     let differences = items(&plan["differences"]);
     for difference in differences.filter(|difference| difference["field"] != "") {
-        let (field, from, to) = (&difference["field"], &difference["from"], &difference["to"]);
-        text.push(format!("  {}: {from} -> {to}", field.as_str().unwrap_or_default()));
+        let difference: Difference = serde_json::from_value(difference.clone()).map_err(anyhow::Error::from)?;
+        text.extend(difference.details().iter().flat_map(diff_lines));
     }
     if plan["replaces"] != 0 {
         text.push(format!(

@@ -1,25 +1,28 @@
 //! Service commands that need no cluster: `check`, `convert` and `schema`.
 
-use std::fmt::Display;
-use std::io::Read as _;
 use std::path::Path;
 
 use proffer_files::atomic::write_private;
-use proffer_services::ServiceSpec;
 use proffer_services::spec::{SCHEMA, marathon};
 
+use super::manifests::{Manifests, read_text, rejected};
 use crate::exit::Failure;
 use crate::output::{self, Format};
 
-/// Reads a specification from a file.
-pub(super) fn spec(file: &Path) -> Result<ServiceSpec, Failure> {
-    ServiceSpec::from_yaml(&read(file)?).map_err(|rejection| rejected(file, &rejection))
+/// Checks the services of a file or a directory, and prints them with all defaults.
+pub(super) fn check(path: &Path, format: Format) -> Result<(), Failure> {
+    let manifests = Manifests::read(path)?;
+    let specs: Vec<_> = manifests.services.iter().map(|service| &service.spec).collect();
+    Ok(match manifests.single() {
+        Some(spec) => output::document(format, spec),
+        None => output::document(format, &specs),
+    }?)
 }
 
 /// Converts the Marathon applications in a file to specifications, and lists unsupported settings. Prints the result,
 /// or writes one file for each application into a directory.
 pub(super) fn convert(file: &Path, into: Option<&Path>, format: Format) -> Result<(), Failure> {
-    let converted = marathon::read(&read(file)?).map_err(|rejection| rejected(file, &rejection))?;
+    let converted = marathon::read(&read_text(file)?).map_err(|rejection| rejected(file, &rejection))?;
     let unsupported = converted
         .applications
         .iter()
@@ -76,51 +79,4 @@ pub(super) fn schema(format: Format) -> Result<(), Failure> {
 /// Prints a text unchanged.
 pub(super) fn print(text: &str) -> Result<(), Failure> {
     Ok(output::text(text)?)
-}
-
-fn read(file: &Path) -> Result<String, Failure> {
-    let mut bytes = Vec::new();
-    let read = if file == Path::new("-") {
-        std::io::stdin().read_to_end(&mut bytes).map(drop)
-    } else {
-        std::fs::read(file).map(|content| bytes = content)
-    };
-    read.map_err(|error| Failure::not_found(format!("{}: {error}", file.display())))?;
-    text(&bytes).ok_or_else(|| rejected(file, &"the file is not UTF-8 text; expected a service in YAML or JSON"))
-}
-
-/// Decodes UTF-8, or UTF-16 with a byte order mark, which PowerShell writes.
-fn text(bytes: &[u8]) -> Option<String> {
-    let unit: fn([u8; 2]) -> u16 = match bytes {
-        [0xff, 0xfe, ..] => u16::from_le_bytes,
-        [0xfe, 0xff, ..] => u16::from_be_bytes,
-        _ => return std::str::from_utf8(bytes).ok().map(str::to_owned),
-    };
-    let (pairs, rest) = bytes.as_chunks();
-    let units: Vec<u16> = pairs.iter().map(|pair| unit(*pair)).collect();
-    String::from_utf16(&units).ok().filter(|_| rest.is_empty())
-}
-
-fn rejected(file: &Path, reason: &dyn Display) -> Failure {
-    Failure::rejected(format!("{}: {reason}", file.display()))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn texts_are_read_as_windows_writes_them() {
-        let text_of = |units: &[u16], bytes: fn(u16) -> [u8; 2]| {
-            let written: Vec<u8> = units.iter().flat_map(|unit| bytes(*unit)).collect();
-            text(&written)
-        };
-        let units: Vec<u16> = "\u{feff}{id: ü🚀}".encode_utf16().collect();
-        for bytes in [u16::to_le_bytes, u16::to_be_bytes] {
-            assert_eq!(text_of(&units, bytes).as_deref(), Some("\u{feff}{id: ü🚀}"));
-        }
-        assert_eq!(text("id: ü".as_bytes()).as_deref(), Some("id: ü"));
-        assert_eq!(text(&[0xff, 0xfe, 1]), None);
-        assert_eq!(text(&[b'a', 0xfc]), None);
-    }
 }

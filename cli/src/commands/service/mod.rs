@@ -2,8 +2,11 @@
 //!
 //! Commands that need a cluster call the control API of the services scheduler, which they find through the masters.
 
+mod apply;
+mod history;
 mod listing;
 mod local;
+mod manifests;
 mod render;
 mod run;
 mod update;
@@ -22,31 +25,26 @@ use crate::commands::workload::instances::{self, InstanceSelector, SidecarArgs};
 use crate::commands::workload::{SchedulerArgs, logs, percent_encoded};
 use crate::commands::{ClusterArgs, FormatArgs, OutputArgs};
 use crate::exit::Failure;
-use crate::output;
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum ServiceCommand {
-    /// Create or change a service from a file.
+    /// Create or change services from a file or a directory.
     Run {
         #[command(flatten)]
         scheduler: SchedulerArgs,
-        /// Specification of the service, or a Marathon application; `-` reads standard input.
-        file: PathBuf,
         #[command(flatten)]
-        role: RoleArgs,
+        manifests: apply::ManifestArgs,
         #[command(flatten)]
         change: ChangeArgs,
     },
-    /// Show what a file would change, without changing it.
+    /// Show what a file or a directory would change, without changing it.
     Plan {
         #[command(flatten)]
         scheduler: SchedulerArgs,
         #[command(flatten)]
         output: OutputArgs,
-        /// Specification of the service, or a Marathon application; `-` reads standard input.
-        file: PathBuf,
         #[command(flatten)]
-        role: RoleArgs,
+        manifests: apply::ManifestArgs,
     },
     /// List services.
     Ls {
@@ -72,6 +70,20 @@ pub(crate) enum ServiceCommand {
         output: OutputArgs,
         /// Id of the service.
         id: String,
+    },
+    /// Print the specification of a service, as YAML by default, in a form that `run` accepts.
+    Inspect {
+        #[command(flatten)]
+        scheduler: SchedulerArgs,
+        #[command(flatten)]
+        args: history::InspectArgs,
+    },
+    /// Compare two versions of a service.
+    Diff {
+        #[command(flatten)]
+        scheduler: SchedulerArgs,
+        #[command(flatten)]
+        args: history::DiffArgs,
     },
     /// Change individual fields of a service, or replace its specification from a file.
     Update {
@@ -160,11 +172,12 @@ pub(crate) enum ServiceCommand {
     },
     /// Print the JSON schema of service specifications.
     Schema(FormatArgs),
-    /// Check a specification, and print it with all defaults, as JSON by default.
+    /// Check specifications, and print them with all defaults, as JSON by default.
     Check {
         #[command(flatten)]
         format: FormatArgs,
-        /// File in YAML or JSON; `-` reads standard input.
+        /// File in YAML or JSON, or a directory of such files; `-` reads standard input.
+        #[arg(value_name = "PATH")]
         file: PathBuf,
     },
     /// Convert Marathon applications to specifications, and list settings that are not supported.
@@ -227,29 +240,16 @@ pub(crate) async fn run(command: ServiceCommand) -> Result<ExitCode, Failure> {
         } => logs::run(&scheduler, &instance, &sidecar, &options).await,
         ServiceCommand::Run {
             scheduler,
-            file,
-            role,
+            manifests,
             change,
-        } => {
-            let spec = role.apply(local::spec(&file)?);
-            let client = SchedulerClient::find(&scheduler).await?;
-            let body = serde_json::to_value(&spec).map_err(anyhow::Error::from)?;
-            run::change(&client, &spec.id, "PUT", "", Some(body), &change).await
-        }
+        } => apply::run(&scheduler, &manifests, &change).await,
         ServiceCommand::Plan {
             scheduler,
             output,
-            file,
-            role,
-        } => {
-            let spec = role.apply(local::spec(&file)?);
-            let client = SchedulerClient::find(&scheduler).await?;
-            let body = serde_json::to_value(&spec).map_err(anyhow::Error::from)?;
-            let plan = client
-                .request("POST", &format!("{}/plan", path(&spec.id)), Some(body))
-                .await?;
-            listing::plan(&output, &spec, &plan)
-        }
+            manifests,
+        } => apply::plan(&scheduler, &manifests, &output).await,
+        ServiceCommand::Inspect { scheduler, args } => history::inspect(&scheduler, &args).await,
+        ServiceCommand::Diff { scheduler, args } => history::diff(&scheduler, &args).await,
         ServiceCommand::Ls { scheduler, output } => {
             let all = SchedulerClient::find(&scheduler)
                 .await?
@@ -305,7 +305,7 @@ pub(crate) async fn run(command: ServiceCommand) -> Result<ExitCode, Failure> {
         ServiceCommand::Render { scheduler, args } => render::run(&scheduler, &args).await,
         ServiceCommand::Template { name } => render::show(&name),
         ServiceCommand::Schema(format) => local::schema(format.output),
-        ServiceCommand::Check { format, file } => Ok(output::document(format.output, &local::spec(&file)?)?),
+        ServiceCommand::Check { format, file } => local::check(&file, format.output),
         ServiceCommand::Convert { format, file, into } => local::convert(&file, into.as_deref(), format.output),
     };
     result.map(|()| ExitCode::SUCCESS)

@@ -1,4 +1,4 @@
-//! Submits a change to a service, and optionally waits for the rollout.
+//! Submits changes to services, and optionally waits for their rollouts.
 
 use std::time::Duration;
 
@@ -7,14 +7,24 @@ use tokio::time::Instant;
 
 use super::listing::wait_reasons;
 use super::local::print;
+use super::manifests::combined;
 use super::{ChangeArgs, path};
 use crate::commands::workload::client::SchedulerClient;
-use crate::exit::Failure;
+use crate::exit::{Failure, FailureKind};
 
 /// Polling interval for the status of an update.
 const INTERVAL: Duration = Duration::from_millis(200);
 
-/// Submits a change and prints the new version.
+/// The rollout of an accepted version.
+pub(super) struct Rollout {
+    id: String,
+    version: u64,
+    /// The time for which the version's instances must stay ready (`update.min_ready_seconds`).
+    min_ready: Duration,
+    is_announced: bool,
+}
+
+/// Submits a change, prints the new version, and waits if `--wait` says so.
 pub(super) async fn change(
     client: &SchedulerClient,
     id: &str,
@@ -23,6 +33,19 @@ pub(super) async fn change(
     body: Option<Value>,
     args: &ChangeArgs,
 ) -> Result<(), Failure> {
+    let rollout = submit(client, id, method, path_suffix, body, args).await?;
+    wait(client, vec![rollout], args).await
+}
+
+/// Submits a change and prints the new version.
+pub(super) async fn submit(
+    client: &SchedulerClient,
+    id: &str,
+    method: &str,
+    path_suffix: &str,
+    body: Option<Value>,
+    args: &ChangeArgs,
+) -> Result<Rollout, Failure> {
     let query = args.if_version.map(|version| format!("?version={version}"));
     let path = format!("{}{path_suffix}{}", path(id), query.unwrap_or_default());
     let accepted = client.request(method, &path, body).await?;
@@ -31,49 +54,80 @@ pub(super) async fn change(
         .as_u64()
         .map(|same_as| format!(", the same as version {same_as}"));
     print(&format!("{id}: version {version}{}\n", same_as.unwrap_or_default()))?;
-    match args.wait {
-        Some(seconds) => wait(client, id, version, Duration::from_secs(seconds)).await,
-        None => Ok(()),
+    Ok(Rollout {
+        id: id.to_owned(),
+        version,
+        min_ready: Duration::ZERO,
+        is_announced: false,
+    })
+}
+
+/// With `--wait`, waits until every rollout has finished or failed. They share one timeout.
+pub(super) async fn wait(
+    client: &SchedulerClient,
+    mut pending: Vec<Rollout>,
+    args: &ChangeArgs,
+) -> Result<(), Failure> {
+    let Some(timeout) = args.wait.map(Duration::from_secs) else {
+        return Ok(());
+    };
+    let (started, mut failures) = (Instant::now(), Vec::new());
+    loop {
+        for mut rollout in std::mem::take(&mut pending) {
+            let progress = match client.request("GET", &path(&rollout.id), None).await {
+                Ok(service) => rollout.check(&service, started.elapsed(), timeout),
+                Err(failure) if failure.kind == FailureKind::NotFound => Err(failure),
+                Err(failure) => return combined(failures.into_iter().chain([failure]).collect()),
+            };
+            match progress {
+                Ok(true) => {}
+                Ok(false) => pending.push(rollout),
+                Err(failure) => failures.push(failure),
+            }
+        }
+        if pending.is_empty() {
+            return combined(failures);
+        }
+        tokio::time::sleep(INTERVAL).await;
     }
 }
 
-/// Waits until a version of a service is rolled out, and fails otherwise. The timeout is extended by the time for which
-/// the version's instances must stay ready (`update.min_ready_seconds`).
-async fn wait(client: &SchedulerClient, id: &str, version: u64, timeout: Duration) -> Result<(), Failure> {
-    let started = Instant::now();
-    let (mut min_ready, mut is_announced) = (Duration::ZERO, false);
-    let failed = |text: String| Err(Failure::failed(format!("{id}: {text}")));
-    loop {
-        let service = client.request("GET", &path(id), None).await?;
+impl Rollout {
+    /// Returns true if the version is rolled out, and fails if it will not be. The version's observation period extends
+    /// the timeout.
+    fn check(&mut self, service: &Value, elapsed: Duration, timeout: Duration) -> Result<bool, Failure> {
+        let (id, version) = (&self.id, self.version);
+        let failed = |text: String| Err(Failure::failed(format!("{id}: {text}")));
         let (current, update) = (service["version"].as_u64().unwrap_or_default(), &service["update"]);
-        min_ready = update["min_ready_ms"].as_u64().map_or(min_ready, Duration::from_millis);
-        let timeout = timeout.saturating_add(min_ready);
+        self.min_ready = update["min_ready_ms"]
+            .as_u64()
+            .map_or(self.min_ready, Duration::from_millis);
+        let timeout = timeout.saturating_add(self.min_ready);
         match update["state"].as_str() {
             _ if current != version => match update["reverts"].as_str() {
-                Some(reason) => return failed(format!("version {version} was reverted: {reason}")),
-                None => return failed(format!("version {version} was superseded by version {current}")),
+                Some(reason) => failed(format!("version {version} was reverted: {reason}")),
+                None => failed(format!("version {version} was superseded by version {current}")),
             },
-            Some("done") if is_settled(&service) => {
-                return print(&format!(
-                    "{id}: {} of {} ready\n",
-                    service["ready"], service["spec"]["instances"]
-                ));
+            Some("done") if is_settled(service) => {
+                print(&format!("{id}: {0} of {0} ready\n", service["ready"])).map(|()| true)
             }
-            Some("paused") => return failed(format!("the update is paused: {}", update["reason"])),
-            _ if started.elapsed() >= timeout => {
+            Some("paused") => failed(format!("the update is paused: {}", update["reason"])),
+            _ if elapsed >= timeout => {
                 let (ready, outdated) = (&service["ready"], &update["outdated"]);
-                let why: String = wait_reasons(&service).iter().map(|why| format!("; {why}")).collect();
-                return failed(format!(
+                let why: String = wait_reasons(service).iter().map(|why| format!("; {why}")).collect();
+                failed(format!(
                     "not done after {} s: {ready} instances are ready, {outdated} still have an older version{why}",
                     timeout.as_secs()
-                ));
+                ))
             }
-            _ if !is_announced && update["observed_until_ms"].is_u64() => {
-                is_announced = true;
-                let seconds = min_ready.as_secs_f64();
-                eprintln!("{id}: observing version {version} for {seconds} s (update.min_ready_seconds)");
+            _ => {
+                if !self.is_announced && update["observed_until_ms"].is_u64() {
+                    self.is_announced = true;
+                    let seconds = self.min_ready.as_secs_f64();
+                    eprintln!("{id}: observing version {version} for {seconds} s (update.min_ready_seconds)");
+                }
+                Ok(false)
             }
-            _ => tokio::time::sleep(INTERVAL).await,
         }
     }
 }
@@ -82,6 +136,6 @@ async fn wait(client: &SchedulerClient, id: &str, version: u64, timeout: Duratio
 /// because scaling changes the number without starting an update.
 fn is_settled(service: &Value) -> bool {
     let instances = service["instances"].as_array().map(Vec::len);
-    let wanted = service["spec"]["instances"].as_u64();
+    let wanted = service["wanted"].as_u64().or(service["spec"]["instances"].as_u64());
     service["ready"].as_u64() == wanted && instances.and_then(|count| u64::try_from(count).ok()) == wanted
 }

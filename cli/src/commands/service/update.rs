@@ -1,11 +1,12 @@
 //! `proffer service update`: changes an existing service.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use proffer_services::ServiceSpec;
 
+use super::manifests::{Manifests, rejected};
 use super::run::change as submit_change;
-use super::{ChangeArgs, RoleArgs, local, path};
+use super::{ChangeArgs, RoleArgs, path};
 use crate::commands::workload::client::SchedulerClient;
 use crate::exit::Failure;
 
@@ -13,7 +14,7 @@ use crate::exit::Failure;
 pub(crate) struct UpdateArgs {
     /// Id of the service.
     id: String,
-    /// New specification; by default the current one. `-` reads standard input.
+    /// File or directory with the new specification; by default the current one is used. `-` reads standard input.
     #[arg(required_unless_present_any = ["set", "role"])]
     file: Option<PathBuf>,
     /// Field to change, such as `instances=5`, `env.MODE=fast` or `ports[0].port=8080`. Lists and maps are JSON; `null` removes a
@@ -33,7 +34,7 @@ pub(super) async fn run(client: &SchedulerClient, args: &UpdateArgs) -> Result<(
     let current = client.request("GET", &path(id), None).await?;
     let mut change = args.change.clone();
     let spec = match &args.file {
-        Some(file) => local::spec(file)?,
+        Some(file) => spec_in(file, id)?,
         None => {
             change.if_version = change.if_version.or(current["version"].as_u64());
             ServiceSpec::from_value(current["spec"].clone()).map_err(Failure::rejected)?
@@ -46,4 +47,13 @@ pub(super) async fn run(client: &SchedulerClient, args: &UpdateArgs) -> Result<(
     }
     let body = serde_json::to_value(args.role.apply(spec)).map_err(anyhow::Error::from)?;
     submit_change(client, id, "PUT", "", Some(body), &change).await
+}
+
+/// Returns the specification of one service of a file or a directory.
+fn spec_in(path: &Path, id: &str) -> Result<ServiceSpec, Failure> {
+    let manifests = Manifests::read(path)?;
+    let mut specs = manifests.services.iter().map(|service| &service.spec);
+    // `--set` may still change the id of a single service.
+    let found = manifests.single().or_else(|| specs.find(|spec| spec.id == id));
+    { found.cloned() }.ok_or_else(|| rejected(path, &format!("no service has the id {id:?}")))
 }

@@ -135,6 +135,51 @@ fn bert() -> Caller {
 }
 
 #[tokio::test]
+async fn versions_are_read_and_compared_as_far_as_the_caller_may() {
+    let bench = Bench::start().await;
+    let both = caller(Right::Run, &["a", "b"], "daemon");
+    for fields in [
+        "role: b, command: MARKER",
+        "role: a, command: MARKER",
+        "command: new, mem: 32",
+    ] {
+        assert!(bench.put(&both, "shop", &format!("instances: 0, {fields}")).await.0 < 300);
+    }
+    let get = async |caller: &Caller, path: &str| bench.ask(caller, &format!("GET /v1/services/shop/{path}"), "").await;
+    let fields = |diff: &Value| -> Vec<Value> {
+        let differences = diff["differences"].as_array().unwrap().iter();
+        differences.map(|difference| difference["field"].clone()).collect()
+    };
+    let (_, old) = get(&anna(), "spec?version=2").await;
+    assert_eq!(
+        (&old["spec"]["command"], &old["redacted"]),
+        (&json!("MARKER"), &json!(false))
+    );
+    assert_eq!(get(&anna(), "spec").await.1["version"], 3);
+    let (_, last) = get(&anna(), "diff").await;
+    assert_eq!((&last["from"], &last["to"]), (&json!(2), &json!(3)));
+    assert_eq!(fields(&last), ["command", "mem"]);
+    assert_eq!(fields(&get(&both, "diff?to=2").await.1), ["role"]);
+
+    let lister = caller(Right::List, &["all"], "nobody");
+    for path in ["spec?version=2", "diff"] {
+        let (_, shown) = get(&lister, path).await;
+        assert!(
+            shown["redacted"] == true && !shown.to_string().contains("MARKER"),
+            "{shown}"
+        );
+        assert_eq!(get(&bert(), path).await.0, 404);
+    }
+    for path in ["spec?version=1", "diff?from=1", "diff?to=2", "diff?to=9"] {
+        let (status, error) = get(&anna(), path).await;
+        assert!(
+            status == 404 && error.to_string().contains("existing versions: 2, 3"),
+            "{error}"
+        );
+    }
+}
+
+#[tokio::test]
 async fn other_teams_services_are_hidden_and_list_is_redacted() {
     let mut bench = Bench::start().await;
     let fields = "command: MARKER, env: {A: MARKER}, ports: [{name: http}]";

@@ -3,8 +3,9 @@
 use proffer_proto::{Rejection, expansion};
 use proffer_sdk::yaml::{self, YamlError};
 use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
-use serde::{Deserialize as _, de};
+use serde::{Deserialize, de};
 use serde_json::Value;
+use serde_yaml_ng::Deserializer as YamlDeserializer;
 
 const ACCEPTED: &str = "one service in YAML or JSON";
 
@@ -18,63 +19,109 @@ pub(super) struct Document<'a> {
 
 impl<'a> Document<'a> {
     pub(super) fn parse(text: &'a str) -> Result<Self, Rejection> {
-        // Some editors write a byte order mark.
-        let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-        let after_bracket = text.trim_start().strip_prefix(['{', '[']);
-        let reject = |problem: String| Rejection::new("", problem, ACCEPTED);
-        if after_bracket.is_some() {
-            expansion::check_json(text.as_bytes())?;
-        }
-        let json = match after_bracket.map(|_| serde_json::from_str(text)) {
-            Some(Ok(value)) => return Ok(Self { value, yaml: None }),
-            // The JSON text contains a comment. Do not fall back to YAML, which would read the comment as part of the
-            // next key.
-            Some(Err(error)) if is_comment(text, &error) => {
-                return Err(reject(format!("is not JSON, which has no comments ({error})")));
-            }
-            Some(Err(error)) => Some(error),
-            None => None,
-        };
-        let error = match yaml::from_str(text) {
-            Ok(value) => {
-                return Ok(Self {
-                    value,
-                    yaml: Some(text),
-                });
-            }
-            Err(YamlError::Limit(rejection)) => return Err(rejection),
-            Err(error) => error,
-        };
-        // Both parsers failed. Report the JSON error only if the text looks like JSON: YAML has braces and brackets
-        // too, but usually with unquoted keys.
-        let is_json =
-            after_bracket.is_some_and(|after_bracket| after_bracket.trim_start().starts_with(['"', '{', '[']));
-        Err(reject(match json.filter(|_| is_json) {
-            Some(error) => format!("is not JSON ({error})"),
-            None if text.trim_start().starts_with('/') => {
-                "starts with a `//` or `/*` comment, which neither JSON nor YAML supports".to_owned()
-            }
-            None => format!("is not YAML ({error})"),
-        }))
+        let json = |text| serde_json::from_str(text).map(|value| Self { value, yaml: None });
+        parse_as(text, ACCEPTED, json, |text| {
+            yaml::from_str(text).map(|value| Self {
+                value,
+                yaml: Some(text),
+            })
+        })
     }
 
     /// Converts numbers and booleans in `env` and `labels` to their source text, such as `1.10` rather than 1.1. This
     /// works only for YAML.
     pub(super) fn with_source_text(mut self) -> Value {
         if let Some(text) = self.yaml {
-            let mut value = self.value.clone();
-            let restorer = SourceTextRestorer {
-                value: &mut value,
-                is_text: false,
-            };
-            if restorer
-                .deserialize(serde_yaml_ng::Deserializer::from_str(text))
-                .is_ok()
-            {
-                self.value = value;
-            }
+            restore_source_text(&mut self.value, YamlDeserializer::from_str(text));
         }
         self.value
+    }
+}
+
+/// Parses a stream of YAML documents or JSON values. Those that `needs_source_text` selects are converted as by
+/// [`Document::with_source_text`].
+pub(super) fn parse_all(text: &str, needs_source_text: impl Fn(&Value) -> bool) -> Result<Vec<Value>, Rejection> {
+    // In concatenated files, each document can have a byte order mark.
+    let text = text.replace("\n\u{feff}", "\n");
+    let json = |text| serde_json::Deserializer::from_str(text).into_iter().collect();
+    parse_as(&text, "services in YAML or JSON", json, |text| {
+        yaml::check_limits(text)?;
+        let documents = || YamlDeserializer::from_str(text);
+        let values: Result<Vec<Value>, _> = documents().map(Value::deserialize).collect();
+        let mut values = values.map_err(|error| YamlError::Invalid {
+            message: error.to_string(),
+            line: None,
+        })?;
+        for ((value, source), keys) in values.iter_mut().zip(documents()).zip(documents()) {
+            // Without a separator, two services would silently merge into one.
+            if value.get("id").is_some() && SingleId::deserialize(keys).is_err() {
+                let problem = format!("has `id` twice in the document of {}", value["id"]);
+                return Err(Rejection::new("", problem, "a line `---` between two services").into());
+            }
+            if needs_source_text(value) {
+                restore_source_text(value, source);
+            }
+        }
+        Ok(values)
+    })
+}
+
+/// A map that fails to parse if it has the key `id` twice.
+#[derive(Deserialize)]
+struct SingleId {
+    #[serde(rename = "id")]
+    _id: IgnoredAny,
+}
+
+/// Parses a text with the parser for its format.
+fn parse_as<'a, T>(
+    text: &'a str,
+    accepted: &str,
+    parse_json: impl FnOnce(&'a str) -> serde_json::Result<T>,
+    parse_yaml: impl FnOnce(&'a str) -> Result<T, YamlError>,
+) -> Result<T, Rejection> {
+    // Some editors write a byte order mark.
+    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
+    let after_bracket = text.trim_start().strip_prefix(['{', '[']);
+    let reject = |problem: String| Rejection::new("", problem, accepted);
+    if after_bracket.is_some() {
+        expansion::check_json(text.as_bytes())?;
+    }
+    let json = match after_bracket.map(|_| parse_json(text)) {
+        Some(Ok(parsed)) => return Ok(parsed),
+        // The JSON text contains a comment. Do not fall back to YAML, which would read the comment as part of the
+        // next key.
+        Some(Err(error)) if is_comment(text, &error) => {
+            return Err(reject(format!("is not JSON, which has no comments ({error})")));
+        }
+        Some(Err(error)) => Some(error),
+        None => None,
+    };
+    let error = match parse_yaml(text) {
+        Ok(parsed) => return Ok(parsed),
+        Err(YamlError::Limit(rejection)) => return Err(rejection),
+        Err(error) => error,
+    };
+    // Both parsers failed. Report the JSON error only if the text looks like JSON: YAML has braces and brackets
+    // too, but usually with unquoted keys.
+    let is_json = after_bracket.is_some_and(|after_bracket| after_bracket.trim_start().starts_with(['"', '{', '[']));
+    Err(reject(match json.filter(|_| is_json) {
+        Some(error) => format!("is not JSON ({error})"),
+        None if text.trim_start().starts_with('/') => {
+            "starts with a `//` or `/*` comment, which neither JSON nor YAML supports".to_owned()
+        }
+        None => format!("is not YAML ({error})"),
+    }))
+}
+
+fn restore_source_text(value: &mut Value, source: YamlDeserializer<'_>) {
+    let mut restored = value.clone();
+    let restorer = SourceTextRestorer {
+        value: &mut restored,
+        is_text: false,
+    };
+    if restorer.deserialize(source).is_ok() {
+        *value = restored;
     }
 }
 

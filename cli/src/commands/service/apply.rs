@@ -1,0 +1,102 @@
+//! `proffer service run` and `plan`: apply the services of a file or a directory, or preview that.
+
+use std::path::PathBuf;
+
+use serde_json::Value;
+
+use super::manifests::{Manifests, Service, combined};
+use super::run::{change as submit_change, submit, wait};
+use super::{ChangeArgs, RoleArgs, listing, path};
+use crate::commands::OutputArgs;
+use crate::commands::workload::SchedulerArgs;
+use crate::commands::workload::client::SchedulerClient;
+use crate::exit::{Failure, FailureKind};
+use crate::output::{self, Format};
+
+/// The services to apply.
+#[derive(Debug, clap::Args)]
+pub(crate) struct ManifestArgs {
+    /// File with services or Marathon applications, or a directory of such files; `-` reads standard input.
+    #[arg(value_name = "PATH")]
+    file: PathBuf,
+    #[command(flatten)]
+    role: RoleArgs,
+}
+
+impl ManifestArgs {
+    fn read(&self) -> Result<Manifests, Failure> {
+        let mut manifests = Manifests::read(&self.file)?;
+        for service in &mut manifests.services {
+            service.spec = self.role.apply(service.spec.clone());
+        }
+        Ok(manifests)
+    }
+}
+
+/// Submits the services in order. Several services first get a dry run, so that one that the scheduler would reject
+/// leaves all unchanged.
+pub(super) async fn run(scheduler: &SchedulerArgs, args: &ManifestArgs, change: &ChangeArgs) -> Result<(), Failure> {
+    let manifests = args.read()?;
+    let services = &manifests.services[..];
+    if services.len() > 1 && change.if_version.is_some_and(|version| version != 0) {
+        let text = "--if-version needs a single service; with several, only 0 is accepted";
+        return Err(Failure::usage(text));
+    }
+    let client = SchedulerClient::find(scheduler).await?;
+    if let [service] = services {
+        return submit_change(&client, &service.spec.id, "PUT", "", Some(body(service)?), change).await;
+    }
+    let plans = dry_run(&client, &manifests).await?;
+    if change.if_version.is_some() {
+        let existing = services
+            .iter()
+            .zip(&plans)
+            .filter(|(_, plan)| !plan["version"].is_null());
+        let conflict = |(service, _): (&Service, _)| service.describe(Failure::rejected("already exists"));
+        combined(existing.map(conflict).collect())?;
+    }
+    let mut rollouts = Vec::new();
+    for (index, service) in services.iter().enumerate() {
+        match submit(&client, &service.spec.id, "PUT", "", Some(body(service)?), change).await {
+            Ok(rollout) => rollouts.push(rollout),
+            Err(failure) => {
+                let skipped = services[index + 1..].iter();
+                let skipped = skipped.map(|service| service.describe(Failure::failed("was not submitted")));
+                return combined([service.describe(failure)].into_iter().chain(skipped).collect());
+            }
+        }
+    }
+    wait(&client, rollouts, change).await
+}
+
+/// Prints the plan of each service. Each assumes that the others stay as they are.
+pub(super) async fn plan(scheduler: &SchedulerArgs, args: &ManifestArgs, output: &OutputArgs) -> Result<(), Failure> {
+    let manifests = args.read()?;
+    let mut plans = dry_run(&SchedulerClient::find(scheduler).await?, &manifests).await?;
+    let services = manifests.services.iter();
+    if output.output == Format::Table || manifests.single().is_some() {
+        return { services.zip(&plans) }.try_for_each(|(service, plan)| listing::plan(output, &service.spec, plan));
+    }
+    for (service, plan) in services.zip(plans.iter_mut().filter_map(Value::as_object_mut)) {
+        plan.insert("id".to_owned(), service.spec.id.as_str().into());
+    }
+    Ok(output::document(output.output, &plans)?)
+}
+
+/// Returns the plan of each service, or all rejections.
+async fn dry_run(client: &SchedulerClient, manifests: &Manifests) -> Result<Vec<Value>, Failure> {
+    let (mut plans, mut rejections) = (Vec::new(), Vec::new());
+    for service in &manifests.services {
+        let path = format!("{}/plan", path(&service.spec.id));
+        match client.request("POST", &path, Some(body(service)?)).await {
+            Ok(plan) => plans.push(plan),
+            Err(failure) if failure.kind == FailureKind::Rejected => rejections.push(service.describe(failure)),
+            Err(failure) => return Err(failure),
+        }
+    }
+    combined(rejections).map(|()| plans)
+}
+
+fn body(service: &Service) -> Result<Value, Failure> {
+    Ok(serde_json::to_value(&service.spec).map_err(anyhow::Error::from)?)
+}
