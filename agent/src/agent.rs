@@ -37,6 +37,7 @@ use crate::container::containerizer::{self, Containerizer};
 use crate::container::images::Images;
 use crate::container::networks;
 use crate::core::{Core, Effect, Input, Settings, capacity};
+use crate::dns::{self, TaskDns};
 use crate::driver::{Clock, Driver, RandomIds};
 use crate::event::Event;
 use crate::launch::launcher::{Endpoint, LaunchMetrics, Launcher};
@@ -80,6 +81,14 @@ pub enum Error {
     #[error("failed to listen on {address}")]
     Listen {
         address: std::net::SocketAddr,
+        source: io::Error,
+    },
+    #[error(
+        "failed to start the DNS forwarder on {address}; if a resolver of this host listens on all addresses, bind it \
+         to specific ones, or remove --service-dns and let it forward the domain of services"
+    )]
+    Dns {
+        address: std::net::SocketAddrV4,
         source: io::Error,
     },
     #[error(transparent)]
@@ -179,7 +188,11 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
 
     let config = Arc::new(config);
     let cluster = saved.agent.cluster.clone();
-    let networks = Networks::new(config.network.settings(
+    let dns_forwarder = dns::address(&config);
+    let dns =
+        dns_forwarder.map(|address| TaskDns::start(&config, address).map_err(|source| Error::Dns { address, source }));
+    let dns = dns.transpose()?;
+    let network_settings = config.network.settings(
         layout.networks(),
         config.runtime_dir.join(NETWORKS),
         format!(
@@ -187,7 +200,11 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
             crc32c::crc32c(config.work_dir.as_os_str().as_encoded_bytes())
         ),
         address,
-    ));
+    );
+    let networks = Networks::new(proffer_network::Settings {
+        dns_forwarder,
+        ..network_settings
+    });
     let (mut core, mut initial_effects) = recover(&config, address.port(), saved, &containerizer, &networks).await?;
     let images_in_use = images
         .recover(&core.live_containers())
@@ -222,6 +239,7 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
         disk,
         persistent,
         networks,
+        dns,
         start_permits: Arc::new(Semaphore::new((cpu_count * 2).max(4))),
         fetcher: fetcher.map_err(system_error(format!("open {}", fetch_cache.display())))?,
         images,

@@ -25,6 +25,7 @@ use crate::event::{Event, Stream};
 use crate::faults;
 use crate::launch::launcher::queues::{Cleanup, CleanupQueue, ResizeQueue, VolumeQueue};
 use crate::launch::launcher::{self, Launcher};
+use crate::monitor::refused_binds;
 use crate::monitor::usage::{Sandbox, UsageSampler};
 use crate::monitor::{checks, commands};
 use crate::spec::{ContainerId, Exit};
@@ -438,7 +439,11 @@ impl Driver {
     fn watch(&self, container: ContainerId) {
         let (launcher, events) = (Arc::clone(&self.launcher), self.events.clone());
         tokio::spawn(async move {
-            let exit = launcher.containerizer.wait(&container).await.unwrap_or_else(|error| {
+            let exit = tokio::select! {
+                exit = launcher.containerizer.wait(&container) => exit,
+                never = refused_binds::watch(&launcher.containerizer, &container, &events) => match never {},
+            };
+            let exit = exit.unwrap_or_else(|error| {
                 tracing::error!(container_id = %container, %error, "failed to wait for the container");
                 Exit::lost()
             });

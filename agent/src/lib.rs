@@ -10,6 +10,7 @@ mod auth;
 pub mod config;
 pub mod container;
 pub mod core;
+mod dns;
 mod driver;
 mod event;
 pub mod faults;

@@ -1,17 +1,21 @@
 //! The container spec and related plain data types: resources, volumes, policy, exit status and usage.
 
 pub mod output_labels;
+mod refused_binds;
 
 pub(crate) use output_labels::task_label;
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::net::Ipv4Addr;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
 use proffer_images::{IdRange, WritableLayer};
 use proffer_proto::v1::capability_info::Capability;
 use serde::{Deserialize, Serialize};
+
+pub use refused_binds::RefusedBinds;
 
 /// A container ID: 1 to 128 characters of `[A-Za-z0-9._-]`, without leading, trailing or consecutive dots. It is used
 /// as the name of directories and cgroups. A dot marks nesting: the container `pod.task` belongs to `pod`, a group of
@@ -178,6 +182,9 @@ pub struct ContainerSpec {
     /// The network that it joins; `None` for the host network.
     #[serde(default)]
     pub network: Option<JoinedNetwork>,
+    /// The file that replaces the `resolv.conf` of its network or of the host. It has that name, too.
+    #[serde(default)]
+    pub resolv_conf: Option<PathBuf>,
     /// The image to use as its root file system.
     #[serde(default)]
     pub image: Option<ImageRoot>,
@@ -365,6 +372,8 @@ pub struct Policy {
     pub devices: Vec<DeviceUnit>,
     /// The I/O rate limits of each container.
     pub io_max: Vec<IoMax>,
+    /// The address that replaces a wildcard when a container binds one of its ports.
+    pub task_address: Option<Ipv4Addr>,
 }
 
 /// A device that is assigned to one container at a time.
@@ -453,6 +462,8 @@ pub struct Exit {
     pub output_bytes: Option<u64>,
     /// Output that could not be stored, if any.
     pub output_lost_bytes: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub refused_binds: Option<RefusedBinds>,
     /// True if the supervisor died before it reported the exit, which killed the container. `code` and `signal` are
     /// then unset.
     pub lost: bool,

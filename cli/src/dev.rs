@@ -59,6 +59,12 @@ pub(crate) struct DevArgs {
     pub(crate) agent_flags: Vec<String>,
 }
 
+impl DevArgs {
+    fn has_services(&self) -> bool {
+        cfg!(feature = "services") && !self.no_schedulers
+    }
+}
+
 /// Starts the cluster and runs until it is interrupted.
 pub(crate) async fn run(args: &DevArgs) -> Result<(), Failure> {
     let missing = preflight::check();
@@ -109,7 +115,7 @@ pub(crate) async fn run(args: &DevArgs) -> Result<(), Failure> {
     for (name, address) in schedulers.iter().flat_map(Schedulers::addresses) {
         eprintln!("  {name} {address}");
     }
-    if cfg!(feature = "services") && schedulers.is_some() {
+    if args.has_services() {
         eprintln!("  dns     {}", subnet.dns());
     }
     eprintln!("  state   {}", args.dir.display());

@@ -35,6 +35,11 @@ pub const STOP_REASON_VARIABLE: &str = "STOP_REASON";
 /// scheduler sets it if the real one has a secret or a wrapper.
 pub const COMMAND_LINE_VARIABLE: &str = "PROFFER_COMMAND_LINE";
 
+/// The label of status updates that describes the binds that the agent has refused to the task or its task group, as in
+/// `tried to bind port 6066, which is not among its ports`. The agent sends a `TASK_RUNNING` update when the ports
+/// change or the number of attempts has doubled.
+pub const REFUSED_BINDS_LABEL: &str = "proffer/refused-binds";
+
 /// The executor ID of requests and replies.
 pub const EXECUTOR_ID: &str = "proffer.lifecycle";
 

@@ -88,6 +88,8 @@ pub(crate) struct DefaultNetworkConfig {
     pub(crate) subnet: Subnet,
     pub(crate) resolver: Resolver,
     pub(crate) agent: Option<SocketAddrV4>,
+    pub(crate) dns_forwarder: Option<SocketAddrV4>,
+    pub(crate) task_address: Option<Ipv4Addr>,
     pub(crate) mtu: Option<u16>,
     /// True if the host should forward all packets when the agent enables IP forwarding, and not only the packets of
     /// containers.
@@ -170,6 +172,10 @@ impl DefaultNetwork {
         };
         self.state.lock().links.insert(address, link);
         faults::LINKED.pass();
+        if let Some(neighbour) = self.config.task_address.filter(Ipv4Addr::is_loopback) {
+            links::route_loopback_to_host(&namespace.links, interface, neighbour)
+                .map_err(system(format!("route {address} to {neighbour}")))?;
+        }
         self.forward_ports(address, ports)?;
         Ok(Some(()))
     }

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
@@ -20,15 +20,50 @@ pub(crate) const DNS_PORT: u16 = 53;
 
 /// Chooses the DNS servers and search domains of containers, from the agent's flags and the host's `resolv.conf`.
 #[derive(Clone, Debug)]
-pub(crate) struct Resolver {
+pub struct Resolver {
     /// The servers from `--container-dns`. If empty, the host's servers are used.
     explicit: Vec<SocketAddrV4>,
     search: Vec<String>,
 }
 
 impl Resolver {
-    pub(crate) fn new(explicit: Vec<SocketAddrV4>, search: Vec<String>) -> Self {
+    pub fn new(explicit: Vec<SocketAddrV4>, search: Vec<String>) -> Self {
         Resolver { explicit, search }
+    }
+
+    /// Returns the servers that a forwarder on this host queries.
+    pub fn upstream_servers(&self) -> Vec<SocketAddr> {
+        if self.is_explicit() {
+            return self.explicit.iter().copied().map(SocketAddr::V4).collect();
+        }
+        let mut servers = read(HOST_RESOLV_CONF).servers;
+        // The C library asks the local host if no server is named.
+        if servers.is_empty() {
+            servers.push(Ipv4Addr::LOCALHOST.into());
+        }
+        servers.into_iter().map(|ip| SocketAddr::new(ip, DNS_PORT)).collect()
+    }
+
+    /// Returns a `resolv.conf` whose first server is the agent's forwarder, for the host's or the default network. With
+    /// `has_fallback`, the forwarder's own upstream servers follow.
+    pub fn resolv_conf(&self, forwarder: SocketAddrV4, in_default_network: bool, has_fallback: bool) -> String {
+        let (first, mut config) = match in_default_network {
+            true => (forwarder_alias(forwarder), self.container_config(true)),
+            false => {
+                let servers = self.upstream_servers().into_iter();
+                let servers = servers.filter(|server| server.port() == DNS_PORT);
+                let servers = servers.map(|server| server.ip()).collect();
+                let config = DnsConfig {
+                    servers,
+                    ..read(HOST_RESOLV_CONF)
+                };
+                (*forwarder.ip(), config)
+            }
+        };
+        config.servers.retain(|_| has_fallback);
+        config.servers.insert(0, first.into());
+        config.options.retain(|option| option != "rotate");
+        format_resolv_conf(&config)
     }
 
     /// Returns true if the operator configured the servers.
@@ -80,6 +115,16 @@ impl Resolver {
     }
 }
 
+/// Returns the address at which the default network reaches a forwarder. Agents on one host need different ones,
+/// because the NAT rules of each apply to the containers of all. The range is link-local, and avoids [`HOST_ADDRESS`]
+/// and the addresses of cloud providers' metadata services.
+pub(crate) fn forwarder_alias(forwarder: SocketAddrV4) -> Ipv4Addr {
+    let [_, second, third, fourth] = forwarder.ip().octets();
+    let mixed = (u16::from_be_bytes([second, third]).wrapping_mul(251)).wrapping_add(fourth.into());
+    let [high, low] = mixed.to_be_bytes();
+    Ipv4Addr::new(169, 254, 32 + high % 96, low)
+}
+
 /// Reads the host's settings, and replaces the systemd stub by its upstream servers.
 fn host_config() -> DnsConfig {
     let mut config = read(HOST_RESOLV_CONF);
@@ -122,7 +167,7 @@ fn read(path: &str) -> DnsConfig {
     config
 }
 
-pub(crate) fn write(directory: &Path, hostname: &str, addresses: &[IpAddr], config: &DnsConfig) -> io::Result<()> {
+fn format_resolv_conf(config: &DnsConfig) -> String {
     let mut resolver = String::new();
     for server in &config.servers {
         let _ = writeln!(resolver, "nameserver {server}");
@@ -132,6 +177,11 @@ pub(crate) fn write(directory: &Path, hostname: &str, addresses: &[IpAddr], conf
             let _ = writeln!(resolver, "{key} {}", words.join(" "));
         }
     }
+    resolver
+}
+
+pub(crate) fn write(directory: &Path, hostname: &str, addresses: &[IpAddr], config: &DnsConfig) -> io::Result<()> {
+    let resolver = format_resolv_conf(config);
     let mut hosts = "127.0.0.1 localhost\n::1 localhost ip6-localhost ip6-loopback\n".to_owned();
     for address in addresses {
         let _ = writeln!(hosts, "{address} {hostname}");
@@ -189,6 +239,21 @@ mod tests {
             "no other network reaches the host there"
         );
         assert_eq!(two.container_config(true).search, ["example.org"]);
+    }
+
+    #[test]
+    fn the_forwarder_is_the_first_server() {
+        let explicit = ["127.0.0.9:8053", "127.0.0.8:53"].map(|server| server.parse().unwrap());
+        let resolver = Resolver::new(explicit.to_vec(), Vec::new());
+        let servers = |forwarder: &str, in_default_network, has_fallback| {
+            let text = resolver.resolv_conf(forwarder.parse().unwrap(), in_default_network, has_fallback);
+            let servers = text.lines().filter_map(|line| line.strip_prefix("nameserver "));
+            servers.collect::<Vec<_>>().join(" ")
+        };
+        assert_eq!(servers("127.0.0.2:53", false, true), "127.0.0.2 127.0.0.8");
+        assert_eq!(servers("127.0.0.2:53", false, false), "127.0.0.2");
+        assert_eq!(servers("127.0.0.2:53", true, true), "169.254.32.2 169.254.1.1");
+        assert_eq!(servers("127.0.1.2:53", true, false), "169.254.32.253");
     }
 
     #[test]

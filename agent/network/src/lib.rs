@@ -25,7 +25,7 @@ mod sock_diag;
 mod subnet;
 
 pub use default_network::DEFAULT;
-pub use dns::FILES;
+pub use dns::{FILES, Resolver};
 pub use error::Error;
 pub use links::HOST_ADDRESS;
 pub use networks::{Availability, Joined, Network, NetworkRequest, Networks, Origin, Request, Settings};

@@ -52,7 +52,8 @@ const ON_LINK: u32 = 4;
 const UP: u32 = 1;
 const FAMILY_IPV4: u8 = 2;
 const FAMILY_IPV6: u8 = 10;
-/// Routing tables: the main table, and one for policy routing inside a container.
+/// Routing tables: the one that is consulted first, the main table, and one for policy routing inside a container.
+const TABLE_LOCAL: u8 = 255;
 const TABLE_MAIN: u8 = 254;
 const TABLE_POLICY: u8 = 77;
 const SCOPE_UNIVERSE: u8 = 0;
@@ -96,12 +97,12 @@ pub(crate) fn connect(
         settings(host_index),
         set_up(host_index),
         add_address(host_index, HOST_ADDRESS),
-        add_route(host_index, TABLE_MAIN, Some(address), None),
+        add_route(host_index, TABLE_MAIN, Some((address, 32)), None),
     ])?;
     container.request(vec![
         set_up(container_index),
         add_address(container_index, address),
-        add_route(container_index, TABLE_MAIN, Some(HOST_ADDRESS), None),
+        add_route(container_index, TABLE_MAIN, Some((HOST_ADDRESS, 32)), None),
     ])?;
     match container.request(vec![add_route(container_index, TABLE_MAIN, None, Some(HOST_ADDRESS))]) {
         // Another network has the default route. Use policy routing, so that replies from this address leave through
@@ -116,6 +117,15 @@ pub(crate) fn connect(
         address,
         index: host_index,
     }))
+}
+
+/// Routes the /24 of a loopback address from the container to the host. The container keeps its own 127.0.0.1, whose
+/// route is more specific.
+pub(crate) fn route_loopback_to_host(container: &Socket, interface: &str, address: Ipv4Addr) -> io::Result<()> {
+    let index = rustix::net::netdevice::name_to_index(container.as_fd(), interface)?;
+    let subnet = Ipv4Addr::from_bits(address.to_bits() & !0xff);
+    let route = add_route(index, TABLE_LOCAL, Some((subnet, 24)), Some(HOST_ADDRESS));
+    container.request(vec![settings(index), route])
 }
 
 /// The host side of a container's link. Its name may be reused by a later container, but its index is not.
@@ -199,8 +209,8 @@ fn veth_pair(name: &str, namespace: BorrowedFd<'_>, interface: &str, address: Ip
         })
 }
 
-/// Configures the host side before it comes up. It gets no IPv6 address, with which a container could bypass the
-/// IPv4-only rules.
+/// Lets a link carry loopback addresses. If it is not up yet, it also gets no IPv6 address, with which a container could
+/// bypass the IPv4-only rules.
 fn settings(index: u32) -> Message {
     let header = link_header(index, 0);
     let has_ipv6 = Path::new("/proc/sys/net/ipv6").exists();
@@ -240,11 +250,11 @@ fn add_address(index: u32, address: Ipv4Addr) -> Message {
         .with(ADDRESS, &address.octets())
 }
 
-/// Builds a host route to `to`, or a default route through the gateway `gateway`.
-fn add_route(index: u32, table: u8, to: Option<Ipv4Addr>, gateway: Option<Ipv4Addr>) -> Message {
+/// Builds a route to an address with a prefix length, or a default route.
+fn add_route(index: u32, table: u8, to: Option<(Ipv4Addr, u8)>, gateway: Option<Ipv4Addr>) -> Message {
     const BOOT: u8 = 3;
     const UNICAST: u8 = 1;
-    let bits = if to.is_some() { 32 } else { 0 };
+    let (to, bits) = to.map_or((None, 0), |(to, bits)| (Some(to), bits));
     let (scope, flags) = match gateway {
         Some(_) => (SCOPE_UNIVERSE, ON_LINK),
         None => (SCOPE_LINK, 0),

@@ -11,6 +11,7 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use rustix::net::netlink::NETFILTER;
 
 use self::expression::{Expression, TCP, UDP};
+use crate::dns::{DNS_PORT, forwarder_alias};
 use crate::links::{HOST_ADDRESS, NAME_PREFIX};
 use crate::netlink::{ACKNOWLEDGE, APPEND, Attributes, CREATE, Message, Socket, attribute, text};
 use crate::ports::{HostPort, Protocol};
@@ -75,6 +76,10 @@ pub(crate) struct Table {
     pub(crate) is_dns_explicit: bool,
     /// The agent's listening address, to which connections to its port at [`HOST_ADDRESS`] are redirected.
     pub(crate) agent: Option<SocketAddrV4>,
+    /// The agent's DNS forwarder, to which queries for its alias are redirected.
+    pub(crate) dns_forwarder: Option<SocketAddrV4>,
+    /// See [`Settings::task_address`](crate::Settings::task_address).
+    pub(crate) task_address: Option<Ipv4Addr>,
     /// Forward only container traffic, because the host did not forward packets before.
     pub(crate) containers_only: bool,
 }
@@ -110,13 +115,23 @@ impl Table {
         };
         let prefix = NAME_PREFIX;
         let loopback = Subnet::new(Ipv4Addr::new(127, 0, 0, 0), 8).expect("127.0.0.0/8 is a subnet");
-        let host = Subnet::new(HOST_ADDRESS, 32).expect("an address is a subnet");
+        let single = |address| Subnet::new(address, 32).expect("an address is a subnet");
+        let host = single(HOST_ADDRESS);
         let rule = |description: &str, rule: Vec<_>| (description.to_owned(), rule);
-        let port_forward_rule = || {
-            rule(
+        let port_forward_rules = || match self.task_address {
+            None => vec![rule(
                 "host ports lead to containers",
                 vec![LocalDestination, DnatByMap(PORTS)],
-            )
+            )],
+            Some(address) => Vec::from([address, HOST_ADDRESS].map(|address| {
+                let description = format!("ports of {address} lead to containers");
+                (description, vec![To(single(address), true), DnatByMap(PORTS)])
+            })),
+        };
+        // The containers of a local cluster reach each other at loopback addresses.
+        let private_loopback = match self.task_address.is_some_and(|address| address.is_loopback()) {
+            true => ("127.0.0.1 is private to the host", single(Ipv4Addr::LOCALHOST)),
+            false => ("the host's 127.0.0.1 is its own", loopback),
         };
         let (mut queries, mut prerouting, mut to_host) = (Vec::new(), Vec::new(), Vec::new());
         // All agents of a host share the DNS address of containers. An explicit setting takes priority over the others'
@@ -125,20 +140,21 @@ impl Table {
             true => ("--container-dns", -102),
             false => ("the host's server", -101),
         };
-        if let Some(dns_server) = self.dns_server {
+        let primary = self.dns_server.map(|server| (HOST_ADDRESS, server, origin));
+        let forwarder = (self.dns_forwarder).map(|server| (forwarder_alias(server), server, "--service-dns"));
+        for (alias, dns_server, origin) in primary.into_iter().chain(forwarder) {
             for protocol in [UDP, TCP] {
                 let to = vec![
                     InputInterface(prefix, true),
-                    To(host, true),
+                    To(single(alias), true),
                     Expression::Protocol(protocol),
-                    Port(53),
+                    Port(DNS_PORT),
                     DnatTo(dns_server),
                 ];
                 queries.push((format!("containers ask {dns_server} for names ({origin})"), to));
-                let server = Subnet::new(*dns_server.ip(), 32).expect("an address is a subnet");
                 let query = vec![
                     InputInterface(prefix, true),
-                    To(server, true),
+                    To(single(*dns_server.ip()), true),
                     Expression::Protocol(protocol),
                     Port(dns_server.port()),
                     SnatToDestination,
@@ -159,7 +175,7 @@ impl Table {
             ];
             prerouting.push((format!("executors reach the agent at {agent}"), to));
         }
-        prerouting.push(port_forward_rule());
+        prerouting.extend(port_forward_rules());
         let mut forward_rules = vec![
             rule(
                 "segments from containers fit the route",
@@ -201,7 +217,7 @@ impl Table {
             chain("queries", "nat", 0, queries_priority, queries),
             chain("arriving", "nat", 0, -100, prerouting),
             chain("to-host", "nat", 1, 100, to_host),
-            chain("from-host", "nat", 3, -100, vec![port_forward_rule()]),
+            chain("from-host", "nat", 3, -100, port_forward_rules()),
             chain(
                 "leaving",
                 "nat",
@@ -229,8 +245,8 @@ impl Table {
                 0,
                 -300,
                 vec![rule(
-                    "the host's 127.0.0.1 is its own",
-                    vec![InputInterface(prefix, true), To(loopback, true), Drop],
+                    private_loopback.0,
+                    vec![InputInterface(prefix, true), To(private_loopback.1, true), Drop],
                 )],
             ),
         ]

@@ -52,6 +52,12 @@ pub struct Settings {
     pub search: Vec<String>,
     /// The agent's listening address. 0.0.0.0 means all addresses of the host.
     pub agent: Option<SocketAddrV4>,
+    /// The agent's DNS forwarder, which containers in the default network then can reach.
+    pub dns_forwarder: Option<SocketAddrV4>,
+    /// The only address of the host, besides [`HOST_ADDRESS`](crate::HOST_ADDRESS), whose ports are forwarded to
+    /// containers. If it is a loopback address, containers can reach its /24, where the other agents of a local cluster
+    /// are.
+    pub task_address: Option<Ipv4Addr>,
     /// The MTU in the default network. `None` uses that of the host's default route.
     pub mtu: Option<u16>,
     /// True if the host should forward all packets when the agent enables IP forwarding, and not only the packets of
@@ -77,6 +83,8 @@ impl Default for Settings {
             dns_servers: Vec::new(),
             search: Vec::new(),
             agent: None,
+            dns_forwarder: None,
+            task_address: None,
             mtu: None,
             forwards_for_others: false,
             enforces_firewall_check: true,
@@ -185,6 +193,8 @@ impl Networks {
             subnet: settings.subnet,
             resolver: resolver.clone(),
             agent: settings.agent,
+            dns_forwarder: settings.dns_forwarder,
+            task_address: settings.task_address,
             mtu: settings.mtu,
             forwards_for_others: settings.forwards_for_others,
             enforces_firewall_check: settings.enforces_firewall_check,

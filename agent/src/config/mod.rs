@@ -484,9 +484,15 @@ impl Config {
             hidden_sandboxes: (has_own_mounts && !args.shared_sandboxes).then(|| Layout::new(&work_dir).sandboxes()),
             devices: devices::units(&args.devices, &mut resources, Path::new("/dev"))?,
             io_max: devices::io_max(&args.io_max)?,
+            task_address: args.network.task_address(),
         };
         if isolation.iter().any(|name| name == "ports") {
             ports::check(&resources)?;
+        }
+        if let Some(address) = policy.task_address
+            && let Err(error) = std::net::UdpSocket::bind((address, 0))
+        {
+            return Err(Error::new("task-address", format!("failed to bind {address}: {error}")));
         }
         let token_file = args.token_file.unwrap_or_else(|| work_dir.join("token"));
         let instance = format!("agent-{:08x}", crc32c::crc32c(work_dir.as_os_str().as_encoded_bytes()));

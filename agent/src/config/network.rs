@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::path::PathBuf;
 
-use proffer_network::{Settings, Subnet};
+use proffer_network::{Resolver, Settings, Subnet};
 
 const DNS_PORT: u16 = 53;
 
@@ -19,7 +19,35 @@ pub struct NetworkArgs {
         value_parser = |text: &str| text.parse::<Subnet>()
     )]
     pub container_subnet: Subnet,
-    /// DNS servers for containers with their own network; by default the host's
+    /// DNS servers of the services scheduler. With them, all tasks resolve the names of services
+    #[arg(
+        long,
+        env = "PROFFER_AGENT_SERVICE_DNS",
+        value_delimiter = ',',
+        value_name = "HOST:PORT,...",
+        value_parser = super::host_port
+    )]
+    pub service_dns: Vec<String>,
+    /// Domain of the names of services; the scheduler's `--dns-domain`
+    #[arg(
+        long,
+        env = "PROFFER_AGENT_SERVICE_DOMAIN",
+        default_value = "proffer",
+        value_name = "NAME",
+        value_parser = domain_name
+    )]
+    pub service_domain: String,
+    /// Address that replaces 0.0.0.0 when a task binds one of its ports, so that agents on one host can offer the same
+    /// ports. 0.0.0.0 changes nothing
+    #[arg(
+        long,
+        env = "PROFFER_AGENT_TASK_ADDRESS",
+        default_value = "0.0.0.0",
+        value_name = "IP"
+    )]
+    pub task_address: Ipv4Addr,
+    /// DNS servers for containers with their own network, and for all tasks if there is `--service-dns`; by default the
+    /// host's
     #[arg(
         long,
         env = "PROFFER_AGENT_CONTAINER_DNS",
@@ -82,6 +110,18 @@ pub struct NetworkArgs {
 }
 
 impl NetworkArgs {
+    pub(crate) fn task_address(&self) -> Option<Ipv4Addr> {
+        Some(self.task_address).filter(|address| !address.is_unspecified())
+    }
+
+    pub(crate) fn has_service_dns(&self) -> bool {
+        !self.service_dns.is_empty()
+    }
+
+    pub(crate) fn resolver(&self) -> Resolver {
+        Resolver::new(self.container_dns.clone(), self.search_domains())
+    }
+
     fn search_domains(&self) -> Vec<String> {
         let domains = self.container_search.iter().filter(|domain| !domain.is_empty());
         domains.cloned().collect()
@@ -108,6 +148,8 @@ impl NetworkArgs {
                     address.ip().is_unspecified().then_some(wildcard)
                 }
             },
+            dns_forwarder: None,
+            task_address: self.task_address(),
             mtu: self.container_mtu,
             forwards_for_others: self.host_forwarding == "all",
             enforces_firewall_check: self.firewall_check == "enforce",
@@ -124,6 +166,9 @@ impl NetworkArgs {
             .collect();
         vec![
             ("container-subnet", self.container_subnet.to_string()),
+            ("service-dns", self.service_dns.join(",")),
+            ("service-domain", self.service_domain.clone()),
+            ("task-address", self.task_address.to_string()),
             ("container-dns", names.join(",")),
             ("container-search", self.search_domains().join(",")),
             (
@@ -136,6 +181,14 @@ impl NetworkArgs {
             ("cni-plugin-dir", plugins.join(":")),
         ]
     }
+}
+
+fn domain_name(text: &str) -> Result<String, String> {
+    let name = text.trim().trim_end_matches('.');
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
+    let is_label = |label: &str| (1..=63).contains(&label.len()) && label.bytes().all(is_allowed);
+    let name = name.split('.').all(is_label).then(|| name.to_owned());
+    name.ok_or_else(|| "a domain name, such as proffer or services.example.org, is accepted".to_owned())
 }
 
 fn dns_server(text: &str) -> Result<SocketAddrV4, String> {

@@ -5,6 +5,7 @@ use proffer_proto::v1;
 use proffer_proto::v1::task_status::Reason;
 
 use super::executors::{self, Membership};
+use super::refused_binds;
 use super::status_updates::{self, StatusDraft};
 use super::task::Termination;
 use super::{
@@ -88,7 +89,12 @@ pub(super) fn exited(
     };
     draft.exit_status = exit.wait_status();
     stop::report_failure(task, &mut draft);
+    let is_unhealthy = matches!(task.phase, Phase::Terminating(termination) if termination.cause == Cause::Unhealthy);
+    refused_binds::explain(&mut draft, exit.refused_binds.as_ref(), is_unhealthy);
     task.phase = Phase::Terminated;
+    if let Some(refused) = &exit.refused_binds {
+        refused_binds::record(core, container, refused.clone());
+    }
     finish(core, now, name, container, with_output(draft, exit), effects);
 }
 

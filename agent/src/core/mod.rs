@@ -31,6 +31,7 @@ mod container_events;
 pub mod executors;
 mod launch;
 mod recover;
+mod refused_binds;
 mod register;
 mod status_updates;
 mod stop;
@@ -48,7 +49,7 @@ use proffer_proto::{link, v1};
 
 use crate::container::networks;
 use crate::lifecycle;
-use crate::spec::{ContainerId, Exit, Recovered};
+use crate::spec::{ContainerId, Exit, Recovered, RefusedBinds};
 use crate::storage::checkpoint::record::{self, Cause, Record, RecordBody};
 use crate::storage::checkpoint::state::has_tasks_or_executors;
 
@@ -127,6 +128,8 @@ pub enum Input {
     Checked(ContainerId, checks::CheckKind, checks::CheckResult),
     /// The result of a command in the task in this container.
     CommandFinished(ContainerId, CommandKind, CommandResult),
+    /// The binds that were refused to this running container so far.
+    BindsRefused(ContainerId, RefusedBinds),
     /// This container, or this pod's shared directory, has exceeded its disk limit.
     DiskExceeded(ContainerId),
     VolumesApplied(VolumesApplied),
@@ -333,6 +336,7 @@ impl Core {
                 Some(Owner::Executor(name)) => executors::recovered(self, now, &name, found, effects),
                 None => {}
             },
+            Input::BindsRefused(container, refused) => refused_binds::report(self, now, &container, refused, effects),
             Input::Attributes(attributes) => register::attributes(self, attributes, effects),
             Input::Joined(container, infos) => self.joined(container, infos),
             Input::DiskExceeded(container) => match self.containers.get(&container).cloned() {

@@ -11,6 +11,7 @@ use proffer_proto::{redact, v1};
 
 use super::task::Delivery;
 use super::{Core, Effect, Session, TaskName, Timestamp, send};
+use crate::lifecycle::REFUSED_BINDS_LABEL;
 use crate::storage::checkpoint::record::{RecordBody, Update};
 use crate::storage::checkpoint::state::remember_uuid;
 
@@ -252,7 +253,9 @@ fn status(
     id: [u8; 16],
     networks: Vec<v1::NetworkInfo>,
 ) -> v1::TaskStatus {
-    let draft = draft.with_label(IMAGE_LABEL, task.image.as_ref());
+    let draft = draft
+        .with_label(IMAGE_LABEL, task.image.as_ref())
+        .with_label(REFUSED_BINDS_LABEL, task.refused_binds.as_ref());
     v1::TaskStatus {
         task_id: task.info.task_id.clone(),
         state: draft.state.into(),

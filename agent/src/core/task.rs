@@ -6,7 +6,7 @@ use std::time::Duration;
 use proffer_proto::{secrets, v1};
 
 use super::{TaskName, Timestamp};
-use crate::spec::ContainerId;
+use crate::spec::{ContainerId, RefusedBinds};
 use crate::storage::checkpoint::record::{Cause, Launch, Lifecycle};
 
 /// A task that is running, or has unacknowledged updates.
@@ -24,6 +24,8 @@ pub struct Task {
     pub latest: v1::TaskState,
     /// The digest of its image, once resolved.
     pub image: Option<String>,
+    /// The binds that were refused to its container. After a restart they are read from the kernel again.
+    pub(super) refused_binds: Option<RefusedBinds>,
     /// Its executor; `None` for a command task.
     pub executor: Option<String>,
     /// The ID of the first task of its group.
@@ -121,6 +123,7 @@ impl Task {
             updates: VecDeque::new(),
             latest: v1::TaskState::TaskStaging,
             image: None,
+            refused_binds: None,
             executor: launch.executor.clone(),
             group: launch.group.clone(),
             acknowledged_uuids: launch.acknowledged_uuids.clone(),

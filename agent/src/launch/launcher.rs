@@ -25,6 +25,7 @@ use crate::container::containerizer::{Containerizer, LaunchError};
 use crate::container::images::Images;
 use crate::container::users;
 use crate::core::{Input, LaunchFailure, LaunchRequest, ResourceShare, Start};
+use crate::dns::TaskDns;
 use crate::event::Event;
 use crate::faults;
 use crate::launch::failure::{failed, invalid};
@@ -50,6 +51,7 @@ pub(crate) struct Launcher {
     pub(crate) pod_lock: Mutex<()>,
     pub(crate) persistent: PersistentVolumes,
     pub(crate) networks: Networks,
+    pub(crate) dns: Option<TaskDns>,
     pub(crate) endpoint: Endpoint,
     /// Limits concurrent starts: more than a few per CPU only slow each other down.
     pub(crate) start_permits: Arc<Semaphore>,
@@ -178,6 +180,7 @@ impl Launcher {
         self.acquire_image(request)?;
         self.join_networks(request)?;
         let mut spec = self.container_spec(request.into())?;
+        spec.resolv_conf = self.resolv_conf(&spec)?;
         for mount in &request.volumes {
             let volume = self.persistent.mount(&self.layout, mount, &spec)?;
             spec.volumes.push(volume);

@@ -56,6 +56,7 @@ pub(crate) fn container(
         volumes: host.volumes.to_vec(),
         hostname: None,
         network: None,
+        resolv_conf: None,
     })
 }
 

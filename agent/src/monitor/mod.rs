@@ -4,4 +4,5 @@ pub(crate) mod checks;
 pub(crate) mod commands;
 pub(crate) mod housekeeping;
 pub(crate) mod network;
+pub(crate) mod refused_binds;
 pub(crate) mod usage;

@@ -158,6 +158,7 @@ impl Host {
             image: None,
             volumes: Vec::new(),
             hostname: None,
+            resolv_conf: None,
             network: None,
         }
     }

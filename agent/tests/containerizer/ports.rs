@@ -57,6 +57,9 @@ fn a_port_outside_the_ranges_is_denied_on_every_kind_of_socket() {
         for denied in [port - 1, port + 1, 80] {
             assert_eq!(results(&output, denied), (0, KINDS), "{denied}: {output}");
         }
+        let refused = exit.refused_binds.expect("refused binds");
+        assert_eq!(refused.ports, [port - 1, port + 1, 80]);
+        assert_eq!(refused.attempts as usize, 3 * KINDS);
         host.run(&binder(&host, "none", &[port], &[])).await;
         assert_eq!(results(&host.output("none"), port), (0, KINDS));
         let scattered: Vec<_> = (0..200)
@@ -177,6 +180,8 @@ fn of_ten_thousand_tries_none_is_let_through_also_after_update_and_recovery() {
             let output = host.output_with("c", &format!("round {n}\n")).await;
             let results = output.matches(&format!("denied {TRIES} of {TRIES}\n")).count();
             assert_eq!(results, n + 1, "{output}");
+            let refused = host.containerizer().refused_binds(&spec.id).expect("refused binds");
+            assert!(refused.attempts >= TRIES, "{refused}");
         }
         assert_eq!(host.wait("c").await.code, Some(0));
         host.finish().await;

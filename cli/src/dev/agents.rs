@@ -1,6 +1,6 @@
 //! The settings of the agents of a local cluster.
 
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::time::Duration;
 
 use proffer_sdk::operator::OperatorClient;
@@ -15,6 +15,7 @@ const WRITABLE: &str = "/var/tmp";
 const FIXED_PORTS: &str = "80-80,443-443,1024-30999";
 /// The first and the number of the ports that the agents divide among themselves.
 const DYNAMIC_PORTS: (u16, u16) = (31_000, 1000);
+const DNS_PORT: u16 = 53;
 /// The timeout for listing the agents at shutdown.
 const LIST_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -27,13 +28,31 @@ pub(super) fn options(args: &DevArgs, subnet: &Subnet) -> Vec<AgentOptions> {
     let image_dir = args.image_dir.iter();
     flags.extend(image_dir.map(|path| format!("--image-dir={}", path.display())));
     flags.extend(args.agent_flags.iter().cloned());
-    let agent = |index| AgentOptions {
-        address: Some(subnet.agent(index)),
-        resources: Some(resources(args, index)),
-        attributes: None,
-        args: flags.clone(),
+    let has_flag = |name: &str| args.agent_flags.iter().any(|flag| flag.split('=').next() == Some(name));
+    if args.has_services() && !has_flag("--service-dns") && can_forward_dns(subnet.agent(0)) {
+        flags.push(format!("--service-dns={}", subnet.dns()));
+    }
+    let agent = |index| {
+        let address = subnet.agent(index);
+        let task_address = (!has_flag("--task-address")).then(|| format!("--task-address={address}"));
+        AgentOptions {
+            address: Some(address),
+            resources: Some(resources(args, index)),
+            attributes: None,
+            args: task_address.into_iter().chain(flags.iter().cloned()).collect(),
+        }
     };
     (0..args.agents).map(agent).collect()
+}
+
+/// Returns false, with a warning, if a resolver of the host listens on all addresses.
+fn can_forward_dns(address: Ipv4Addr) -> bool {
+    let bound = UdpSocket::bind((address, DNS_PORT)).and_then(|_| TcpListener::bind((address, DNS_PORT)));
+    bound
+        .inspect_err(|error| {
+            eprintln!("tasks cannot resolve service names: failed to bind {address}:{DNS_PORT}: {error}")
+        })
+        .is_ok()
 }
 
 /// Returns the addresses of the agents that have persistent volumes or reservations. If the masters do not answer, any

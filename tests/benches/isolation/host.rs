@@ -90,6 +90,7 @@ impl Host {
             volumes: Vec::new(),
             image: None,
             hostname: None,
+            resolv_conf: None,
             network: None,
         }
     }

@@ -1,7 +1,9 @@
 //! `proffer dev`: a cluster in one command, with the schedulers of services and streaming jobs.
 
+mod platform;
+
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::process::Stdio;
@@ -18,19 +20,21 @@ use tokio::process::{Child, Command};
 use crate::{proffer, shell, succeed};
 
 /// A running `proffer dev`.
-struct Dev {
+pub(crate) struct Dev {
     child: Child,
-    master: String,
+    pub(crate) master: String,
     /// The URL of its web pages.
     pages: String,
     /// The ports of all addresses that it printed.
     ports: BTreeSet<u16>,
-    directory: PathBuf,
+    /// The addresses of its agents.
+    pub(crate) agents: Vec<IpAddr>,
+    pub(crate) directory: PathBuf,
 }
 
 impl Dev {
     /// Starts it, and waits for its ready message.
-    async fn start(name: &str, args: &[&str]) -> anyhow::Result<Self> {
+    pub(crate) async fn start(name: &str, args: &[&str]) -> anyhow::Result<Self> {
         let directory = PathBuf::from(format!("/var/tmp/proffer-test-{}-{name}", std::process::id()));
         let mut child = Command::new(built("proffer-under-test")?)
             .args(["dev", "--listen", "127.0.0.1:0", "--dir"])
@@ -42,6 +46,7 @@ impl Dev {
             .spawn()?;
         let mut lines = BufReader::new(child.stderr.take().expect("piped")).lines();
         let (mut master, mut pages, mut ports) = (None, String::new(), BTreeSet::new());
+        let mut agents = Vec::new();
         while let Some(line) = tokio::time::timeout(DEADLINE, lines.next_line()).await?? {
             if let Some(address) = line.trim().strip_prefix("master  ") {
                 master = Some(address.to_owned());
@@ -51,6 +56,9 @@ impl Dev {
             }
             let last = line.split_whitespace().last().unwrap_or_default();
             ports.extend(last.parse::<SocketAddr>().map(|address| address.port()));
+            if line.starts_with("  agent ") {
+                agents.push(last.parse::<SocketAddr>()?.ip());
+            }
             if line.contains("Ctrl-C") {
                 break;
             }
@@ -62,12 +70,20 @@ impl Dev {
             master: master.expect("dev says where its master is"),
             pages,
             ports,
+            agents,
             directory,
         })
     }
 
+    /// Stops it, and removes its directory.
+    pub(crate) async fn stop(self) -> anyhow::Result<()> {
+        let directory = self.directory.clone();
+        self.interrupt().await?;
+        Ok(std::fs::remove_dir_all(directory)?)
+    }
+
     /// Stops it like Ctrl-C, which signals the whole process group.
-    async fn stop(mut self) -> anyhow::Result<()> {
+    async fn interrupt(mut self) -> anyhow::Result<()> {
         let pid = Pid::from_raw(self.child.id().expect("it runs").cast_signed()).expect("a pid");
         kill_process_group(pid, Signal::INT)?;
         let status = tokio::time::timeout(DEADLINE, self.child.wait()).await??;
@@ -76,7 +92,6 @@ impl Dev {
         let left: Vec<String> = crate::kill::command_lines();
         let left: Vec<&String> = left.iter().filter(|line| line.contains(&directory)).collect();
         ensure!(left.is_empty(), "still there: {left:?}");
-        std::fs::remove_dir_all(self.directory)?;
         Ok(())
     }
 }
@@ -144,10 +159,10 @@ async fn services_and_jobs_run_on_dev_without_further_ado() -> anyhow::Result<()
     let resources = "cpus:4;mem:2048;ports:[19910-19929]";
     let dev = Dev::start("dev-schedulers", &["--resources", resources]).await?;
     let file = |name: &str| dev.directory.join(name).display().to_string();
-    // The master, the agent, the two schedulers and DNS, and nothing else.
+    // The master, the agent, the two schedulers, the DNS server and the agent's DNS forwarder, and nothing else.
     let listening = &listening(&file(""))? | &listening(&dev.master)?;
     ensure!(
-        listening == dev.ports && dev.ports.len() == 5,
+        listening == &dev.ports | &BTreeSet::from([53]) && dev.ports.len() == 5,
         "{listening:?} of {:?}",
         dev.ports
     );

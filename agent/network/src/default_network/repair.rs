@@ -75,6 +75,8 @@ impl DefaultNetwork {
             dns_server: self.config.resolver.primary(),
             is_dns_explicit: self.config.resolver.is_explicit(),
             agent: self.config.agent.filter(|agent| !agent.ip().is_unspecified()),
+            dns_forwarder: self.config.dns_forwarder,
+            task_address: self.config.task_address,
             containers_only,
         }
     }

@@ -1,8 +1,9 @@
 //! Connectivity on the default network.
 
 use std::net::UdpSocket;
+use std::path::Path;
 
-use proffer_network::{HOST_ADDRESS, Origin, Protocol, Request};
+use proffer_network::{HOST_ADDRESS, Networks, Origin, Protocol, Request, Settings};
 
 use crate::host::{HOST, address, ask, ask_udp, inside, is_silent, on_host, port, run, serve, wait_until, wanted};
 use crate::log;
@@ -298,5 +299,33 @@ fn a_link_goes_though_a_socket_keeps_the_network_of_its_container() {
         networks.tear_down().unwrap();
         assert_eq!(links(), 0);
         drop(sockets);
+    });
+}
+
+#[test]
+fn agents_with_their_own_loopback_addresses_map_the_same_port() {
+    on_host(|host| {
+        let agent = |number: u8| {
+            let settings = host.settings();
+            Networks::new(Settings {
+                table: format!("proffer-{number}"),
+                task_address: Some([127, 0, 0, number].into()),
+                ..settings
+            })
+        };
+        let request = wanted(&[port(Protocol::Tcp, 2181, 80)]);
+        let agents = [agent(2), agent(3)];
+        let first = agents[0].connect("first", &request).unwrap();
+        let second = agents[1].connect("second", &request).unwrap();
+        let _servers = [
+            serve(&first.namespace, 80, "first"),
+            serve(&second.namespace, 80, "second"),
+            serve(Path::new("/proc/thread-self/ns/net"), 7000, "host"),
+        ];
+        let answers = || ["127.0.0.2:2181", "127.0.0.3:2181", "127.0.0.4:7000"].map(ask);
+        assert_eq!(answers(), ["first", "second", "host"]);
+        assert_eq!(inside(&first.namespace, answers), ["first", "second", "host"]);
+        assert_eq!(inside(&first.namespace, || ask("127.0.0.1:80")), "first");
+        assert!(inside(&first.namespace, || is_silent("127.0.0.1:7000")));
     });
 }

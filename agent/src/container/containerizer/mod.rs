@@ -42,8 +42,8 @@ use crate::faults;
 pub use crate::container::isolators::{Config, ISOLATORS};
 pub use crate::spec::{
     Confinement, ContainerId, ContainerInput, ContainerSpec, DeviceUnit, EnforcementNote, Exit, ImageRoot, IoMax,
-    JoinedNetwork, Launched, Limit, LogLimits, Oom, Policy, Pressure, Recovered, ResourceLimit, Resources, SecretBytes,
-    Usage, User, Volume, VolumeSource, WindowSize,
+    JoinedNetwork, Launched, Limit, LogLimits, Oom, Policy, Pressure, Recovered, RefusedBinds, ResourceLimit,
+    Resources, SecretBytes, Usage, User, Volume, VolumeSource, WindowSize,
 };
 pub use console::Console;
 pub use exec::{ExecProcess, Streams};
@@ -247,6 +247,7 @@ impl Containerizer {
             Ok(Exit::lost())
         });
         let mut exit = exited.await?.clone();
+        exit.refused_binds = self.refused_binds(id);
         if exit.signal == Some(libc::SIGKILL) {
             exit.signal = container.reported_stop_signal.get().copied().or(exit.signal);
         }
@@ -324,6 +325,11 @@ impl Containerizer {
             isolator.usage(id, &mut usage).map_err(Error::Isolation)?;
         }
         Ok(usage)
+    }
+
+    /// Returns the binds that were refused to the container or its pod. Costs one system call.
+    pub fn refused_binds(&self, id: &ContainerId) -> Option<RefusedBinds> {
+        self.inner.refused_binds(id)
     }
 
     /// Removes the records and cgroups of an exited container, after its exit was checkpointed. Idempotent.
@@ -417,6 +423,10 @@ impl Inner {
         }
     }
 
+    fn refused_binds(&self, id: &ContainerId) -> Option<RefusedBinds> {
+        self.isolators.iter().find_map(|isolator| isolator.refused_binds(id))
+    }
+
     fn container(&self, id: &ContainerId) -> Result<Arc<Container>, Error> {
         self.containers
             .lock()
@@ -476,6 +486,7 @@ impl From<record::Exit> for Exit {
             cpu_usec: exit.cpu,
             output_bytes: exit.output,
             output_lost_bytes: exit.output_lost,
+            refused_binds: None,
             lost: exit.code.is_none() && exit.signal.is_none(),
         }
     }

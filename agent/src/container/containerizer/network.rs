@@ -58,6 +58,8 @@ pub(super) fn mount_files(inner: &Inner, spec: &ContainerSpec, steps: &mut Steps
 /// mount it on.
 fn files(spec: &ContainerSpec) -> impl Iterator<Item = (u32, &Path)> {
     let files = spec.network.iter().flat_map(|network| &network.files);
+    let is_replaced = move |file: &Path| (spec.resolv_conf.iter()).any(|own| own.file_name() == file.file_name());
+    let files = files.filter(move |file| !is_replaced(file)).chain(&spec.resolv_conf);
     let files = files.map(PathBuf::as_path).filter(|file| mount_point(file).exists());
     (NETWORK_SLOT..NETWORK_SLOT + NETWORK_FILES).zip(files)
 }

@@ -44,7 +44,10 @@ fn recover_one(inner: &Inner, id: &ContainerId) -> Result<Recovered, Error> {
             inner.insert(container);
             return Ok(Recovered::Running { pid });
         }
-        FoundContainer::Exited(exit) => Recovered::Exited(exit),
+        FoundContainer::Exited(exit) => Recovered::Exited(Exit {
+            refused_binds: inner.refused_binds(id),
+            ..exit
+        }),
         FoundContainer::Unknown => Recovered::Unknown,
     };
     // Kills any remaining processes. A container in an unknown state may have some. So may an exited container, if its

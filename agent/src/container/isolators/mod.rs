@@ -2,6 +2,7 @@
 //! An isolator sets cgroup limits, or adds steps to the [`LaunchPlan`]: the list of system calls that run in the new
 //! process before it executes the task's program.
 
+mod bpf_storage;
 mod capabilities;
 mod config;
 mod cpu;
@@ -27,7 +28,7 @@ use std::sync::Arc;
 use proffer_shim::plan::Steps;
 
 use crate::container::cgroups::{self, Cgroups, UpdateOutcome};
-use crate::spec::{ContainerId, ContainerSpec, EnforcementNote, Resources, Usage};
+use crate::spec::{ContainerId, ContainerSpec, EnforcementNote, RefusedBinds, Resources, Usage};
 
 pub use config::{Config, ISOLATORS};
 pub(crate) use rlimits::{RLIMITS, raise_open_files};
@@ -188,6 +189,12 @@ pub trait Isolator: Send + Sync + fmt::Debug {
         Ok(())
     }
 
+    /// Returns the binds that it has refused to the container or its pod.
+    fn refused_binds(&self, container: &ContainerId) -> Option<RefusedBinds> {
+        let _ = container;
+        None
+    }
+
     /// Removes its state for a container. The container may be unknown.
     fn cleanup(&self, container: &ContainerId) {
         let _ = container;
@@ -231,7 +238,7 @@ fn open_one(name: &str, config: &Config, cgroups: &Arc<Cgroups>) -> Result<Box<d
         "cpu" => Box::new(cpu::CpuIsolator::new(cgroups)?),
         "memory" => Box::new(memory::MemoryIsolator::new(cgroups)?),
         "pids" => Box::new(pids::PidsIsolator::new(cgroups, config.pids_max_default)?),
-        "ports" => Box::new(ports::PortsIsolator::new(cgroups)?),
+        "ports" => Box::new(ports::PortsIsolator::new(cgroups, config.policy.task_address)?),
         "devices" => Box::new(devices::DevicesIsolator::new(config, cgroups)?),
         "network" => Box::new(network::NetworkIsolator::new(cgroups)?),
         "io" => Box::new(io::IoIsolator::new(config, cgroups)?),

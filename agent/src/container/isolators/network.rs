@@ -2,16 +2,15 @@
 //! traffic.
 //!
 //! Two BPF programs, shared by all containers, update per-cgroup counters in the kernel. Programs and counters live as
-//! long as the cgroup, and a restarted agent finds the counters through the attached program.
+//! long as the cgroup.
 
-use std::collections::HashMap;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::sync::Arc;
 
-use parking_lot::Mutex;
-use proffer_shim::bpf::{self, Hook, map};
+use proffer_shim::bpf::{self, Hook};
 
+use super::bpf_storage::BpfStorage;
 use super::{Error, Isolator, LaunchPlan, socket_matching_warning, system_error};
 use crate::container::cgroups::{Cgroups, Unified};
 use crate::spec::{ContainerId, ContainerSpec, EnforcementNote, Usage};
@@ -24,11 +23,9 @@ const HOOKS: [(Hook, i16); 2] = [(Hook::Ingress, 0), (Hook::Egress, 2)];
 pub(super) struct NetworkIsolator {
     unified: Arc<Unified>,
     programs: Vec<OwnedFd>,
-    map: Arc<OwnedFd>,
+    counters: BpfStorage,
     /// A warning if this host may not match sockets to their container's cgroup; see [`socket_matching_warning`].
     warning: Option<&'static str>,
-    /// Each container's counter map and cgroup ID.
-    counters: Mutex<HashMap<ContainerId, (Arc<OwnedFd>, u64)>>,
 }
 
 impl NetworkIsolator {
@@ -39,31 +36,14 @@ impl NetworkIsolator {
             .unified
             .clone()
             .ok_or_else(|| unenforceable(no_cgroup2.into()))?;
-        let (map, programs) = load()
+        let (counters, programs) = load()
             .map_err(|error| unenforceable(format!("traffic is not counted: failed to load a BPF program: {error}")))?;
         Ok(NetworkIsolator {
             unified,
             programs,
-            map: Arc::new(map),
+            counters,
             warning: socket_matching_warning(cgroups),
-            counters: Mutex::default(),
         })
-    }
-
-    /// Finds the counters of a container from a previous agent process. Returns `None` if it was launched without this
-    /// isolator.
-    fn find(&self, container: &ContainerId) -> Result<Option<(Arc<OwnedFd>, u64)>, Error> {
-        let directory = self.unified.open(container)?;
-        let program = bpf::attached(directory.as_fd(), Hook::Ingress, PROGRAM_NAME);
-        let program = program.map_err(system_error("find the BPF program that counts traffic"))?;
-        let Some(program) = program.first() else {
-            return Ok(None);
-        };
-        let map = map::of_program(program.as_fd()).map_err(system_error("find the traffic counters"))?;
-        let Some(map) = map else { return Ok(None) };
-        let found = (Arc::new(map), cgroup_id(&directory)?);
-        self.counters.lock().insert(container.clone(), found.clone());
-        Ok(Some(found))
     }
 }
 
@@ -89,19 +69,13 @@ impl Isolator for NetworkIsolator {
             bpf::attach(directory.as_fd(), *hook, program.as_fd(), None)
                 .map_err(system_error("attach the BPF program that counts traffic"))?;
         }
-        let counters = (Arc::clone(&self.map), cgroup_id(&directory)?);
-        self.counters.lock().insert(container.id.clone(), counters);
-        Ok(())
+        self.counters.track(&container.id, &directory)
     }
 
     fn usage(&self, container: &ContainerId, usage: &mut Usage) -> Result<(), Error> {
-        let known = self.counters.lock().get(container).cloned();
-        let found = match known {
-            Some(found) => Some(found),
-            None => self.find(container)?,
+        let Some(counters) = self.counters.read(&self.unified, container)? else {
+            return Ok(());
         };
-        let Some((map, cgroup)) = found else { return Ok(()) };
-        let counters = map::read(map.as_fd(), cgroup).map_err(system_error("read the traffic counters"))?;
         let [received_bytes, received_packets, sent_bytes, sent_packets] = counters.map(Some);
         usage.network_received_bytes = received_bytes;
         usage.network_received_packets = received_packets;
@@ -111,23 +85,18 @@ impl Isolator for NetworkIsolator {
     }
 
     fn cleanup(&self, container: &ContainerId) {
-        self.counters.lock().remove(container);
+        self.counters.forget(container);
     }
 }
 
-/// A cgroup's ID is the inode number of its directory.
-fn cgroup_id(directory: &OwnedFd) -> Result<u64, Error> {
-    let status = rustix::fs::fstat(directory).map_err(io::Error::from);
-    Ok(status.map_err(system_error("stat the cgroup"))?.st_ino)
-}
-
-fn load() -> io::Result<(OwnedFd, Vec<OwnedFd>)> {
-    let map = map::create(PROGRAM_NAME)?;
+fn load() -> io::Result<(BpfStorage, Vec<OwnedFd>)> {
+    let counters = BpfStorage::new(PROGRAM_NAME, Hook::Ingress)?;
+    let map = counters.map();
     let programs = HOOKS
         .iter()
         .map(|(hook, counter)| bpf::load(*hook, PROGRAM_NAME, &program(map.as_raw_fd(), *counter)))
         .collect::<io::Result<_>>()?;
-    Ok((map, programs))
+    Ok((counters, programs))
 }
 
 /// Builds the BPF program, which adds the packet length (the first field of `struct __sk_buff`) to one counter and 1 to

@@ -6,41 +6,47 @@
 //! Port 0 is allowed: the kernel then picks from the ephemeral range, which the configuration keeps apart from the
 //! offered ports. Raw sockets would bypass the check, but containers lack `CAP_NET_RAW`. In its own network namespace,
 //! a container may bind any port.
+//!
+//! The program records the binds that it refuses. If the agent has `--task-address`, it also replaces the wildcard in a
+//! bind to an allocated port by that address, so that several agents on one host can offer the same ports.
+
+mod program;
 
 use std::collections::HashMap;
 use std::io;
+use std::net::Ipv4Addr;
 use std::ops::RangeInclusive;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 use proffer_shim::bpf::{self, Hook};
 use proffer_shim::namespace;
 
+use self::program::{ALLOW, ALLOW_PRIVILEGED, Settings};
+use super::bpf_storage::BpfStorage;
 use super::{Error, Isolator, LaunchPlan, socket_matching_warning, system_error};
 use crate::container::cgroups::{Cgroups, Unified, UpdateOutcome};
-use crate::spec::{ContainerId, ContainerSpec, EnforcementNote, Resources};
+use crate::spec::{ContainerId, ContainerSpec, EnforcementNote, RefusedBinds, Resources};
 
 const HOOKS: [Hook; 2] = [Hook::Inet4Bind, Hook::Inet6Bind];
+const CONNECT_HOOKS: [Hook; 2] = [Hook::Inet4Connect, Hook::Inet6Connect];
 const PROGRAM_NAME: &str = "proffer_ports";
-/// The maximum number of port ranges. Each takes four BPF instructions, and older kernels allow 4096 per program.
+/// The maximum number of port ranges. Each takes two BPF instructions.
 const RANGES_MAX: usize = 1000;
-/// The BPF return value that allows the bind even without `CAP_NET_BIND_SERVICE` (Linux 5.12).
-const ALLOW_PRIVILEGED: i32 = 3;
-const ALLOW: i32 = 1;
 
 #[derive(Debug)]
 pub(super) struct PortsIsolator {
     unified: Arc<Unified>,
-    /// The BPF return value for an allocated port: [`ALLOW_PRIVILEGED`] if the kernel supports it, or else [`ALLOW`].
-    allow: i32,
-    /// The cookie (the kernel's unique ID) of the host's network namespace, if the kernel reports it.
-    host_cookie: Option<u64>,
+    settings: Settings,
+    storage: BpfStorage,
     /// A warning if this host may not match sockets to their container's cgroup; see [`socket_matching_warning`].
     warning: Option<&'static str>,
     /// The BPF programs that all containers without ports share. Sharing keeps the number of the agent's descriptors
     /// low, which matters because every process spawn copies and closes them all.
     default_program: Arc<Programs>,
+    /// One program for each of [`CONNECT_HOOKS`], which all containers share. Empty without a task address.
+    connect_programs: Vec<OwnedFd>,
     attached: Mutex<HashMap<ContainerId, Arc<Programs>>>,
 }
 
@@ -48,38 +54,59 @@ pub(super) struct PortsIsolator {
 type Programs = Vec<OwnedFd>;
 
 impl PortsIsolator {
-    pub(super) fn new(cgroups: &Cgroups) -> Result<Self, Error> {
+    pub(super) fn new(cgroups: &Cgroups, task_address: Option<Ipv4Addr>) -> Result<Self, Error> {
         let unenforceable = |reason: String| Error::unenforceable("ports", reason);
         let no_cgroup2 = "cgroup2 is not mounted; mount it, for example on /sys/fs/cgroup/unified";
         let unified = cgroups
             .unified
             .clone()
             .ok_or_else(|| unenforceable(no_cgroup2.into()))?;
-        let host_cookie = namespace::network_cookie().ok();
-        let allow = [ALLOW_PRIVILEGED, ALLOW]
-            .into_iter()
-            .map(|allow| {
-                bpf::load(Hook::Inet4Bind, PROGRAM_NAME, &program(&[1..=1], allow, host_cookie)).map(|_| allow)
-            })
-            .reduce(Result::or);
-        let loaded = match allow {
-            Some(Ok(allow)) => load(&[], allow, host_cookie).map(|default_program| (allow, default_program)),
-            Some(Err(error)) => Err(error),
-            None => return Err(unenforceable("the agent did not try to load a BPF program".into())),
-        };
-        let (allow, default_program) = loaded.map_err(|error| {
+        Self::load(unified, socket_matching_warning(cgroups), task_address).map_err(|error| {
             unenforceable(format!(
                 "failed to load a cgroup BPF program (CAP_BPF or root is needed): {error}"
             ))
-        })?;
+        })
+    }
+
+    fn load(unified: Arc<Unified>, warning: Option<&'static str>, task_address: Option<Ipv4Addr>) -> io::Result<Self> {
+        let storage = BpfStorage::new(PROGRAM_NAME, Hook::Inet4Bind)?;
+        let mut settings = Settings {
+            allow: ALLOW_PRIVILEGED,
+            host_cookie: namespace::network_cookie().ok(),
+            map: storage.map().as_raw_fd(),
+            task_address,
+        };
+        if load(&[1..=1], settings).is_err() {
+            settings.allow = ALLOW;
+            load(&[1..=1], settings)?;
+        }
+        let connect_programs = task_address.into_iter().flat_map(|address| {
+            CONNECT_HOOKS.map(|hook| bpf::load(hook, PROGRAM_NAME, &program::connect(hook, address, settings)))
+        });
         Ok(PortsIsolator {
             unified,
-            allow,
-            host_cookie,
-            warning: socket_matching_warning(cgroups),
-            default_program: Arc::new(default_program),
+            settings,
+            warning,
+            default_program: Arc::new(load(&[], settings)?),
+            connect_programs: connect_programs.collect::<io::Result<_>>()?,
+            storage,
             attached: Mutex::default(),
         })
+    }
+
+    /// Attaches the connect programs. They are never replaced, because they do not depend on the ports.
+    fn attach_connect_programs(&self, cgroup: &OwnedFd) -> Result<(), Error> {
+        for (hook, program) in CONNECT_HOOKS.iter().zip(&self.connect_programs) {
+            let found = bpf::attached(cgroup.as_fd(), *hook, PROGRAM_NAME);
+            if found
+                .map_err(system_error("find the BPF program for ports"))?
+                .is_empty()
+            {
+                bpf::attach(cgroup.as_fd(), *hook, program.as_fd(), None)
+                    .map_err(system_error("attach the BPF program for ports"))?;
+            }
+        }
+        Ok(())
     }
 
     fn programs(&self, ports: &[RangeInclusive<u16>]) -> Result<Arc<Programs>, Error> {
@@ -91,7 +118,7 @@ impl PortsIsolator {
             let reason = format!("{} separate ranges exceed the limit of {RANGES_MAX}", ranges.len());
             return Err(Error::rejected("ports", reason));
         }
-        load(&ranges, self.allow, self.host_cookie)
+        load(&ranges, self.settings)
             .map(Arc::new)
             .map_err(system_error("load the BPF program for ports"))
     }
@@ -104,17 +131,17 @@ impl Isolator for PortsIsolator {
 
     fn note(&self) -> EnforcementNote {
         let mut text = String::from("cgroup-BPF: bind outside the allocated ranges fails with EPERM");
-        if self.allow == ALLOW {
+        if self.settings.allow == ALLOW {
             text.push_str("; ports below 1024 need CAP_NET_BIND_SERVICE on this kernel, which tasks do not have");
         }
-        if self.host_cookie.is_none() {
+        if self.settings.host_cookie.is_none() {
             text.push_str("; also in a task's own network, as the kernel lacks SO_NETNS_COOKIE (Linux 5.14 is needed)");
         }
         text.push_str(self.warning.unwrap_or_default());
         EnforcementNote {
             isolator: "ports",
             text,
-            enforced: self.warning.is_none() && self.host_cookie.is_some(),
+            enforced: self.warning.is_none() && self.settings.host_cookie.is_some(),
         }
     }
 
@@ -130,7 +157,8 @@ impl Isolator for PortsIsolator {
                 .map_err(system_error("attach the BPF program for ports"))?;
         }
         self.attached.lock().insert(container.id.clone(), programs);
-        Ok(())
+        self.attach_connect_programs(&directory)?;
+        self.storage.track(&container.id, &directory)
     }
 
     fn update(&self, container: &ContainerId, resources: &Resources) -> Result<UpdateOutcome, Error> {
@@ -149,20 +177,27 @@ impl Isolator for PortsIsolator {
                 .map_err(system_error("replace the BPF program for ports"))?;
         }
         self.attached.lock().insert(container.clone(), programs);
+        self.attach_connect_programs(&directory)?;
+        self.storage.track(container, &directory)?;
         Ok(UpdateOutcome::Complete)
+    }
+
+    fn refused_binds(&self, container: &ContainerId) -> Option<RefusedBinds> {
+        let pod = container.pod();
+        let storage = self.storage.read(&self.unified, pod.as_ref().unwrap_or(container));
+        let storage = storage.inspect_err(|error| tracing::debug!(%error, "failed to read the refused binds"));
+        program::refused_binds(storage.ok()??)
     }
 
     fn cleanup(&self, container: &ContainerId) {
         self.attached.lock().remove(container);
+        self.storage.forget(container);
     }
 }
 
-fn load(ranges: &[RangeInclusive<u16>], allow: i32, host_cookie: Option<u64>) -> io::Result<Programs> {
-    let program = program(ranges, allow, host_cookie);
-    HOOKS
-        .iter()
-        .map(|hook| bpf::load(*hook, PROGRAM_NAME, &program))
-        .collect()
+fn load(ranges: &[RangeInclusive<u16>], settings: Settings) -> io::Result<Programs> {
+    let load = |hook| bpf::load(hook, PROGRAM_NAME, &program::bind(hook, ranges, settings));
+    HOOKS.into_iter().map(load).collect()
 }
 
 /// Sorts and merges the ranges, and drops empty ones and port 0.
@@ -185,42 +220,6 @@ fn normalize(ports: &[RangeInclusive<u16>]) -> Vec<RangeInclusive<u16>> {
     merged
 }
 
-/// Builds the BPF program. It allows every bind outside the host network, and otherwise compares the port in `struct
-/// bpf_sock_addr` with each range.
-fn program(ranges: &[RangeInclusive<u16>], allow: i32, host_cookie: Option<u64>) -> Vec<[u8; 8]> {
-    const LOAD_PORT: [u8; 8] = [0x61, 0x12, 24, 0, 0, 0, 0, 0];
-    const TO_HOST_ORDER: [u8; 8] = [0xdc, 0x02, 0, 0, 16, 0, 0, 0];
-    const SKIP_TWO_UNLESS_ZERO: [u8; 8] = [0x55, 0x02, 2, 0, 0, 0, 0, 0];
-    const EXIT: [u8; 8] = [0x95, 0, 0, 0, 0, 0, 0, 0];
-    let set_verdict = |value: i32| bpf::instruction(0xb7, 0x00, 0, value);
-    let mut program = Vec::new();
-    if let Some(host_cookie) = host_cookie {
-        /// `bpf_get_netns_cookie`
-        const GET_NETWORK_COOKIE: i32 = 122;
-        program.extend([
-            // The context is kept in r6 during the call.
-            bpf::instruction(0xbf, 0x16, 0, 0),
-            bpf::instruction(0x85, 0x00, 0, GET_NETWORK_COOKIE),
-            // r1 = the host's cookie, in two instructions
-            bpf::instruction(0x18, 0x01, 0, host_cookie as i32),
-            bpf::instruction(0x00, 0x00, 0, (host_cookie >> 32) as i32),
-            bpf::instruction(0x1d, 0x10, 2, 0),
-            set_verdict(allow),
-            EXIT,
-            bpf::instruction(0xbf, 0x61, 0, 0),
-        ]);
-    }
-    program.extend([LOAD_PORT, TO_HOST_ORDER, SKIP_TWO_UNLESS_ZERO, set_verdict(ALLOW), EXIT]);
-    for range in ranges {
-        program.push(bpf::instruction(0xa5, 0x02, 3, (*range.start()).into()));
-        program.push(bpf::instruction(0x25, 0x02, 2, (*range.end()).into()));
-        program.push(set_verdict(allow));
-        program.push(EXIT);
-    }
-    program.extend([set_verdict(0), EXIT]);
-    program
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -232,14 +231,5 @@ mod tests {
         #[allow(clippy::reversed_empty_ranges)]
         let reversed = 9..=3;
         assert_eq!(normalize(&[reversed]), []);
-    }
-
-    #[test]
-    fn the_program_is_the_measured_one() {
-        let program = program(&[0x1234..=0x5678], ALLOW_PRIVILEGED, None);
-        assert_eq!(program.len(), 5 + 4 + 2);
-        assert_eq!(program[5], [0xa5, 2, 3, 0, 0x34, 0x12, 0, 0]);
-        assert_eq!(program[6], [0x25, 2, 2, 0, 0x78, 0x56, 0, 0]);
-        assert_eq!(program[7], [0xb7, 0, 0, 0, 3, 0, 0, 0]);
     }
 }

@@ -1,6 +1,8 @@
 //! The network step of a launch: connects the container, or its pod (the group of containers that it shares a network
 //! with), to the requested networks.
 
+use std::path::PathBuf;
+
 use proffer_errors::with_causes;
 use proffer_network::{DEFAULT, Network, Request};
 use proffer_proto::networks::IF_EXPOSED_LABEL;
@@ -9,7 +11,7 @@ use super::{Launch, Launcher, failed, invalid};
 use crate::container::images::Images;
 use crate::container::networks;
 use crate::core::{Input, LaunchFailure, LaunchRequest, Start};
-use crate::spec::ContainerId;
+use crate::spec::{ContainerId, ContainerSpec};
 
 /// Returns the network requests of the container and its pod; empty for the host network. `executor.size` holds the
 /// container ID and the resources of the pod or custom executor. The task's image must already be in `images`.
@@ -78,6 +80,13 @@ impl Launcher {
     pub(super) fn private_network(&self, container: &ContainerId) -> Option<Network> {
         let network = self.networks.get(container.as_str());
         network.or_else(|| self.networks.get(container.pod()?.as_str()))
+    }
+
+    /// Returns the `resolv.conf` that names the agent's DNS forwarder, if the container can use one.
+    pub(super) fn resolv_conf(&self, spec: &ContainerSpec) -> Result<Option<PathBuf>, LaunchFailure> {
+        let Some(dns) = &self.dns else { return Ok(None) };
+        let written = dns.resolv_conf(spec, self.private_network(&spec.id).as_ref());
+        written.map_err(|error| failed(format!("failed to write resolv.conf: {error}")))
     }
 
     /// Reports the container's networks to the agent's state machine, which puts them in status updates.

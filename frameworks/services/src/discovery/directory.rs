@@ -19,6 +19,8 @@ pub struct Directory {
     pub ready: View,
     /// All instances that have a task.
     pub all: View,
+    /// The instances that DNS names: the ready ones, or all if the service has `members.publish_unready`.
+    pub named: View,
     /// The change index of the latest change to either view.
     index: u64,
 }
@@ -56,6 +58,9 @@ pub struct Entry {
     pub labels: BTreeMap<String, String>,
     /// The names of its ports, in the order of its specification.
     pub ports: Vec<String>,
+    /// True if DNS also names the instances that are not ready.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub publish_unready: bool,
     /// Its instances, by index.
     pub instances: Vec<InstanceEntry>,
     /// The distinct IP addresses of the instances.
@@ -101,6 +106,7 @@ impl Directory {
         };
         Self {
             ready: view.clone(),
+            named: view.clone(),
             all: view,
             index,
         }
@@ -125,9 +131,11 @@ impl Directory {
                 last_removal_index: index,
             }
         };
+        let (ready, all) = (view(|instance| instance.ready), view(|_| true));
         Self {
-            ready: view(|instance| instance.ready),
-            all: view(|_| true),
+            named: View::named(&ready, &all),
+            ready,
+            all,
             index,
         }
     }
@@ -142,12 +150,23 @@ impl Directory {
         let all = self.all.update(next_index, catalogue, addresses, |_| true);
         if ready || all {
             self.index = next_index;
+            self.named = View::named(&self.ready, &self.all);
         }
         ready || all
     }
 }
 
 impl View {
+    /// Builds [`Directory::named`] from the entries of the other two views.
+    fn named(ready: &Self, all: &Self) -> Self {
+        let mut named = ready.clone();
+        for (id, entry) in all.services.iter().filter(|(_, entry)| entry.publish_unready) {
+            named.services.insert(id.clone(), Arc::clone(entry));
+            named.index = all.index.max(ready.index);
+        }
+        named
+    }
+
     fn update(
         &mut self,
         next_index: u64,
@@ -238,6 +257,7 @@ impl Entry {
             addresses: Vec::new(),
             labels: status.spec.labels.clone(),
             ports: status.spec.ports.iter().map(|port| port.name.clone()).collect(),
+            publish_unready: publishes_unready(status),
             instances: discovered
                 .iter()
                 .map(|(instance, cached)| InstanceEntry::new(instance, cached))
@@ -266,6 +286,7 @@ impl Entry {
             && self.created == status.created
             && self.claimed == status.claimed
             && self.role == status.role
+            && self.publish_unready == publishes_unready(status)
             && self.labels == status.spec.labels
             && self.ports.iter().eq(names())
             && self
@@ -309,6 +330,10 @@ impl InstanceEntry {
             && self.state == instance.state
             && self.ready == instance.ready
     }
+}
+
+fn publishes_unready(status: &ServiceStatus) -> bool {
+    (status.spec.members.as_ref()).is_some_and(|members| members.publish_unready)
 }
 
 /// A removed service stays listed while it has instances.

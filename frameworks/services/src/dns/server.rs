@@ -52,7 +52,7 @@ struct Responder {
 impl Responder {
     fn respond(&self, query: &[u8], transport: Transport, jitter: &mut Jitter) -> Option<Vec<u8>> {
         let latest = self.latest.borrow().clone();
-        let view = latest.as_deref().map(|directory| &directory.ready);
+        let view = latest.as_deref().map(|directory| &directory.named);
         respond(query, transport, &self.zone, view, || jitter.next_u64())
     }
 }

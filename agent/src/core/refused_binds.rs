@@ -1,0 +1,55 @@
+//! Reports of binds that the `ports` isolator has refused: a log line, and a label on the task's status updates.
+
+use proffer_proto::v1;
+
+use super::status_updates::{self, StatusDraft};
+use super::{Core, Effect, Owner, Phase, Timestamp};
+use crate::spec::{ContainerId, RefusedBinds};
+
+/// Handles the refused binds of a running container. The tasks of a custom executor get no update, because their
+/// updates come from the executor.
+pub(super) fn report(
+    core: &mut Core,
+    now: Timestamp,
+    container: &ContainerId,
+    refused: RefusedBinds,
+    effects: &mut Vec<Effect>,
+) {
+    record(core, container, refused);
+    let Some(Owner::Task(name)) = core.containers.get(container).cloned() else {
+        return;
+    };
+    let task = core.tasks.get(&name);
+    let task = task.filter(|task| matches!(task.phase, Phase::Running { .. }));
+    if let Some(refused) = task.and_then(|task| task.refused_binds.as_ref()) {
+        let draft = StatusDraft::new(v1::TaskState::TaskRunning).with_message(refused.to_string());
+        status_updates::push(core, now, &name, draft, effects);
+    }
+}
+
+/// Logs the refused binds, and keeps them for all later updates of the container's task.
+pub(super) fn record(core: &mut Core, container: &ContainerId, refused: RefusedBinds) {
+    match core.containers.get(container) {
+        Some(Owner::Task(name)) => {
+            let Some(task) = core.tasks.get_mut(name) else { return };
+            if task.refused_binds.as_ref() != Some(&refused) {
+                tracing::warn!(framework_id = name.framework, task_id = name.task, reason = %refused, "refused a bind");
+                task.refused_binds = Some(refused);
+            }
+        }
+        Some(Owner::Executor(name)) => {
+            let (framework_id, executor_id) = (&name.framework, &name.executor);
+            tracing::warn!(framework_id, executor_id, reason = %refused, "refused a bind");
+        }
+        None => {}
+    }
+}
+
+/// Adds the refused binds to the message of a task that failed, or that its health check killed.
+pub(super) fn explain(draft: &mut StatusDraft, refused: Option<&RefusedBinds>, is_unhealthy: bool) {
+    if let (Some(message), Some(refused)) = (&mut draft.message, refused)
+        && (is_unhealthy || draft.state == v1::TaskState::TaskFailed)
+    {
+        *message = format!("{message}; {refused}");
+    }
+}

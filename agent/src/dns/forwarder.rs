@@ -1,0 +1,337 @@
+//! A DNS forwarder without a cache. It passes each query on over the transport that it came by, so truncation and EDNS
+//! stay between the client and the server. It has its own thread, so that queries cannot delay the agent.
+
+use std::io;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use proffer_network::Resolver;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream, UdpSocket};
+use tokio::sync::{Semaphore, oneshot};
+use tokio::time::{sleep, timeout};
+
+use super::query::{self, Query};
+
+/// The size limit of a UDP message.
+const DATAGRAM_BYTES_MAX: usize = 4096;
+/// The limit of concurrent queries for service names, and of those for other names. Further ones get SERVFAIL.
+const QUERIES_MAX: usize = 256;
+/// The limit of TCP connections. Further ones wait in the kernel's backlog.
+const CONNECTIONS_MAX: usize = 64;
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
+/// The timeout for one server. A scheduler answers from memory; a resolver may have to recurse. The C library waits
+/// five seconds for the forwarder.
+const SERVICE_TIMEOUT: Duration = Duration::from_secs(1);
+const RESOLVER_TIMEOUT: Duration = Duration::from_secs(4);
+/// The interval between lookups of the schedulers' host names, and the timeout of one lookup.
+const LOOKUP_INTERVAL: Duration = Duration::from_secs(30);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
+/// The delay after a socket error.
+const RETRY_DELAY: Duration = Duration::from_millis(20);
+
+/// A running forwarder, which stops when dropped.
+#[derive(Debug)]
+pub(super) struct Forwarder {
+    _shutdown: oneshot::Sender<()>,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Transport {
+    Udp,
+    Tcp,
+}
+
+#[derive(Debug)]
+struct Router {
+    /// The forwarder's own address.
+    address: SocketAddr,
+    domain: String,
+    /// `HOST:PORT` of each scheduler, with its last known address.
+    schedulers: Vec<(String, Mutex<Option<SocketAddr>>)>,
+    resolver: Resolver,
+    services: Route,
+    others: Route,
+}
+
+/// The state for one group of servers. The groups have separate limits, so that an outage of one spares the other.
+#[derive(Debug)]
+struct Route {
+    timeout: Duration,
+    permits: Semaphore,
+    /// The index of the server to try first: the one after the last that failed.
+    first: AtomicUsize,
+}
+
+impl Forwarder {
+    /// Binds UDP and TCP, and serves on a new thread.
+    pub(super) fn start(
+        address: SocketAddr,
+        domain: String,
+        schedulers: Vec<String>,
+        resolver: Resolver,
+    ) -> io::Result<Self> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let router = Arc::new(Router::new(address, domain, schedulers, resolver));
+        let sockets = {
+            let _context = runtime.enter();
+            listen(address)
+        };
+        let (udp, tcp) = match sockets {
+            Ok(sockets) => sockets,
+            Err(error) => {
+                // A plain drop panics within another runtime.
+                runtime.shutdown_background();
+                return Err(error);
+            }
+        };
+        let (shutdown, stopped) = oneshot::channel();
+        let serve = async move {
+            router.look_up_schedulers().await;
+            tokio::select! {
+                () = serve_udp(Arc::new(udp), &router) => {}
+                () = serve_tcp(tcp, &router) => {}
+                () = router.follow_schedulers() => {}
+                _ = stopped => {}
+            }
+        };
+        let thread = std::thread::Builder::new().name("dns".into());
+        thread.spawn(move || runtime.block_on(serve))?;
+        Ok(Self { _shutdown: shutdown })
+    }
+}
+
+impl Router {
+    fn new(address: SocketAddr, domain: String, schedulers: Vec<String>, resolver: Resolver) -> Self {
+        let route = |timeout| Route {
+            timeout,
+            permits: Semaphore::new(QUERIES_MAX),
+            first: AtomicUsize::new(0),
+        };
+        Self {
+            address,
+            domain,
+            schedulers: schedulers.into_iter().map(|name| (name, Mutex::default())).collect(),
+            resolver,
+            services: route(SERVICE_TIMEOUT),
+            others: route(RESOLVER_TIMEOUT),
+        }
+    }
+
+    async fn follow_schedulers(&self) {
+        loop {
+            sleep(LOOKUP_INTERVAL).await;
+            self.look_up_schedulers().await;
+        }
+    }
+
+    /// Prefers IPv4. If a lookup fails, the scheduler keeps its previous address.
+    async fn look_up_schedulers(&self) {
+        for (name, address) in &self.schedulers {
+            let found = timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host(name.as_str())).await;
+            let found = found.ok().and_then(Result::ok).into_iter().flatten();
+            match found.min_by_key(SocketAddr::is_ipv6) {
+                Some(found) => *address.lock() = Some(found),
+                None => tracing::warn!(server = name, "failed to resolve a server of --service-dns"),
+            }
+        }
+    }
+
+    /// Returns `None` if the message is not a valid query.
+    async fn respond(&self, message: &[u8], transport: Transport) -> Option<Vec<u8>> {
+        let query = Query::parse(message)?;
+        let (route, mut servers) = match query.is_in(&self.domain) {
+            true => {
+                let addresses = self.schedulers.iter().filter_map(|(_, address)| *address.lock());
+                (&self.services, addresses.collect())
+            }
+            false => (&self.others, self.resolver.upstream_servers()),
+        };
+        servers.retain(|server| *server != self.address);
+        let response = route.forward(&query, &servers, transport).await;
+        Some(response.unwrap_or_else(|| query.failure()))
+    }
+}
+
+impl Route {
+    /// Tries the servers in turn.
+    async fn forward(&self, query: &Query<'_>, servers: &[SocketAddr], transport: Transport) -> Option<Vec<u8>> {
+        let _permit = self.permits.try_acquire().ok()?;
+        let first = self.first.load(Ordering::Relaxed);
+        for index in (0..servers.len()).map(|offset| (first + offset) % servers.len()) {
+            let server = servers[index];
+            let response = timeout(self.timeout, exchange(query, server, transport)).await;
+            match response.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+                Ok(response) if !query::is_failure(&response) => return Some(response),
+                Ok(_) => {}
+                Err(error) => {
+                    tracing::debug!(%server, %error, "a dns server did not respond");
+                    self.first.store(index + 1, Ordering::Relaxed);
+                }
+            }
+        }
+        None
+    }
+}
+
+/// Uses a new socket for each query, so that its port is as hard to guess as the client's (RFC 5452).
+async fn exchange(query: &Query<'_>, server: SocketAddr, transport: Transport) -> io::Result<Vec<u8>> {
+    if let Transport::Tcp = transport {
+        let mut stream = TcpStream::connect(server).await?;
+        write_message(&mut stream, query.bytes).await?;
+        let response = Some(read_message(&mut stream).await?).filter(|response| query.is_answered_by(response));
+        return response.ok_or_else(|| io::ErrorKind::InvalidData.into());
+    }
+    let socket = match server {
+        SocketAddr::V4(_) => UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).await?,
+        SocketAddr::V6(_) => UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0)).await?,
+    };
+    socket.connect(server).await?;
+    socket.send(query.bytes).await?;
+    let mut buffer = vec![0; DATAGRAM_BYTES_MAX];
+    loop {
+        let length = socket.recv(&mut buffer).await?;
+        if query.is_answered_by(&buffer[..length]) {
+            buffer.truncate(length);
+            return Ok(buffer);
+        }
+    }
+}
+
+fn listen(address: SocketAddr) -> io::Result<(UdpSocket, TcpListener)> {
+    let (udp, tcp) = (
+        std::net::UdpSocket::bind(address)?,
+        std::net::TcpListener::bind(address)?,
+    );
+    udp.set_nonblocking(true)?;
+    tcp.set_nonblocking(true)?;
+    Ok((UdpSocket::from_std(udp)?, TcpListener::from_std(tcp)?))
+}
+
+async fn serve_udp(socket: Arc<UdpSocket>, router: &Arc<Router>) {
+    let mut buffer = vec![0; DATAGRAM_BYTES_MAX];
+    loop {
+        let Ok((length, client)) = socket.recv_from(&mut buffer).await else {
+            sleep(RETRY_DELAY).await;
+            continue;
+        };
+        let (message, socket, router) = (buffer[..length].to_vec(), Arc::clone(&socket), Arc::clone(router));
+        tokio::spawn(async move {
+            if let Some(response) = router.respond(&message, Transport::Udp).await {
+                // The client retries if the response is lost.
+                let _ = socket.try_send_to(&response, client);
+            }
+        });
+    }
+}
+
+async fn serve_tcp(listener: TcpListener, router: &Arc<Router>) {
+    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    while let Ok(permit) = Arc::clone(&permits).acquire_owned().await {
+        let Ok((stream, _)) = listener.accept().await else {
+            sleep(RETRY_DELAY).await;
+            continue;
+        };
+        let router = Arc::clone(router);
+        tokio::spawn(async move {
+            // A disconnected or slow client needs no report.
+            let _ = serve_connection(stream, &router).await;
+            drop(permit);
+        });
+    }
+}
+
+async fn serve_connection(mut stream: TcpStream, router: &Router) -> io::Result<()> {
+    loop {
+        let message = timeout(CONNECTION_TIMEOUT, read_message(&mut stream)).await??;
+        let Some(response) = router.respond(&message, Transport::Tcp).await else {
+            return Ok(());
+        };
+        timeout(CONNECTION_TIMEOUT, write_message(&mut stream, &response)).await??;
+    }
+}
+
+/// Reads a message with its length prefix (RFC 1035, 4.2.2).
+async fn read_message(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
+    let mut message = vec![0; stream.read_u16().await?.into()];
+    stream.read_exact(&mut message).await?;
+    Ok(message)
+}
+
+async fn write_message(stream: &mut TcpStream, message: &[u8]) -> io::Result<()> {
+    let length = u16::try_from(message.len()).map_err(io::Error::other)?;
+    stream.write_all(&[&length.to_be_bytes(), message].concat()).await
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::SocketAddrV4;
+
+    use super::super::query::tests::query;
+    use super::*;
+
+    /// Returns an address that is free for UDP and TCP. Each test server has its own IP address.
+    fn free_address(host: u8) -> SocketAddrV4 {
+        let ip = Ipv4Addr::new(127, 38, 53, host);
+        let port = std::net::TcpListener::bind((ip, 0))
+            .unwrap()
+            .local_addr()
+            .unwrap()
+            .port();
+        SocketAddrV4::new(ip, port)
+    }
+
+    /// Starts a server whose responses have this code, and end with the last byte of its address.
+    fn server(host: u8, code: u8) -> SocketAddrV4 {
+        let address = free_address(host);
+        let (udp, tcp) = listen(address.into()).unwrap();
+        let respond = move |query: &[u8]| [&query[..2], &[0x80, code], &query[4..], &[host]].concat();
+        tokio::spawn(async move {
+            let mut buffer = [0; 512];
+            while let Ok((length, client)) = udp.recv_from(&mut buffer).await {
+                udp.send_to(&respond(&buffer[..length]), client).await.unwrap();
+            }
+        });
+        tokio::spawn(async move {
+            while let Ok((mut stream, _)) = tcp.accept().await {
+                let query = read_message(&mut stream).await.unwrap();
+                write_message(&mut stream, &respond(&query)).await.unwrap();
+            }
+        });
+        address
+    }
+
+    async fn ask(forwarder: SocketAddr, name: &str, transport: Transport) -> Vec<u8> {
+        let bytes = query(name);
+        let query = Query::parse(&bytes).unwrap();
+        let response = timeout(Duration::from_secs(60), exchange(&query, forwarder, transport)).await;
+        response.unwrap().unwrap()
+    }
+
+    #[tokio::test]
+    async fn each_name_goes_to_the_first_working_server_of_its_domain() {
+        let (stopped, starting, active) = (free_address(1), server(2, 2), server(3, 0));
+        let schedulers = [stopped, starting, active].map(|address| address.to_string());
+        let resolver = Resolver::new(vec![server(4, 3)], Vec::new());
+        let address = free_address(5).into();
+        let start = || Forwarder::start(address, "proffer".into(), schedulers.to_vec(), resolver.clone());
+        let _forwarder = start().unwrap();
+        assert_eq!(start().unwrap_err().kind(), io::ErrorKind::AddrInUse);
+        for transport in [Transport::Udp, Transport::Tcp] {
+            assert_eq!(ask(address, "web.services.proffer", transport).await.last(), Some(&3));
+            assert_eq!(ask(address, "example.org", transport).await.last(), Some(&4));
+        }
+    }
+
+    #[tokio::test]
+    async fn without_a_scheduler_service_names_fail_and_are_not_passed_to_the_resolver() {
+        let resolver = Resolver::new(vec![server(6, 3)], Vec::new());
+        let (address, schedulers) = (free_address(7).into(), vec![free_address(8).to_string()]);
+        let _forwarder = Forwarder::start(address, "proffer".into(), schedulers, resolver).unwrap();
+        let expected = Query::parse(&query("web.services.proffer")).unwrap().failure();
+        assert_eq!(ask(address, "web.services.proffer", Transport::Udp).await, expected);
+    }
+}

@@ -1,0 +1,99 @@
+//! Name resolution for tasks, if the agent has `--service-dns`.
+//!
+//! ```text
+//!   task --resolv.conf--> forwarder --+-- the domain of services --> the DNS servers of the services scheduler
+//!                                     \-- all other names ---------> the host's resolvers, or --container-dns
+//! ```
+//!
+//! The forwarder listens on port 53 of a loopback address that stays the same across agent restarts. The default
+//! network reaches it through NAT. The host's own `resolv.conf` is never changed.
+
+mod forwarder;
+mod query;
+
+use std::io;
+use std::net::{Ipv4Addr, SocketAddrV4};
+use std::path::PathBuf;
+
+use parking_lot::Mutex;
+use proffer_files::{atomic, modes};
+use proffer_network::{DEFAULT, Network, Resolver};
+
+use crate::config::Config;
+use crate::spec::{ContainerSpec, ImageRoot};
+use forwarder::Forwarder;
+
+const PORT: u16 = 53;
+/// The directory of the generated files, in the runtime directory.
+const DIRECTORY: &str = "dns";
+
+/// The running forwarder, and the `resolv.conf` files that name it.
+#[derive(Debug)]
+pub(crate) struct TaskDns {
+    address: SocketAddrV4,
+    resolver: Resolver,
+    directory: PathBuf,
+    /// Serializes the creation of files.
+    creation: Mutex<()>,
+    _forwarder: Forwarder,
+}
+
+/// Returns the forwarder's address, or `None` if it is disabled. It is the address of the agent's tasks if they have
+/// their own on the loopback interface. Otherwise the work directory sets it apart from other agents of the host.
+pub(crate) fn address(config: &Config) -> Option<SocketAddrV4> {
+    let [high, low, ..] = crc32c::crc32c(config.work_dir.as_os_str().as_encoded_bytes()).to_be_bytes();
+    let own = config.policy.task_address.filter(Ipv4Addr::is_loopback);
+    let ip = own.unwrap_or(Ipv4Addr::new(127, 53, high, low));
+    config.network.has_service_dns().then_some(SocketAddrV4::new(ip, PORT))
+}
+
+impl TaskDns {
+    /// Starts the forwarder at `address`.
+    pub(crate) fn start(config: &Config, address: SocketAddrV4) -> io::Result<Self> {
+        let (resolver, network) = (config.network.resolver(), &config.network);
+        let (domain, servers) = (network.service_domain.clone(), network.service_dns.clone());
+        let forwarder = Forwarder::start(address.into(), domain, servers, resolver.clone())?;
+        tracing::info!(%address, "dns forwarder is listening");
+        Ok(Self {
+            address,
+            resolver,
+            directory: config.runtime_dir.join(DIRECTORY),
+            creation: Mutex::default(),
+            _forwarder: forwarder,
+        })
+    }
+
+    /// Returns the path of a container's `resolv.conf`, or `None` if the container has only CNI networks, which cannot
+    /// reach the forwarder. Containers with the same settings share a file.
+    pub(crate) fn resolv_conf(&self, spec: &ContainerSpec, network: Option<&Network>) -> io::Result<Option<PathBuf>> {
+        if network.is_some_and(|network| network.joined.iter().all(|joined| joined.name != DEFAULT)) {
+            return Ok(None);
+        }
+        // The other servers answer while the agent restarts. But musl queries all servers at once and takes the first
+        // answer, which might deny that a service exists.
+        let has_fallback = !spec.image.as_ref().is_some_and(has_musl);
+        let text = (self.resolver).resolv_conf(self.address, network.is_some(), has_fallback);
+        let directory = self.directory.join(format!("{:08x}", crc32c::crc32c(text.as_bytes())));
+        let path = directory.join("resolv.conf");
+        // Replacing the file would unmount it from running containers.
+        let _guard = self.creation.lock();
+        if !path.exists() {
+            modes::create_directory(&directory, modes::PUBLIC_DIRECTORY)?;
+            atomic::write_atomically(&path, text)?;
+            // Every user of a container must be able to read it, whatever the agent's umask is.
+            modes::set(&path, modes::PUBLIC_FILE)?;
+        }
+        Ok(Some(path))
+    }
+}
+
+/// Returns true if a layer has the dynamic loader of musl, as Alpine does.
+fn has_musl(image: &ImageRoot) -> bool {
+    let loaders = ["lib", "usr/lib"].map(|directory| format!("{directory}/ld-musl-{}.so.1", std::env::consts::ARCH));
+    let mut layers = image.layers.iter().map(|layer| image.directory.join(layer));
+    layers.any(|layer| {
+        loaders
+            .iter()
+            .any(|loader| layer.join(loader).symlink_metadata().is_ok())
+    })
+}

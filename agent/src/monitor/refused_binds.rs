@@ -1,0 +1,30 @@
+//! Polling of the binds that the `ports` isolator has refused to a running container.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use tokio::sync::mpsc;
+
+use crate::container::containerizer::Containerizer;
+use crate::core::Input;
+use crate::event::Event;
+use crate::spec::ContainerId;
+
+/// The first and the longest interval. Most programs bind their ports as they start.
+const INTERVAL_MIN: Duration = Duration::from_millis(500);
+const INTERVAL_MAX: Duration = Duration::from_secs(5);
+
+/// Reports new refusals until the future is dropped.
+pub(crate) async fn watch(containerizer: &Containerizer, id: &ContainerId, events: &mpsc::Sender<Event>) -> Infallible {
+    let (mut interval, mut reported) = (INTERVAL_MIN, None);
+    loop {
+        tokio::time::sleep(interval).await;
+        interval = interval.mul_f64(1.25).min(INTERVAL_MAX);
+        let refused = containerizer.refused_binds(id);
+        if let Some(refused) = refused.filter(|refused| refused.is_news(reported.as_ref())) {
+            reported = Some(refused.clone());
+            let input = Input::BindsRefused(id.clone(), refused);
+            let _ = events.send(Event::Input(input)).await;
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! The binds that the `ports` isolator has refused.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// The refused binds of a container, or of all containers of its pod.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RefusedBinds {
+    pub attempts: u32,
+    /// The first few distinct ports, in the order of the attempts. Not empty.
+    pub ports: Vec<u16>,
+}
+
+impl RefusedBinds {
+    /// Returns true if there is a new port, or the attempts have doubled. This bounds the number of reports about a
+    /// program that retries forever.
+    pub(crate) fn is_news(&self, reported: Option<&Self>) -> bool {
+        reported.is_none_or(|reported| self.ports != reported.ports || self.attempts / 2 >= reported.attempts)
+    }
+}
+
+impl fmt::Display for RefusedBinds {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let ports: Vec<String> = self.ports.iter().map(u16::to_string).collect();
+        match ports.split_last() {
+            Some((last, others @ [_, ..])) => {
+                let others = others.join(", ");
+                write!(
+                    f,
+                    "tried to bind ports {others} and {last}, which are not among its ports"
+                )?;
+            }
+            _ => write!(f, "tried to bind port {}, which is not among its ports", ports.concat())?,
+        }
+        match self.attempts as usize > ports.len() {
+            true => write!(f, " ({} attempts)", self.attempts),
+            false => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn refused(attempts: u32, ports: &[u16]) -> RefusedBinds {
+        let ports = ports.to_vec();
+        RefusedBinds { attempts, ports }
+    }
+
+    #[test]
+    fn the_text_names_the_ports_and_repeated_attempts() {
+        assert_eq!(
+            refused(1, &[6066]).to_string(),
+            "tried to bind port 6066, which is not among its ports"
+        );
+        assert_eq!(
+            refused(7, &[80, 443, 22]).to_string(),
+            "tried to bind ports 80, 443 and 22, which are not among its ports (7 attempts)"
+        );
+    }
+
+    #[test]
+    fn a_retry_loop_is_reported_ever_more_rarely() {
+        let reported = refused(4, &[80]);
+        assert!(reported.is_news(None) && refused(5, &[80, 81]).is_news(Some(&reported)));
+        assert!(!refused(7, &[80]).is_news(Some(&reported)) && refused(8, &[80]).is_news(Some(&reported)));
+    }
+}
