@@ -208,6 +208,9 @@ pub struct Instance {
     /// The output of its last failed check. Requires the `read` permission.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub check_output: Option<String>,
+    /// The ports that its task tried to bind without having them, as a sentence.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub refused_binds: Option<String>,
     /// Start-up progress, such as that of the image pull.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub progress: Option<String>,
@@ -462,6 +465,7 @@ fn instance_status(id: &InstanceId, service: &Service, slot: &Slot, volume_set: 
         last_exit: slot.last_exit.clone(),
         last_exit_ms: slot.last_exit_at,
         check_output: None,
+        refused_binds: None,
         progress: slot.progress.clone(),
         image: task.and_then(|task| Some(slot.image_of(task.version)?.to_owned())),
         pending_reason: None,

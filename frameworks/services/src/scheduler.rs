@@ -33,6 +33,7 @@ mod message;
 mod pending_actions;
 mod publishing;
 mod references;
+mod refused_binds;
 mod roles;
 mod stable_placement;
 mod stalls;
@@ -88,6 +89,7 @@ pub struct Services {
     /// False after the master rejected a framework update. Offer constraints are only hints, so they are then omitted.
     sends_constraints: bool,
     check_outputs: CheckOutputs,
+    refused_binds: refused_binds::RefusedBinds,
     commands: task_commands::TaskCommands,
     pending_kills: stop_reason::PendingKills,
     volume_sizes: volume_growth::VolumeSizes,
@@ -179,6 +181,7 @@ impl Services {
             active_roles: BTreeSet::new(),
             sends_constraints: true,
             check_outputs: CheckOutputs::default(),
+            refused_binds: Default::default(),
             commands: task_commands::TaskCommands::default(),
             pending_kills: stop_reason::PendingKills::new(),
             volume_sizes: BTreeMap::new(),
@@ -415,6 +418,7 @@ impl Scheduler for Services {
     async fn update(&mut self, context: &mut Context<Message>, status: TaskStatus) {
         self.record_latency(&status);
         self.check_outputs.record(&self.plan, &status);
+        self.refused_binds.record(&status);
         let draining = status.agent_id.as_ref().filter(|_| task_updates::is_draining(&status));
         let draining = draining.map(|agent| agent.value.clone());
         if status.state() == TaskState::TaskKilling {

@@ -266,6 +266,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &RunArgs) -> Result<ExitCod
         network: args.network(),
         required_network: constraints.network.clone(),
         launched: None,
+        refused_binds: String::new(),
         events,
     };
     let driver = Driver::new(scheduler, args.options(cluster, &role)?);

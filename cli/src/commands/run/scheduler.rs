@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use proffer_agent::lifecycle::REFUSED_BINDS_LABEL;
 use proffer_proto::v1::scheduler::Call;
 use proffer_proto::v1::{
     AgentId, ContainerId, ContainerInfo, DurationInfo, FrameworkId, KillPolicy, Offer, TaskId, TaskState, TaskStatus,
@@ -63,6 +64,8 @@ pub(super) struct RunScheduler {
     /// Offers of agents without this network are declined.
     pub(super) required_network: Option<String>,
     pub(super) launched: Option<TaskId>,
+    /// The last report of refused binds that the user has seen.
+    pub(super) refused_binds: String,
     pub(super) events: mpsc::UnboundedSender<Event>,
 }
 
@@ -70,6 +73,20 @@ impl RunScheduler {
     fn emit(&self, event: Event) {
         // The receiver is gone only when the process is exiting.
         let _ = self.events.send(event);
+    }
+
+    fn report_refused_binds(&mut self, status: &TaskStatus) {
+        let mut labels = status.labels.iter().flat_map(|labels| &labels.labels);
+        let label = labels.find(|label| label.key == REFUSED_BINDS_LABEL);
+        if let Some(report) = label
+            .map(|label| label.value())
+            .filter(|report| *report != self.refused_binds)
+        {
+            report.clone_into(&mut self.refused_binds);
+            self.emit(Event::Notice(format!(
+                "the command {report}; it can bind any port with `--network default` or `--publish PORT`"
+            )));
+        }
     }
 
     fn kill(&self, context: &mut Context<TaskControl>, grace: Duration) {
@@ -144,6 +161,7 @@ impl Scheduler for RunScheduler {
         if self.launched.as_ref() != Some(&status.task_id) {
             return;
         }
+        self.report_refused_binds(&status);
         let never_ran = is_conflict(&status) || status.reason() == task_status::Reason::InvalidOffers;
         match status.state() {
             // The offer was gone before it was accepted.

@@ -94,6 +94,7 @@ struct InstanceRow<'a> {
     last_exit_ago: Dual<Option<u64>>,
     waits_for: OptionalText,
     check_output: OptionalText,
+    refused_binds: OptionalText,
     /// The service's version and update status, repeated in every row.
     service_version: &'a Value,
     update: &'a Value,
@@ -144,6 +145,7 @@ pub(super) fn instances(output: &OutputArgs, service: &Value) -> Result<(), Fail
             update: &service["update"],
             waits_for: optional(text(&instance["waits_for"])),
             check_output: optional(text(&instance["check_output"])),
+            refused_binds: optional(text(&instance["refused_binds"])),
         }
     });
     if output.output == Format::Table {
@@ -158,6 +160,7 @@ pub(super) fn instances(output: &OutputArgs, service: &Value) -> Result<(), Fail
             role(service),
             wait_reasons(service),
             check_outputs(service),
+            refused_binds(service),
             images(service),
             sidecars(service),
             volumes(service),
@@ -181,6 +184,15 @@ fn check_outputs(service: &Value) -> Vec<String> {
         let (id, index) = (text(&service["spec"]["id"]), &instance["index"]);
         let output = printable(instance["check_output"].as_str()?);
         Some(format!("the last failed check of {id}.{index} printed: {output}"))
+    });
+    lines.take(NAMES_MAX).collect()
+}
+
+/// Describes the refused binds of the first few instances.
+fn refused_binds(service: &Value) -> Vec<String> {
+    let lines = items(&service["instances"]).filter_map(|instance| {
+        let (id, index) = (text(&service["spec"]["id"]), &instance["index"]);
+        Some(format!("{id}.{index} {}", plain(instance["refused_binds"].as_str()?)))
     });
     lines.take(NAMES_MAX).collect()
 }
@@ -237,20 +249,21 @@ columns!(row: WaitReasonRow {
 /// Lists what the instances of a service wait for.
 pub(super) fn why(output: &OutputArgs, service: &Value) -> Result<(), Failure> {
     let id = text(&service["spec"]["id"]);
-    let instances = items(&service["instances"]);
-    let rows = instances.filter_map(|instance| {
+    let row = |instance: &Value, field: &str| {
         Some(WaitReasonRow {
             instance: format!("{id}.{}", instance["index"]),
-            why: instance["waits_for"].as_str()?.to_owned(),
+            why: instance[field].as_str()?.to_owned(),
         })
-    });
-    let rows: Vec<WaitReasonRow> = rows.collect();
-    if rows.is_empty() && output.output == Format::Table {
+    };
+    let instances = items(&service["instances"]);
+    if output.output == Format::Table && !instances.clone().any(|instance| instance["waits_for"].is_string()) {
         let (ready, wanted) = (&service["ready"], &service["spec"]["instances"]);
-        lines([format!("{ready} of {wanted} instances of {id} are ready")])?;
+        let summary = format!("{ready} of {wanted} instances of {id} are ready");
+        lines([summary].into_iter().chain(refused_binds(service)))?;
         return Ok(());
     }
-    Ok(print(output.output, &rows)?)
+    let rows = instances.flat_map(|instance| [row(instance, "waits_for"), row(instance, "refused_binds")]);
+    Ok(print(output.output, &rows.flatten().collect::<Vec<_>>())?)
 }
 
 /// Returns the seconds elapsed since a Unix time in milliseconds.

@@ -59,6 +59,7 @@ impl Services {
                 .err()
                 .map(super::roles::permission_message);
             self.check_outputs.attach_to(service);
+            self.refused_binds.attach_to(service);
             service.pending = self.pending_actions(&service.spec.id);
             self.explain_references(service);
             self.explain_volume_growth(service);

@@ -479,7 +479,7 @@ impl Agent {
                         self.soon(0, ProcessEvent::Exited(container), actions);
                     }
                 }
-                Effect::Terminate(container) => {
+                Effect::Terminate(container, _) => {
                     self.told_to_end(&container, actions);
                     // Some programs ignore SIGTERM.
                     if !rng.one_in(4) {
@@ -508,6 +508,7 @@ impl Agent {
                     unreachable!("taken out of the step before")
                 }
                 Effect::Check(_) => unreachable!("no task has checks"),
+                Effect::RunCommand(_) => unreachable!("no scheduler runs commands in tasks"),
                 Effect::SendToExecutor(stream, event) => {
                     if let Some(executor) = self.executor_at(stream) {
                         executor.unread.push(*event);

@@ -26,6 +26,7 @@ pub(crate) fn web(ready: &[bool]) -> Catalogue {
         last_exit: None,
         last_exit_ms: None,
         check_output: None,
+        refused_binds: None,
         progress: None,
         image: None,
         addresses: Vec::new(),
@@ -178,4 +179,24 @@ fn an_instance_without_host_ports_is_listed_at_its_own_address() {
     let entry = &directory.ready.services["web"];
     assert_eq!(entry.addresses, [IpAddr::from([10, 0, 0, 1]), container_addresses]);
     assert_eq!(entry.instances[1].address, "10.88.0.5");
+}
+
+#[test]
+fn dns_names_unready_members_on_request_also_on_a_standby() {
+    let mut catalogue = web(&[true, false]);
+    let hosts = ["10.0.0.1", "10.0.0.2"].map(|host| (host.to_owned(), [host.parse().unwrap()].into()));
+    let (mut directory, addresses) = (Directory::new(0), Addresses::from(hosts));
+    for (publish_unready, named) in [(false, 1), (true, 2), (false, 1)] {
+        catalogue.services.get_mut("web").unwrap().spec.members = Some(crate::spec::MembersPolicy {
+            publish_unready,
+            ..Default::default()
+        });
+        assert!(directory.update(&catalogue, &addresses));
+        let mirrored = serde_json::from_str(&directory.all.services["web"].json).unwrap();
+        let standby = Directory::from_response(1, [("web".to_owned(), mirrored)].into());
+        for directory in [&directory, &standby] {
+            assert_eq!(directory.named.services["web"].addresses.len(), named);
+            assert_eq!(directory.ready.services["web"].addresses.len(), 1);
+        }
+    }
 }

@@ -1,0 +1,35 @@
+//! The reports of agents about ports that an instance tried to bind without having them.
+
+use std::collections::HashMap;
+
+use proffer_proto::v1::TaskStatus;
+use proffer_sdk::is_over;
+
+use crate::catalogue::ServiceStatus;
+use crate::lifecycle::REFUSED_BINDS_LABEL;
+
+/// The latest report by task id. Sidecars share the ports of their main task, and so its report. After a failure the
+/// report is part of the instance's last exit.
+#[derive(Debug, Default)]
+pub(super) struct RefusedBinds(HashMap<String, String>);
+
+impl RefusedBinds {
+    pub(super) fn record(&mut self, status: &TaskStatus) {
+        let mut labels = status.labels.iter().flat_map(|labels| &labels.labels);
+        if is_over(status.state()) {
+            self.0.remove(&status.task_id.value);
+        } else if let Some(label) = labels.find(|label| label.key == REFUSED_BINDS_LABEL) {
+            self.0.insert(status.task_id.value.clone(), label.value().to_owned());
+        }
+    }
+
+    /// Adds the reports to the instances of a service.
+    pub(super) fn attach_to(&self, service: &mut ServiceStatus) {
+        if self.0.is_empty() {
+            return;
+        }
+        for instance in &mut service.instances {
+            instance.refused_binds = instance.task_id.as_ref().and_then(|id| self.0.get(id)).cloned();
+        }
+    }
+}
