@@ -82,7 +82,7 @@ pub(crate) fn router(remote: Remote) -> Router {
     Router::new()
         .route("/v1/services", get(services))
         .route("/v1/services/{id}", get(service).put(put).delete(remove))
-        .route("/v1/services/{id}/versions", get(versions))
+        .route("/v1/services/{id}/versions", get(history::versions))
         .route("/v1/services/{id}/spec", get(history::spec))
         .route("/v1/services/{id}/diff", get(history::diff))
         .route("/v1/services/{id}/plan", post(plan))
@@ -189,14 +189,6 @@ async fn rollback(
     ) {
         Ok(version) => change(&remote, &id, Change::Rollback(version), params).await,
         Err(rejection) => rejected(&rejection),
-    }
-}
-
-async fn versions(Authorized(remote): Authorized, Path(id): Path<String>) -> Response {
-    match remote.versions(&id).await {
-        Ok(Some(versions)) => Json(versions).into_response(),
-        Ok(None) => not_found(&id, &remote.catalogue()),
-        Err(error) => error_response(error),
     }
 }
 

@@ -10,7 +10,7 @@ use proffer_sdk::Publisher;
 use serde_json::json;
 use tokio::sync::watch;
 
-use crate::catalogue::{Catalogue, Instance, ServiceStatus, State, UpdateState};
+use crate::catalogue::{Catalogue, Instance, PendingAction, ServiceStatus, State, UpdateState};
 use crate::plan::restart_backoff::{FREQUENT_RESTARTS, RESTART_WINDOW};
 
 /// The workload kind of services.
@@ -85,7 +85,7 @@ fn to_workload(id: &str, service: &ServiceStatus) -> Subject {
         path: Some(format!("/v1/services/{id}")),
         details: Some(details.to_string()),
         finding: health.finding.map(str::to_owned),
-        reason: health.reason,
+        reason: (health.reason).or_else(|| service.pending.first().map(|action| pending_text(id, action))),
     }
 }
 
@@ -174,6 +174,13 @@ fn summarize(id: &str, service: &ServiceStatus, wanted: u32) -> HealthSummary {
         finding: is_degraded.then_some("service-short"),
         reason: silent.filter(|_| is_degraded),
         ..health
+    }
+}
+
+fn pending_text(id: &str, action: &PendingAction) -> String {
+    match action.index {
+        Some(index) => format!("{id}.{index}: {}", action.reason),
+        None => format!("{id}: {}", action.reason),
     }
 }
 
