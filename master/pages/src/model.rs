@@ -301,6 +301,8 @@ pub struct Task {
     /// Its status history.
     pub statuses: Statuses,
     pub labels: Vec<(String, String)>,
+    /// The agent's report of ports that the task was not allowed to bind.
+    pub refused_binds: Option<String>,
 }
 
 impl Task {

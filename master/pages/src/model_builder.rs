@@ -471,6 +471,9 @@ fn read_tasks(model: &mut Model, source: impl TaskSource) {
     });
 }
 
+/// The status label in which an agent reports refused binds.
+const REFUSED_BINDS_LABEL: &str = "proffer/refused-binds";
+
 fn task(task: &v1::Task) -> Task {
     let ranges = task.resources.iter().filter(|resource| resource.name == "ports");
     let ranges = ranges
@@ -484,7 +487,11 @@ fn task(task: &v1::Task) -> Task {
         container.is_some_and(|container| container.parent.is_some())
     };
     let labels = task.labels.iter().flat_map(|labels| &labels.labels);
+    let status_labels = task.statuses.iter().rev().flat_map(|status| &status.labels);
+    let mut status_labels = status_labels.flat_map(|labels| &labels.labels);
+    let refused_binds = status_labels.find(|label| label.key == REFUSED_BINDS_LABEL);
     Task {
+        refused_binds: refused_binds.and_then(|label| label.value.clone()),
         id: task.task_id.value.clone(),
         name: task.name.clone(),
         framework_id: task.framework_id.value.clone(),

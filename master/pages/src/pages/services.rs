@@ -119,6 +119,12 @@ fn instances(view: &View<'_>, service: &Workload) -> Table {
             Cell::Link(Link::new("output", href))
         });
         let message = reported["waits_for"].as_str().unwrap_or(&instance.text);
+        let refused_binds = task.and_then(|task| task.refused_binds.as_deref());
+        let message = match refused_binds.filter(|binds| !message.contains(binds)) {
+            Some(binds) if message.is_empty() => binds.to_owned(),
+            Some(binds) => format!("{message}; {binds}"),
+            None => message.to_owned(),
+        };
         Row {
             key: instance.name.clone(),
             cells: [
@@ -128,7 +134,7 @@ fn instances(view: &View<'_>, service: &Workload) -> Table {
                     table_cell("", Cell::Text(ports)),
                     table_cell("num", Cell::time(task.and_then(|task| task.update_time()), view.now)),
                     table_cell("", previous),
-                    table_cell("message", Cell::Text(plain(message))),
+                    table_cell("message", Cell::Text(plain(&message))),
                 ],
             ]
             .concat(),

@@ -183,7 +183,9 @@ pub(super) fn table<'a>(view: &View<'a>, mut rows: Vec<&'a Task>, query: &Query,
             "Reason",
             |task| Key::Text(task.statuses.last().map_or("", |status| status.reason)),
             |task| match task.state {
-                TaskState::TaskRunning | TaskState::TaskFinished => Cell::Text(String::new()),
+                TaskState::TaskRunning | TaskState::TaskFinished => {
+                    Cell::Text(name(task.refused_binds.as_deref().unwrap_or_default()))
+                }
                 _ => Cell::Text(name(&state_labels::reason(task))),
             },
         )
@@ -339,7 +341,7 @@ fn heading(view: &View<'_>, task: &Task) -> Heading {
         breadcrumbs: vec![Link::new("Tasks", "/ui/tasks"), breadcrumbs],
         icon: Some(icon),
         title,
-        line: String::new(),
+        line: (task.refused_binds.as_ref()).map_or_else(String::new, |binds| format!("It {}.", plain(binds))),
         actions,
     }
 }
