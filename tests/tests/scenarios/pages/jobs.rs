@@ -37,6 +37,14 @@ async fn a_slow_step_is_marked_and_named_until_it_has_more_workers() -> anyhow::
                  && !document.querySelector('g.slow') && !text.includes('The step ponder')",
         )
         .await?;
+    // Every worker has its own metrics.
+    browser
+        .until(
+            "const rows = [...document.querySelectorAll('#workers tbody tr')];
+             return rows.every((row) => /[1-9][0-9]* %/.test(row.innerText) && /MiB/.test(row.innerText))
+                 && document.querySelector('#snapshots tbody tr')",
+        )
+        .await?;
     ensure!(browser.text("h1").await? == "slow is keeping up");
     browser.stop().await?;
     jobs.stop().await?;

@@ -64,7 +64,7 @@ async fn output_is_followed_until_somebody_reads_above() -> anyhow::Result<()> {
     let offer = framework.next_offer().await?;
     let line = format!(
         "echo '<h1>This is text</h1>'; for part in 1 2; do until [ -e {}/part-$part ]; do sleep 0.05; done; \
-         seq -f 'line %g' $((part * 300 - 299)) $((part * 300)); done; sleep 1000",
+         seq -f \"$(printf '\\033[32mline\\033[m') %g\" $((part * 300 - 299)) $((part * 300)); done; sleep 1000",
         orders.display()
     );
     let task = framework.launch(offer, shell(&line).with_id("writer")).await?;
@@ -92,6 +92,15 @@ async fn output_is_followed_until_somebody_reads_above() -> anyhow::Result<()> {
     browser.click_text("Follow").await?;
     browser.until(at_end).await?;
     ensure!(!browser.text(".log-tools").await?.contains("new lines"));
+    let coloured = "return document.querySelectorAll('.log .green').length";
+    ensure!(browser.run(coloured).await? == 600);
+
+    // The search ignores case and colours.
+    browser
+        .run("const field = document.querySelector('#log input[name=q]'); field.value = 'LINE 59'; field.form.submit()")
+        .await?;
+    browser.until_text("11 matching lines.").await?;
+    ensure!(browser.text(".log").await?.starts_with("line 59\nline 590\n"));
     browser.stop().await?;
     cluster.stop().await
 }

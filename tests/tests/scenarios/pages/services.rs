@@ -99,6 +99,30 @@ async fn a_canary_that_fails_is_shown_with_the_way_back() -> anyhow::Result<()> 
     browser.until_text("exited or lost readiness").await?;
     ensure!(services.running(2).await? == first, "nobody else noticed");
     browser.keep("real-reverted-light-1440").await?;
+
+    // The failed version, how it differs, and the task that crashed.
+    browser.click_text("Version 2").await?;
+    browser.until_text("from version 1 to 2").await?;
+    let changes = browser.text("#changes").await?;
+    ensure!(
+        changes.contains("- exec sleep 100000\n+ sleep 0.3; exit 7"),
+        "{changes}"
+    );
+    ensure!(
+        browser
+            .text("#specification")
+            .await?
+            .contains("command: sleep 0.3; exit 7")
+    );
+    let versions =
+        "return [...document.querySelectorAll('#instances tbody tr')].map((row) => row.cells[4].textContent)";
+    browser.until(&format!("{versions}.join() === '1,1'")).await?;
+    browser.enter(&mut cluster, 0, "/ui/tasks?state=failed").await?;
+    browser.click("#list tbody a").await?;
+    browser.until_text("exited with code 7").await?;
+    ensure!(browser.text("#command pre").await? == "sleep 0.3; exit 7");
+    browser.click("#about a[href^='/ui/services/']").await?;
+    browser.until_text("An update of web was rolled back").await?;
     browser.click_text("Roll back…").await?;
     browser.until_text("Roll back web?").await?;
     browser.stop().await?;

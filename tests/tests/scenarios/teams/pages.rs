@@ -195,11 +195,32 @@ async fn each_caller_sees_and_changes_only_what_its_permissions_allow() -> anyho
     let own = annas.crawl().await?;
     ensure!(own.contains("output-marker") && own.contains("/ui/do/scale"));
     ensure_none(&own, &OF_BERT)?;
+    // The specification, the command and the shell.
+    for shown in [
+        "WORD: marker",
+        ">echo output-$WORD; exec sleep 1000<",
+        "proffer exec -it",
+    ] {
+        ensure!(own.contains(shown), "no page has {shown}");
+    }
     ensure_none(&own, &["/ui/do/drain", "/ui/do/quota", "/ui/do/tear-down"])?;
     ensure_none(&annas.get("/ui/find?q=ledg").await?.text, &OF_BERT)?;
     let listed = lenas.crawl().await?;
     ensure!(listed.contains(&shop) && listed.contains(&ledger));
-    ensure_none(&listed, &["marker", "ledger-output", "href=\"/ui/do/"])?;
+    ensure!(
+        listed.contains("WORD: hidden"),
+        "no page has the redacted specification"
+    );
+    ensure_none(
+        &listed,
+        &[
+            "marker",
+            "ledger-output",
+            "output-$WORD",
+            "proffer exec",
+            "href=\"/ui/do/",
+        ],
+    )?;
     let download = |task: &str| format!("{}?download", links::file(&framework, task, "stdout"));
     let page = annas.get(&download(&shop)).await?;
     ensure!(
