@@ -147,6 +147,18 @@ impl Hosts {
         Ok(())
     }
 
+    /// Sends SIGKILL to the processes of a host that have this command name. Returns their number.
+    pub fn kill(&self, host: &str, command: &str) -> anyhow::Result<usize> {
+        let namespace = std::fs::metadata(self.namespace_file(host))?;
+        let mut found = processes_in(std::os::unix::fs::MetadataExt::ino(&namespace));
+        found.retain(|pid| {
+            let name = std::fs::read_to_string(format!("/proc/{}/comm", pid.as_raw_nonzero()));
+            name.is_ok_and(|name| name.trim() == command)
+        });
+        found.iter().try_for_each(|pid| kill_process(*pid, Signal::KILL))?;
+        Ok(found.len())
+    }
+
     /// Repeats the scan, to catch processes that were forked meanwhile.
     fn kill_all(&self, host: &str) {
         let Ok(own) = std::fs::metadata(self.namespace_file(host)) else {
@@ -197,7 +209,7 @@ fn processes_in(namespace: u64) -> Vec<Pid> {
         .collect()
 }
 
-fn run(program: &str, args: &[&str]) -> anyhow::Result<()> {
+pub(crate) fn run(program: &str, args: &[&str]) -> anyhow::Result<()> {
     let output = Command::new(program).args(args).output().context(program.to_owned())?;
     let said = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success(), "{program} {}: {said}", args.join(" "));

@@ -16,6 +16,7 @@ pub mod http;
 pub mod images;
 pub mod load;
 pub mod pages;
+mod power_cut;
 pub mod proxies;
 pub mod registry_fixture;
 pub mod sim;

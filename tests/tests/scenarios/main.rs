@@ -12,6 +12,7 @@ mod cgroup_v2;
 mod ci;
 mod clusters;
 mod command;
+mod databases;
 mod dev;
 mod drain;
 mod examples;

@@ -1,0 +1,93 @@
+//! A power cut of all hosts of a [`Site`], followed by a reboot.
+//!
+//! Every process is killed, each persistent volume loses the writes that were not synced, and the agents return with a
+//! new boot id and without their runtime directories. The work directories are on the machine's own file system, so
+//! they keep unsynced writes.
+
+use std::fs;
+use std::path::Path;
+
+use anyhow::Context as _;
+
+use crate::hosts::run;
+use crate::site::Site;
+
+/// Runs its arguments with the boot id in the file `$0`. It first drops the namespace's copies of loop mounts, which
+/// would keep the volumes of concurrent tests busy.
+const REBOOT: &str = r#"
+    findmnt --raw --noheadings --output SOURCE,TARGET | while read -r source target; do
+        case $source in /dev/loop*) umount --lazy "$target";; esac
+    done
+    mount --bind "$0" /proc/sys/kernel/random/boot_id && exec "$@"
+"#;
+
+impl Site {
+    /// Cuts the power of all hosts at once, and boots them again. Returns the number of volumes that were mounted.
+    pub async fn power_cycle(&mut self) -> anyhow::Result<usize> {
+        let hosts = self.layout.hosts;
+        let volumes = mounted_volumes(&self.directory)?;
+        hosts.iter().try_for_each(|(host, _)| self.hosts.cut(host, &[]))?;
+        hosts.iter().try_for_each(|(host, _)| self.hosts.power_off(host))?;
+        for (image, mount_point) in &volumes {
+            discard_unsynced_writes(image, mount_point)?;
+        }
+        for agent in self.layout.all('a') {
+            self.prepare_reboot(agent)?;
+        }
+        hosts.iter().try_for_each(|(host, _)| self.hosts.heal(host))?;
+        for kind in ['m', 'a', 's', 'j'] {
+            for process in self.layout.all(kind) {
+                self.restart(process).await?;
+            }
+        }
+        self.user.retry(&["agents"]).await?;
+        self.wait_for_agents().await?;
+        Ok(volumes.len())
+    }
+
+    fn prepare_reboot(&mut self, agent: &str) -> anyhow::Result<()> {
+        let home = self.directory.join(agent);
+        let (runtime, boot_id) = (home.join("run"), home.join("boot_id"));
+        run(
+            "mv",
+            &[&runtime.to_string_lossy(), &home.join("run-before").to_string_lossy()],
+        )?;
+        fs::write(&boot_id, format!("{}\n", uuid::Uuid::new_v4()))?;
+        let spec = self.process(agent).spec_mut();
+        let program = std::mem::replace(&mut spec.program, "/usr/bin/unshare".into());
+        let (boot_id, program) = (boot_id.to_string_lossy(), program.to_string_lossy());
+        let wrapper = ["--mount", "sh", "-c", REBOOT, &boot_id, &program];
+        spec.args.splice(0..0, wrapper.map(str::to_owned));
+        Ok(())
+    }
+}
+
+/// Returns the image and the mount point of each persistent volume below `directory`.
+fn mounted_volumes(directory: &Path) -> anyhow::Result<Vec<(String, String)>> {
+    let mut volumes = Vec::new();
+    for line in fs::read_to_string("/proc/thread-self/mounts")?.lines() {
+        let mut fields = line.split(' ');
+        let (Some(device), Some(mount_point)) = (fields.next(), fields.next()) else {
+            continue;
+        };
+        if let Some(name) = device.strip_prefix("/dev/loop")
+            && Path::new(mount_point).starts_with(directory.join(""))
+            && mount_point.contains("/volumes/")
+        {
+            let image = fs::read_to_string(format!("/sys/block/loop{name}/loop/backing_file"));
+            let image = image.with_context(|| format!("find the image of {device}"))?;
+            volumes.push((image.trim().to_owned(), mount_point.to_owned()));
+        }
+    }
+    Ok(volumes)
+}
+
+/// Stops the file system without a flush of its journal or page cache, and unmounts it.
+fn discard_unsynced_writes(image: &str, mount_point: &str) -> anyhow::Result<()> {
+    run("xfs_io", &["-x", "-c", "shutdown", mount_point])?;
+    // Another mount namespace may keep the loop device attached. A reboot detaches it, and so does a new inode.
+    let copy = format!("{image}.copy");
+    run("cp", &["--preserve=all", "--sparse=always", image, &copy])?;
+    run("umount", &["--lazy", mount_point])?;
+    Ok(fs::rename(copy, image)?)
+}
