@@ -4,7 +4,6 @@ use std::path::Path;
 use std::process::Stdio;
 
 use anyhow::{Context as _, ensure};
-use proffer_sdk::operations;
 use proffer_tests::{Cluster, DEADLINE, require_isolation};
 use serde_json::{Value, json};
 use tokio::process::Command;
@@ -59,13 +58,14 @@ async fn a_database_has_every_row_after_restarts_an_update_and_a_kill() -> anyho
     );
 
     put_sized(&services, 65, 1, "keep", 80).await?;
-    database = Database::of(&services, &database.task).await?;
+    until("80 MiB of reserved disk", async || {
+        Ok(reserved_disk(&mut cluster).await?.iter().sum::<f64>() == 80.0)
+    })
+    .await?;
     ensure!(
-        database.rows().await? == rows,
-        "in a larger volume: {} of {rows}",
-        database.rows().await?
+        Database::of(&services, "").await?.task == database.task,
+        "it keeps running"
     );
-    ensure!(volumes_mib(&mut cluster).await? == [80.0]);
 
     services.restart().await?;
     services.ask("POST", "/v1/services/db/restart", "", 200).await?;
@@ -76,6 +76,10 @@ async fn a_database_has_every_row_after_restarts_an_update_and_a_kill() -> anyho
         database.rows().await?
     );
     ensure!(database.agent == home, "it is where its volume is");
+    ensure!(
+        reserved_disk(&mut cluster).await? == [80.0],
+        "the added disk is part of the volume"
+    );
 
     // The volume is kept at zero instances and reused. Finally it is deleted.
     put(&services, 65, 0, "keep").await?;
@@ -179,11 +183,11 @@ impl Database {
     }
 }
 
-/// The sizes of all persistent volumes.
-async fn volumes_mib(cluster: &mut Cluster) -> anyhow::Result<Vec<f64>> {
+/// The sizes of all persistent volumes and other disk reservations, in MiB.
+async fn reserved_disk(cluster: &mut Cluster) -> anyhow::Result<Vec<f64>> {
     let agents = cluster.operator().get_agents().await?.agents;
     let all = agents.iter().flat_map(|agent| &agent.total_resources);
-    let volumes = all.filter(|resource| operations::volume_id(resource).is_some());
+    let volumes = all.filter(|resource| resource.name == "disk" && !resource.reservations.is_empty());
     Ok(volumes
         .filter_map(|volume| Some(volume.scalar.as_ref()?.value))
         .collect())

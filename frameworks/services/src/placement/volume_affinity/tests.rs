@@ -74,6 +74,8 @@ impl Agent {
         let (change, placement) = self.with_offer(&[], |agent| place(agent, spec, &shape, set))?;
         self.apply(&change.operations);
         assert!(self.total.contains(&parse(&placement.resources)));
+        self.held_ports.retain(|port| !set.has_port_number(*port));
+        self.held_ports.extend(&placement.ports);
         *set = VolumeSet {
             exists: true,
             ..change.volume_set
@@ -156,7 +158,6 @@ fn an_instance_of_an_older_release_reserves_the_ports_that_it_had() {
     let (mut agent, mut set) = (Agent::new(), new_set(0));
     agent.launch(&spec, &mut set).unwrap();
     agent.apply(&[operations::unreserve(agent.reservation(&set).to_wire())]);
-    agent.held_ports = [31_000].into();
     assert_eq!(agent.launch(&spec, &mut new_set(1)).unwrap().ports, [31_001]);
     let shared = reservation::without_dedicated(&agent.offer(&[]), &agent.held_ports);
     assert!(

@@ -16,6 +16,7 @@ struct Model {
     now: Millis,
     fields: String,
     version: u64,
+    is_stable: bool,
     /// The number of agents that were handed out. Each placement takes a new one.
     agents: u32,
     tasks: u32,
@@ -29,6 +30,7 @@ impl Model {
             now: 0,
             fields: fields.to_owned(),
             version: 0,
+            is_stable: true,
             agents: 0,
             tasks: 0,
             kills: Vec::new(),
@@ -50,7 +52,7 @@ impl Model {
             instance_version: 1,
             rollback_reason: None,
             base: 0,
-            is_stable: true,
+            is_stable: self.is_stable,
         })));
     }
 
@@ -85,7 +87,7 @@ impl Model {
         self.service().member_list_digest(&members)
     }
 
-    fn place(&mut self, index: u32, is_confirmed: bool) {
+    fn place(&mut self, index: u32) {
         self.agents += 1;
         let name = format!("a{}", self.agents);
         let agent = AgentMetadata {
@@ -102,9 +104,14 @@ impl Model {
                 port: 1,
             }],
             placed_at_ms: Some(self.now),
-            exists: is_confirmed,
             ..VolumeSet::new(&name, InstanceId::new("db", index), agent)
         };
+        self.step(Input::VolumeSet(Box::new(volume_set)));
+    }
+
+    fn confirm(&mut self, index: u32) {
+        let mut volume_set = self.set(index).unwrap().clone();
+        volume_set.exists = true;
         self.step(Input::VolumeSet(Box::new(volume_set)));
     }
 
@@ -162,7 +169,8 @@ impl Model {
         }
         for index in self.service().member_indices() {
             if self.set(index).is_none() {
-                self.place(index, true);
+                self.place(index);
+                self.confirm(index);
             }
         }
         self.launch();
@@ -184,12 +192,13 @@ impl Model {
 #[test]
 fn no_member_starts_before_all_are_confirmed() {
     let mut model = Model::new(3, VOLUME);
-    model.place(0, true);
-    model.place(1, false);
+    model.place(0);
+    model.confirm(0);
+    model.place(1);
     assert_eq!(model.awaited(0), [1, 2]);
     model.launch();
     assert_eq!(model.tasks, 0);
-    model.place(1, true);
+    model.confirm(1);
     assert_eq!((model.settle(), model.tasks), (vec![], 3));
 }
 
@@ -210,8 +219,9 @@ fn scaling_rolls_the_other_members_one_at_a_time_and_a_crash_does_not() {
 
 #[test]
 fn a_scale_up_without_capacity_neither_blocks_restarts_nor_stays_paused() {
-    let mut model = Model::new(2, VOLUME);
+    let mut model = Model::new(2, &format!("{VOLUME}, update: {{min_ready_seconds: 0}}"));
     model.settle();
+    model.is_stable = false;
     model.scale(3);
     model.lose(0);
     model.launch();
