@@ -27,6 +27,7 @@ pub struct TestFramework {
     inverse_offers: Vec<InverseOffer>,
     updates: Vec<TaskStatus>,
     operations: Vec<OperationStatus>,
+    messages: Vec<Vec<u8>>,
     errors: Vec<String>,
     acknowledge: bool,
     /// Queue for acknowledgements that are sent in the background.
@@ -49,6 +50,7 @@ impl TestFramework {
             inverse_offers: Vec::new(),
             updates: Vec::new(),
             operations: Vec::new(),
+            messages: Vec::new(),
             errors: Vec::new(),
             acknowledge: true,
             lane: None,
@@ -66,6 +68,11 @@ impl TestFramework {
 
     pub fn info(&self) -> &FrameworkInfo {
         &self.info
+    }
+
+    /// The data of the MESSAGE events so far.
+    pub fn messages(&self) -> &[Vec<u8>] {
+        &self.messages
     }
 
     pub fn calls(&self) -> &Calls {
@@ -300,6 +307,7 @@ impl TestFramework {
                 }
                 self.operations.push(status);
             }
+            event::Type::Message => self.messages.push(event.message.context("a MESSAGE has data")?.data),
             event::Type::Error => self
                 .errors
                 .push(event.error.map(|error| error.message).unwrap_or_default()),

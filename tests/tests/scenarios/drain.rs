@@ -1,6 +1,7 @@
 //! Draining agents, and maintenance windows.
 
 use anyhow::{Context as _, ensure};
+use proffer_agent::lifecycle::{EXECUTOR_ID, ORDERED_DRAIN_LABEL, Reply, Request};
 use proffer_proto::v1::task_status::Reason;
 use proffer_proto::v1::{TaskState, scheduler};
 use proffer_tests::{Cluster, TestFramework, require_isolation};
@@ -55,6 +56,43 @@ async fn a_drained_agent_has_no_tasks_and_gets_none_until_it_is_reactivated() ->
     ensure!(agent_row(&master).await?["state"] == "deactivated");
     framework.kill(&task, Some(crate::grace(0))).await?;
     framework.wait_for(&task, TaskState::TaskKilled).await?;
+    cluster.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_ordered_task_outlasts_a_drain_until_its_deadline() -> anyhow::Result<()> {
+    require_isolation!();
+    let mut cluster = Cluster::builder("ordered-drain").start().await?;
+    let master = cluster.masters().to_string();
+    let mut framework = cluster.framework("ordered").await?;
+    let offer = framework.next_offer().await?;
+    let task = shell("sleep 1000").label(ORDERED_DRAIN_LABEL, "true");
+    let task = framework.launch(offer, task).await?;
+    framework.wait_for(&task, TaskState::TaskRunning).await?;
+    let id = task.agent_id.value.as_str();
+    administer(&master, &["agents", "drain", id, "--no-wait"]).await?;
+
+    // A kill would reach the agent before this request, and the command would not start.
+    let request = Request::Run {
+        task_id: task.task_id.value.clone(),
+        id: "gate".into(),
+        command: "echo quorum".into(),
+        timeout_ms: 60_000,
+    };
+    let calls = framework.calls();
+    calls.message(id.into(), EXECUTOR_ID.into(), request.encode()).await?;
+    let reply = framework
+        .until("the reply", |framework| Reply::decode(framework.messages().first()?))
+        .await?;
+    ensure!(
+        matches!(&reply, Reply::Ran { error: None, output, .. } if output == "quorum"),
+        "{reply:?}"
+    );
+    ensure!(agent_row(&master).await?["state"] == "draining");
+
+    administer(&master, &["agents", "drain", id, "--grace", "1", "--no-wait"]).await?;
+    let killed = framework.wait_for(&task, TaskState::TaskKilled).await?;
+    ensure!(killed.reason() == Reason::AgentDraining, "{killed:?}");
     cluster.stop().await
 }
 

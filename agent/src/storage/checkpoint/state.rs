@@ -236,6 +236,21 @@ impl SavedTask {
 mod tests {
     use super::*;
 
+    /// The stored form of the first version of this record. Never regenerate it.
+    #[test]
+    fn a_stored_lifecycle_record_is_read() {
+        let bytes = b"\xaa\x01\x1c\x0a\x06\x0a\x01f\x12\x01t\x12\x12\x08\x01\x12\x02\x12\x00\
+                      \x1a\x0a\x0a\x01a\x12\x05\x0a\x01e\x12\x00";
+        let record = <Record as prost::Message>::decode(&bytes[..]).unwrap();
+        let Some(RecordBody::Lifecycle(TaskLifecycle { task, lifecycle })) = record.body else {
+            panic!("{record:?}");
+        };
+        assert_eq!(task, TaskName::new("f", "t"));
+        assert!(lifecycle.is_removed() && lifecycle.before_stop.is_some());
+        let command = &lifecycle.commands[0];
+        assert_eq!((&*command.id, command.outcome.as_ref().unwrap().error()), ("a", "e"));
+    }
+
     #[test]
     fn compaction_keeps_the_image() {
         let name = TaskName::new("f", "t");
