@@ -430,7 +430,8 @@ impl Drop for Cluster {
         );
         show_logs(local.directory());
         // Tasks outlive a killed agent, so stop the agents gracefully first.
-        for index in 0..self.ports.len() {
+        let agents = local.agent_addresses().len();
+        for index in 0..agents {
             let agent = local.agent(index);
             if !agent.is_running() {
                 let _ = agent.restart();
@@ -439,7 +440,7 @@ impl Drop for Cluster {
         }
         let began = std::time::Instant::now();
         while began.elapsed() < std::time::Duration::from_secs(10)
-            && (0..self.ports.len()).any(|index| local.agent(index).is_running())
+            && (0..agents).any(|index| local.agent(index).is_running())
         {
             std::thread::sleep(std::time::Duration::from_millis(10));
         }

@@ -6,6 +6,8 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::autoscaler::AutoscaleStatus;
+use crate::per_agent::Assignment;
 use crate::plan::agent_outage::Outage;
 use crate::plan::min_ready::MinReady;
 use crate::plan::volume_sets::VolumeSet;
@@ -69,6 +71,13 @@ pub struct ServiceStatus {
     pub update: Update,
     /// True if the service is being removed.
     pub removed: bool,
+    /// The desired number of instances, also of a per-agent service.
+    pub wanted: u32,
+    /// Why a per-agent service has no instance to start.
+    #[serde(skip_serializing_if = "Option::is_none", rename = "waits_for")]
+    pub no_agent_reason: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub autoscale: Option<AutoscaleStatus>,
     /// The number of running instances.
     pub running: u32,
     /// The number of ready instances, excluding those on unresponsive agents.
@@ -173,6 +182,9 @@ pub struct Instance {
     /// The agent's host name; empty if unknown.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub host: String,
+    /// The agent to which the index of a per-agent instance belongs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub assignment: Option<Assignment>,
     /// The container's IP addresses, if its ports are not mapped to host ports.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub addresses: Vec<IpAddr>,
@@ -292,9 +304,16 @@ impl Catalogue {
                 .filter(|instance| instance.state == State::Running)
                 .count();
             let silent = instances.iter().any(|instance| instance.silent);
+            let (wanted, mut spec) = (service.wanted(), service.spec.clone());
+            if spec.per_agent {
+                spec.instances = wanted;
+            }
             let status = ServiceStatus {
                 outage: plan.outage().filter(|_| silent).cloned(),
-                spec: service.spec.clone(),
+                spec,
+                wanted,
+                no_agent_reason: service.no_agent_reason(),
+                autoscale: None,
                 role: service.spec.role_or(default_role).to_owned(),
                 blocked_reason: None,
                 version: service.version,
@@ -446,12 +465,15 @@ fn instance_status(id: &InstanceId, service: &Service, slot: &Slot, volume_set: 
         Phase::Unreachable { running_since, .. } => (State::Unreachable, running_since, None),
     };
     let task = slot.task.as_ref();
+    let assignment = service.assignment(id.index);
+    let host = task.map(|task| &task.agent.hostname);
     Instance {
         index: id.index,
         state: if slot.is_terminating() { State::Ending } else { state },
         task_id: task.map(|task| task.task_id.clone()),
         agent_id: task.and_then(|task| task.agent_id()).map(str::to_owned),
-        host: task.map(|task| task.agent.hostname.clone()).unwrap_or_default(),
+        host: host.or(assignment.map(|to| &to.host)).cloned().unwrap_or_default(),
+        assignment: assignment.cloned(),
         addresses: slot.addresses.clone(),
         ready: service.serves(id.index, slot),
         silent: service.is_silent(slot),

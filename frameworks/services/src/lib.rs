@@ -12,6 +12,8 @@
 //! | [`proxy_labels`] | pure: the host names and listeners that labels claim, and the order of claims |
 //! | [`versions`] | pure: version history and rollback |
 //! | [`diff`] | pure: the comparison of two specifications |
+//! | [`per_agent`] | pure: the assignment of instance indices to agents for `instances: per-agent` |
+//! | [`autoscaler`] | pure: the number of instances that a load calls for |
 //! | [`plan`] | pure: the reconciliation state machine: launches, kills, restarts and rolling updates |
 //! | [`placement`] | pure: the choice of an agent, and offer constraints |
 //! | [`preview`] | pure: the dry run of a change |
@@ -29,6 +31,7 @@
 //! | `program` | command-line arguments |
 
 pub mod agent_metadata;
+pub mod autoscaler;
 pub mod catalogue;
 pub mod diff;
 pub mod discovery;
@@ -40,6 +43,7 @@ mod imports;
 #[path = "../../../proto/src/lifecycle.rs"]
 pub mod lifecycle;
 mod metrics;
+pub mod per_agent;
 pub mod placeholders;
 pub mod placement;
 pub mod plan;

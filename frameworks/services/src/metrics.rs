@@ -2,6 +2,7 @@
 
 use proffer_http::metrics::{Page, process};
 
+use crate::autoscaler::AutoscaleStatus;
 use crate::catalogue::{Catalogue, ServiceStatus, UpdateState};
 
 /// The maximum number of services with their own label value, to bound cardinality.
@@ -83,8 +84,36 @@ pub(crate) fn page(catalogue: &Catalogue) -> Page {
     for (service, value) in values(catalogue, |service| service.restarts) {
         restarts.by([("service", service)], value);
     }
+    write_autoscaling(&mut page, catalogue);
     process::write(&mut page);
     page
+}
+
+/// Writes the metrics of up to [`SERVICES_MAX`] autoscaled services.
+fn write_autoscaling(page: &mut Page, catalogue: &Catalogue) {
+    let services = catalogue.services.iter();
+    let autoscaled = services.filter_map(|(id, service)| Some((id.as_str(), service.autoscale.as_ref()?)));
+    let autoscaled: Vec<(&str, &AutoscaleStatus)> = autoscaled.take(SERVICES_MAX).collect();
+    let mut load = page.gauge(
+        "proffer_services_autoscale_load",
+        "Mean load of the measured instances; absent without a sample",
+    );
+    for (service, status) in &autoscaled {
+        if let Some(value) = status.value {
+            load.by([("service", *service)], value);
+        }
+    }
+    let mut target = page.gauge("proffer_services_autoscale_target", "Target load of an instance");
+    for (service, status) in &autoscaled {
+        target.by([("service", *service)], status.target);
+    }
+    let mut changes = page.counter(
+        "proffer_services_autoscale_changes_total",
+        "Number of times that this scheduler has scaled the service",
+    );
+    for (service, status) in &autoscaled {
+        changes.by([("service", *service)], status.changes);
+    }
 }
 
 /// Returns the value for each service id. Services beyond [`SERVICES_MAX`] are summed under [`OVERFLOW_LABEL`].
@@ -114,9 +143,16 @@ mod tests {
         (service.spec.instances, service.running, service.ready) = (3, 2, 1);
         service.instances[1].crash_looping = true;
         service.restarts = 7;
+        service.autoscale = Some(AutoscaleStatus {
+            value: Some(0.5),
+            changes: 2,
+            ..AutoscaleStatus::default()
+        });
         let page = page(&catalogue);
         for line in [
             "proffer_services_connected 1",
+            "proffer_services_autoscale_load{service=\"web\"} 0.5",
+            "proffer_services_autoscale_changes_total{service=\"web\"} 2",
             "proffer_services_instances_wanted{service=\"web\"} 3",
             "proffer_services_instances_running{service=\"web\"} 2",
             "proffer_services_instances_ready{service=\"web\"} 1",
@@ -149,7 +185,12 @@ mod tests {
 
     #[test]
     fn all_metrics_are_documented() {
-        let page = page(&web(&[true]));
+        let mut catalogue = web(&[true]);
+        catalogue.services.get_mut("web").unwrap().autoscale = Some(AutoscaleStatus {
+            value: Some(0.5),
+            ..AutoscaleStatus::default()
+        });
+        let page = page(&catalogue);
         let labelled: String = proffer_http::metrics::table(page.as_str())
             .split_inclusive('\n')
             .filter(|row| !row.starts_with("| `process_"))

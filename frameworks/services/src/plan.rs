@@ -19,8 +19,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use crate::agent_metadata::AgentsById;
+use crate::per_agent::AgentList;
 use crate::spec::{ScaleDown, ServiceSpec};
 
 pub mod agent_outage;
@@ -56,6 +58,10 @@ use volume_sets::{VolumeSet, VolumeSets};
 pub enum Input {
     /// A service was created or updated.
     Put(Box<DesiredService>),
+    /// The autoscaler changed the number of instances.
+    Scaled { service: String, instances: u32 },
+    /// The agents of the cluster; `None` once no per-agent service needs them.
+    Agents(Option<Arc<AgentList>>),
     /// A service was removed.
     Remove(String),
     /// A previous scheduler launched this task, and had not seen it terminate.
@@ -223,6 +229,8 @@ pub struct Plan {
     volume_sets: VolumeSets,
     /// Agents that are being drained.
     draining: BTreeSet<String>,
+    /// All agents, while a per-agent service exists.
+    agents: Option<Arc<AgentList>>,
     outage_detector: OutageDetector,
     suppressed: bool,
     jitter: Jitter,
@@ -237,6 +245,7 @@ impl Plan {
             orphans: BTreeSet::new(),
             volume_sets: VolumeSets::default(),
             draining: BTreeSet::new(),
+            agents: None,
             outage_detector: OutageDetector::default(),
             suppressed: false,
             jitter: Jitter::new(seed),
@@ -251,6 +260,11 @@ impl Plan {
     pub fn slot_of(&self, instance: &InstanceId, main: &str) -> Option<&Slot> {
         let slot = self.services.get(&instance.service)?.slots.get(&instance.index)?;
         (slot.task.as_ref()?.task_id == main).then_some(slot)
+    }
+
+    /// All agents, while a per-agent service exists.
+    pub fn agents(&self) -> Option<&AgentList> {
+        self.agents.as_deref()
     }
 
     /// The agents that are being drained.
@@ -268,9 +282,10 @@ impl Plan {
         self.outage_detector.is_suspect(now, agent_id)
     }
 
-    /// Returns true if the agent has an instance that is not being killed.
+    /// Returns true if the agent has an instance that is not being killed. Per-agent instances do not count.
     pub fn uses(&self, agent_id: &str) -> bool {
-        let slots = self.services.values().flat_map(|service| service.slots.values());
+        let services = self.services.values().filter(|service| !service.spec.per_agent);
+        let slots = services.flat_map(|service| service.slots.values());
         let mut staying = slots.filter(|slot| !slot.is_terminating());
         staying.any(|slot| slot.task.as_ref().and_then(|task| task.agent_id()) == Some(agent_id))
     }
@@ -308,6 +323,19 @@ impl Plan {
     pub fn step(&mut self, now: Millis, input: Input, effects: &mut Vec<Effect>) {
         match input {
             Input::Put(desired) => self.apply_desired(now, *desired, effects),
+            Input::Scaled { service: id, instances } => {
+                if let Some(service) = self.services.get_mut(&id) {
+                    service.scale(instances);
+                    self.reconcile_all_slots(now, &id, effects);
+                }
+            }
+            Input::Agents(agents) => {
+                self.agents = agents;
+                for service in self.services.values_mut() {
+                    service.apply_agents(now, self.agents.as_deref());
+                }
+                self.reconcile_services(now, effects);
+            }
             Input::Remove(id) => {
                 if let Some(service) = self.services.get_mut(&id) {
                     service.removed = true;
@@ -471,6 +499,7 @@ impl Plan {
             None => drop(self.services.insert(id.clone(), Service::new(now, &desired))),
         }
         if let Some(service) = self.services.get_mut(&id) {
+            service.apply_agents(now, self.agents.as_deref());
             service.apply_draining(&self.draining);
             service.apply_liveness(self.outage_detector.unresponsive());
             service.update_member_list(now, &self.volume_sets);
@@ -563,7 +592,8 @@ impl Plan {
             let slot = service.slots.get(&instance.index);
             let vacant = slot.is_some_and(|slot| slot.task.is_none());
             let stray = self.orphans.contains(&update.task_id) || self.orphans.contains(main);
-            vacant && service.is_wanted(instance.index) && !stray && !has_lost_volumes
+            let is_parked = slot.is_none() && service.is_parked(instance.index);
+            (vacant && service.is_wanted(instance.index) || is_parked) && !stray && !has_lost_volumes
         });
         let abandoned = self.abandoned.remove(main);
         // A sidecar's id alone is not enough to rebuild its instance's launch.

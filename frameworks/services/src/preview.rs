@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use crate::catalogue::{Catalogue, State};
 use crate::diff::differences;
-use crate::placement::{AgentMetadata, PlacementRound};
+use crate::placement::{AgentMetadata, InstancePlacement, PlacementRound};
 use crate::plan::SECOND_SIDE_START;
 use crate::plan::rollout::UpdateBounds;
 use crate::scheduler::shape;
@@ -19,6 +19,7 @@ use crate::versions::{Change, Versions};
 
 mod impact;
 mod pending_reasons;
+mod per_agent;
 
 pub use crate::diff::Difference;
 pub use impact::{Preemption, QuotaUse};
@@ -104,6 +105,30 @@ pub struct PlannedStart {
     pub host: String,
 }
 
+impl From<InstancePlacement> for PlannedStart {
+    fn from(placement: InstancePlacement) -> Self {
+        Self {
+            index: placement.index,
+            agent_id: placement.agent.agent_id,
+            host: placement.agent.hostname,
+        }
+    }
+}
+
+/// The effect of a change on the set of instances.
+struct Changes {
+    /// The desired number of instances after the change.
+    instances: u32,
+    /// The number of existing instances that remain.
+    retained: u32,
+    /// The number of instances that need a place.
+    missing: usize,
+    starts: Vec<PlannedStart>,
+    removed_indices: Vec<u32>,
+    /// Why a per-agent instance cannot be placed on its agent.
+    unplaceable_reason: Option<String>,
+}
+
 /// Computes the effect of applying `spec`.
 pub fn preview<'a>(
     current: Option<&Versions>,
@@ -115,11 +140,49 @@ pub fn preview<'a>(
     let scope = scope.into();
     let role = scope.role;
     let agents = cluster.agents.as_slice();
-    let before = current.map_or(0, |versions| versions.current.spec.instances);
     let replaces_instances = current.is_some_and(|versions| {
         let after = versions.with_change(Change::Spec(Box::new(spec.clone())), u64::MAX, 0);
         after.is_none_or(|after| after.current.instance_version != versions.current.instance_version)
     });
+    let base = current.map_or(0, |versions| versions.base);
+    let changes = match spec.per_agent || current.is_some_and(|versions| versions.current.spec.per_agent) {
+        true => per_agent::changes(spec, base, catalogue, cluster, scope),
+        false => changes(current, spec, replaces_instances, catalogue, agents, role),
+    };
+    let shape = shape(spec);
+    let unplaceable = u32::try_from(changes.missing - changes.starts.len()).unwrap_or(u32::MAX);
+    let mut quota = impact::quota(&cluster.quota, role, &shape, changes.missing);
+    quota.retain(|quota| !scope.hides(&quota.role));
+    let explain = || pending_reasons::explain_placement(spec, catalogue, cluster, scope, false);
+    let counted = ServiceSpec {
+        instances: changes.instances,
+        ..spec.clone()
+    };
+    Preview {
+        role: role.to_owned(),
+        unplaceable_reason: (unplaceable > 0).then(|| changes.unplaceable_reason.unwrap_or_else(explain)),
+        quota,
+        preemptions: impact::preemptions(&cluster.revocable, agents, role, &shape, &changes.starts),
+        version: current.map(|versions| versions.current.version),
+        differences: differences(current.map(|versions| &versions.current.spec), spec),
+        replaced: if replaces_instances { changes.retained } else { 0 },
+        min_ready: UpdateBounds::of(&counted).min_available,
+        unplaceable,
+        starts: changes.starts,
+        removed_indices: changes.removed_indices,
+    }
+}
+
+/// Computes the changes for a service whose indices have no gaps.
+fn changes(
+    current: Option<&Versions>,
+    spec: &ServiceSpec,
+    replaces_instances: bool,
+    catalogue: &Catalogue,
+    agents: &[Agent],
+    role: &str,
+) -> Changes {
+    let before = current.map_or(0, |versions| versions.current.spec.instances);
     let bounds = UpdateBounds::of(spec);
     let is_blue_green = replaces_instances && spec.update.strategy == Strategy::BlueGreen;
     let extra = bounds.max_surge.min(spec.canary_instances().unwrap_or(u32::MAX));
@@ -141,28 +204,12 @@ pub fn preview<'a>(
             .chain(base + before..base + spec.instances.max(before) + extra)
             .collect()
     };
-    let wanted = indices.len();
-    let starts = plan_starts(spec, indices, catalogue, agents, role);
-    let shape = shape(spec);
-    let unplaceable = u32::try_from(wanted - starts.len()).unwrap_or(u32::MAX);
-    let mut quota = impact::quota(&cluster.quota, role, &shape, wanted);
-    quota.retain(|quota| !scope.hides(&quota.role));
-    Preview {
-        role: role.to_owned(),
-        unplaceable_reason: (unplaceable > 0)
-            .then(|| pending_reasons::explain_placement(spec, catalogue, cluster, scope, false)),
-        quota,
-        preemptions: impact::preemptions(&cluster.revocable, agents, role, &shape, &starts),
-        version: current.map(|versions| versions.current.version),
-        differences: differences(current.map(|versions| &versions.current.spec), spec),
-        replaced: if replaces_instances {
-            before.min(spec.instances)
-        } else {
-            0
-        },
-        min_ready: bounds.min_available,
-        unplaceable,
-        starts,
+    Changes {
+        instances: spec.instances,
+        retained: before.min(spec.instances),
+        missing: indices.len(),
+        starts: plan_starts(spec, indices, catalogue, agents, role),
+        unplaceable_reason: None,
         removed_indices: (base + spec.instances..base + before.max(spec.instances)).collect(),
     }
 }
@@ -192,12 +239,7 @@ fn plan_starts(
             .find(|machine| Some(machine.agent_id.as_str()) == instance.agent_id.as_deref())
     });
     let decisions = PlacementRound::new(&offers).decide(spec, &shape(spec), indices, placed, has_instance_on);
-    let starts = decisions.into_iter().map(|decision| PlannedStart {
-        index: decision.index,
-        agent_id: decision.agent.agent_id,
-        host: decision.agent.hostname,
-    });
-    starts.collect()
+    decisions.into_iter().map(PlannedStart::from).collect()
 }
 
 fn machine(agent: &Agent) -> AgentMetadata {

@@ -22,12 +22,14 @@ use crate::versions::{Change, Versions};
 
 mod admission;
 mod agent_liveness;
+mod autoscaling;
 mod change;
 mod check_output;
 mod connection_draining;
 mod demand;
 mod instance_requests;
 mod launching;
+mod load_sampling;
 mod maintenance;
 mod message;
 mod pending_actions;
@@ -47,6 +49,7 @@ mod volume_growth;
 pub(crate) use agent_liveness::{poll_interval, poll_liveness};
 use change::desired_service;
 use check_output::CheckOutputs;
+pub(crate) use load_sampling::sample_load;
 use maintenance::InverseOffers;
 use stalls::Stalls;
 pub(crate) use stalls::heartbeats;
@@ -89,6 +92,7 @@ pub struct Services {
     /// False after the master rejected a framework update. Offer constraints are only hints, so they are then omitted.
     sends_constraints: bool,
     check_outputs: CheckOutputs,
+    autoscalers: autoscaling::Autoscalers,
     refused_binds: refused_binds::RefusedBinds,
     commands: task_commands::TaskCommands,
     pending_kills: stop_reason::PendingKills,
@@ -181,6 +185,7 @@ impl Services {
             active_roles: BTreeSet::new(),
             sends_constraints: true,
             check_outputs: CheckOutputs::default(),
+            autoscalers: HashMap::new(),
             refused_binds: Default::default(),
             commands: task_commands::TaskCommands::default(),
             pending_kills: stop_reason::PendingKills::new(),
@@ -275,6 +280,7 @@ impl Services {
                 Effect::Removed(service) => {
                     tracing::info!(service, "service removed");
                     self.check_outputs.remove(&service);
+                    self.autoscalers.remove(&service);
                 }
                 Effect::Switch { .. }
                 | Effect::SaveVolumeSet(_)
@@ -471,6 +477,8 @@ impl Scheduler for Services {
             Message::SwitchFailed { service, base } => self.step(context, Input::Switched { service, base }),
             Message::AgentLiveness(liveness) => self.step(context, Input::AgentLiveness(liveness)),
             Message::Agents(agents) => self.refresh(context, &agents),
+            Message::AgentList(agents) => self.step(context, Input::Agents(agents)),
+            Message::Load(samples) => self.autoscale(context, samples).await,
             Message::Heartbeat => {
                 self.heartbeat(context);
                 self.retry_stop_reasons(context);

@@ -64,6 +64,7 @@ pub use ports::{PORTS_MAX, PortSpec};
 pub use preferences::{Affinity, AffinityTo, PREFERENCES_MAX, Spread};
 pub use resources::{Limits, RESOURCES_MAX, parse_mebibytes};
 pub use run::Run;
+pub(crate) use scaling::TOLERANCE;
 pub use scaling::{Autoscale, AutoscaleTarget, MetricTarget, PER_AGENT};
 pub use sidecars::{SHARED, SIDECARS_MAX, Sidecar, TotalResources};
 pub use update::{CanaryPolicy, CanarySize, OnFailure, Strategy, UpdatePolicy};

@@ -172,6 +172,7 @@ impl Program for ServicesProgram {
         let guard = ClearDirectoryOnDrop(self.directory.clone());
         let discovery_task = discovery::follow(catalogue.clone(), self.directory.clone());
         let liveness_task = scheduler::poll_liveness(masters.clone(), catalogue.clone(), driver.sender());
+        let load_task = scheduler::sample_load(masters.clone(), catalogue.clone(), driver.sender());
         let heartbeats = scheduler::heartbeats(driver.sender());
         let web_ui_task = web_ui::follow(catalogue.clone(), driver.publisher());
         term.spawn(async {
@@ -179,6 +180,7 @@ impl Program for ServicesProgram {
             tokio::select! {
                 () = discovery_task => {}
                 () = liveness_task => {}
+                () = load_task => {}
                 () = heartbeats => {}
                 () = web_ui_task => {}
             }

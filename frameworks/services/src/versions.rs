@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use crate::autoscaler::Decision;
 use crate::plan::StopRequest;
 use crate::proxy_labels::ClaimSequences;
 use crate::spec::ServiceSpec;
@@ -69,6 +70,9 @@ pub struct Versions {
     /// The names of the `after_ready` steps that have succeeded.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub after_ready_done: BTreeSet<String>,
+    /// The last change of the number of instances by the autoscaler.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub autoscaled: Option<Decision>,
     /// The earlier versions, oldest first.
     #[serde(default)]
     pub history: Vec<Version>,
@@ -109,6 +113,7 @@ impl Versions {
             stop_requests: Vec::new(),
             after_ready_done: BTreeSet::new(),
             visible_services: BTreeMap::new(),
+            autoscaled: None,
             history: Vec::new(),
         }
     }
@@ -120,7 +125,7 @@ impl Versions {
             Change::Revert(reason) => Some(reason.clone()),
             _ => None,
         };
-        let spec = match change {
+        let mut spec = match change {
             Change::Spec(spec) => *spec,
             Change::Scale(instances) => ServiceSpec {
                 instances,
@@ -131,13 +136,17 @@ impl Versions {
             Change::Revert(_) => {
                 let stable = self.revert_target();
                 let stable = stable.filter(|stable| stable.instance_version != self.current.instance_version)?;
+                // A rollback keeps the current instance count, if both versions have one.
+                let is_per_agent = self.current.spec.per_agent || stable.spec.per_agent;
+                let counted = if is_per_agent { stable } else { &self.current };
                 ServiceSpec {
-                    // A rollback keeps the current instance count.
-                    instances: self.current.spec.instances,
+                    instances: counted.spec.instances,
                     ..stable.spec.clone()
                 }
             }
         };
+        spec.keep_autoscaled_count(Some(&self.current.spec));
+        let autoscaled = self.autoscaled.clone().filter(|_| spec.autoscale.is_some());
         let mut all = std::iter::once(&self.current).chain(self.history.iter().rev());
         // A failed restart has the same specification as the version that it is reverted to.
         let reverted = rollback_reason.as_ref().and(self.revert_target());
@@ -171,6 +180,7 @@ impl Versions {
             stop_requests: self.stop_requests.clone(),
             after_ready_done: self.after_ready_done.clone(),
             visible_services: self.visible_services.clone(),
+            autoscaled,
             history,
         })
     }

@@ -18,6 +18,7 @@ mod chaos;
 mod identity;
 mod maintenance;
 mod manifests;
+mod scaling;
 mod sidecars;
 mod standby;
 mod updates;

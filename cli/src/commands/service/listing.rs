@@ -60,7 +60,7 @@ pub(super) fn services(output: &OutputArgs, all: &Value) -> Result<(), Failure> 
     let rows = all.as_object().into_iter().flatten().map(|(id, service)| ServiceRow {
         id: id.clone(),
         version: service["version"].as_u64().into(),
-        wanted: service["spec"]["instances"].as_u64().into(),
+        wanted: wanted(service).into(),
         running: service["running"].as_u64().into(),
         ready: service["ready"].as_u64().into(),
         update: match service["removed"].as_bool() {
@@ -158,6 +158,7 @@ pub(super) fn instances(output: &OutputArgs, service: &Value) -> Result<(), Fail
         }
         let notes = [
             role(service),
+            super::scaling::notes(service),
             wait_reasons(service),
             check_outputs(service),
             refused_binds(service),
@@ -169,6 +170,11 @@ pub(super) fn instances(output: &OutputArgs, service: &Value) -> Result<(), Fail
         lines([line].into_iter().chain(outage(service)).chain(notes))?;
     }
     Ok(print(output.output, &rows.collect::<Vec<_>>())?)
+}
+
+/// The desired number of instances. Older schedulers have it only in the specification.
+pub(super) fn wanted(service: &Value) -> Option<u64> {
+    service["wanted"].as_u64().or(service["spec"]["instances"].as_u64())
 }
 
 /// Describes the role, which older schedulers do not report.
@@ -232,7 +238,9 @@ pub(crate) fn wait_reasons(service: &Value) -> Vec<String> {
         let names: Vec<String> = names.into_iter().take(NAMES_MAX).collect();
         format!("{}{more} {verb}: {}", names.join(", "), plain(&why))
     });
-    lines.collect()
+    let of_service = service["waits_for"].as_str();
+    let of_service = of_service.map(|why| format!("{id} waits: {}", plain(why)));
+    of_service.into_iter().chain(lines).collect()
 }
 
 #[derive(Serialize)]
@@ -256,14 +264,20 @@ pub(super) fn why(output: &OutputArgs, service: &Value) -> Result<(), Failure> {
         })
     };
     let instances = items(&service["instances"]);
-    if output.output == Format::Table && !instances.clone().any(|instance| instance["waits_for"].is_string()) {
-        let (ready, wanted) = (&service["ready"], &service["spec"]["instances"]);
+    let mut subjects = std::iter::once(service).chain(instances.clone());
+    if output.output == Format::Table && !subjects.any(|subject| subject["waits_for"].is_string()) {
+        let (ready, wanted) = (&service["ready"], wanted(service).unwrap_or_default());
         let summary = format!("{ready} of {wanted} instances of {id} are ready");
         lines([summary].into_iter().chain(refused_binds(service)))?;
         return Ok(());
     }
     let rows = instances.flat_map(|instance| [row(instance, "waits_for"), row(instance, "refused_binds")]);
-    Ok(print(output.output, &rows.flatten().collect::<Vec<_>>())?)
+    let of_service = service["waits_for"].as_str().map(|why| WaitReasonRow {
+        instance: id.clone(),
+        why: why.to_owned(),
+    });
+    let rows: Vec<_> = of_service.into_iter().chain(rows.flatten()).collect();
+    Ok(print(output.output, &rows)?)
 }
 
 /// Returns the seconds elapsed since a Unix time in milliseconds.
@@ -347,7 +361,8 @@ struct VersionRow {
     instance_version: u64,
     at_ms: u64,
     by: OptionalText,
-    instances: u64,
+    /// A number, or `per-agent`.
+    instances: Value,
     done: bool,
     reverts: OptionalText,
 }
@@ -355,7 +370,7 @@ struct VersionRow {
 columns!(row: VersionRow {
     "VERSION" => row.version,
     "INSTANCE VERSION" => row.instance_version,
-    "INSTANCES" => row.instances,
+    "INSTANCES" => text(&row.instances),
     "WHEN" => seconds_since(&row.at_ms.into()).map(ago).unwrap_or_default(),
     "BY" => row.by,
     "STABLE" => if row.done { "yes" } else { "" },
@@ -371,7 +386,7 @@ pub(super) fn versions(output: &OutputArgs, versions: &Value) -> Result<(), Fail
         instance_version: number(&version["instance_version"]),
         at_ms: number(&version["at_ms"]),
         by: optional(text(&version["by"])),
-        instances: number(&version["spec"]["instances"]),
+        instances: version["spec"]["instances"].clone(),
         done: versions["stable"] == version["version"],
         reverts: optional(text(&version["reverts"])),
     });

@@ -9,6 +9,7 @@ mod local;
 mod manifests;
 mod render;
 mod run;
+mod scaling;
 mod update;
 
 use std::path::PathBuf;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::listing::wait_reasons;
+use super::listing::{wait_reasons, wanted};
 use super::local::print;
 use super::manifests::combined;
 use super::{ChangeArgs, path};
@@ -136,6 +136,6 @@ impl Rollout {
 /// because scaling changes the number without starting an update.
 fn is_settled(service: &Value) -> bool {
     let instances = service["instances"].as_array().map(Vec::len);
-    let wanted = service["wanted"].as_u64().or(service["spec"]["instances"].as_u64());
+    let wanted = wanted(service);
     service["ready"].as_u64() == wanted && instances.and_then(|count| u64::try_from(count).ok()) == wanted
 }

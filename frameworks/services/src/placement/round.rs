@@ -89,6 +89,33 @@ impl PlacementRound {
         }
         decisions
     }
+
+    /// Places the instances of a per-agent service, each on its own agent if it fits there. `assigned` has pairs of an
+    /// index and an agent id.
+    pub fn decide_assigned<'a>(
+        &mut self,
+        spec: &ServiceSpec,
+        shape: &TaskShape,
+        assigned: impl IntoIterator<Item = (u32, &'a str)>,
+    ) -> Vec<InstancePlacement> {
+        let indices: HashMap<&str, u32> = assigned.into_iter().map(|(index, agent)| (agent, index)).collect();
+        let millicores = (spec.cpus * 1000.0).round() as u64;
+        let mut decisions = Vec::new();
+        for (position, agent) in self.agents.iter().enumerate() {
+            if let Some(index) = indices.get(agent.agent_id.as_str())
+                && missing_network(spec, &self.agent_set_attributes[position]).is_none()
+                && let Some(placement) = self.matchers[position].place(shape)
+            {
+                self.capacity[position] = self.capacity[position].saturating_sub(millicores);
+                decisions.push(InstancePlacement {
+                    index: *index,
+                    placement,
+                    agent: agent.clone(),
+                });
+            }
+        }
+        decisions
+    }
 }
 
 fn set_attributes(offer: &Offer) -> Vec<Attribute> {

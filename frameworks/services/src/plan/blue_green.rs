@@ -5,7 +5,9 @@
 //! version on the standby side. At the *switch* they swap. The serving side is stored with the service's versions
 //! before any task is killed, so that a restarted scheduler does not treat the new instances as surplus.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
+use std::sync::Arc;
 
 use crate::spec::INSTANCES_MAX;
 
@@ -33,15 +35,26 @@ pub(super) struct BlueGreen {
 pub(super) struct IndexRanges {
     serving: Range<u32>,
     standby: Range<u32>,
+    /// The indices of a per-agent service, which can have gaps.
+    sparse: Option<Arc<BTreeSet<u32>>>,
 }
 
 impl IndexRanges {
+    pub(super) fn sparse(indices: Arc<BTreeSet<u32>>) -> Self {
+        Self {
+            sparse: Some(indices),
+            ..Self::default()
+        }
+    }
+
     pub(super) fn contains(&self, index: u32) -> bool {
-        self.serving.contains(&index) || self.standby.contains(&index)
+        let is_listed = self.sparse.as_ref().is_some_and(|sparse| sparse.contains(&index));
+        self.serving.contains(&index) || self.standby.contains(&index) || is_listed
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = u32> + use<> {
-        self.serving.clone().chain(self.standby.clone())
+        let sparse = self.sparse.as_deref().cloned().unwrap_or_default();
+        self.serving.clone().chain(self.standby.clone()).chain(sparse)
     }
 }
 
@@ -64,6 +77,11 @@ impl BlueGreen {
         index / SECOND_SIDE_START == self.base / SECOND_SIDE_START
     }
 
+    /// All indices of the serving side.
+    pub(super) fn serving_side(&self) -> Range<u32> {
+        self.base..self.base + SECOND_SIDE_START
+    }
+
     /// The first index of the side that does not serve.
     pub(super) fn standby_base(&self) -> u32 {
         if self.base == 0 { SECOND_SIDE_START } else { 0 }
@@ -75,6 +93,7 @@ impl BlueGreen {
         IndexRanges {
             serving: self.base..self.base + wanted + extra,
             standby: self.standby_base()..self.standby_base() + standby,
+            sparse: None,
         }
     }
 

@@ -6,6 +6,7 @@
 
 mod member_list;
 mod ordered_stops;
+mod per_agent;
 mod rolling_update;
 mod serial_start;
 
@@ -47,6 +48,7 @@ pub struct Service {
     draining: BTreeSet<String>,
     unresponsive: Arc<UnresponsiveAgents>,
     blue_green: BlueGreen,
+    per_agent: per_agent::PerAgent,
     /// The index ranges at the last full reconciliation.
     ranges: IndexRanges,
     counters: SlotCounters,
@@ -83,6 +85,7 @@ impl Service {
             draining: BTreeSet::new(),
             unresponsive: Arc::default(),
             blue_green: BlueGreen::new(desired.base),
+            per_agent: per_agent::PerAgent::default(),
             ranges: IndexRanges::default(),
             counters: SlotCounters::default(),
             stops: ordered_stops::Stops::default(),
@@ -96,23 +99,35 @@ impl Service {
         if self.removed { 0 } else { self.spec.instances }
     }
 
+    /// The slots of the desired instances, by ascending index.
+    pub fn desired_slots(&self) -> impl Iterator<Item = &Slot> {
+        self.member_indices().filter_map(|index| self.slots.get(&index))
+    }
+
+    /// Changes the number of instances. Unlike a new specification, this keeps the restart backoffs and the state of
+    /// the update.
+    pub(super) fn scale(&mut self, instances: u32) {
+        self.spec.instances = instances;
+        self.rebuild_counters();
+    }
+
     /// The indices that may be launched now, including the surge of an update.
     pub(super) fn indices(&self) -> IndexRanges {
         let extra = self.surge();
         let canary_in_progress = self.rollout.pending_canary();
         let surge_now = canary_in_progress.map_or(extra, |canary| extra.min(canary.instances));
-        self.blue_green.ranges(self.desired(), surge_now)
+        self.index_ranges(surge_now)
     }
 
     /// The indices that may keep running. Unlike in [`Self::indices`], a canary does not limit the surge, because surge
     /// instances may be left from the previous update.
     fn allowed_indices(&self) -> IndexRanges {
-        self.blue_green.ranges(self.desired(), self.surge())
+        self.index_ranges(self.surge())
     }
 
     /// Returns true if the index is desired, now or after the blue-green switch.
     pub(super) fn is_wanted(&self, index: u32) -> bool {
-        self.blue_green.ranges(self.desired(), 0).contains(index)
+        self.index_ranges(0).contains(index)
     }
 
     /// Returns true if an instance should get traffic. An instance on an unresponsive agent gets traffic only if most
@@ -185,10 +200,8 @@ impl Service {
 
     /// The first instance, if all desired instances are ready with the current version.
     pub fn first_when_all_ready(&self) -> Option<&Slot> {
-        let first = self.blue_green.ranges(self.desired(), 0).iter().next()?;
-        self.slots
-            .get(&first)
-            .filter(|_| self.counters.updated == self.desired())
+        let first = self.desired_slots().find(|slot| slot.task.is_some());
+        first.filter(|_| self.counters.updated == self.required_for_update())
     }
 
     /// The number of outdated instances that are not being killed.
@@ -256,6 +269,9 @@ impl Service {
 
     /// Starts a canary or a blue-green deployment if the policy has one and older instances exist.
     fn start_strategy(&mut self) {
+        if self.awaits_agents() {
+            return;
+        }
         let is_updating =
             !self.removed && self.rollout.state != RolloutState::Done && self.rollout.rollback_reason.is_none();
         let is_older = |(index, slot): (&u32, &Slot)| {
@@ -281,6 +297,7 @@ impl Service {
         let empty = BTreeSet::new();
         let moves = !self.spec.is_stateful() && self.spec.members.is_none();
         let agents = if moves { agents } else { &empty };
+        let agents = if self.spec.per_agent { &empty } else { agents };
         if self.draining != *agents {
             self.draining.clone_from(agents);
             self.rebuild_counters();
@@ -338,6 +355,9 @@ impl Service {
     /// then killed.
     pub(super) fn assign_launch(&mut self, now: Millis, launch: Launch, is_reconciled: bool) -> Option<Launch> {
         let index = launch.instance.index;
+        if !self.record_placement(&launch) {
+            return Some(launch);
+        }
         let slot = self.slots.entry(index).or_insert_with(|| Slot::missing(now));
         if slot.task.is_some() {
             return Some(launch);
@@ -443,7 +463,8 @@ impl Service {
         index: u32,
         effects: &mut Vec<Effect>,
     ) -> Option<AbandonedTask> {
-        let (wanted, surplus) = (self.is_wanted(index), !self.allowed_indices().contains(index));
+        let wanted = self.is_wanted(index);
+        let surplus = !self.allowed_indices().contains(index) && !self.is_parked(index);
         let unneeded = !self.indices().contains(index);
         let is_ordered = self.is_ordered();
         let abandon_at = self.slots.get(&index).and_then(|slot| self.abandon_at(slot));
@@ -504,6 +525,13 @@ impl Service {
         let ready = slot.is_ready() && !is_silent;
         let timers = [self.abandon_at(slot), slot.failures_expire_at(&self.spec.backoff)];
         let gets_traffic = slot.was_ready() && self.blue_green.serves(index);
+        if self.is_parked(index) {
+            return SlotSummary {
+                timer: timers.into_iter().flatten().min(),
+                serving: gets_traffic && !is_silent,
+                ..SlotSummary::default()
+            };
+        }
         SlotSummary {
             missing: match slot.phase {
                 Phase::Missing { .. } if self.waits_to_start(index) => None,

@@ -135,6 +135,11 @@ impl Slot {
                 .is_some_and(|task| task.gates.are_passed(self.checks))
     }
 
+    /// Since when its task has been ready, if it is.
+    pub fn ready_since(&self) -> Option<Millis> {
+        self.ready_since.filter(|_| self.is_ready())
+    }
+
     /// Returns true if its task was ready at its last report.
     pub(super) fn was_ready(&self) -> bool {
         let was_running = match self.phase {

@@ -8,7 +8,7 @@ use proffer_proto::v1::{Offer, Resource};
 use proffer_sdk::offers::{Matcher, TaskShape, WantedPort};
 use proffer_sdk::unschedulable::{Obstacle, Summary};
 
-use super::{Cluster, Scope, free_capacity_offer, impact, machine};
+use super::{Cluster, Scope, free_capacity_offer, impact, machine, per_agent};
 use crate::catalogue::{Catalogue, Instance, ServiceStatus, State, VolumeLocation};
 use crate::placement::{AgentMetadata, missing_network, reservation, volume_affinity};
 use crate::plan::Millis;
@@ -40,9 +40,12 @@ pub fn pending_reasons<'a>(
             State::Missing if instance.due_ms.is_some_and(|due| due > now) => backoff_reason(instance, now),
             State::Missing => match &instance.volumes {
                 Some(volumes) => pinned_reason(&status.spec, volumes, catalogue, cluster, scope),
-                None => placement_reason
-                    .get_or_insert_with(|| explain_placement(&status.spec, catalogue, cluster, scope, false))
-                    .clone(),
+                None => match &instance.assignment {
+                    Some(assignment) => per_agent::explain(&status.spec, assignment, catalogue, cluster, scope),
+                    None => placement_reason
+                        .get_or_insert_with(|| explain_placement(&status.spec, catalogue, cluster, scope, false))
+                        .clone(),
+                },
             },
             State::Starting => {
                 let progress = instance.progress.as_ref();

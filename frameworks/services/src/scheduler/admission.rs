@@ -11,6 +11,7 @@ use proffer_proto::permissions::ROOT;
 use proffer_sdk::{Caller, Context};
 
 use super::{ChangeError, Message, Services};
+use crate::per_agent::AgentList;
 use crate::spec::{AffinityTo, ServiceSpec, marathon};
 use crate::versions::{Change, Versions};
 
@@ -101,6 +102,7 @@ impl Services {
         let mut stored = self.versions.get(id).cloned();
         if let Change::Spec(spec) = &mut change {
             self.fill_in_role(caller, spec)?;
+            spec.keep_autoscaled_count(stored.as_ref().map(|stored| &stored.current.spec));
             self.check_role(caller, spec)?;
             self.fill_in_user(context, caller, spec).await?;
             self.check_affinities(caller, spec)?;
@@ -116,6 +118,9 @@ impl Services {
             return Ok((change, stored));
         }
         self.require_run(caller, id)?;
+        if let (Change::Scale(_), Some(stored)) = (&change, &stored) {
+            stored.current.spec.check_fixed_count()?;
+        }
         // If the version to roll back to does not exist, a later step fails with a list of the available versions.
         if let Some(current) = &stored
             && let Some(after) = current.with_change(change.clone(), u64::MAX, 0)
@@ -262,7 +267,15 @@ impl Services {
             ROLES_MAX.check("role", role, roles.into_iter().map(|role| (role, 1)))?;
         }
         let current = self.versions.get(&spec.id).map(|stored| &stored.current.spec);
-        if current.is_some_and(|current| current.role_or(default) == role && current.instances >= spec.instances) {
+        let agents = self.plan.agents().map_or(0, AgentList::count) as u64;
+        let most = |spec: &ServiceSpec| {
+            if spec.per_agent {
+                agents
+            } else {
+                spec.instances_max().into()
+            }
+        };
+        if current.is_some_and(|current| current.role_or(default) == role && most(current) >= most(spec)) {
             return Ok(());
         }
         let others = self.versions.values().map(|stored| &stored.current.spec);
@@ -270,7 +283,7 @@ impl Services {
         INSTANCES_MAX.check(
             "instances",
             role,
-            all.map(|service| (service.role_or(default), service.instances.into())),
+            all.map(|service| (service.role_or(default), most(service))),
         )
     }
 

@@ -6,6 +6,7 @@
 //! current host names and attributes of the agents, and which of them are drained.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -20,6 +21,7 @@ use super::Message;
 use super::maintenance::{drained_tasks, member_tasks};
 use crate::agent_metadata::{AgentMetadata, AgentsById};
 use crate::catalogue::Catalogue;
+use crate::per_agent::AgentList;
 use crate::plan::agent_outage::AgentLiveness;
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -57,6 +59,7 @@ pub(crate) fn poll_interval(agents: usize) -> Duration {
 pub(crate) async fn poll_liveness(masters: Masters, catalogue: watch::Receiver<Catalogue>, sender: Sender<Message>) {
     let mut operator = OperatorClient::new(masters).timeout(POLL_TIMEOUT);
     let mut missing_since: HashMap<String, Instant> = HashMap::new();
+    let mut agent_list: Option<Arc<AgentList>> = None;
     let mut last = None;
     let mut last_drained = BTreeSet::new();
     loop {
@@ -64,11 +67,22 @@ pub(crate) async fn poll_liveness(masters: Masters, catalogue: watch::Receiver<C
         let endpoints = probe_endpoints(&catalogue.borrow());
         let volume_agents = volume_agents(&catalogue.borrow());
         let members = member_tasks(&catalogue.borrow());
-        let is_needed = |endpoints: &Endpoints| !endpoints.is_empty() || !volume_agents.is_empty() || last.is_some();
+        let needs_list = catalogue
+            .borrow()
+            .services
+            .values()
+            .any(|service| service.spec.per_agent);
+        let is_needed =
+            |endpoints: &Endpoints| needs_list || !endpoints.is_empty() || !volume_agents.is_empty() || last.is_some();
         if let Some(endpoints) = endpoints.filter(is_needed) {
             match operator.get_agents().await {
                 Ok(agents) => {
                     interval = poll_interval(agents.agents.len());
+                    let list = needs_list.then(|| Arc::new(AgentList::from_response(&agents, agent_list.as_deref())));
+                    if list != agent_list {
+                        agent_list.clone_from(&list);
+                        let _ = sender.send(Message::AgentList(list));
+                    }
                     let used = metadata_of(&agents, |id| endpoints.contains_key(id) || volume_agents.contains(id));
                     if sender.send(Message::Agents(used)).is_err() {
                         return;

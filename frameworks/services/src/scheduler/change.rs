@@ -111,7 +111,8 @@ impl Services {
         tracing::info!(service = id, version, "all instances are ready");
         // Skip a version that is already stable: its instances were only replaced after a failover or for maintenance.
         // Also skip a version without instances, which is untested.
-        let is_untested = versions.current.spec.instances == 0 && !versions.is_stable();
+        let spec = &versions.current.spec;
+        let is_untested = spec.instances == 0 && !spec.per_agent && !versions.is_stable();
         if versions.current.version != version || versions.stable == Some(version) || is_untested {
             return;
         }

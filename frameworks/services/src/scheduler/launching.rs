@@ -102,7 +102,16 @@ impl Services {
             return;
         }
         let mut round = PlacementRound::new(&self.without_failed_ports(offers));
-        for (service, mut indices) in self.missing_in(role, false) {
+        // Per-agent instances come first, because they cannot go elsewhere.
+        let missing = self.missing_in(role, false);
+        let (per_agent, others): (Vec<_>, Vec<_>) = missing.partition(|(service, _)| service.spec.per_agent);
+        for (service, indices) in per_agent {
+            let assigned = |index| Some((index, service.assignment(index)?.agent_id.as_str()));
+            let (spec, assigned) = (&service.spec, indices.into_iter().filter_map(assigned));
+            let placements = round.decide_assigned(spec, &task::shape(spec), assigned);
+            decisions.placed.extend(self.build_instances(service, placements));
+        }
+        for (service, mut indices) in others {
             if last_resort {
                 let placed = decisions.placed.iter().map(|placed| &placed.launch.instance);
                 let placed: HashSet<u32> = placed

@@ -2,14 +2,19 @@
 
 use std::collections::BTreeSet;
 
+use std::collections::HashMap;
+use std::sync::Arc;
+
 use proffer_proto::Rejection;
 use proffer_sdk::{Caller, Forbidden};
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use crate::agent_metadata::AgentsById;
+use crate::per_agent::AgentList;
 use crate::plan::InstanceId;
 use crate::plan::agent_outage::AgentLiveness;
-use crate::spec::ServiceSpec;
+use crate::spec::{AutoscaleTarget, ServiceSpec};
 use crate::store::StoreError;
 use crate::versions::{Change, Versions};
 
@@ -42,12 +47,27 @@ pub enum Message {
     AgentLiveness(AgentLiveness),
     /// The current metadata of the agents that have instances or volumes.
     Agents(AgentsById),
+    /// The list of all agents has changed; `None` once no per-agent service needs it.
+    AgentList(Option<Arc<AgentList>>),
+    /// One round of samples of an autoscaled service.
+    Load(LoadSamples),
     /// The tasks of members on agents that an operator drains have changed.
     DrainedTasks(BTreeSet<String>),
     /// A periodic message for stall detection.
     Heartbeat,
     /// A timer has expired.
     Wake,
+}
+
+/// The load of the ready instances of a service.
+#[derive(Debug)]
+pub struct LoadSamples {
+    pub service: String,
+    /// What was measured.
+    pub target: AutoscaleTarget,
+    pub taken_at: Instant,
+    /// By task id: the load, or why it is unknown.
+    pub values: HashMap<String, Result<f64, String>>,
 }
 
 /// A request to change a service.

@@ -58,6 +58,7 @@ impl Services {
                 .check(&service.role)
                 .err()
                 .map(super::roles::permission_message);
+            service.autoscale = self.autoscale_status(service);
             self.check_outputs.attach_to(service);
             self.refused_binds.attach_to(service);
             service.pending = self.pending_actions(&service.spec.id);

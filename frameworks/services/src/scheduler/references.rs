@@ -176,7 +176,7 @@ fn stateless_peers<'a>(service: &'a Service, launches: &[&'a Launch]) -> Vec<Mem
         .filter(|launch| Service::same_side(side, launch.instance.index))
         .map(|launch| (Service::number(launch.instance.index), launch))
         .collect();
-    let desired = by_number.range(..service.desired());
+    let desired = by_number.iter().filter(|(number, _)| !is_extra(service, **number));
     desired
         .map(|(number, launch)| (*number, launch.agent.hostname.as_str(), launch.ports.as_slice()))
         .collect()
@@ -186,8 +186,13 @@ fn stateless_peers<'a>(service: &'a Service, launches: &[&'a Launch]) -> Vec<Mem
 fn serving(service: &Service) -> impl Iterator<Item = (u32, &Slot)> {
     let slots = service.slots.iter().map(|(index, slot)| (*index, slot));
     let ready = slots.filter(|(index, slot)| service.serves(*index, slot)).enumerate();
-    let ready = ready.take_while(|(count, (index, _))| *count == 0 || Service::number(*index) < service.desired());
+    let ready = ready.take_while(|(count, (index, _))| *count == 0 || !is_extra(service, *index));
     ready.map(|(_, instance)| instance)
+}
+
+/// Returns true for an index above the desired ones. A per-agent service has none, but may have gaps.
+fn is_extra(service: &Service, index: u32) -> bool {
+    !service.spec.per_agent && Service::number(index) >= service.desired()
 }
 
 /// The host and number of a port of an instance's task, as in service discovery.

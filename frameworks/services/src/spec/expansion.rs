@@ -25,7 +25,7 @@ impl ServiceSpec {
     pub(crate) fn check_expansion(&self) -> Result<(), Rejection> {
         let (mut placeholders, mut addresses) = (0, 0_usize);
         for (field, text) in self.templates() {
-            let (more_placeholders, more_addresses) = placeholders::count(text, self.instances as usize);
+            let (more_placeholders, more_addresses) = placeholders::count(text, self.instances_max() as usize);
             placeholders += more_placeholders;
             addresses = addresses.saturating_add(more_addresses);
             if placeholders > PLACEHOLDERS_MAX {

@@ -33,6 +33,9 @@ impl ServiceSpec {
             set_at_path(&mut spec, path, &segments, value)?;
         }
         let mut spec = Self::from_value(spec)?;
+        if spec.autoscale.is_some() && changes.iter().any(|change| change.starts_with("instances=")) {
+            spec.check_fixed_count()?;
+        }
         marathon::update_resource_variables(self, &mut spec);
         Ok(spec)
     }

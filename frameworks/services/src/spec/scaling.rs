@@ -7,10 +7,13 @@ use serde_json::Value;
 use super::fields::{FieldReader, describe_value};
 use super::problems::Problems;
 use super::values::check_range;
-use super::{INSTANCES_MAX, PortSpec, Probe, ServiceSpec};
+use super::{INSTANCES_MAX, Operator, PortSpec, Probe, ServiceSpec};
 
 /// The value of `instances` for one instance on every matching agent.
 pub const PER_AGENT: &str = "per-agent";
+
+/// The relative deviation from the target at which automatic scaling changes nothing.
+pub(crate) const TOLERANCE: f64 = 0.1;
 
 /// The bounds and the target of automatic scaling.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -120,6 +123,87 @@ impl MetricTarget {
 }
 
 impl ServiceSpec {
+    /// The highest number of instances that the specification names.
+    pub(crate) fn instances_max(&self) -> u32 {
+        self.autoscale
+            .as_ref()
+            .map_or(self.instances, |autoscale| autoscale.max)
+    }
+
+    /// With `autoscale`, takes over the number of instances from the `current` specification, within the bounds.
+    pub(crate) fn keep_autoscaled_count(&mut self, current: Option<&Self>) {
+        if let Some(autoscale) = &self.autoscale {
+            let current = current.filter(|current| !current.per_agent);
+            let instances = current.map_or(self.instances, |current| current.instances);
+            self.instances = instances.max(autoscale.min).min(autoscale.max);
+        }
+    }
+
+    /// Rejects a manual change of the number of instances if the scheduler chooses it.
+    pub(crate) fn check_fixed_count(&self) -> Result<(), Rejection> {
+        let (problem, accepted) = match (self.per_agent, &self.autoscale) {
+            (true, _) => (
+                "is `per-agent`",
+                "a change of `constraints`, or an update with a number",
+            ),
+            (_, Some(_)) => (
+                "is set by `autoscale`",
+                "a change of `autoscale.min` or `autoscale.max`",
+            ),
+            _ => return Ok(()),
+        };
+        Err(Rejection::new("instances", problem, accepted))
+    }
+
+    /// Rejects a CPU target that the CPU limit keeps an instance from exceeding, because it would never scale up.
+    fn validate_cpu_target(&self) -> Result<(), Rejection> {
+        let limit = self.limits.cpus.unwrap_or(self.cpus);
+        match self.autoscale.as_ref().map(|autoscale| &autoscale.target) {
+            Some(AutoscaleTarget::Cpu(target)) if limit > 0.0 && target * (1.0 + TOLERANCE) * self.cpus >= limit => {
+                let problem =
+                    format!("is {target}, which an instance with a limit of {limit} cpus cannot exceed by 10 %");
+                let accepted = "a fraction of `cpus` such as 0.7, or a higher `limits.cpus`";
+                Err(Rejection::new("autoscale.cpu", problem, accepted))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Rejects the fields that would let the placement of one per-agent instance depend on more than its agent.
+    fn validate_per_agent(&self) -> Problems {
+        let mut problems = Problems::default();
+        for (index, constraint) in self.constraints.iter().enumerate() {
+            if !matches!(
+                constraint.operator,
+                Operator::Like(_) | Operator::Unlike(_) | Operator::Cluster(Some(_))
+            ) {
+                let accepted = "LIKE, UNLIKE, or CLUSTER with a value, for `instances: per-agent`";
+                problems.push(Rejection::new(
+                    format!("constraints[{index}]"),
+                    format!("is {constraint}"),
+                    accepted,
+                ));
+            }
+        }
+        if let Some(index) = self.volumes.iter().position(|volume| volume.persistent_mib().is_some()) {
+            let problem = "cannot be combined with `instances: per-agent`";
+            problems.push(Rejection::new(
+                format!("volumes[{index}].persistent"),
+                problem,
+                "a `host` volume",
+            ));
+        }
+        if self.references().members {
+            let problem = "is `per-agent`, but a template uses `members`";
+            problems.push(Rejection::new(
+                "instances",
+                problem,
+                "a number, or `peers` in the template",
+            ));
+        }
+        problems
+    }
+
     pub(super) fn validate_scaling(&self) -> Problems {
         let mut problems = Problems::default();
         if self.instances > INSTANCES_MAX {
@@ -127,7 +211,14 @@ impl ServiceSpec {
             problems.push(Rejection::new("instances", format!("is {}", self.instances), accepted));
         }
         if let Some(autoscale) = &self.autoscale {
-            problems.push(autoscale.validate(&self.ports).within("autoscale"));
+            let invalid = autoscale.validate(&self.ports);
+            if invalid.0.is_empty() && !self.per_agent && self.members.is_none() {
+                problems.push(self.validate_cpu_target());
+            }
+            problems.push(invalid.within("autoscale"));
+        }
+        if self.per_agent {
+            problems.push(self.validate_per_agent());
         }
         let modes = [
             ("`instances: per-agent`", "instances", self.per_agent),
@@ -141,5 +232,69 @@ impl ServiceSpec {
             problems.push(Rejection::new(field, problem, accepted));
         }
         problems
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::versions::{Change, Versions};
+
+    fn parse(fields: &str) -> Result<ServiceSpec, Rejection> {
+        ServiceSpec::from_yaml(&format!("{{id: a, command: x, {fields}}}"))
+    }
+
+    #[test]
+    fn settings_that_cannot_work_are_rejected() {
+        for (fields, field) in [
+            ("autoscale: {min: 1, max: 2, cpu: 1}", Some("autoscale.cpu")),
+            ("autoscale: {min: 1, max: 2, cpu: 0.9}", None),
+            (
+                "autoscale: {min: 1, max: 2, cpu: 1.5}, cpus: 1, limits: {cpus: 2}",
+                None,
+            ),
+            (
+                "instances: per-agent, constraints: [[rack, UNIQUE]]",
+                Some("constraints[0]"),
+            ),
+            ("instances: per-agent, constraints: [[rack, CLUSTER, r1]]", None),
+            (
+                "instances: per-agent, volumes: [{persistent: {size: 9}, path: d}]",
+                Some("volumes[0].persistent"),
+            ),
+        ] {
+            let rejected = parse(fields).err().map(|rejection| rejection.field.to_string());
+            assert_eq!(rejected.as_deref(), field, "{fields}");
+        }
+        let autoscaled = parse("autoscale: {min: 1, max: 2, cpu: 0.5}").unwrap();
+        assert_eq!(
+            autoscaled.with(&["instances=2".to_owned()]).unwrap_err().field,
+            "instances"
+        );
+        assert!(
+            autoscaled
+                .with(&["instances=2", "autoscale=null"].map(str::to_owned))
+                .is_ok()
+        );
+    }
+
+    #[test]
+    fn changes_keep_the_autoscaled_number_within_their_bounds() {
+        let file = |min, max| parse(&format!("autoscale: {{min: {min}, max: {max}, cpu: 0.5}}")).unwrap();
+        let put = |spec| Change::Spec(Box::new(spec));
+        let mut versions = Versions::first(file(1, 9), 1, 1, 0)
+            .with_change(Change::Restart, 2, 0)
+            .unwrap();
+        versions.current.spec.instances = 6;
+        for (change, expected) in [
+            (put(file(1, 9)), 6),
+            (put(file(1, 4)), 4),
+            (put(file(8, 9)), 8),
+            (put(parse("instances: 3").unwrap()), 3),
+            (Change::Rollback(Some(1)), 6),
+        ] {
+            let changed = versions.with_change(change.clone(), 3, 0).unwrap();
+            assert_eq!(changed.current.spec.instances, expected, "{change:?}");
+        }
     }
 }

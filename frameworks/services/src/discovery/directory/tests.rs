@@ -13,6 +13,7 @@ pub(crate) fn web(ready: &[bool]) -> Catalogue {
         host: format!("10.0.0.{}", index + 1),
         ready: *ready,
         silent: false,
+        assignment: None,
         ports: vec![PortAssignment {
             name: "http".to_owned(),
             port: 31_000,
@@ -55,6 +56,9 @@ pub(crate) fn web(ready: &[bool]) -> Catalogue {
             rollback_reason: None,
         },
         removed: false,
+        wanted: 1,
+        no_agent_reason: None,
+        autoscale: None,
         running: 0,
         ready: 0,
         restarts: 0,

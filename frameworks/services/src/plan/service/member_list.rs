@@ -57,7 +57,7 @@ impl Service {
 
     /// The desired indices, without the extra instances of an update.
     pub fn member_indices(&self) -> impl Iterator<Item = u32> + use<> {
-        self.blue_green.ranges(self.desired(), 0).iter()
+        self.index_ranges(0).iter()
     }
 
     /// The members that an instance waits for. One that has run before does not wait for new members, so that it can

@@ -8,12 +8,12 @@ impl Service {
     /// Advances the update, and kills as many outdated instances as the update policy allows. Returns true if the set
     /// of instance indices that should run has changed.
     pub(in crate::plan) fn advance_rollout(&mut self, now: Millis, effects: &mut Vec<Effect>) -> bool {
-        if self.removed {
+        if self.removed || self.awaits_agents() {
             return false;
         }
         let ready_since = self.counters.ready_since.first().zip(self.counters.ready_since.last());
         let count = InstanceCounts {
-            wanted: self.desired(),
+            wanted: self.required_for_update(),
             updated: self.counters.updated,
             ready: self.counters.current,
             outdated: self.outdated(),
@@ -72,6 +72,7 @@ impl Service {
     /// previous scheduler launched is not killed until the master has confirmed its state.
     fn kill_outdated(&mut self, effects: &mut Vec<Effect>) {
         let min_available = UpdateBounds::of(&self.spec).min_available;
+        let min_available = min_available.saturating_sub(self.unplaced());
         let under_observation = if self.rollout.is_observing() {
             self.counters.current
         } else {
@@ -105,10 +106,10 @@ impl Service {
     /// Returns true if another instance may get the new version. Until a canary has passed, only the canary instances
     /// may.
     pub(super) fn canary_allows_more(&self) -> bool {
-        let updated = self.slots.len() - self.outdated() as usize;
-        self.rollout
-            .pending_canary()
-            .is_none_or(|canary| updated < canary.instances as usize)
+        self.rollout.pending_canary().is_none_or(|canary| {
+            let others = self.outdated() as usize + self.exempt_from_update();
+            self.slots.len().saturating_sub(others) < canary.instances as usize
+        })
     }
 
     /// Advances a blue-green update: kills outdated instances on the side that gets no traffic, and requests the switch

@@ -1,0 +1,147 @@
+//! The dry run and the pending reasons of services with `instances: per-agent`.
+
+use std::collections::BTreeMap;
+
+use super::pending_reasons::explain_placement;
+use super::{Changes, Cluster, PlannedStart, Scope, free_capacity_offer, plan_starts};
+use crate::catalogue::{Catalogue, Instance};
+use crate::per_agent::{AgentList, Assignment, Assignments};
+use crate::placement::PlacementRound;
+use crate::plan::SECOND_SIDE_START;
+use crate::scheduler::shape;
+use crate::spec::ServiceSpec;
+
+/// Computes the changes for a service that is or becomes per-agent. `base` is the first instance index.
+pub(super) fn changes(
+    spec: &ServiceSpec,
+    base: u32,
+    catalogue: &Catalogue,
+    cluster: &Cluster,
+    scope: Scope<'_>,
+) -> Changes {
+    let existing = catalogue
+        .services
+        .get(&spec.id)
+        .map_or(&[][..], |status| &status.instances);
+    let tasks = existing.iter();
+    let tasks: BTreeMap<u32, &str> = tasks
+        .filter_map(|instance| Some((instance.index, instance.agent_id.as_deref()?)))
+        .collect();
+    if !spec.per_agent {
+        let desired = base..base + spec.instances;
+        let missing: Vec<u32> = desired.clone().filter(|index| !tasks.contains_key(index)).collect();
+        return Changes {
+            instances: spec.instances,
+            retained: spec.instances - count(missing.len()),
+            missing: missing.len(),
+            starts: plan_starts(spec, missing, catalogue, &cluster.agents, scope.role),
+            removed_indices: tasks.into_keys().filter(|index| !desired.contains(index)).collect(),
+            unplaceable_reason: None,
+        };
+    }
+    let assigned = |instance: &Instance| Some((instance.index, instance.assignment.clone()?));
+    let previous: Assignments = existing.iter().filter_map(assigned).collect();
+    let agents = AgentList::registered(&cluster.agents);
+    let assignments = agents.assign(spec, base..base + SECOND_SIDE_START, &previous, &tasks);
+    let schedulable = || assignments.iter().filter(|(_, to)| to.is_schedulable);
+    let mut missing: BTreeMap<u32, &Assignment> = schedulable()
+        .filter(|(index, _)| !tasks.contains_key(index))
+        .map(|(index, to)| (*index, to))
+        .collect();
+    let missing_count = missing.len();
+    let offers = cluster.agents.iter();
+    let offers: Vec<_> = offers
+        .filter_map(|agent| free_capacity_offer(agent, scope.role))
+        .collect();
+    let targets = missing.iter().map(|(index, to)| (*index, to.agent_id.as_str()));
+    let placements = PlacementRound::new(&offers).decide_assigned(spec, &shape(spec), targets);
+    let starts: Vec<PlannedStart> = placements.into_iter().map(PlannedStart::from).collect();
+    for start in &starts {
+        missing.remove(&start.index);
+    }
+    let first_unplaceable = missing.values().next();
+    Changes {
+        instances: count(schedulable().count()),
+        retained: count(schedulable().count() - missing_count),
+        missing: missing_count,
+        starts,
+        removed_indices: tasks
+            .into_keys()
+            .filter(|index| !assignments.contains_key(index))
+            .collect(),
+        unplaceable_reason: first_unplaceable.map(|to| explain(spec, to, catalogue, cluster, scope)),
+    }
+}
+
+fn count(number: usize) -> u32 {
+    u32::try_from(number).unwrap_or(u32::MAX)
+}
+
+/// Explains why an instance cannot be placed on the agent to which it is assigned.
+pub(super) fn explain(
+    spec: &ServiceSpec,
+    assignment: &Assignment,
+    catalogue: &Catalogue,
+    cluster: &Cluster,
+    scope: Scope<'_>,
+) -> String {
+    let host = &assignment.host;
+    let mut agents = cluster.agents.iter();
+    let agent = agents.find(|agent| {
+        agent
+            .agent_info
+            .id
+            .as_ref()
+            .is_some_and(|id| id.value == assignment.agent_id)
+    });
+    let Some(agent) = agent else {
+        return format!("its agent {host} is disconnected");
+    };
+    let cluster = Cluster {
+        agents: vec![agent.clone()],
+        quota: cluster.quota.clone(),
+        revocable: Vec::new(),
+    };
+    let reason = explain_placement(spec, catalogue, &cluster, scope, false);
+    reason.replacen("the only agent", &format!("its agent {host}"), 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use proffer_proto::v1::AgentInfo;
+    use proffer_proto::v1::master::response::get_agents::Agent;
+    use proffer_sdk::testing;
+
+    use super::*;
+    use crate::discovery::directory::tests::web;
+    use crate::preview::preview;
+    use crate::versions::Versions;
+
+    #[test]
+    fn a_plan_lists_the_starts_and_stops_on_each_agent() {
+        let agent = |(id, cpus): (&str, f64)| Agent {
+            agent_info: AgentInfo {
+                id: Some(id.into()),
+                hostname: id.to_owned(),
+                ..AgentInfo::default()
+            },
+            active: true,
+            total_resources: testing::offer("o", id, cpus, 1024.0, 31_000..=31_009).resources,
+            ..Agent::default()
+        };
+        let cluster = Cluster {
+            agents: [("a0", 4.0), ("a1", 4.0), ("a2", 0.5), ("a3", 4.0)].map(agent).into(),
+            ..Cluster::default()
+        };
+        let catalogue = web(&[true, true]);
+        let current = Versions::first(catalogue.services["web"].spec.clone(), 1, 1, 0);
+        let text = "{id: web, command: x, cpus: 1, instances: per-agent, constraints: [[hostname, UNLIKE, a0]]}";
+        let spec = ServiceSpec::from_yaml(text).unwrap();
+        let plan = preview(Some(&current), &spec, &catalogue, &cluster, "*");
+        let starts: Vec<_> = plan.starts.iter().map(|start| (start.index, &*start.host)).collect();
+        assert_eq!((starts, plan.removed_indices), (vec![(3, "a3")], vec![0]));
+        assert_eq!((plan.replaced, plan.unplaceable), (1, 1));
+        let reason = "its agent a2 has less than 1 cpus free (largest 0.5)";
+        assert_eq!(plan.unplaceable_reason.as_deref(), Some(reason));
+    }
+}
