@@ -395,7 +395,7 @@ impl Instance {
 
 impl ServiceStatus {
     /// Adds the pending actions to the reasons of their instances.
-    pub fn explain_pending_actions(&mut self) {
+    pub(crate) fn explain_pending_actions(&mut self) {
         for action in &self.pending {
             let found = (self.instances).binary_search_by_key(&action.index, |instance| Some(instance.index));
             let Ok(position) = found else { continue };

@@ -12,6 +12,8 @@
 //! POST   /v1/services/{id}/scale       {"instances": 3}
 //! POST   /v1/services/{id}/restart     restarts all instances
 //! POST   /v1/services/{id}/rollback    {"version": 2}, or no body for the previous version
+//! POST   /v1/services/{id}/instances/{index}/restart
+//! POST   /v1/services/{id}/instances/{index}/replace    with ?destroy_volumes=true; DELETE cancels
 //! GET    /v1/discovery                 ready instances and a change index; supports long polling
 //! GET    /v1/endpoints                 the ports of ready instances; ?service=<id> for one service
 //! GET    /v1/catalogue                 all of this at once
@@ -46,10 +48,11 @@ use serde_json::{Value, json};
 use crate::catalogue::Catalogue;
 use crate::discovery;
 use crate::metrics;
+use crate::plan::InstanceId;
 use crate::rejection::rejected;
 use crate::spec::ServiceSpec;
 use crate::versions::Change;
-use crate::{ChangeError, Remote, RequestError};
+use crate::{ChangeError, InstanceChange, Remote, RequestError};
 
 mod history;
 
@@ -89,6 +92,11 @@ pub(crate) fn router(remote: Remote) -> Router {
         .route("/v1/services/{id}/scale", post(scale))
         .route("/v1/services/{id}/restart", post(restart))
         .route("/v1/services/{id}/rollback", post(rollback))
+        .route("/v1/services/{id}/instances/{index}/restart", post(restart_instance))
+        .route(
+            "/v1/services/{id}/instances/{index}/replace",
+            post(replace_instance).delete(cancel_replacement),
+        )
         .route("/v1/endpoints", get(endpoints))
         .route(
             "/v1/catalogue",
@@ -197,6 +205,46 @@ async fn change(remote: &Remote, id: &str, change: Change, params: ChangeParams)
     match remote.change_by(author, id, change, params.version).await {
         Ok(accepted) if accepted.created => (StatusCode::CREATED, Json(accepted)).into_response(),
         Ok(accepted) => Json(accepted).into_response(),
+        Err(RequestError::Change(ChangeError::Unknown(id))) => not_found(&id, &remote.catalogue()),
+        Err(error) => error_response(error),
+    }
+}
+
+/// The id of a service and the index of an instance.
+type InstancePath = Path<(String, u32)>;
+
+#[derive(Deserialize)]
+struct ReplaceParams {
+    #[serde(default)]
+    destroy_volumes: bool,
+}
+
+async fn restart_instance(Authorized(remote): Authorized, path: InstancePath, params: ChangeParams) -> Response {
+    change_instance(&remote, path, InstanceChange::Restart, params).await
+}
+
+async fn replace_instance(
+    Authorized(remote): Authorized,
+    path: InstancePath,
+    params: ChangeParams,
+    Query(ReplaceParams { destroy_volumes }): Query<ReplaceParams>,
+) -> Response {
+    change_instance(&remote, path, InstanceChange::Replace { destroy_volumes }, params).await
+}
+
+async fn cancel_replacement(Authorized(remote): Authorized, path: InstancePath, params: ChangeParams) -> Response {
+    change_instance(&remote, path, InstanceChange::CancelReplace, params).await
+}
+
+async fn change_instance(
+    remote: &Remote,
+    Path((id, index)): InstancePath,
+    change: InstanceChange,
+    params: ChangeParams,
+) -> Response {
+    let instance = InstanceId::new(&id, index);
+    match remote.change_instance(&instance, change, params.version).await {
+        Ok(accepted) => (StatusCode::ACCEPTED, Json(accepted)).into_response(),
         Err(RequestError::Change(ChangeError::Unknown(id))) => not_found(&id, &remote.catalogue()),
         Err(error) => error_response(error),
     }

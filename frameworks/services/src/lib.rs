@@ -72,7 +72,7 @@ pub use dns::DnsConfig;
 pub use preview::Preview;
 pub use program::{Args, main_with};
 pub use remote::{Remote, RequestError};
-pub use scheduler::{Accepted, ChangeError};
+pub use scheduler::{Accepted, ChangeError, InstanceAccepted, InstanceChange};
 pub use spec::ServiceSpec;
 pub use startup::{Handle, ServicesProgram, Standby, listen};
 pub use store::{Namespace, StateLocation, StoreError};

@@ -13,8 +13,11 @@ use tokio::time::Instant;
 
 use crate::catalogue::{Catalogue, ServiceStatus};
 use crate::discovery::{self, Directory};
+use crate::plan::InstanceId;
 use crate::preview::{self, Preview, Scope};
-use crate::scheduler::{self, Accepted, ChangeError, Message, Request};
+use crate::scheduler::{
+    self, Accepted, ChangeError, InstanceAccepted, InstanceChange, InstanceRequest, Message, Request,
+};
 use crate::spec::ServiceSpec;
 use crate::store::StoreError;
 use crate::versions::{Change, Versions};
@@ -153,6 +156,23 @@ impl Remote {
         self.call_authorized(|reply| Message::Change(request(), reply)).await
     }
 
+    /// Requests the restart or replacement of one instance. `expected` is as in [`Self::change`].
+    pub async fn change_instance(
+        &self,
+        instance: &InstanceId,
+        change: InstanceChange,
+        expected: Option<u64>,
+    ) -> Result<InstanceAccepted, RequestError> {
+        let request = || InstanceRequest {
+            instance: instance.clone(),
+            change,
+            expected,
+            caller: self.caller.clone(),
+        };
+        self.call_authorized(|reply| Message::ChangeInstance(request(), reply))
+            .await
+    }
+
     /// Performs a dry run of a specification.
     pub async fn preview(&self, spec: &ServiceSpec) -> Result<Preview, RequestError> {
         spec.validate()?;
@@ -203,6 +223,7 @@ impl Remote {
                 instance.pending_reason = reasons.remove(&instance.index);
             }
         }
+        status.explain_pending_actions();
         Some(status)
     }
 

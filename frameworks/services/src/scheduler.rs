@@ -54,8 +54,8 @@ use maintenance::InverseOffers;
 use stalls::Stalls;
 pub(crate) use stalls::heartbeats;
 
-pub use message::{Accepted, ChangeError};
-pub(crate) use message::{Message, Request};
+pub use message::{Accepted, ChangeError, InstanceAccepted, InstanceChange};
+pub(crate) use message::{InstanceRequest, Message, Request};
 pub(crate) use task::shape;
 
 /// The delay before a failed write is retried.

@@ -299,7 +299,9 @@ fn a_new_scheduler_waits_for_a_stop_that_its_predecessor_began() {
     bench.step(Input::Killing(bench.task(2)));
     (0..3).for_each(|index| bench.set_ready(index, true));
     bench.expect_kills(&[]);
-    bench.cycle(2);
+    bench.end(2);
+    bench.wait(60_000);
+    bench.start(2, true);
     bench.expect_kills(&[0]);
     bench.cycle(0);
     bench.fail_over(requests);
