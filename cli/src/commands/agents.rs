@@ -9,6 +9,7 @@ use proffer_proto::v1::{AgentId, AgentInfo, Attribute, DrainState, TimeInfo};
 use proffer_sdk::operator::OperatorClient;
 use serde::Serialize;
 
+use super::maintenance_guard::{is_ordered, names};
 use super::resources::{self, Range, ResourcesField, Totals, TypedValue};
 use super::{ClusterArgs, OrFail, OutputArgs, print_list};
 use crate::exit::{Failure, FailureKind};
@@ -23,7 +24,8 @@ pub(crate) enum AgentsCommand {
         cluster: ClusterArgs,
         /// Agent: its id, a unique prefix of the id, or its host name.
         agent: String,
-        /// Maximum grace period of tasks, in seconds; a task's own shorter period still applies.
+        /// Maximum grace period of tasks, in seconds; a task's own shorter period still applies. Members of a
+        /// service that still wait for their turn after this time are killed, even if that breaks a quorum.
         #[arg(long, value_name = "SECONDS")]
         grace: Option<u32>,
         /// Remove the agent from the cluster permanently once it is drained.
@@ -130,6 +132,12 @@ pub(crate) async fn run(command: AgentsCommand) -> Result<(), Failure> {
 
 /// Waits until an agent is drained or gone.
 async fn wait_until_drained(cluster: &ClusterArgs, operator: &mut OperatorClient, id: &AgentId) -> Result<(), Failure> {
+    // Only a hint, so an error is ignored.
+    let tasks = operator.get_tasks().await.map(|tasks| tasks.tasks).unwrap_or_default();
+    let members = tasks.iter().filter(|task| task.agent_id == *id && is_ordered(task));
+    if let Some(members) = names(members.map(|task| task.task_id.as_str())) {
+        eprintln!("members stop one at a time, and `proffer why SERVICE` shows what they wait for: {members}");
+    }
     loop {
         let agents = operator.get_agents().await.or_fail(cluster)?;
         let is_recovering = agents.recovered_agents.iter().any(|info| info.id.as_ref() == Some(id));

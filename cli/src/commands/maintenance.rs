@@ -11,7 +11,7 @@ use proffer_proto::v1::{DurationInfo, MachineId, TimeInfo, Unavailability};
 use proffer_units::{format_duration, unix_time};
 use serde::Serialize;
 
-use super::{ClusterArgs, ListArgs, OrFail, OutputArgs, print_list};
+use super::{ClusterArgs, ListArgs, OrFail, OutputArgs, maintenance_guard, print_list};
 use crate::exit::Failure;
 use crate::output::{columns, or_dash};
 
@@ -44,13 +44,16 @@ pub(crate) enum MaintenanceCommand {
         #[arg(required = true, value_name = "MACHINE")]
         machines: Vec<String>,
     },
-    /// Start the maintenance of scheduled machines: their agents are removed with their tasks, and cannot register.
+    /// Start the maintenance of scheduled machines: their agents are removed with their tasks and volumes.
     Start {
         #[command(flatten)]
         cluster: ClusterArgs,
         /// Machines, as they were scheduled.
         #[arg(required = true, value_name = "MACHINE")]
         machines: Vec<String>,
+        /// Start even if members of a service run there, or persistent volumes would be lost.
+        #[arg(long)]
+        force: bool,
     },
     /// End the maintenance: agents can register again.
     Stop {
@@ -136,8 +139,15 @@ pub(crate) async fn run(command: MaintenanceCommand) -> Result<(), Failure> {
             Ok(())
         }
         MaintenanceCommand::Unschedule { cluster, machines } => update_schedule(&cluster, &machines, None).await,
-        MaintenanceCommand::Start { cluster, machines } => {
+        MaintenanceCommand::Start {
+            cluster,
+            machines,
+            force,
+        } => {
             let machines = parse_machines(&machines);
+            if !force {
+                maintenance_guard::check(&cluster, &machines).await?;
+            }
             cluster.operator().start_maintenance(machines).await.or_fail(&cluster)
         }
         MaintenanceCommand::Stop { cluster, machines } => {

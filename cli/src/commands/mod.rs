@@ -12,6 +12,7 @@ pub(crate) mod kill;
 pub(crate) mod login;
 pub(crate) mod logs;
 pub(crate) mod maintenance;
+mod maintenance_guard;
 pub(crate) mod masters;
 pub(crate) mod offers;
 pub(crate) mod open;

@@ -1,0 +1,92 @@
+//! The check before `proffer maintenance start`, which removes agents at once with their tasks and volumes.
+
+use std::net::SocketAddr;
+
+use proffer_agent::lifecycle::ORDERED_DRAIN_LABEL;
+use proffer_proto::v1::master::response::GetAgents;
+use proffer_proto::v1::master::response::get_agents::Agent;
+use proffer_proto::v1::{AgentInfo, MachineId, Task};
+
+use super::{ClusterArgs, OrFail, agents, all_tasks, is_active};
+use crate::exit::Failure;
+
+/// Maximum number of tasks or volumes that a message names.
+const NAMES_MAX: usize = 5;
+
+/// Fails if taking the machines down would kill members of a service or lose persistent volumes.
+pub(super) async fn check(cluster: &ClusterArgs, machines: &[MachineId]) -> Result<(), Failure> {
+    let mut operator = cluster.operator();
+    // The masters reject the other machines with a better message.
+    let status = operator.get_maintenance_status().await.or_fail(cluster)?;
+    let scheduled = status.draining_machines.into_iter().map(|machine| machine.id);
+    let scheduled: Vec<MachineId> = scheduled.filter(|machine| machines.contains(machine)).collect();
+    if scheduled.is_empty() {
+        return Ok(());
+    }
+    let agents = operator.get_agents().await.or_fail(cluster)?;
+    let tasks = all_tasks(operator.get_tasks().await.or_fail(cluster)?);
+    let risks = risks(&scheduled, &agents, &tasks);
+    if risks.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::rejected(format!(
+        "{}. `maintenance start` kills tasks at once, and removes the agent with its volumes. Use `proffer agents \
+         drain`, and `proffer agents reactivate` after the work; or pass --force",
+        risks.join("; ")
+    )))
+}
+
+/// Returns true if a task is running, and a drain leaves it to its scheduler.
+pub(super) fn is_ordered(task: &Task) -> bool {
+    let mut labels = task.labels.iter().flat_map(|labels| &labels.labels);
+    is_active(task) && labels.any(|label| label.key == ORDERED_DRAIN_LABEL && label.value() == "true")
+}
+
+fn risks(machines: &[MachineId], listed: &GetAgents, tasks: &[Task]) -> Vec<String> {
+    let is_affected = |info: &AgentInfo, address: &str| machines.iter().any(|machine| matches(machine, info, address));
+    let mut risks = Vec::new();
+    let known = listed.agents.iter().chain(&listed.unreachable_agents);
+    for agent in known.filter(|agent| is_affected(&agent.agent_info, &agents::address(agent))) {
+        let (host, id) = (&agent.agent_info.hostname, agent.agent_info.id.as_ref());
+        let members = tasks
+            .iter()
+            .filter(|task| Some(&task.agent_id) == id && is_ordered(task));
+        if let Some(names) = names(members.map(|task| task.task_id.as_str())) {
+            risks.push(format!("{host} runs members that must stop one at a time: {names}"));
+        }
+        if let Some(names) = names(volumes(agent)) {
+            risks.push(format!("{host} has persistent volumes that would be lost: {names}"));
+        }
+    }
+    for info in listed.recovered_agents.iter().filter(|info| is_affected(info, "")) {
+        let host = &info.hostname;
+        risks.push(format!(
+            "{host} has not reported its tasks and volumes to the new leading master"
+        ));
+    }
+    risks
+}
+
+/// Matches a machine as the masters do: by host name, or by the IP address of the agent.
+fn matches(machine: &MachineId, info: &AgentInfo, address: &str) -> bool {
+    let ip = address.parse::<SocketAddr>().map(|address| address.ip());
+    let ip = ip.or_else(|_| info.hostname.parse()).ok();
+    machine.hostname().eq_ignore_ascii_case(&info.hostname) || ip.is_some() && machine.ip().parse().ok() == ip
+}
+
+fn volumes(agent: &Agent) -> impl Iterator<Item = &str> {
+    let disks = agent
+        .total_resources
+        .iter()
+        .filter_map(|resource| resource.disk.as_ref());
+    disks.filter_map(|disk| Some(disk.persistence.as_ref()?.id.as_str()))
+}
+
+/// Lists the first names; `None` if there are none.
+pub(super) fn names<'a>(mut all: impl Iterator<Item = &'a str>) -> Option<String> {
+    let first = all.by_ref().take(NAMES_MAX).collect::<Vec<_>>().join(", ");
+    match all.count() {
+        0 => (!first.is_empty()).then_some(first),
+        more => Some(format!("{first} and {more} more")),
+    }
+}
