@@ -108,7 +108,7 @@ impl Rollout {
                 Some(reason) => failed(format!("version {version} was reverted: {reason}")),
                 None => failed(format!("version {version} was superseded by version {current}")),
             },
-            Some("done") if is_settled(service) => {
+            Some("done") if is_settled(service) && !has_pending_step(service) => {
                 print(&format!("{id}: {0} of {0} ready\n", service["ready"])).map(|()| true)
             }
             Some("paused") => failed(format!("the update is paused: {}", update["reason"])),
@@ -130,6 +130,12 @@ impl Rollout {
             }
         }
     }
+}
+
+/// Returns true if an `after_ready` step has not succeeded yet.
+fn has_pending_step(service: &Value) -> bool {
+    let mut pending = service["pending"].as_array().into_iter().flatten();
+    pending.any(|action| action["kind"] == "after_ready")
 }
 
 /// Returns true if exactly the wanted number of instances exist and are ready. The update's state is not enough,
