@@ -191,6 +191,11 @@ fn client_address(member: &Value) -> Option<String> {
 async fn failed_tasks(site: &Site, id: &str) -> anyhow::Result<usize> {
     let mut tasks = site.user.operator().get_tasks().await?.completed_tasks;
     tasks.retain(|task| task.task_id.value.starts_with(id));
-    tasks.retain(|task| matches!(task.state(), TaskState::Failed | TaskState::Error | TaskState::Finished));
+    tasks.retain(|task| {
+        matches!(
+            task.state(),
+            TaskState::TaskFailed | TaskState::TaskError | TaskState::TaskFinished
+        )
+    });
     Ok(tasks.len())
 }

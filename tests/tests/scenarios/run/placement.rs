@@ -48,6 +48,7 @@ async fn a_network_is_a_placement_constraint() -> anyhow::Result<()> {
     let network = r#"{"cniVersion": "1.0.0", "name": "office", "plugins": [{"type": "loopback"}]}"#;
     std::fs::write(files.path().join("office.conflist"), network)?;
     let office = AgentOptions {
+        address: None,
         resources: Some("cpus:1;mem:256".to_owned()),
         attributes: None,
         args: vec![
