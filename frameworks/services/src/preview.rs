@@ -1,5 +1,7 @@
 //! The dry run of a service change: the diff, the replaced instances and the placement of new ones. No I/O.
 
+use std::collections::BTreeMap;
+
 use proffer_proto::resources::Resources;
 use proffer_proto::roles;
 use proffer_proto::v1::master::response::get_agents::Agent;
@@ -8,9 +10,9 @@ use proffer_proto::v1::quota::QuotaStatus;
 use proffer_proto::v1::{Offer, Resource};
 use serde::Serialize;
 
-use crate::catalogue::{Catalogue, State};
+use crate::catalogue::{Catalogue, State, VolumeLocation};
 use crate::diff::differences;
-use crate::placement::{AgentMetadata, InstancePlacement, PlacementRound};
+use crate::placement::{AgentMetadata, InstancePlacement, PlacementRound, reservation};
 use crate::plan::SECOND_SIDE_START;
 use crate::plan::rollout::UpdateBounds;
 use crate::scheduler::shape;
@@ -216,7 +218,7 @@ fn changes(
 
 fn plan_starts(
     spec: &ServiceSpec,
-    indices: Vec<u32>,
+    mut indices: Vec<u32>,
     catalogue: &Catalogue,
     agents: &[Agent],
     role: &str,
@@ -238,8 +240,25 @@ fn plan_starts(
             .iter()
             .find(|machine| Some(machine.agent_id.as_str()) == instance.agent_id.as_deref())
     });
+    // An instance that has volumes returns to their agent, and to its reservation.
+    let status = catalogue.services.get(&spec.id).filter(|_| spec.is_stateful());
+    let locations = status.into_iter().flat_map(|status| {
+        let in_use = status.instances.iter().filter_map(|instance| instance.volumes.as_ref());
+        in_use.chain(&status.retained_volumes)
+    });
+    let locations: BTreeMap<u32, &VolumeLocation> = locations.map(|location| (location.index, location)).collect();
+    let pinned = indices.extract_if(.., |index| locations.contains_key(index));
+    let mut starts: Vec<PlannedStart> = pinned
+        .map(|index| PlannedStart {
+            index,
+            agent_id: locations[&index].agent_id.clone(),
+            host: locations[&index].host.clone(),
+        })
+        .filter(|start| offers.iter().any(|offer| offer.agent_id.value == start.agent_id))
+        .collect();
     let decisions = PlacementRound::new(&offers).decide(spec, &shape(spec), indices, placed, has_instance_on);
-    decisions.into_iter().map(PlannedStart::from).collect()
+    starts.extend(decisions.into_iter().map(PlannedStart::from));
+    starts
 }
 
 fn machine(agent: &Agent) -> AgentMetadata {
@@ -252,8 +271,8 @@ fn free_capacity_offer(agent: &Agent, role: &str) -> Option<Offer> {
         return None;
     }
     let is_usable = |resource: &&Resource| {
-        // Revocable allocations can be preempted, so they count as free.
-        if resource.revocable.is_some() {
+        // Revocable allocations can be preempted, so they count as free. What an instance has reserved does not.
+        if resource.revocable.is_some() || reservation::is_dedicated(resource) {
             return false;
         }
         let reserved_for = resource

@@ -210,7 +210,7 @@ pub fn label_of<'a>(resource: &'a Resource, key: &str) -> Option<&'a str> {
 }
 
 /// Adds a reservation with labels to a resource.
-pub(super) fn labelled(resource: Resource, role: &str, labels: &[(&str, &str)]) -> Resource {
+pub(crate) fn labelled(resource: Resource, role: &str, labels: &[(&str, &str)]) -> Resource {
     let mut resource = operations::reserved(resource, role);
     let labels = labels.iter().map(|(key, value)| Label {
         key: (*key).to_owned(),

@@ -488,6 +488,29 @@ mod tests {
     }
 
     #[test]
+    fn a_reservation_is_capacity_only_for_its_own_instance() {
+        let mut cluster = cluster();
+        cluster.agents.truncate(1);
+        for resource in &mut cluster.agents[0].total_resources {
+            *resource = reservation::labelled(resource.clone(), "db", &[(reservation::INSTANCE_LABEL, "db.0")]);
+            resource.allocation_info = None;
+        }
+        let spec = ServiceSpec::from_yaml("{id: db, command: x, volumes: [{persistent: {size: 8}, path: d}]}").unwrap();
+        let reason = |index| {
+            let volumes = VolumeLocation {
+                index,
+                agent_id: "a0".to_owned(),
+                host: "a0.test".to_owned(),
+                volumes: vec!["v".to_owned()],
+                ports: Vec::new(),
+            };
+            pinned_reason(&spec, &volumes, &Catalogue::default(), &cluster, "db".into())
+        };
+        assert!(reason(0).ends_with("will be offered"), "{}", reason(0));
+        assert!(reason(1).contains("less than 0.1 cpus free"), "{}", reason(1));
+    }
+
+    #[test]
     fn a_port_conflict_in_an_update_names_the_holder() {
         let mut catalogue = web(&[true, false]);
         let service = catalogue.services.get_mut("web").unwrap();

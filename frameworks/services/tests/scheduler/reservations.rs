@@ -55,3 +55,11 @@ async fn an_instance_of_an_older_release_keeps_its_volume_and_port_and_reserves_
     assert_eq!(env(task, "PORT_SQL"), "31042");
     assert!(task.resources.iter().filter_map(operations::volume_id).eq([VOLUME]));
 }
+
+#[test]
+fn a_volume_record_with_ports_and_growth_is_read_and_written_whole() {
+    let stored: serde_json::Value = serde_json::from_str(include_str!("volume-set-with-ports.json")).unwrap();
+    let record: proffer_services::plan::volume_sets::VolumeSet = serde_json::from_value(stored.clone()).unwrap();
+    assert_eq!((record.port("sql"), record.volumes[0].growth), (Some(31_042), 16.0));
+    assert_eq!(serde_json::to_value(record).unwrap(), stored);
+}
