@@ -39,7 +39,7 @@ impl Dev {
         self.until_output(&["why", "store"], "2 of 2 instances").await?;
         let mut files = Vec::new();
         for agent in &self.agents {
-            let response = Request::get(&format!("{agent}:2181"), "/starts").send().await?;
+            let response = Request::get(format!("{agent}:2181"), "/starts").send().await?;
             files.push(String::from_utf8_lossy(&response.body).into_owned());
         }
         Ok(files)
