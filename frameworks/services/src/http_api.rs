@@ -8,6 +8,7 @@
 //! GET    /v1/services/{id}/versions    the version history
 //! GET    /v1/services/{id}/spec        the specification; ?version=N for an earlier one
 //! GET    /v1/services/{id}/diff        the differences between two versions; ?from=A&to=B
+//! GET    /v1/services/{id}/generated   the generated values; needs `run`
 //! POST   /v1/services/{id}/plan        a dry run of a specification
 //! POST   /v1/services/{id}/scale       {"instances": 3}
 //! POST   /v1/services/{id}/restart     restarts all instances
@@ -88,6 +89,7 @@ pub(crate) fn router(remote: Remote) -> Router {
         .route("/v1/services/{id}/versions", get(history::versions))
         .route("/v1/services/{id}/spec", get(history::spec))
         .route("/v1/services/{id}/diff", get(history::diff))
+        .route("/v1/services/{id}/generated", get(generated))
         .route("/v1/services/{id}/plan", post(plan))
         .route("/v1/services/{id}/scale", post(scale))
         .route("/v1/services/{id}/restart", post(restart))
@@ -197,6 +199,14 @@ async fn rollback(
     ) {
         Ok(version) => change(&remote, &id, Change::Rollback(version), params).await,
         Err(rejection) => rejected(&rejection),
+    }
+}
+
+async fn generated(Authorized(remote): Authorized, Path(id): Path<String>) -> Response {
+    match remote.generated(&id).await {
+        Ok(Some(values)) => ([(header::CACHE_CONTROL, "no-store")], Json(values)).into_response(),
+        Ok(None) => not_found(&id, &remote.catalogue()),
+        Err(error) => error_response(error),
     }
 }
 

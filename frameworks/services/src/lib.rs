@@ -9,6 +9,7 @@
 //! | [`agent_metadata`] | pure: the host name and attributes of an agent |
 //! | [`spec`] | pure: the service specification, its validation and its JSON schema |
 //! | [`placeholders`] | pure: `{{name}}` placeholders in commands, variables and files |
+//! | [`generated`] | random values that a service keeps, such as passwords |
 //! | [`proxy_labels`] | pure: the host names and listeners that labels claim, and the order of claims |
 //! | [`versions`] | pure: version history and rollback |
 //! | [`diff`] | pure: the comparison of two specifications |
@@ -36,6 +37,7 @@ pub mod catalogue;
 pub mod diff;
 pub mod discovery;
 pub mod dns;
+pub mod generated;
 mod http_api;
 #[cfg(test)]
 #[path = "../../../tests/imports.rs"]

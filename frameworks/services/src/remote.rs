@@ -1,9 +1,11 @@
 //! The in-process client of a running scheduler, with the permissions of a caller.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use proffer_proto::Rejection;
+use proffer_proto::access::Right;
 use proffer_proto::permissions::ALL;
 use proffer_sdk::operator::OperatorClient;
 use proffer_sdk::{CallError, Caller, Masters, Sender};
@@ -220,7 +222,7 @@ impl Remote {
         } else if let Some(cluster) = cluster {
             let mut reasons = preview::pending_reasons(&status, &catalogue, &cluster, self.scope(&status.role), now);
             for instance in &mut status.instances {
-                instance.pending_reason = reasons.remove(&instance.index);
+                instance.pending_reason = reasons.remove(&instance.index).or(instance.pending_reason.take());
             }
         }
         status.explain_pending_actions();
@@ -259,6 +261,19 @@ impl Remote {
     /// Returns true if the caller gets this specification without its commands, variables and files.
     pub(crate) fn redacts(&self, spec: &ServiceSpec) -> bool {
         !self.caller.reads_in(spec.role_or(&self.role))
+    }
+
+    /// Returns the generated values of a service by name, or `None` if the caller may not list it. Needs `run`.
+    pub async fn generated(&self, id: &str) -> Result<Option<BTreeMap<String, String>>, RequestError> {
+        let Some(versions) = self.call(|reply| Message::Versions(id.to_owned(), reply)).await? else {
+            return Ok(None);
+        };
+        let role = versions.current.spec.role_or(&self.role);
+        if !self.caller.lists_in(role) {
+            return Ok(None);
+        }
+        self.caller.require(Right::Run, role).map_err(ChangeError::from)?;
+        Ok(Some(versions.generated.reveal()))
     }
 
     /// Removes a service, and returns false if it did not exist. Its instances stop asynchronously.

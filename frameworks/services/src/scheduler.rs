@@ -7,6 +7,7 @@ use std::time::Duration;
 use proffer_proto::v1::scheduler::{Call, OfferConstraints, event};
 use proffer_proto::v1::{FrameworkId, InverseOffer, OperationStatus, TaskState, TaskStatus};
 use proffer_sdk::clock::Clock;
+use proffer_sdk::state::State;
 use proffer_sdk::{Context, KnownTask, Offers, Roles, Scheduler};
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
@@ -27,6 +28,7 @@ mod change;
 mod check_output;
 mod connection_draining;
 mod demand;
+mod generated_values;
 mod instance_requests;
 mod launching;
 mod load_sampling;
@@ -37,6 +39,7 @@ mod publishing;
 mod references;
 mod refused_binds;
 mod roles;
+mod secret_changes;
 mod stable_placement;
 mod stalls;
 mod state_repair;
@@ -51,6 +54,7 @@ use change::desired_service;
 use check_output::CheckOutputs;
 pub(crate) use load_sampling::sample_load;
 use maintenance::InverseOffers;
+pub(crate) use secret_changes::{poll_secrets, secrets_client};
 use stalls::Stalls;
 pub(crate) use stalls::heartbeats;
 
@@ -87,6 +91,8 @@ pub struct Services {
     deferred: VecDeque<Effect>,
     inverse_offers: InverseOffers,
     roles: Roles,
+    /// The masters' secrets, of which only the versions are used.
+    secrets: State,
     /// The subscribed roles that are not suppressed.
     active_roles: BTreeSet<String>,
     /// False after the master rejected a framework update. Offer constraints are only hints, so they are then omitted.
@@ -113,6 +119,7 @@ impl Services {
         recovered: Recovered,
         catalogue: watch::Sender<Catalogue>,
         roles: Roles,
+        secrets: State,
         seed: u64,
     ) -> (Self, Vec<KnownTask>) {
         let clock = Clock::start();
@@ -182,6 +189,7 @@ impl Services {
             deferred: VecDeque::new(),
             inverse_offers: InverseOffers::new(),
             roles,
+            secrets,
             active_roles: BTreeSet::new(),
             sends_constraints: true,
             check_outputs: CheckOutputs::default(),
@@ -479,6 +487,7 @@ impl Scheduler for Services {
             Message::Agents(agents) => self.refresh(context, &agents),
             Message::AgentList(agents) => self.step(context, Input::Agents(agents)),
             Message::Load(samples) => self.autoscale(context, samples).await,
+            Message::SecretVersions(latest) => self.restart_for_secrets(context, latest).await,
             Message::Heartbeat => {
                 self.heartbeat(context);
                 self.retry_stop_reasons(context);

@@ -405,6 +405,7 @@ impl ServiceSpec {
         problems.push(self.validate_resources());
         problems.push(self.validate_lifecycle());
         problems.push(self.validate_generated());
+        problems.push(self.validate_watched_secrets());
         problems.push(check_range("drain_seconds", self.drain_seconds, 0.0, 86_400.0));
         problems.push(check_range(
             "kill_grace_seconds",

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use axum::serve::ListenerExt as _;
 use proffer_sdk::program::{self, LeadershipTerm, Program, retry_while_unavailable};
+use proffer_sdk::proto::v1::framework_info::capability;
 use proffer_sdk::state::State;
 use proffer_sdk::{Driver, Options, Roles};
 use tokio::net::TcpStream;
@@ -160,8 +161,11 @@ impl Program for ServicesProgram {
         let (catalogue_tx, catalogue) = watch::channel(Catalogue::default());
         let seed = uuid::Uuid::new_v4().as_u64_pair().0;
         let masters = term.masters().clone();
-        let roles = Roles::new(role.clone(), term.framework(), masters.clone());
-        let (mut services, known_tasks) = Services::new(store, recovered, catalogue_tx, roles, seed);
+        // Without this capability, agents that have GPUs are not offered at all.
+        let framework = term.framework().capability(capability::Type::GpuResources);
+        let roles = Roles::new(role.clone(), framework, masters.clone());
+        let secrets = scheduler::secrets_client(masters.clone());
+        let (mut services, known_tasks) = Services::new(store, recovered, catalogue_tx, roles, secrets, seed);
         let options = Options::new(masters.clone(), services.description())
             .framework_id(framework_id.map(Into::into))
             .known_tasks(known_tasks)
@@ -173,6 +177,7 @@ impl Program for ServicesProgram {
         let discovery_task = discovery::follow(catalogue.clone(), self.directory.clone());
         let liveness_task = scheduler::poll_liveness(masters.clone(), catalogue.clone(), driver.sender());
         let load_task = scheduler::sample_load(masters.clone(), catalogue.clone(), driver.sender());
+        let secrets_task = scheduler::poll_secrets(masters.clone(), catalogue.clone(), driver.sender());
         let heartbeats = scheduler::heartbeats(driver.sender());
         let web_ui_task = web_ui::follow(catalogue.clone(), driver.publisher());
         term.spawn(async {
@@ -181,6 +186,7 @@ impl Program for ServicesProgram {
                 () = discovery_task => {}
                 () = liveness_task => {}
                 () = load_task => {}
+                () = secrets_task => {}
                 () = heartbeats => {}
                 () = web_ui_task => {}
             }

@@ -12,6 +12,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use crate::autoscaler::Decision;
+use crate::generated::GeneratedValues;
 use crate::plan::StopRequest;
 use crate::proxy_labels::ClaimSequences;
 use crate::spec::ServiceSpec;
@@ -73,6 +74,12 @@ pub struct Versions {
     /// The last change of the number of instances by the autoscaler.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub autoscaled: Option<Decision>,
+    /// The generated values of all versions. They are removed before the history is shown.
+    #[serde(default, skip_serializing_if = "GeneratedValues::is_empty")]
+    pub generated: GeneratedValues,
+    /// The versions of the secrets whose change restarts the service, as the instances use them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub secret_versions: BTreeMap<String, u64>,
     /// The earlier versions, oldest first.
     #[serde(default)]
     pub history: Vec<Version>,
@@ -114,6 +121,8 @@ impl Versions {
             after_ready_done: BTreeSet::new(),
             visible_services: BTreeMap::new(),
             autoscaled: None,
+            generated: GeneratedValues::default(),
+            secret_versions: BTreeMap::new(),
             history: Vec::new(),
         }
     }
@@ -177,6 +186,8 @@ impl Versions {
             claimed: self.claimed.clone(),
             stable,
             base: self.base,
+            generated: self.generated.clone(),
+            secret_versions: self.secret_versions.clone(),
             stop_requests: self.stop_requests.clone(),
             after_ready_done: self.after_ready_done.clone(),
             visible_services: self.visible_services.clone(),

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use proffer_sdk::Caller;
 
 use crate::catalogue::{Catalogue, SchedulerStats, ServiceStatus};
+use crate::generated::GeneratedValues;
 use crate::versions::Versions;
 
 impl Catalogue {
@@ -45,6 +46,8 @@ impl ServiceStatus {
 impl Versions {
     /// Filters the history for a caller. Each version is checked by its own role, because a service can change roles.
     pub(crate) fn visible_to(mut self, caller: &Caller, default_role: &str) -> Option<Self> {
+        self.generated = GeneratedValues::default();
+        self.secret_versions.clear();
         self.history
             .retain(|past| caller.lists_in(past.spec.role_or(default_role)));
         for version in self.history.iter_mut().chain([&mut self.current]) {

@@ -10,7 +10,8 @@ use proffer_sdk::Framework;
 use proffer_tests::{Cluster, TestFramework, place, require_isolation};
 use rustix::fs::{CWD, FileType, Mode, makedev, mknodat};
 
-use crate::{proffer, shell, succeed};
+use crate::services::Services;
+use crate::{proffer, shell, succeed, until};
 
 /// Two fake GPUs: device nodes of the kernel log, which the host can open for writing but a container cannot.
 struct Nodes(PathBuf);
@@ -144,5 +145,31 @@ async fn gpus_are_given_whole_to_one_task_at_a_time() -> anyhow::Result<()> {
         first,
         "it gets what was freed"
     );
+    drop(framework);
+    services_use_the_agent(&mut cluster, &nodes).await?;
     cluster.stop().await
+}
+
+/// A service runs on an agent with GPUs, and gets a device only if it asks for one.
+async fn services_use_the_agent(cluster: &mut Cluster, nodes: &Nodes) -> anyhow::Result<()> {
+    let services = Services::start(cluster).await?;
+    let spec = |devices: usize| {
+        let count = format!("$(ls {} {} 2>/dev/null | wc -l)", nodes.path(0), nodes.path(1));
+        serde_json::json!({
+            "id": "web", "command": "exec sleep 1000", "mem": "32MiB", "gpus": devices, "resources": {"licenses": 1},
+            "readiness": {"command": format!("test {count} = {devices}"), "interval_seconds": 0.1},
+            "update": {"minimum_healthy": 0, "over_capacity": 0}, "kill_grace_seconds": 0,
+        })
+    };
+    services.put("web", &spec(0)).await?;
+    let without = services.running(1).await?;
+    services.put("web", &spec(1)).await?;
+    services.running_without(1, &without[&0]).await?;
+    let masters = cluster.masters().to_string();
+    succeed(&masters, &["service", "scale", "web", "2"]).await?;
+    until("the reason why the second instance waits", async || {
+        Ok(succeed(&masters, &["why", "web"]).await?.0.contains("licenses"))
+    })
+    .await?;
+    services.stop().await
 }

@@ -15,6 +15,7 @@ use tokio::io::{AsyncBufReadExt as _, BufReader};
 use crate::until;
 
 mod chaos;
+mod generated;
 mod identity;
 mod maintenance;
 mod manifests;

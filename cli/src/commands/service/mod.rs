@@ -3,6 +3,7 @@
 //! Commands that need a cluster call the control API of the services scheduler, which they find through the masters.
 
 mod apply;
+mod generated;
 mod history;
 mod listing;
 mod local;
@@ -85,6 +86,13 @@ pub(crate) enum ServiceCommand {
         scheduler: SchedulerArgs,
         #[command(flatten)]
         args: history::DiffArgs,
+    },
+    /// Print the generated values of a service, such as its password. Needs `run` for its role.
+    Generated {
+        #[command(flatten)]
+        scheduler: SchedulerArgs,
+        #[command(flatten)]
+        args: generated::GeneratedArgs,
     },
     /// Change individual fields of a service, or replace its specification from a file.
     Update {
@@ -251,6 +259,7 @@ pub(crate) async fn run(command: ServiceCommand) -> Result<ExitCode, Failure> {
         } => apply::plan(&scheduler, &manifests, &output).await,
         ServiceCommand::Inspect { scheduler, args } => history::inspect(&scheduler, &args).await,
         ServiceCommand::Diff { scheduler, args } => history::diff(&scheduler, &args).await,
+        ServiceCommand::Generated { scheduler, args } => generated::run(&scheduler, &args).await,
         ServiceCommand::Ls { scheduler, output } => {
             let all = SchedulerClient::find(&scheduler)
                 .await?

@@ -398,3 +398,71 @@ async fn one_team_cannot_fill_the_scheduler() {
         .await;
     assert_eq!((status, &answer["field"]), (400, &json!("command")));
 }
+
+#[tokio::test]
+async fn generated_values_are_kept_and_shown_only_with_run() {
+    let mut bench = Bench::start().await;
+    let fields = "command: x, generated: {key: password}, env: {KEY: '{{generated.key}}'},
+                  health: {command: 'check {{generated.key}}'}";
+    assert_eq!(bench.put(&anna(), "shop", fields).await.0, 201);
+    let route = "GET /v1/services/shop/generated";
+    let values = bench.ask(&anna(), route, "").await.1;
+    let key = values["key"].as_str().unwrap();
+    assert_eq!(bench.ask(&bert(), route, "").await.0, 404);
+    assert_eq!(
+        bench.ask(&caller(Right::Read, &["all"], "nobody"), route, "").await.0,
+        403
+    );
+
+    let mut task = bench.launch_on("a").await.remove(0);
+    assert!(!format!("{task:?}").contains(key), "only secrets may have the value");
+    let mut secrets = Vec::new();
+    proffer_proto::secrets::in_task(&mut task, &mut |secret| secrets.push(secret.value.take().unwrap().data));
+    assert_eq!(secrets, [key.as_bytes(), format!("check {key}").as_bytes()]);
+    for path in ["/v1/catalogue", "/v1/services/shop/versions"] {
+        let shown = bench.ask(&anna(), &format!("GET {path}"), "").await.1.to_string();
+        assert!(shown.contains("shop") && !shown.contains(key), "{path}: {shown}");
+    }
+
+    assert_eq!(bench.put(&anna(), "shop", "command: y").await.0, 200);
+    assert_eq!(
+        bench.put(&anna(), "shop", "command: y, generated: {key: hex}").await.0,
+        400
+    );
+    assert_eq!(bench.ask(&anna(), "POST /v1/services/shop/rollback", "").await.0, 200);
+    assert_eq!(bench.ask(&anna(), route, "").await.1, values);
+
+    // Without volumes, a service that is created again gets new values.
+    assert_eq!(bench.ask(&anna(), "DELETE /v1/services/shop", "").await.0, 202);
+    assert_eq!(bench.put(&anna(), "shop", fields).await.0, 201);
+    assert_ne!(bench.ask(&anna(), route, "").await.1, values);
+}
+
+#[tokio::test]
+async fn a_changed_secret_restarts_only_the_services_that_watch_it() {
+    let bench = Bench::start().await;
+    let secrets = crate::scheduler::secrets_client(bench.master.masters());
+    secrets.put("a/key", "first").await.unwrap();
+    let uses = "command: x, instances: 0, env: {KEY: '{{secret.a/key}}'}";
+    let watches = format!("{uses}, on_secret_change: restart");
+    assert_eq!(bench.put(&anna(), "ignores", uses).await.0, 201);
+    assert_eq!(bench.put(&bert(), "other-team", &watches).await.0, 201);
+    assert_eq!(bench.put(&anna(), "watches", &watches).await.0, 201);
+    let unchanged = watches.replace("a/key", "a/other");
+    secrets.put("a/other", "first").await.unwrap();
+    assert_eq!(bench.put(&anna(), "unchanged", &unchanged).await.0, 201);
+    secrets.put("a/key", "second").await.unwrap();
+    bench
+        .until(|catalogue| catalogue.services["watches"].version == 2)
+        .await;
+    let mut versions = Vec::new();
+    for id in ["ignores", "other-team", "unchanged", "watches"] {
+        let current = bench.services.remote().versions(id).await.unwrap().unwrap().current;
+        versions.push((current.instance_version, current.author));
+    }
+    let created = || (1, Some("caller".to_owned()));
+    assert_eq!(
+        versions,
+        [created(), created(), created(), (2, Some("secret a/key".to_owned()))]
+    );
+}

@@ -51,7 +51,7 @@ fn to_attribute_constraint(constraint: &Constraint) -> Option<AttributeConstrain
 /// The master counts a launched task against the first shape that fits into the task. Larger shapes are listed first,
 /// so that each task is counted against its own shape.
 pub fn demand<'a>(missing: impl IntoIterator<Item = (&'a ServiceSpec, u32)>) -> Vec<Request> {
-    let mut shapes: Vec<(Shape, u32)> = Vec::new();
+    let mut shapes: Vec<(Shape<'a>, u32)> = Vec::new();
     for (spec, count) in missing {
         let shape = shape(spec);
         match shapes.iter_mut().find(|(existing, _)| *existing == shape) {
@@ -86,16 +86,25 @@ pub(crate) fn demand_by_role<'a>(
     all
 }
 
-/// CPUs, memory, disk and the number of ports.
-type Shape = (f64, f64, f64, usize);
+/// CPUs, memory, disk, the number of ports, and GPUs and custom resources.
+type Shape<'a> = (f64, f64, f64, usize, Vec<(&'a str, f64)>);
 
-fn shape(spec: &ServiceSpec) -> Shape {
-    let total = spec.total();
-    (total.cpus, total.mem, total.disk.unwrap_or_default(), spec.ports.len())
+fn shape(spec: &ServiceSpec) -> Shape<'_> {
+    let (total, extended) = (spec.total(), spec.extended_resources().collect());
+    (
+        total.cpus,
+        total.mem,
+        total.disk.unwrap_or_default(),
+        spec.ports.len(),
+        extended,
+    )
 }
 
-fn request((cpus, mem, disk, ports): &Shape, count: u32) -> Result<Request, Rejection> {
+fn request((cpus, mem, disk, ports, extended): &Shape<'_>, count: u32) -> Result<Request, Rejection> {
     let mut text = format!("cpus:{cpus};mem:{mem}");
+    for (name, amount) in extended {
+        text.push_str(&format!(";{name}:{amount}"));
+    }
     if *disk > 0.0 {
         text.push_str(&format!(";disk:{disk}"));
     }

@@ -19,6 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::agent_metadata::{AgentMetadata, AgentsById, PortAssignment};
+use crate::generated::GeneratedValues;
 use crate::spec::{PortSpec, ScaleDown, ServiceSpec};
 
 use super::{Effect, InstanceId, Launch, Millis, Phase, Service, millis};
@@ -57,6 +58,9 @@ pub struct VolumeSet {
     /// The digest of the member list that the instance's last task got.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub member_list: Option<String>,
+    /// The generated values that the service had when it was last removed.
+    #[serde(default, skip_serializing_if = "GeneratedValues::is_empty")]
+    pub generated: GeneratedValues,
     /// True once the volumes are known to exist.
     #[serde(default, rename = "made")]
     pub exists: bool,
@@ -80,6 +84,7 @@ impl VolumeSet {
             ports: Vec::new(),
             placed_at_ms: None,
             member_list: None,
+            generated: GeneratedValues::default(),
             exists: false,
             obsolete: false,
             obsolete_at_ms: None,

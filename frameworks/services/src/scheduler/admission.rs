@@ -106,6 +106,7 @@ impl Services {
             self.check_role(caller, spec)?;
             self.fill_in_user(context, caller, spec).await?;
             self.check_affinities(caller, spec)?;
+            self.generated_values(id).check(&spec.generated)?;
             spec.check_expansion()?;
             if let Some(stored) = &mut stored {
                 marathon::same_application(&stored.current.spec, spec)?;

@@ -245,6 +245,9 @@ impl Services {
         if needs_validation {
             versions.current.spec.validate()?;
         }
+        versions.generated = self.generated_values(&id);
+        versions.generated.create_missing(&versions.current.spec.generated);
+        self.record_secret_versions(&mut versions).await?;
         if let Err(error) = self.store.save_service(&versions).await {
             self.step_down_if_fenced(context, &error);
             return Err(match error {
@@ -294,7 +297,11 @@ impl Services {
         id: String,
     ) -> Result<(), ChangeError> {
         self.require_run(caller, &id)?;
-        if let Err(error) = self.store.delete_service(&id).await {
+        let deleted = match self.copy_generated_to_volumes(context, &id).await {
+            Ok(()) => self.store.delete_service(&id).await,
+            Err(error) => Err(error),
+        };
+        if let Err(error) = deleted {
             self.step_down_if_fenced(context, &error);
             return Err(error.into());
         }

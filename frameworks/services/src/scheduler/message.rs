@@ -1,8 +1,6 @@
 //! Messages to the scheduler's event loop, and their replies.
 
-use std::collections::BTreeSet;
-
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use proffer_proto::Rejection;
@@ -53,6 +51,8 @@ pub enum Message {
     Load(LoadSamples),
     /// The tasks of members on agents that an operator drains have changed.
     DrainedTasks(BTreeSet<String>),
+    /// The current versions of the secrets, by name.
+    SecretVersions(BTreeMap<String, u64>),
     /// A periodic message for stall detection.
     Heartbeat,
     /// A timer has expired.
@@ -130,8 +130,8 @@ pub enum ChangeError {
     /// The caller or the scheduler lacks a permission.
     #[error("{0}")]
     Forbidden(String),
-    /// The masters did not return the framework's user, so the change cannot be authorized.
-    #[error("failed to check the Unix user because the masters did not respond; try again")]
+    /// The masters did not return the framework's user or the version of a secret, so the change cannot be checked.
+    #[error("failed to check the change because the masters did not respond; try again")]
     NoMaster,
     /// A concurrent change came first.
     #[error("`{id}` is at version {found}, not {expected}: it was changed concurrently")]

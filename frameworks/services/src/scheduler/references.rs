@@ -60,7 +60,7 @@ impl Services {
         SharedValues {
             service,
             peers,
-            generated: BTreeMap::new(),
+            generated: self.generated_values(&service.spec.id).reveal(),
             addresses: addresses.collect(),
         }
     }

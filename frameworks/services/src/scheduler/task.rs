@@ -15,7 +15,7 @@ use prost::Message as _;
 
 use super::Message;
 use crate::lifecycle::{BEFORE_STOP_VARIABLE, FILE_MODE_LABEL_PREFIX, ORDERED_DRAIN_LABEL, STOP_SIGNAL_LABEL};
-use crate::placeholders::{InstanceContext, fill};
+use crate::placeholders::{InstanceContext, fill, generated_names};
 use crate::plan::{InstanceId, LaunchedSidecar, PortAssignment};
 use crate::spec::env::secret_of;
 use crate::spec::{self, Artifact, Mode, Probe, Run, SHARED, ServiceSpec, Sidecar, VolumeSource};
@@ -213,25 +213,28 @@ pub(crate) fn kill_policy(seconds: f64) -> KillPolicy {
 
 /// The specified variables, plus `SERVICE`, `INSTANCE` and `INSTANCE_INDEX`.
 fn environment(specified: &BTreeMap<String, String>, context: &InstanceContext<'_>) -> Environment {
-    let secrets = specified
-        .iter()
-        .filter_map(|(name, value)| Some(secret_variable(name, secrets::reference(secret_of(value)?))));
-    let specified = specified.iter().filter(|(_, value)| secret_of(value).is_none());
-    let specified = specified.map(|(name, value)| (name.clone(), fill(value, context)));
-    let standard = [
-        ("SERVICE", context.service.to_owned()),
-        ("INSTANCE", format!("{}.{}", context.service, context.instance)),
-        ("INSTANCE_INDEX", context.instance.to_string()),
-    ];
-    let standard = standard.into_iter().map(|(name, value)| (name.to_owned(), value));
-    let variables = specified.chain(standard).map(|(name, value)| environment::Variable {
-        name,
+    let plain = |name: &str, value: String| environment::Variable {
+        name: name.to_owned(),
         value: Some(value),
         ..Default::default()
+    };
+    let specified = specified.iter().map(|(name, value)| match secret_of(value) {
+        Some(secret) => secret_variable(name, secrets::reference(secret)),
+        None if has_generated(value) => secret_variable(name, secrets::of(fill(value, context).as_bytes())),
+        None => plain(name, fill(value, context)),
     });
+    let standard = [
+        plain("SERVICE", context.service.to_owned()),
+        plain("INSTANCE", format!("{}.{}", context.service, context.instance)),
+        plain("INSTANCE_INDEX", context.instance.to_string()),
+    ];
     Environment {
-        variables: variables.chain(secrets).collect(),
+        variables: specified.chain(standard).collect(),
     }
+}
+
+fn has_generated(template: &str) -> bool {
+    generated_names(template).next().is_some()
 }
 
 fn secret_variable(name: &str, secret: Secret) -> environment::Variable {
@@ -366,7 +369,7 @@ fn health_check(check: &spec::HealthCheck, context: &InstanceContext<'_>) -> Box
     let port = probed_port(&check.probe, context);
     let kind = match &check.probe {
         Probe::Command(line) => {
-            info.command = Some(shell_command(line, context));
+            info.command = Some(health_command(line, context));
             health_check::Type::Command
         }
         Probe::Http { path, .. } => {
@@ -419,6 +422,20 @@ fn readiness_check(check: &spec::ReadinessCheck, context: &InstanceContext<'_>) 
     };
     info.r#type = Some(kind.into());
     Box::new(info)
+}
+
+/// Lists of tasks include their health checks, so a line with generated values is passed in a secret variable.
+fn health_command(line: &str, context: &InstanceContext<'_>) -> CommandInfo {
+    if !has_generated(line) {
+        return shell_command(line, context);
+    }
+    let line = secrets::of(fill(line, context).as_bytes());
+    CommandInfo {
+        environment: Some(Environment {
+            variables: vec![secret_variable("PROFFER_HEALTH_CHECK", line)],
+        }),
+        ..shell_command(r#"eval "$PROFFER_HEALTH_CHECK""#, context)
+    }
 }
 
 fn shell_command(line: &str, context: &InstanceContext<'_>) -> CommandInfo {

@@ -17,6 +17,9 @@ use crate::lifecycle::parse_file_mode;
 /// The total size limit of a service's inline files.
 pub const FILES_BYTES_MAX: usize = 512 * 1024;
 
+/// The maximum number of secrets whose change restarts one service.
+const WATCHED_SECRETS_MAX: usize = 64;
+
 /// A read-only file in the main task's container.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FileSpec {
@@ -138,6 +141,18 @@ impl Serialize for FileSpec {
 }
 
 impl ServiceSpec {
+    pub(super) fn validate_watched_secrets(&self) -> Result<(), Rejection> {
+        let count = self.watched_secrets().len();
+        if count <= WATCHED_SECRETS_MAX {
+            return Ok(());
+        }
+        let (problem, accepted) = (
+            format!("applies to {count} secrets"),
+            format!("up to {WATCHED_SECRETS_MAX}"),
+        );
+        Err(Rejection::new("on_secret_change", problem, accepted))
+    }
+
     /// The names of the secrets whose change restarts the instances.
     pub fn watched_secrets(&self) -> BTreeSet<&str> {
         let environments = self.sidecars.iter().map(|sidecar| &sidecar.env).chain([&self.env]);

@@ -1,10 +1,14 @@
 //! The `generated` field: random values that the scheduler creates once and keeps.
 
+use std::fmt;
+
+use proffer_proto::Rejection;
 use serde::{Deserialize, Serialize};
 
 use super::ServiceSpec;
 use super::problems::Problems;
 use super::values::{check_count, check_label};
+use crate::placeholders;
 
 /// The maximum number of generated values of one service.
 pub const GENERATED_MAX: usize = 32;
@@ -23,6 +27,12 @@ pub enum GeneratedKind {
     Hex,
 }
 
+impl fmt::Display for GeneratedKind {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(formatter)
+    }
+}
+
 pub(super) const ACCEPTED: &str = "a map from names to password, uuid, base64-uuid or hex";
 
 impl ServiceSpec {
@@ -30,6 +40,12 @@ impl ServiceSpec {
         let mut problems = Problems::from(check_count("generated", self.generated.len(), GENERATED_MAX));
         for name in self.generated.keys().take(GENERATED_MAX) {
             problems.push(check_label(&format!("generated.{name}"), name));
+        }
+        for (field, text) in self.templates() {
+            if let Some(name) = placeholders::generated_names(text).find(|name| !self.generated.contains_key(*name)) {
+                let problem = format!("has a placeholder for the unknown generated value `{name}`");
+                problems.push(Rejection::new(field, problem, "a name that `generated` declares"));
+            }
         }
         problems
     }

@@ -157,6 +157,9 @@ impl ServiceSpec {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+    use std::path::Path;
+
     use super::*;
 
     fn step(name: &str, argv: &[&str]) -> InitStep {
@@ -168,9 +171,14 @@ mod tests {
     }
 
     fn run(spec: &ServiceSpec) -> (String, String, Option<i32>) {
+        run_in(spec, Path::new("."))
+    }
+
+    fn run_in(spec: &ServiceSpec, sandbox: &Path) -> (String, String, Option<i32>) {
         let words = spec.words_with_init(str::to_owned);
         let output = std::process::Command::new(&words[0])
             .args(&words[1..])
+            .current_dir(sandbox)
             .output()
             .unwrap();
         let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
@@ -188,6 +196,39 @@ mod tests {
         let volume_set = std::env::var("HOME").unwrap_or_default();
         let expected = format!("{odd}||- 2\nmain '/bin/sh' {volume_set}\n");
         assert_eq!(run(&spec), (expected, String::new(), Some(0)));
+    }
+
+    #[test]
+    fn a_step_runs_until_it_has_succeeded_once_on_a_volume() {
+        let spec = ServiceSpec::from_yaml(
+            r#"
+id: db
+command: echo main
+volumes: [{persistent: {size: 1}, path: "-it's data"}]
+init:
+  - {name: format, once: volume, command: 'echo "format [$(ls -A ./-it*)]"; test ! -e crash || kill -9 $PPID'}
+  - {name: seed, once: volume, command: 'echo seed; test ! -e fail'}
+  - {name: check, command: echo check}
+"#,
+        )
+        .unwrap();
+        let sandbox = tempfile::tempdir().unwrap();
+        let (sandbox, volume) = (sandbox.path(), sandbox.path().join("-it's data"));
+        fs::create_dir(&volume).unwrap();
+        fs::write(sandbox.join("crash"), "").unwrap();
+        assert_eq!(run_in(&spec, sandbox), ("format []\n".to_owned(), String::new(), None));
+        fs::rename(sandbox.join("crash"), sandbox.join("fail")).unwrap();
+        assert_eq!(run_in(&spec, sandbox).0, "format []\nseed\n");
+        fs::remove_file(sandbox.join("fail")).unwrap();
+        assert_eq!(run_in(&spec, sandbox).0, "seed\ncheck\nmain\n");
+        assert_eq!(run_in(&spec, sandbox).0, "check\nmain\n");
+
+        fs::remove_dir_all(&volume).unwrap();
+        let (_, error, code) = run_in(&spec, sandbox);
+        assert!(error.ends_with("could not be recorded in its volume\n"), "{error}");
+        assert_eq!(code, Some(1));
+        fs::create_dir(&volume).unwrap();
+        assert_eq!(run_in(&spec, sandbox).0, "format []\nseed\ncheck\nmain\n");
     }
 
     #[test]

@@ -12,7 +12,7 @@ mod permissions;
 mod revocation;
 mod rotate_key;
 mod schedulers;
-mod secrets;
+pub(crate) mod secrets;
 mod sessions;
 mod unauthenticated;
 mod upgrade;

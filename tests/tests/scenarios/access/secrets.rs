@@ -18,10 +18,10 @@ use crate::{proffer, shell, succeed, until};
 const VALUE: &str = "swordfish-7351";
 
 /// Stores a secret from a file.
-pub(super) async fn put(masters: &str, name: &str, value: &str) -> anyhow::Result<()> {
+pub(crate) async fn put(masters: &str, name: &str, value: &str) -> anyhow::Result<()> {
     let mut command = tokio::process::Command::new(built("proffer-under-test")?)
         .args(["secret", "put", name])
-        .env("PROFFER_MASTER", masters)
+        .envs(credential::environment(masters))
         .stdin(Stdio::piped())
         .spawn()?;
     let mut input = command.stdin.take().context("piped")?;

@@ -71,6 +71,7 @@ fn an_autoscaled_service_starts_at_its_minimum() {
 
 #[test]
 fn invalid_values_and_combinations_name_their_field() {
+    let secrets: String = (0..65).map(|n| format!("S{n}: '{{{{secret.a/{n}}}}}', ")).collect();
     let scaled = "autoscale: {min: 1, max: 2, cpu: 1}";
     for (fields, field) in [
         ("instances: per-host", "instances"),
@@ -106,6 +107,12 @@ fn invalid_values_and_combinations_name_their_field() {
         ),
         ("generated: {a: number}", "generated"),
         ("generated: {A: hex}", "generated.A"),
+        ("generated: {a: hex}, env: {B: '{{generated.b}}'}", "env.B"),
+        ("generated: {b: number}, env: {B: '{{generated.b}}'}", "generated"),
+        (
+            &format!("on_secret_change: restart, env: {{{secrets}}}"),
+            "on_secret_change",
+        ),
         ("files: [{path: a, source: ./a}]", "files[0].source"),
         ("files: [{path: a, content: b, secret: c/d}]", "files[0].secret"),
         ("files: [{path: a, secret: b}]", "files[0].secret"),

@@ -1,0 +1,63 @@
+//! `proffer service generated`: the generated values of a service.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+
+use super::path;
+use crate::commands::FormatArgs;
+use crate::commands::workload::SchedulerArgs;
+use crate::commands::workload::client::SchedulerClient;
+use crate::exit::Failure;
+use crate::output::{self, Format, columns};
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct GeneratedArgs {
+    #[command(flatten)]
+    format: FormatArgs,
+    /// Id of the service.
+    id: String,
+    /// Print only the value with this name.
+    name: Option<String>,
+}
+
+#[derive(Debug, Serialize)]
+struct GeneratedRow {
+    name: String,
+    value: String,
+}
+
+columns!(row: GeneratedRow {
+    "NAME" => row.name,
+    "VALUE" => row.value,
+});
+
+pub(super) async fn run(scheduler: &SchedulerArgs, args: &GeneratedArgs) -> Result<(), Failure> {
+    let path = format!("{}/generated", path(&args.id));
+    let client = SchedulerClient::find(scheduler).await?;
+    let response = client.request("GET", &path, None).await?;
+    let values: BTreeMap<String, String> = serde_json::from_value(response).map_err(anyhow::Error::from)?;
+    let format = args.format.output;
+    let Some(name) = &args.name else {
+        let rows: Vec<_> = values
+            .into_iter()
+            .map(|(name, value)| GeneratedRow { name, value })
+            .collect();
+        return Ok(output::print(format, &rows)?);
+    };
+    let Some(value) = values.get(name) else {
+        let names: Vec<&str> = values.keys().map(String::as_str).collect();
+        let known = if names.is_empty() {
+            "none".to_owned()
+        } else {
+            names.join(", ")
+        };
+        let text = format!("`{}` has no generated value `{name}`; it has {known}", args.id);
+        return Err(Failure::not_found(text));
+    };
+    match format {
+        Format::Table => output::text(&format!("{value}\n"))?,
+        _ => output::document(format, value)?,
+    }
+    Ok(())
+}

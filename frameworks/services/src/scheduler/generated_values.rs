@@ -1,0 +1,47 @@
+//! The retention of generated values.
+//!
+//! They are stored with the service's versions. When the service is removed, they are copied to the records of its
+//! persistent volumes, because the data depends on them. A new service with the same id inherits both.
+
+use proffer_sdk::Context;
+
+use super::{Message, Services};
+use crate::generated::GeneratedValues;
+use crate::plan::Input;
+use crate::store::StoreError;
+
+impl Services {
+    /// The values of a service, or those that a removed service has left with its volumes.
+    pub(super) fn generated_values(&self, id: &str) -> GeneratedValues {
+        if let Some(versions) = self.versions.get(id) {
+            return versions.generated.clone();
+        }
+        let mut values = GeneratedValues::default();
+        for volume_set in self.plan.volume_sets().of_service(id) {
+            values.inherit(&volume_set.generated);
+        }
+        values
+    }
+
+    /// Stores the values with the volumes. This must succeed before the service's record is deleted.
+    pub(super) async fn copy_generated_to_volumes(
+        &mut self,
+        context: &mut Context<Message>,
+        id: &str,
+    ) -> Result<(), StoreError> {
+        let values = self.generated_values(id);
+        let all = self.plan.volume_sets().of_service(id);
+        let outdated = all.filter(|volume_set| !volume_set.volumes.is_empty() && volume_set.generated != values);
+        let outdated: Vec<_> = outdated.map(|volume_set| volume_set.instance.clone()).collect();
+        for instance in outdated {
+            // An earlier step of this loop may have made the set obsolete.
+            let Some(mut volume_set) = self.plan.volume_sets().of(&instance).cloned() else {
+                continue;
+            };
+            volume_set.generated = values.clone();
+            self.store.save_volume_set(&volume_set).await?;
+            self.step(context, Input::VolumeSet(Box::new(volume_set)));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,133 @@
+//! Restarts of services whose secrets have changed.
+//!
+//! A service stores the version of each secret that it watches, in the same write as the change that makes its
+//! instances use that version. So a new secret causes exactly one restart, even across a failover. The masters are
+//! polled, because only an administrator may subscribe to the namespace of secrets.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+use proffer_proto::{Rejection, permissions, secrets};
+use proffer_sdk::state::{State, StateError};
+use proffer_sdk::{Caller, Context, Masters, Sender};
+use tokio::sync::watch;
+
+use super::{ChangeError, Message, Request, Services};
+use crate::catalogue::Catalogue;
+use crate::spec::ServiceSpec;
+use crate::versions::{Change, Versions};
+
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The timeout of a request, which may block the event loop.
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Creates a client for the masters' secrets. It sees their versions, but cannot decrypt them.
+pub(crate) fn secrets_client(masters: Masters) -> State {
+    State::of(masters, secrets::NAMESPACE).timeout(TIMEOUT)
+}
+
+/// Sends the versions of the secrets to the scheduler while a service watches any.
+pub(crate) async fn poll_secrets(masters: Masters, catalogue: watch::Receiver<Catalogue>, sender: Sender<Message>) {
+    let client = secrets_client(masters);
+    loop {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        if !watches_secrets(&catalogue.borrow()) {
+            continue;
+        }
+        match client.keys("").await {
+            Ok(keys) => {
+                let versions = keys.into_iter().map(|key| (key.name, key.version)).collect();
+                if sender.send(Message::SecretVersions(versions)).is_err() {
+                    return;
+                }
+            }
+            Err(error) => tracing::warn!(%error, "failed to check for changed secrets; retrying"),
+        }
+    }
+}
+
+fn watches_secrets(catalogue: &Catalogue) -> bool {
+    let mut services = catalogue.services.values();
+    catalogue.connected && services.any(|service| !service.spec.watched_secrets().is_empty())
+}
+
+impl Services {
+    /// The watched secrets that the service's role may use. The changes of others must not be observable.
+    fn watched_secrets<'a>(&self, spec: &'a ServiceSpec) -> Vec<&'a str> {
+        let role = spec.role_or(self.roles.own());
+        let is_usable = |name: &&str| secrets::role_of(name).is_some_and(|owner| permissions::covers(owner, role));
+        spec.watched_secrets().into_iter().filter(is_usable).collect()
+    }
+
+    /// Records the versions of newly watched secrets, or of all if the change replaces every instance.
+    pub(super) async fn record_secret_versions(&mut self, versions: &mut Versions) -> Result<(), ChangeError> {
+        let Versions {
+            current,
+            secret_versions,
+            ..
+        } = versions;
+        let mut names = self.watched_secrets(&current.spec);
+        let replaces_all = current.instance_version == current.version;
+        secret_versions.retain(|name, _| !replaces_all && names.contains(&name.as_str()));
+        names.retain(|name| !secret_versions.contains_key(*name));
+        match secret_versions_of(&self.secrets, names).await {
+            Ok(found) => secret_versions.extend(found),
+            // An automatic rollback must go ahead. Without a recorded version, the service restarts once more.
+            Err(_) if current.rollback_reason.is_some() => {}
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    /// Restarts the services that watch a secret with a newer version. After a failure, the next poll retries.
+    pub(super) async fn restart_for_secrets(&mut self, context: &mut Context<Message>, latest: BTreeMap<String, u64>) {
+        let restart = |(id, versions): (&String, &Versions)| {
+            let is_newer = |name: &&str| latest.get(*name) > versions.secret_versions.get(*name);
+            let name = self
+                .watched_secrets(&versions.current.spec)
+                .into_iter()
+                .find(is_newer)?;
+            Some(Request {
+                id: id.clone(),
+                change: Change::Restart,
+                expected: None,
+                author: Some(format!("secret {name}")),
+                caller: Caller::unrestricted(),
+            })
+        };
+        let requests: Vec<Request> = self.versions.iter().filter_map(restart).collect();
+        for request in requests {
+            let service = request.id.clone();
+            match self.change(context, request).await {
+                Ok(_) => tracing::info!(service, "restarting because a secret has changed"),
+                Err(error) => {
+                    let error = &error as &dyn std::error::Error;
+                    tracing::warn!(service, error, "failed to restart after a secret has changed; retrying");
+                }
+            }
+        }
+    }
+}
+
+/// Fetches the versions of secrets. One that does not exist has the version 0.
+async fn secret_versions_of(client: &State, names: Vec<&str>) -> Result<Vec<(String, u64)>, ChangeError> {
+    let mut requests = Vec::new();
+    for name in names {
+        requests.push(secret_version(client, name));
+    }
+    try_join_all(requests).await
+}
+
+async fn secret_version(client: &State, name: &str) -> Result<(String, u64), ChangeError> {
+    match client.get(name).await {
+        Ok(entry) => Ok((name.to_owned(), entry.map_or(0, |entry| entry.version))),
+        Err(StateError::Rejected(reason) | StateError::Unsupported(reason)) => {
+            let problem = format!("cannot apply to {name:?}, whose changes the scheduler may not see ({reason})");
+            let accepted = "`ignore`, or secrets that `proffer secret ls` lists for the scheduler's credential";
+            Err(Rejection::new("on_secret_change", problem, accepted).into())
+        }
+        Err(_) => Err(ChangeError::NoMaster),
+    }
+}
