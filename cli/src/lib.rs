@@ -352,7 +352,7 @@ mod tests {
          volumes grow, volumes shrink, kill, login, logout, context use, context rm, context rename, \
          access rm, access grant, access revoke, access require-auth, access allow-anonymous, \
          access rotate-key, secret put, secret rm, state put, state rm, service run, service update, service scale, \
-         service restart, service rollback, service stop, stream run, stream rescale, stream restart, stream update, \
+         service restart, service replace, service rollback, service stop, stream run, stream rescale, stream restart, stream update, \
          stream drain, stream stop, stream cancel, config check",
         // The output of a program or script, or a screen.
         "run, logs, exec, attach, service logs, service exec, stream logs, stream try, top",

@@ -5,6 +5,7 @@
 mod apply;
 mod generated;
 mod history;
+mod instance;
 mod listing;
 mod local;
 mod manifests;
@@ -139,14 +140,22 @@ pub(crate) enum ServiceCommand {
         #[command(flatten)]
         change: ChangeArgs,
     },
-    /// Restart all instances with a rolling update.
+    /// Restart one instance, or all instances with a rolling update.
     Restart {
         #[command(flatten)]
         scheduler: SchedulerArgs,
-        /// Id of the service.
-        id: String,
+        /// Service (`web`) or instance (`web.2`).
+        #[arg(value_name = "ID[.N]")]
+        instance: InstanceSelector,
         #[command(flatten)]
         change: ChangeArgs,
+    },
+    /// Replace one instance with one that has empty volumes, possibly on another agent.
+    Replace {
+        #[command(flatten)]
+        scheduler: SchedulerArgs,
+        #[command(flatten)]
+        args: instance::ReplaceArgs,
     },
     /// Roll back to an earlier version.
     Rollback {
@@ -293,9 +302,19 @@ pub(crate) async fn run(command: ServiceCommand) -> Result<ExitCode, Failure> {
             let body = json!({ "instances": instances });
             run::change(&client, &id, "POST", "/scale", Some(body), &change).await
         }
-        ServiceCommand::Restart { scheduler, id, change } => {
+        ServiceCommand::Restart {
+            scheduler,
+            instance,
+            change,
+        } => {
             let client = SchedulerClient::find(&scheduler).await?;
-            run::change(&client, &id, "POST", "/restart", None, &change).await
+            match instance.index {
+                Some(index) => instance::restart(&client, &instance.service, index, &change).await,
+                None => run::change(&client, &instance.service, "POST", "/restart", None, &change).await,
+            }
+        }
+        ServiceCommand::Replace { scheduler, args } => {
+            instance::replace(&SchedulerClient::find(&scheduler).await?, &args).await
         }
         ServiceCommand::Rollback {
             scheduler,

@@ -1,0 +1,109 @@
+//! `proffer service restart ID.N` and `proffer service replace ID.N`.
+
+use std::time::Duration;
+
+use serde_json::Value;
+use tokio::time::Instant;
+
+use super::listing::wait_reasons;
+use super::local::print;
+use super::{ChangeArgs, path};
+use crate::commands::workload::client::SchedulerClient;
+use crate::commands::workload::instances::InstanceSelector;
+use crate::exit::Failure;
+
+/// Polling interval for the status of an instance.
+const INTERVAL: Duration = Duration::from_millis(200);
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct ReplaceArgs {
+    /// Instance, such as `db.2`.
+    #[arg(value_name = "ID.N")]
+    instance: InstanceSelector,
+    /// Confirm that the data of the instance is destroyed; required if it has persistent volumes.
+    #[arg(long)]
+    destroy_volumes: bool,
+    /// Cancel a replacement that still waits.
+    #[arg(long, conflicts_with_all = ["destroy_volumes", "wait"])]
+    cancel: bool,
+    #[command(flatten)]
+    change: ChangeArgs,
+}
+
+pub(super) async fn restart(client: &SchedulerClient, id: &str, index: u32, args: &ChangeArgs) -> Result<(), Failure> {
+    let accepted = client
+        .request("POST", &route(id, index, "restart", false, args), None)
+        .await?;
+    print(&format!("{id}.{index}: restart requested\n"))?;
+    wait(client, id, index, &accepted, args).await
+}
+
+pub(super) async fn replace(client: &SchedulerClient, args: &ReplaceArgs) -> Result<(), Failure> {
+    let id = &args.instance.service;
+    let Some(index) = args.instance.index else {
+        return Err(Failure::usage(format!("name one instance, such as {id}.0")));
+    };
+    let route = route(id, index, "replace", args.destroy_volumes, &args.change);
+    if args.cancel {
+        client.request("DELETE", &route, None).await?;
+        return print(&format!("{id}.{index}: replacement cancelled\n"));
+    }
+    let accepted = client.request("POST", &route, None).await?;
+    print(&format!("{id}.{index}: replacement requested\n"))?;
+    wait(client, id, index, &accepted, &args.change).await
+}
+
+fn route(id: &str, index: u32, action: &str, destroy_volumes: bool, args: &ChangeArgs) -> String {
+    let version = args.if_version.map(|version| format!("version={version}"));
+    let confirmation = destroy_volumes.then(|| "destroy_volumes=true".to_owned());
+    let query: Vec<String> = version.into_iter().chain(confirmation).collect();
+    let separator = if query.is_empty() { "" } else { "?" };
+    format!("{}/instances/{index}/{action}{separator}{}", path(id), query.join("&"))
+}
+
+/// With `--wait`, waits until the instance is ready again.
+async fn wait(client: &SchedulerClient, id: &str, index: u32, old: &Value, args: &ChangeArgs) -> Result<(), Failure> {
+    let Some(seconds) = args.wait else { return Ok(()) };
+    let started = Instant::now();
+    loop {
+        let service = client.request("GET", &path(id), None).await?;
+        let mut instances = service["instances"].as_array().into_iter().flatten();
+        let Some(instance) = instances.find(|instance| instance["index"] == index) else {
+            return Err(Failure::failed(format!("{id}.{index} was removed by a scale-down")));
+        };
+        if is_renewed(instance, old) {
+            return print(&format!("{id}.{index}: ready\n"));
+        }
+        if started.elapsed() >= Duration::from_secs(seconds) {
+            let why: String = wait_reasons(&service).iter().map(|why| format!("; {why}")).collect();
+            return Err(Failure::failed(format!(
+                "{id}.{index}: not done after {seconds} s, and the request stays in effect{why}"
+            )));
+        }
+        tokio::time::sleep(INTERVAL).await;
+    }
+}
+
+/// Returns true if the instance is ready without the task and the volumes that the request has named.
+fn is_renewed(instance: &Value, old: &Value) -> bool {
+    let keeps_volumes = old["volumes"].is_array() && instance["volumes"]["volumes"] == old["volumes"];
+    instance["ready"] == true && instance["task_id"] != old["task_id"] && !keeps_volumes
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_crash_with_the_old_volumes_is_not_a_replacement() {
+        let instance =
+            |task: &str, volume: &str| json!({"ready": true, "task_id": task, "volumes": {"volumes": [volume]}});
+        let (restart, replace) = (json!({"task_id": "a"}), json!({"task_id": "a", "volumes": ["v"]}));
+        assert!(!is_renewed(&instance("a", "v"), &restart));
+        assert!(is_renewed(&instance("b", "v"), &restart));
+        assert!(!is_renewed(&instance("b", "v"), &replace));
+        assert!(is_renewed(&instance("b", "w"), &replace));
+    }
+}
