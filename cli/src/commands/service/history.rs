@@ -157,6 +157,15 @@ mod tests {
             .collect();
         let awkward = json!({"id": "no", "argv": texts, "env": {"ON": "1e3"}, "files": files, "cpus": 0.001});
         let mut specs = vec![ServiceSpec::from_value(awkward).unwrap()];
+        for fields in [
+            "instances: per-agent, mem: 1GiB, limits: {cpus: 2, mem: 2GiB}, gpus: 1, resources: {licenses: 1}",
+            "autoscale: {min: 2, max: 8, cpu: 0.7}, on_secret_change: restart, stop_signal: INT, before_stop: x",
+            "members: {}, generated: {key: password}, after_ready: [{name: a, command: x}]",
+            "files: [{path: a, secret: web/key, mode: '0640'}, {path: b, content: '', on_change: ignore}]",
+            "volumes: [{path: data, persistent: {size: 1GiB}}], init: [{name: a, command: x, once: volume}]",
+        ] {
+            specs.push(ServiceSpec::from_yaml(&format!("{{id: a, command: x, {fields}}}")).unwrap());
+        }
         let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples");
         let read = Manifests::read(&examples.join("web.yaml")).unwrap();
         specs.extend(read.services.into_iter().map(|service| service.spec));
