@@ -19,6 +19,7 @@ mod generated;
 mod identity;
 mod maintenance;
 mod manifests;
+mod ordered_changes;
 mod scaling;
 mod sidecars;
 mod standby;

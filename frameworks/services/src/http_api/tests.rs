@@ -14,6 +14,7 @@ use tower::ServiceExt as _;
 use super::*;
 use crate::{Config, Handle};
 
+mod after_ready;
 mod references;
 
 /// A scheduler with the role `base` and the framework user root.

@@ -28,3 +28,16 @@ pub enum InstanceAction {
     /// Start a new task with empty volumes, on any agent.
     Replace,
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_stored_form_stays_readable() {
+        let stored = r#"{"index":1,"action":"replace","task_id":"db.1.a","volume_set":"f3","was_ready":true}"#;
+        let request: StopRequest = serde_json::from_str(stored).unwrap();
+        assert_eq!(request.action, InstanceAction::Replace);
+        assert_eq!(serde_json::to_string(&request).unwrap(), stored);
+    }
+}
