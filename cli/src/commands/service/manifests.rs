@@ -6,6 +6,7 @@ use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
+use proffer_proto::Rejection;
 use proffer_services::ServiceSpec;
 use proffer_services::spec::FILES_BYTES_MAX;
 use proffer_services::spec::manifest::{self, Entry};
@@ -53,7 +54,7 @@ impl Manifests {
                     None if is_alone => String::new(),
                     None => format!("entry {}: ", index + 1),
                 };
-                let spec = spec.map_err(|rejection| rejection.to_string());
+                let spec = spec.map_err(|rejection| explain("the specification", &rejection));
                 let spec = spec.and_then(|spec| match files_by_id.insert(spec.id.clone(), file) {
                     Some(other) => Err(format!("is already defined in {}", other.display())),
                     None => Ok(spec),
@@ -133,7 +134,16 @@ fn parse(file: &Path, sources: &mut BTreeSet<PathBuf>) -> Result<Vec<Entry>, Fai
         }
         Ok(bytes)
     };
-    manifest::read(&read_text(file)?, &mut read_source).map_err(|rejection| rejected(file, &rejection))
+    manifest::read(&read_text(file)?, &mut read_source)
+        .map_err(|rejection| rejected(file, &explain("the file", &rejection)))
+}
+
+/// Formats a rejection. One without a field is about `whole`.
+fn explain(whole: &str, rejection: &Rejection) -> String {
+    match rejection.field.is_empty() {
+        true => format!("{whole} {}; accepted: {}", rejection.problem, rejection.accepted),
+        false => rejection.to_string(),
+    }
 }
 
 /// Reads a text file, or standard input for `-`.
@@ -228,7 +238,7 @@ mod tests {
             "a.yaml: service `b`: `cpus` is 0",
             "a.yaml: entry 3: `id` is missing",
             "b.yaml: service `a`: is already defined in a.yaml",
-            "c.yaml: the message is not YAML",
+            "c.yaml: the file is not YAML",
             "d.yaml: service `d`: `files[0].source` is \".\", which cannot be read (not a regular file)",
         ];
         assert_eq!(message.lines().count(), expected.len(), "{message}");

@@ -507,7 +507,9 @@ fn the_examples_are_valid() {
             true => text,
             false => format!("id: a\nargv: [sleep, '9']\n{text}"),
         };
-        ServiceSpec::from_yaml(&whole).unwrap_or_else(|rejection| panic!("{rejection}\n{whole}"));
+        for entry in super::manifest::read(&whole, &mut |_| Ok(Vec::new())).expect(&whole) {
+            entry.spec.unwrap_or_else(|rejection| panic!("{rejection}\n{whole}"));
+        }
     }
     ServiceSpec::from_yaml("{id: a, argv: [sleep, '9']}").unwrap();
 }
