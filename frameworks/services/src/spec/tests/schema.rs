@@ -152,6 +152,7 @@ const BEYOND: &[&str] = &[
     "`init` together with",
     "at least the request",
     "at least `min`",
+    "cannot exceed by",
     "the name of a signal",
     "a writable persistent volume",
 ];
