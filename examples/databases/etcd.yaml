@@ -1,7 +1,8 @@
 # etcd with three members. Each agent needs Debian's packages etcd-server and etcd-client.
 id: etcd
 instances: 3
-cpus: 0.5
+cpus: 0.2
+limits: {cpus: 2}
 mem: 256MiB
 ports: [{name: client}, {name: peer}]
 volumes: [{persistent: {size: 1GiB}, path: data}]

@@ -1,7 +1,8 @@
 # One PostgreSQL server. Its agent needs Debian's package postgresql-15.
 # `proffer service generated postgres password` prints the password of the user postgres.
 id: postgres
-cpus: 1
+cpus: 0.2
+limits: {cpus: 2}
 mem: 512MiB
 ports: [{name: sql}]
 volumes: [{persistent: {size: 512MiB}, path: data}]

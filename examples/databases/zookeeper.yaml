@@ -1,7 +1,8 @@
 # ZooKeeper with three members. Each agent needs Debian's package zookeeper.
 id: zookeeper
 instances: 3
-cpus: 0.5
+cpus: 0.2
+limits: {cpus: 2}
 mem: 256MiB
 ports: [{name: client}, {name: quorum}, {name: election}]
 volumes: [{persistent: {size: 256MiB}, path: data}]

@@ -7,7 +7,7 @@ use proffer_proto::v1::TaskState;
 use proffer_tests::http::ask;
 use proffer_tests::site::{Layout, SERVICES_PORT, Site};
 use proffer_tests::until;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::clients::Database;
 use super::example;
@@ -19,11 +19,9 @@ const HOSTS: &[(&str, &[&str])] = &[
     ("n3", &["m3", "a3"]),
 ];
 
-/// Wants more CPUs than the cluster has, and takes the lowest free ports.
-const BATCH: &str =
-    "{id: batch, role: batch, instances: 30, cpus: 0.5, mem: 16, ports: [{name: a}], argv: [sleep, '1000']}";
-/// The instances of [`BATCH`] that fit beside the three members.
-const BATCH_RUNNING: u64 = 21;
+/// The id, CPUs, desired instances and running instances of the batch services. They take every CPU beside the members, and
+/// the lowest free ports. Each waiting instance would fit in the place of a member.
+const BATCH: [(&str, f64, u32, u32); 2] = [("large", 3.4, 3, 3), ("small", 0.2, 20, 6)];
 
 #[test]
 fn etcd_keeps_every_acknowledged_write() -> anyhow::Result<()> {
@@ -101,15 +99,20 @@ async fn scenario(site: &mut Site, id: &str, database: Database, file: &str, com
 
 async fn fill_cluster(site: &Site) -> anyhow::Result<()> {
     let team = site.admin.add("batch", &["--role", "batch"]).await?;
-    let file = site.directory.join("batch.yaml");
-    std::fs::write(&file, BATCH)?;
-    team.succeed(&["service", "run", &file.to_string_lossy()]).await?;
-    let control = site.address("s1", SERVICES_PORT);
-    let full = async || {
-        let (_, body) = team.http("GET", &control, "/v1/services/batch", "").await?;
-        Ok(serde_json::from_str::<Value>(&body)?["running"] == BATCH_RUNNING)
-    };
-    until("a full cluster", full).await
+    let (file, control) = (site.directory.join("batch.json"), site.address("s1", SERVICES_PORT));
+    for (id, cpus, instances, running) in BATCH {
+        let spec = json!({
+            "id": id, "cpus": cpus, "instances": instances, "ports": [{"name": "a"}], "argv": ["sleep", "1000"],
+        });
+        std::fs::write(&file, spec.to_string())?;
+        team.succeed(&["service", "run", &file.to_string_lossy()]).await?;
+        let is_running = async || {
+            let (_, body) = team.http("GET", &control, &format!("/v1/services/{id}"), "").await?;
+            Ok(serde_json::from_str::<Value>(&body)?["running"] == running)
+        };
+        until("a full cluster", is_running).await?;
+    }
+    Ok(())
 }
 
 /// The second agent keeps its member until the member of the first is back.
