@@ -13,10 +13,10 @@ const GATE: &str = "test -e data/open || { echo closed in member {{instance}}; e
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_stop_one_at_a_time_after_their_gate() -> anyhow::Result<()> {
     require_isolation!();
-    let cluster = Cluster::builder("services-ordered").role("db").agents(3).cpus(1.0);
+    let cluster = Cluster::builder("services-ordered").role("data").agents(3).cpus(1.0);
     let mut cluster = cluster.start().await?;
     let master = &cluster.masters().to_string();
-    let mut services = Services::start_with(&mut cluster, "services", &["--role", "db"]).await?;
+    let mut services = Services::start_with(&mut cluster, "services", &["--role", "data"]).await?;
     let spec = json!({
         "id": "db", "command": "exec sleep 100000", "instances": 3, "cpus": 0.6, "mem": 32, "drain_seconds": 0,
         "volumes": [{"persistent": {"size": 16}, "path": "data"}],
