@@ -145,6 +145,8 @@ async fn gpus_are_given_whole_to_one_task_at_a_time() -> anyhow::Result<()> {
         first,
         "it gets what was freed"
     );
+    framework.kill(&task, None).await?;
+    framework.wait_for(&task, TaskState::TaskKilled).await?;
     drop(framework);
     services_use_the_agent(&mut cluster, &nodes).await?;
     cluster.stop().await
@@ -168,7 +170,7 @@ async fn services_use_the_agent(cluster: &mut Cluster, nodes: &Nodes) -> anyhow:
     let masters = cluster.masters().to_string();
     succeed(&masters, &["service", "scale", "web", "2"]).await?;
     until("the reason why the second instance waits", async || {
-        Ok(succeed(&masters, &["why", "web"]).await?.0.contains("licenses"))
+        Ok(succeed(&masters, &["why", "web"]).await?.0.contains("gpus"))
     })
     .await?;
     services.stop().await
