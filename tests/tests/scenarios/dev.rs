@@ -42,7 +42,6 @@ impl Dev {
             .args(args)
             .stderr(Stdio::piped())
             .process_group(0)
-            .kill_on_drop(true)
             .spawn()?;
         let mut lines = BufReader::new(child.stderr.take().expect("piped")).lines();
         let (mut master, mut pages, mut ports) = (None, String::new(), BTreeSet::new());
@@ -93,6 +92,15 @@ impl Dev {
         let left: Vec<&String> = left.iter().filter(|line| line.contains(&directory)).collect();
         ensure!(left.is_empty(), "still there: {left:?}");
         Ok(())
+    }
+}
+
+/// After a failure, a kill would leave the cluster's processes running.
+impl Drop for Dev {
+    fn drop(&mut self) {
+        if let Some(pid) = self.child.id().and_then(|pid| Pid::from_raw(pid.cast_signed())) {
+            let _ = kill_process_group(pid, Signal::INT);
+        }
     }
 }
 

@@ -25,13 +25,13 @@ use crate::{shell, until};
 const SERVER: &str = "mkdir -p www && cd www && echo $NAME >index.html && exec python3 -m http.server";
 
 /// Two simulated hosts: one runs the cluster, and the other is the outside client.
-struct TwoHosts {
+pub(crate) struct TwoHosts {
     hosts: Hosts,
     directory: PathBuf,
 }
 
 /// Runs a scenario on the cluster's host, including all threads and processes that it starts.
-fn on_hosts<F: Future<Output = anyhow::Result<()>>>(
+pub(crate) fn on_hosts<F: Future<Output = anyhow::Result<()>>>(
     name: &'static str,
     scenario: impl FnOnce(TwoHosts) -> F + Send + 'static,
 ) -> anyhow::Result<()> {

@@ -26,6 +26,9 @@ pub const INSTANCE_LABEL: &str = "proffer/instance";
 /// The label of a reservation with the id of the framework that made it.
 const FRAMEWORK_LABEL: &str = "proffer/framework";
 
+/// Lower ports are the last choice for a port without a fixed number, as in [`proffer_sdk::offers::Matcher`].
+const FIRST_DYNAMIC_PORT: u16 = 31_000;
+
 /// The offers of one agent for one role.
 #[derive(Clone, Copy, Debug)]
 pub struct AgentOffers<'a> {
@@ -116,7 +119,11 @@ impl<'a> Pool<'a> {
             let recorded = volume_set.port(&port.name).filter(|number| !fixed.contains(number));
             let number = match (port.port, recorded) {
                 (0, Some(number)) => self.take_port(|free| free == number),
-                (0, None) => self.take_port(|free| !held_ports.contains(&free) && !fixed.contains(&free)),
+                (0, None) => {
+                    let is_unused = |free| !held_ports.contains(&free) && !fixed.contains(&free);
+                    self.take_port(|free| free >= FIRST_DYNAMIC_PORT && is_unused(free))
+                        .or_else(|| self.take_port(is_unused))
+                }
                 (number, _) if held_ports.contains(&number) && !volume_set.has_port_number(number) => None,
                 (number, _) => self.take_port(|free| free == number),
             };

@@ -9,6 +9,7 @@ use proffer_tests::{DEADLINE, require_isolation};
 use tokio::net::UdpSocket;
 
 use super::Dev;
+use crate::networks::on_hosts;
 use crate::{proffer, succeed};
 
 const RESOURCES: [&str; 2] = ["--resources", "cpus:2;mem:1024;disk:512"];
@@ -100,14 +101,20 @@ async fn resolver(address: Ipv4Addr) -> anyhow::Result<SocketAddr> {
     Ok(listening)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tasks_resolve_services_and_other_names_with_any_image_and_network() -> anyhow::Result<()> {
+/// Runs on a simulated host, because the default network changes the host's network.
+#[test]
+fn tasks_resolve_services_and_other_names_with_any_image_and_network() -> anyhow::Result<()> {
     require_isolation!();
+    on_hosts("dev-names-hosts", |_| resolve_names())
+}
+
+async fn resolve_names() -> anyhow::Result<()> {
     let images = tempfile::tempdir_in("/var/tmp")?;
     proffer::local::pack(Path::new("/usr/bin/getent"), &images.path().join("getent"))?;
     let other = Ipv4Addr::new(127, 38, 0, 7);
     let (images, resolver) = (images.path().display().to_string(), resolver(other).await?.to_string());
-    let flags = ["--image-dir", &images, "--", "--container-dns", &resolver];
+    let no_networks = format!("--cni-config-dir={images}");
+    let flags = ["--image-dir", &images, "--", "--container-dns", &resolver, &no_networks];
     let dev = Dev::start("dev-names", &[&RESOURCES[..], &flags].concat()).await?;
     let spec =
         "{id: zk, command: exec sleep 1000, mem: 32, members: {publish_unready: true}, readiness: {command: 'false'}}";
