@@ -46,8 +46,9 @@ impl InitStep {
 
 /// The shell script that runs the init steps in order, exits at the first failure, and then executes the main command.
 ///
-/// Its arguments are the paths of the volumes and `-`. For each step follow its name, `always` or `once`, the length of
-/// its argv, and the argv. Then come `-` and the main command.
+/// Its arguments are the paths of the volumes and `-`. A relative path is in the sandbox, which is not the working
+/// directory of every image. For each step follow its name, `always` or `once`, the length of its argv, and the argv.
+/// Then come `-` and the main command.
 ///
 /// A step that runs once is skipped if a volume has its marker. Markers are written only after the step's data is on
 /// disk, so that a power cut cannot leave a marker without the data. Until then the volume has no file of ours, because
@@ -72,7 +73,10 @@ mark_done() {
 }
 volumes=
 while [ "$1" != - ]; do
-    quote "$1"
+    case $1 in
+        /*) quote "$1" ;;
+        *) quote "$MESOS_SANDBOX/$1" ;;
+    esac
     volumes="$volumes $quoted"
     shift
 done
@@ -137,9 +141,9 @@ impl ServiceSpec {
             Run::Argv(argv) | Run::Arguments(argv) => argv.iter().map(|word| fill(word)).collect(),
         };
         let mut all: Vec<String> = ["/bin/sh", "-c", SCRIPT, "init"].map(str::to_owned).into();
-        all.extend(self.marker_directories().map(|path| match path.starts_with('/') {
-            true => path.to_owned(),
-            false => format!("./{path}"),
+        all.extend(self.marker_directories().map(|path| match path {
+            "-" => "./-".to_owned(),
+            path => path.to_owned(),
         }));
         all.push("-".to_owned());
         for step in &self.init {
@@ -178,7 +182,7 @@ mod tests {
         let words = spec.words_with_init(str::to_owned);
         let output = std::process::Command::new(&words[0])
             .args(&words[1..])
-            .current_dir(sandbox)
+            .env("MESOS_SANDBOX", sandbox)
             .output()
             .unwrap();
         let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
@@ -206,8 +210,8 @@ id: db
 command: echo main
 volumes: [{persistent: {size: 1}, path: "-it's data"}]
 init:
-  - {name: format, once: volume, command: 'echo "format [$(ls -A ./-it*)]"; test ! -e crash || kill -9 $PPID'}
-  - {name: seed, once: volume, command: 'echo seed; test ! -e fail'}
+  - {name: format, once: volume, command: 'cd $MESOS_SANDBOX; echo "format [$(ls -A ./-it*)]"; test ! -e crash || kill -9 $PPID'}
+  - {name: seed, once: volume, command: 'echo seed; test ! -e $MESOS_SANDBOX/fail'}
   - {name: check, command: echo check}
 "#,
         )
