@@ -144,14 +144,14 @@ pub(crate) async fn run(command: MaintenanceCommand) -> Result<(), Failure> {
             machines,
             force,
         } => {
-            let machines = parse_machines(&machines);
+            let machines = resolve_machines(&cluster, &machines).await;
             if !force {
                 maintenance_guard::check(&cluster, &machines).await?;
             }
             cluster.operator().start_maintenance(machines).await.or_fail(&cluster)
         }
         MaintenanceCommand::Stop { cluster, machines } => {
-            let machines = parse_machines(&machines);
+            let machines = resolve_machines(&cluster, &machines).await;
             cluster.operator().stop_maintenance(machines).await.or_fail(&cluster)
         }
     }
@@ -164,7 +164,7 @@ async fn warn_without_agent(cluster: &ClusterArgs, machines: &[String]) {
     let Ok(status) = operator.get_maintenance_status().await else {
         return;
     };
-    let machines = parse_machines(machines);
+    let machines = resolve_machines(cluster, machines).await;
     for machine in status.draining_machines {
         if machine.agents == Some(0) && machines.contains(&machine.id) {
             eprintln!(
@@ -175,6 +175,41 @@ async fn warn_without_agent(cluster: &ClusterArgs, machines: &[String]) {
             );
         }
     }
+}
+
+/// Resolves the names of machines. An address counts as a host name if it was scheduled as one, or if it is the host
+/// name of an agent and no agent connects from it, as in `proffer dev`.
+async fn resolve_machines(cluster: &ClusterArgs, names: &[String]) -> Vec<MachineId> {
+    let mut machines = parse_machines(names);
+    if machines.iter().all(|machine| machine.ip.is_none()) {
+        return machines;
+    }
+    // The call that follows reports any error.
+    let mut operator = cluster.operator();
+    let Ok(schedule) = operator.get_maintenance_schedule().await else {
+        return machines;
+    };
+    let agents = operator.get_agents().await.unwrap_or_default().agents;
+    let is_scheduled = |machine: &MachineId| {
+        schedule
+            .windows
+            .iter()
+            .any(|window| window.machine_ids.contains(machine))
+    };
+    let has_agent = |machine: &MachineId| {
+        let mut agents = agents.iter();
+        agents.any(|agent| maintenance_guard::matches(machine, &agent.agent_info, agent.pid()))
+    };
+    for machine in machines.iter_mut().filter(|machine| machine.ip.is_some()) {
+        let by_name = MachineId {
+            hostname: machine.ip.clone(),
+            ip: None,
+        };
+        if !is_scheduled(machine) && (is_scheduled(&by_name) || !has_agent(machine) && has_agent(&by_name)) {
+            *machine = by_name;
+        }
+    }
+    machines
 }
 
 /// Parses each machine as an IP address, or else as a host name.
@@ -200,7 +235,7 @@ async fn update_schedule(
 ) -> Result<(), Failure> {
     let mut operator = cluster.operator();
     let mut windows = operator.get_maintenance_schedule().await.or_fail(cluster)?.windows;
-    let machine_ids = parse_machines(machines);
+    let machine_ids = resolve_machines(cluster, machines).await;
     let is_scheduled = |machine: &MachineId| windows.iter().any(|window| window.machine_ids.contains(machine));
     if unavailability.is_none()
         && let Some(unknown) = machine_ids.iter().find(|machine| !is_scheduled(machine))

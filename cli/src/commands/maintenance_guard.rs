@@ -7,7 +7,7 @@ use proffer_proto::v1::master::response::GetAgents;
 use proffer_proto::v1::master::response::get_agents::Agent;
 use proffer_proto::v1::{AgentInfo, MachineId, Task};
 
-use super::{ClusterArgs, OrFail, agents, all_tasks, is_active};
+use super::{ClusterArgs, OrFail, all_tasks, is_active, warn_incomplete};
 use crate::exit::Failure;
 
 /// Maximum number of tasks or volumes that a message names.
@@ -25,6 +25,7 @@ pub(super) async fn check(cluster: &ClusterArgs, machines: &[MachineId]) -> Resu
     }
     let agents = operator.get_agents().await.or_fail(cluster)?;
     let tasks = all_tasks(operator.get_tasks().await.or_fail(cluster)?);
+    warn_incomplete(&operator);
     let risks = risks(&scheduled, &agents, &tasks);
     if risks.is_empty() {
         return Ok(());
@@ -46,7 +47,7 @@ fn risks(machines: &[MachineId], listed: &GetAgents, tasks: &[Task]) -> Vec<Stri
     let is_affected = |info: &AgentInfo, address: &str| machines.iter().any(|machine| matches(machine, info, address));
     let mut risks = Vec::new();
     let known = listed.agents.iter().chain(&listed.unreachable_agents);
-    for agent in known.filter(|agent| is_affected(&agent.agent_info, &agents::address(agent))) {
+    for agent in known.filter(|agent| is_affected(&agent.agent_info, agent.pid())) {
         let (host, id) = (&agent.agent_info.hostname, agent.agent_info.id.as_ref());
         let members = tasks
             .iter()
@@ -58,7 +59,13 @@ fn risks(machines: &[MachineId], listed: &GetAgents, tasks: &[Task]) -> Vec<Stri
             risks.push(format!("{host} has persistent volumes that would be lost: {names}"));
         }
     }
-    for info in listed.recovered_agents.iter().filter(|info| is_affected(info, "")) {
+    // The address of such an agent is not known yet.
+    let by_address = machines.iter().any(|machine| machine.ip.is_some());
+    for info in listed
+        .recovered_agents
+        .iter()
+        .filter(|info| by_address || is_affected(info, ""))
+    {
         let host = &info.hostname;
         risks.push(format!(
             "{host} has not reported its tasks and volumes to the new leading master"
@@ -67,10 +74,9 @@ fn risks(machines: &[MachineId], listed: &GetAgents, tasks: &[Task]) -> Vec<Stri
     risks
 }
 
-/// Matches a machine as the masters do: by host name, or by the IP address of the agent.
-fn matches(machine: &MachineId, info: &AgentInfo, address: &str) -> bool {
-    let ip = address.parse::<SocketAddr>().map(|address| address.ip());
-    let ip = ip.or_else(|_| info.hostname.parse()).ok();
+/// Matches a machine as the masters do: by host name, or by the IP address from which the agent connects.
+pub(super) fn matches(machine: &MachineId, info: &AgentInfo, address: &str) -> bool {
+    let ip = address.parse::<SocketAddr>().ok().map(|address| address.ip());
     machine.hostname().eq_ignore_ascii_case(&info.hostname) || ip.is_some() && machine.ip().parse().ok() == ip
 }
 
@@ -88,5 +94,46 @@ pub(super) fn names<'a>(mut all: impl Iterator<Item = &'a str>) -> Option<String
     match all.count() {
         0 => (!first.is_empty()).then_some(first),
         more => Some(format!("{first} and {more} more")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proffer_proto::v1::Resource;
+    use proffer_proto::v1::resource::{DiskInfo, disk_info::Persistence};
+
+    use super::*;
+
+    #[test]
+    fn volumes_are_found_by_host_name_and_by_address() {
+        let persistence = Persistence {
+            id: "v0".to_owned(),
+            ..Persistence::default()
+        };
+        let mut volume = Resource::default();
+        let disk: &mut DiskInfo = volume.disk.get_or_insert_default();
+        disk.persistence = Some(persistence);
+        let mut agent = Agent {
+            pid: Some("10.0.0.7:40000".to_owned()),
+            total_resources: vec![volume],
+            ..Agent::default()
+        };
+        agent.agent_info.hostname = "node7".to_owned();
+        let listed = GetAgents {
+            agents: vec![agent],
+            ..GetAgents::default()
+        };
+        for (hostname, ip, count) in [
+            (Some("NODE7"), None, 1),
+            (None, Some("10.0.0.7"), 1),
+            (Some("node8"), None, 0),
+            (None, Some("10.0.0.8"), 0),
+        ] {
+            let machine = MachineId {
+                hostname: hostname.map(str::to_owned),
+                ip: ip.map(str::to_owned),
+            };
+            assert_eq!(risks(&[machine], &listed, &[]).len(), count, "{hostname:?} {ip:?}");
+        }
     }
 }
