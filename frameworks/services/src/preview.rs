@@ -10,7 +10,7 @@ use proffer_proto::v1::quota::QuotaStatus;
 use proffer_proto::v1::{Offer, Resource};
 use serde::Serialize;
 
-use crate::catalogue::{Catalogue, State, VolumeLocation};
+use crate::catalogue::{Catalogue, Instance, State, VolumeLocation};
 use crate::diff::differences;
 use crate::placement::{AgentMetadata, InstancePlacement, PlacementRound, reservation};
 use crate::plan::SECOND_SIDE_START;
@@ -235,11 +235,8 @@ fn plan_starts(
     };
     let existing = catalogue.services.get(&spec.id);
     let existing = existing.into_iter().flat_map(|service| &service.instances);
-    let placed = existing.filter_map(|instance| {
-        machines
-            .iter()
-            .find(|machine| Some(machine.agent_id.as_str()) == instance.agent_id.as_deref())
-    });
+    let placed = existing.filter_map(occupied_agent);
+    let placed = placed.filter_map(|agent_id| machines.iter().find(|machine| machine.agent_id == agent_id));
     // An instance that has volumes returns to their agent, and to its reservation.
     let status = catalogue.services.get(&spec.id).filter(|_| spec.is_stateful());
     let locations = status.into_iter().flat_map(|status| {
@@ -259,6 +256,12 @@ fn plan_starts(
     let decisions = PlacementRound::new(&offers).decide(spec, &shape(spec), indices, placed, has_instance_on);
     starts.extend(decisions.into_iter().map(PlannedStart::from));
     starts
+}
+
+/// The agent of an instance's task, or else of its volumes and reservation.
+fn occupied_agent(instance: &Instance) -> Option<&str> {
+    let pinned = instance.volumes.as_ref().map(|volumes| volumes.agent_id.as_str());
+    instance.agent_id.as_deref().or(pinned)
 }
 
 fn machine(agent: &Agent) -> AgentMetadata {

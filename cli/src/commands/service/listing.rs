@@ -343,9 +343,11 @@ fn sidecars(service: &Value) -> Vec<String> {
 /// Describes persistent volumes that no running instance uses.
 fn volumes(service: &Value) -> Vec<String> {
     let waiting = items(&service["instances"]).filter(|item| item["state"] == "missing");
-    let waiting = waiting.map(|item| ("waits for", &item["volumes"]));
+    let waiting = waiting.map(|item| ("has", &item["volumes"]));
     let retained = items(&service["kept_volumes"]).map(|item| ("has left", item));
-    let lines = waiting.chain(retained).filter(|(_, volumes)| volumes.is_object());
+    let lines = waiting
+        .chain(retained)
+        .filter(|(_, volumes)| volumes["volumes"][0].is_string());
     let lines = lines.map(|(verb, volumes)| {
         let ids: Vec<_> = items(&volumes["volumes"]).map(text).collect();
         let (id, index) = (text(&service["spec"]["id"]), &volumes["index"]);

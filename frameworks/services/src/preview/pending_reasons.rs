@@ -8,7 +8,7 @@ use proffer_proto::v1::{Offer, Resource};
 use proffer_sdk::offers::{Matcher, TaskShape, WantedPort};
 use proffer_sdk::unschedulable::{Obstacle, Summary};
 
-use super::{Cluster, Scope, free_capacity_offer, impact, machine, per_agent};
+use super::{Cluster, Scope, free_capacity_offer, impact, machine, occupied_agent, per_agent};
 use crate::catalogue::{Catalogue, Instance, ServiceStatus, State, VolumeLocation};
 use crate::placement::{AgentMetadata, missing_network, reservation, volume_affinity};
 use crate::plan::Millis;
@@ -171,20 +171,18 @@ pub(super) fn explain_placement<'a>(
     let machines: Vec<AgentMetadata> = cluster.agents.iter().map(machine).collect();
     let existing = catalogue.services.get(&spec.id);
     let existing = existing.into_iter().flat_map(|service| &service.instances);
-    let existing = existing.filter_map(|instance| instance.agent_id.as_deref());
+    let existing = existing.filter_map(occupied_agent);
     let placed: Vec<&AgentMetadata> = existing
         .filter_map(|agent| machines.iter().find(|machine| machine.agent_id == agent))
         .collect();
     let volumes = spec.volumes.iter().filter_map(|volume| volume.persistent_mib());
     let volumes_mib = if has_volumes { 0.0 } else { volumes.sum() };
     let shape = volume_affinity::shape_with(&shape(spec), volumes_mib);
+    // Constraints do not move an instance that has volumes.
+    let constraints: &[Constraint] = if has_volumes { &[] } else { &spec.constraints };
     let mut summary = Summary::default();
     for (agent, machine) in cluster.agents.iter().zip(&machines) {
-        if let Some((singular, plural)) = spec
-            .constraints
-            .iter()
-            .find_map(|rule| violation(rule, machine, &placed))
-        {
+        if let Some((singular, plural)) = constraints.iter().find_map(|rule| violation(rule, machine, &placed)) {
             summary.add(Obstacle::Rule { singular, plural });
         } else if let Some(network) = missing_network(spec, &agent.agent_info.attributes) {
             summary.add(Obstacle::MissingNetwork(network.to_owned()));
@@ -207,7 +205,14 @@ pub(super) fn explain_placement<'a>(
     };
     match spec.ports.iter().map(|port| port.port).find(|port| !is_offered(port)) {
         Some(port) if !cluster.agents.is_empty() => {
-            format!("{summary}; add port {port} to `ports` in an agent's `--resources`, or choose another port")
+            let obstacle = match cluster.agents.len() {
+                1 => summary.to_string(),
+                _ => format!(
+                    "no agent offers port {port} (the first offers {})",
+                    port_ranges(&cluster.agents[0])
+                ),
+            };
+            format!("{obstacle}; add the port to `ports` in an agent's `--resources`, or choose another")
         }
         _ => summary.to_string(),
     }
@@ -418,7 +423,7 @@ mod tests {
                     }],
                     ..spec()
                 },
-                "5 agents: 4 do not offer port 80 (they offer 31000-31009), 1 is disconnected; add port 80 to `ports` in an agent's `--resources`, or choose another port",
+                "no agent offers port 80 (the first offers 31000-31009); add the port to `ports` in an agent's `--resources`, or choose another",
             ),
             (
                 ServiceSpec { mem: 2048.0, ..spec() },
@@ -508,6 +513,28 @@ mod tests {
         };
         assert!(reason(0).ends_with("will be offered"), "{}", reason(0));
         assert!(reason(1).contains("less than 0.1 cpus free"), "{}", reason(1));
+    }
+
+    #[test]
+    fn constraints_count_members_that_are_placed_but_not_started() {
+        let mut catalogue = web(&[false, false]);
+        let service = catalogue.services.get_mut("web").unwrap();
+        service.spec.constraints = vec![Constraint::new("hostname", Operator::Unique)];
+        for instance in &mut service.instances {
+            (instance.state, instance.agent_id, instance.ports) = (State::Missing, None, Vec::new());
+        }
+        service.instances[0].volumes = Some(VolumeLocation {
+            index: 0,
+            agent_id: "a0".to_owned(),
+            host: "a0.test".to_owned(),
+            volumes: Vec::new(),
+            ports: Vec::new(),
+        });
+        let mut cluster = cluster();
+        cluster.agents.truncate(1);
+        let reasons = pending_reasons(&catalogue.services["web"], &catalogue, &cluster, "*", 5_000);
+        assert!(reasons[&0].ends_with("will be offered"), "{reasons:?}");
+        assert!(reasons[&1].ends_with("UNIQUE allows"), "{reasons:?}");
     }
 
     #[test]
