@@ -4,6 +4,7 @@
 //! metrics. The API calls a workload a subject.
 
 use std::collections::{BTreeMap, HashMap};
+use std::net::Ipv4Addr;
 
 use proffer_proto::masters::MastersList;
 use proffer_proto::masters::master::Role as RaftRole;
@@ -298,17 +299,9 @@ fn agent(agent: &get_agents::Agent) -> Agent {
             reserved.entry(role).or_default().push(resource.clone());
         }
     }
-    let port = agent.agent_info.port();
-    let address = agent
-        .pid
-        .as_deref()
-        .map(|pid| pid.rsplit_once('@').map_or(pid, |(_, address)| address));
+    let info = &agent.agent_info;
     Agent {
-        // The connection has an ephemeral source port, so use the agent's own port.
-        address: match address.and_then(|address| address.rsplit_once(':')) {
-            Some((host, _)) => format!("{host}:{port}"),
-            None => format!("{}:{port}", agent.agent_info.hostname),
-        },
+        address: format!("{}:{}", agent_host(agent.pid.as_deref(), &info.hostname), info.port()),
         version: agent.version.clone(),
         disk_full: agent.disk_full(),
         state,
@@ -469,6 +462,17 @@ fn read_tasks(model: &mut Model, source: impl TaskSource) {
         };
         source.all().map(|message| convert(&message)).collect()
     });
+}
+
+/// Returns the host at which the master reaches an agent: the source of its connection, if that is known.
+fn agent_host<'a>(pid: Option<&'a str>, hostname: &'a str) -> &'a str {
+    let connection = pid.and_then(|pid| pid.rsplit('@').next()?.rsplit_once(':'));
+    let is_loopback = |host: &str| host.parse::<Ipv4Addr>().is_ok_and(|address| address.is_loopback());
+    match connection {
+        // Connections come from 127.0.0.1 even if the agent listens on another loopback address, as in `proffer dev`.
+        Some((source, _)) if !(is_loopback(source) && is_loopback(hostname)) => source,
+        _ => hostname,
+    }
 }
 
 /// The status label in which an agent reports refused binds.
@@ -687,6 +691,14 @@ mod tests {
     use proffer_proto::v1::resource::AllocationInfo;
 
     use super::*;
+
+    #[test]
+    fn an_agent_is_reached_at_its_source_address_or_its_own_loopback_address() {
+        assert_eq!(agent_host(Some("10.0.0.7:4711"), "127.0.0.2"), "10.0.0.7");
+        assert_eq!(agent_host(Some("slave(1)@127.0.0.1:4711"), "node7"), "127.0.0.1");
+        assert_eq!(agent_host(Some("127.0.0.1:4711"), "127.9.9.2"), "127.9.9.2");
+        assert_eq!(agent_host(None, "node7"), "node7");
+    }
 
     #[test]
     fn silence_counts_by_the_clock_of_the_leader_also_for_deactivated_agents() {
