@@ -7,10 +7,11 @@ use std::time::Duration;
 use proffer_proto::v1::scheduler::Subject;
 use proffer_proto::v1::scheduler::subject::{Condition, Figure, Part};
 use proffer_sdk::Publisher;
+use proffer_units::format_duration;
 use serde_json::json;
 use tokio::sync::watch;
 
-use crate::catalogue::{Catalogue, Instance, PendingAction, ServiceStatus, State, UpdateState};
+use crate::catalogue::{Catalogue, Instance, ServiceStatus, State, UpdateState};
 use crate::plan::restart_backoff::{FREQUENT_RESTARTS, RESTART_WINDOW};
 
 /// The workload kind of services.
@@ -85,7 +86,7 @@ fn to_workload(id: &str, service: &ServiceStatus) -> Subject {
         path: Some(format!("/v1/services/{id}")),
         details: Some(details.to_string()),
         finding: health.finding.map(str::to_owned),
-        reason: (health.reason).or_else(|| service.pending.first().map(|action| pending_text(id, action))),
+        reason: (health.reason).or_else(|| waits_for(id, service)),
     }
 }
 
@@ -160,6 +161,7 @@ fn summarize(id: &str, service: &ServiceStatus, wanted: u32) -> HealthSummary {
     }
     let text = match wanted {
         1 if is_degraded => format!("{id} has no ready instance."),
+        _ if ready > wanted && wanted > 0 => format!("{id} has {ready} instances, and needs {wanted}."),
         _ => format!("{id} has {ready} of {wanted} instances."),
     };
     let is_rolling = update.state == UpdateState::Rolling;
@@ -177,10 +179,20 @@ fn summarize(id: &str, service: &ServiceStatus, wanted: u32) -> HealthSummary {
     }
 }
 
-fn pending_text(id: &str, action: &PendingAction) -> String {
-    match action.index {
-        Some(index) => format!("{id}.{index}: {}", action.reason),
-        None => format!("{id}: {}", action.reason),
+/// Describes the first thing that the service waits for.
+fn waits_for(id: &str, service: &ServiceStatus) -> Option<String> {
+    let actions = service.pending.iter().map(|action| (action.index, &action.reason));
+    let instances = service.instances.iter();
+    let instances = instances.filter_map(|instance| Some((Some(instance.index), instance.pending_reason.as_ref()?)));
+    match actions.chain(instances).next() {
+        Some((Some(index), reason)) => Some(format!("{id}.{index}: {reason}")),
+        Some((None, reason)) => Some(format!("{id}: {reason}")),
+        None => {
+            let update = &service.update;
+            let min_ready = update.min_ready_ms.filter(|_| update.outdated > 0)?;
+            let min_ready = format_duration(Duration::from_millis(min_ready));
+            Some(format!("The new version must stay ready for {min_ready}."))
+        }
     }
 }
 
@@ -265,6 +277,18 @@ mod tests {
             (reverted.state(), reverted.reason()),
             ("rolled back", "the canary failed")
         );
+    }
+
+    #[test]
+    fn a_waiting_service_names_what_it_waits_for() {
+        let waiting = published(&[false], 1, |service| {
+            service.instances[0].pending_reason = Some("it waits for the address of db".to_owned());
+        });
+        assert_eq!(waiting.reason(), "web.0: it waits for the address of db");
+        let observed = published(&[true, true], 2, |service| {
+            (service.update.outdated, service.update.min_ready_ms) = (1, Some(10_000));
+        });
+        assert!(observed.reason().ends_with("must stay ready for 10 s."));
     }
 
     #[test]

@@ -263,7 +263,7 @@ pub fn extras(model: &Model, address: &str) -> Extras {
             extras.service =
                 Some(json!({"instance_version": 41, "instances": (0..4).map(instance).collect::<Vec<_>>()}));
             let differences = json!([
-                {"field": "mem", "from": 256, "to": 512},
+                {"field": "mem", "from": 256.0, "to": 512.0},
                 {"field": format!("env.{name}"), "from": null, "to": name},
                 {"field": "files[0].content", "from": "a\nb\n", "to": "a\nc\n", "lines": ["@@ -1,2 +1,2 @@", " a", "-b", "+c"]},
             ]);

@@ -211,7 +211,7 @@ fn details(job: &JobStatus, history: &JobHistory, workers: &[WorkerSummary]) -> 
             "busy": percent(vertex.busy),
             "held_back": percent(vertex.held_back),
             "behind_s": vertex.lag_ms.map(seconds),
-            "state_bytes": vertex.state_bytes >> 16 << 16,
+            "state_bytes": vertex.state_bytes,
             "late": vertex.late,
             "rejected": vertex.rejected,
         })

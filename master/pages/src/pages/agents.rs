@@ -325,7 +325,7 @@ fn details(view: &View<'_>, agent: &Agent) -> Vec<(String, Cell)> {
         )
     }));
     let attributes = agent.attributes.iter();
-    pairs.extend(attributes.map(|(attribute, value)| (name(attribute), Cell::Text(name(value)))));
+    pairs.extend(attributes.map(|(attribute, value)| (name(attribute), Cell::Text(crate::text::plain(value)))));
     pairs.retain(|(_, cell)| !matches!(cell, Cell::Mono(text) | Cell::Text(text) if text.is_empty()));
     pairs
 }

@@ -48,6 +48,15 @@ fn number(version: &Value) -> u64 {
     version["version"].as_u64().unwrap_or_default()
 }
 
+/// Formats a value of a specification: text without quotes, and whole numbers without a fraction.
+fn format(value: &Value) -> String {
+    match value {
+        Value::String(text) if !text.is_empty() => text.clone(),
+        Value::Number(number) => number.to_string().trim_end_matches(".0").to_owned(),
+        _ => value.to_string(),
+    }
+}
+
 /// Builds the table of versions, which are ordered from newest to oldest.
 fn history(view: &View<'_>, versions: &[&Value]) -> Table {
     let stable = versions[0]["stable"].as_u64();
@@ -92,7 +101,7 @@ fn summary(version: &Value) -> String {
     let describe = |difference: &Value| {
         let field = name(difference["field"].as_str().unwrap_or_default());
         match (&difference["from"], &difference["to"]) {
-            (Value::Number(from), Value::Number(to)) => format!("{field} {from} → {to}"),
+            (from @ Value::Number(_), to @ Value::Number(_)) => format!("{field} {} → {}", format(from), format(to)),
             _ => field,
         }
     };
@@ -142,10 +151,8 @@ fn diff_lines(difference: &Value) -> Vec<Span> {
     match list(&difference["lines"]) {
         [] => {
             for (sign, value) in [('-', &difference["from"]), ('+', &difference["to"])] {
-                match value {
-                    Value::Null => {}
-                    Value::String(text) if !text.is_empty() => spans.push(line(&format!("{sign} {text}"))),
-                    value => spans.push(line(&format!("{sign} {value}"))),
+                if !value.is_null() {
+                    spans.push(line(&format!("{sign} {}", format(value))));
                 }
             }
         }

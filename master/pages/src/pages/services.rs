@@ -15,7 +15,7 @@ use crate::links;
 use crate::model::{Instance, SERVICE, Task, Workload, is_failed};
 use crate::pagination::Key;
 use crate::state_labels;
-use crate::text::{count, name, plain};
+use crate::text::{amount, clock, count, name, plain, pluralize};
 
 pub(super) fn list(view: &View<'_>) -> PageContent {
     let workloads: Vec<&Workload> = view.model.workloads_of_kind(SERVICE).collect();
@@ -63,9 +63,11 @@ pub(super) fn detail(view: &View<'_>, framework: &str, id: &str) -> PageResult {
     let (ready, desired) = (service.number("ready"), service.number("wanted"));
     let outdated = service.number("outdated");
     let is_rolling_out = service.details["rolls"].as_bool().unwrap_or_default();
-    let version = match is_rolling_out {
-        true => format!("rolling out, {} to go", count(outdated)),
-        false => String::new(),
+    let version = match (is_rolling_out, outdated) {
+        (true, 0) => "rolling out".to_owned(),
+        (true, _) => format!("rolling out, {} to go", count(outdated)),
+        (false, 0) => String::new(),
+        (false, _) => format!("{} outdated", pluralize(outdated, "instance")),
     };
     let stats = vec![
         Stat::new("Ready", count(ready), format!("of {}", count(desired))),
@@ -79,23 +81,68 @@ pub(super) fn detail(view: &View<'_>, framework: &str, id: &str) -> PageResult {
         false => count(listed),
     };
     sections.push(Section::new("instances", "Instances", Body::Table(instances(view, service))).note(note));
+    let scaling = view.extras.service.as_ref().and_then(|status| scaling(view, status));
+    let has_fixed_count = scaling.is_none();
+    sections.extend(scaling);
     sections.extend(service_versions::sections(view));
     sections.push(workloads::details(view, service));
     let action = |text: &str, action| Link::new(text, Action::on_workload(action, service).page());
-    let actions = match view.may(&Action::on_workload(WorkloadAction::Scale, service)) && !service.path.is_empty() {
-        true => vec![
-            action("Scale…", WorkloadAction::Scale),
+    let mut actions = Vec::new();
+    if view.may(&Action::on_workload(WorkloadAction::Scale, service)) && !service.path.is_empty() {
+        actions.extend(has_fixed_count.then(|| action("Scale…", WorkloadAction::Scale)));
+        actions.extend([
             action("Restart…", WorkloadAction::Restart),
             action("Roll back…", WorkloadAction::RollBack),
             action("Stop…", WorkloadAction::Remove),
-        ],
-        false => Vec::new(),
-    };
+        ]);
+    }
     PageContent::new(
         workloads::heading(view, service, Link::new("Services", "/ui/services"), actions),
         sections,
     )
     .into()
+}
+
+/// Builds the section on how the number of instances is chosen, unless it is fixed.
+fn scaling(view: &View<'_>, status: &Value) -> Option<Section> {
+    let section = |body| Section::new("scaling", "Scaling", body);
+    if status["spec"]["instances"] == "per-agent" {
+        return Some(section(Body::note("One instance runs on each matching agent.")));
+    }
+    let policy = status["spec"].get("autoscale").filter(|policy| policy.is_object())?;
+    let (state, decision) = (&status["autoscale"], &status["autoscale"]["last_decision"]);
+    let load = |value: &Value| value.as_f64().map(|value| amount((value * 1000.0).round() as u64));
+    let source = match policy["metric"].is_object() {
+        true => "the reported metric",
+        false => "CPU use relative to the request",
+    };
+    let bounds = format!("{} to {} instances, by {source}", policy["min"], policy["max"]);
+    let measured = load(&state["value"]).zip(load(&state["target"]));
+    let changed = decision["at_ms"].as_i64().map(|at| {
+        let (from, to, load) = (
+            &decision["from"],
+            &decision["to"],
+            load(&decision["value"]).unwrap_or_default(),
+        );
+        format!(
+            "{}: from {from} to {to} instances at a load of {load}",
+            clock(at, view.now)
+        )
+    });
+    let pairs = [
+        ("Autoscaling", Some(bounds)),
+        (
+            "Load",
+            measured.map(|(load, target)| format!("{load}, with a target of {target}")),
+        ),
+        ("State", state["reason"].as_str().map(plain)),
+        ("Missing sample", state["sample_error"].as_str().map(plain)),
+        ("Last change", changed),
+    ];
+    let pairs = pairs
+        .into_iter()
+        .filter_map(|(title, text)| Some((title.to_owned(), Cell::Text(text?))));
+    Some(section(Body::Pairs(pairs.collect())))
 }
 
 fn instances(view: &View<'_>, service: &Workload) -> Table {
@@ -125,30 +172,33 @@ fn instances(view: &View<'_>, service: &Workload) -> Table {
             Some(binds) => format!("{message}; {binds}"),
             None => message.to_owned(),
         };
+        let message = match message.is_empty() {
+            true => Cell::Text(message),
+            false => Cell::Muted(plain(&message)),
+        };
+        let mut cells = instance_cells(view, service, instance, task);
+        // Next to the state, where a narrow screen shows it.
+        cells.insert(2, table_cell("", previous));
+        cells.extend([
+            table_cell("", version),
+            table_cell("", Cell::Text(ports)),
+            table_cell("num", Cell::time(task.and_then(|task| task.update_time()), view.now)),
+            table_cell("message", message),
+        ]);
         Row {
             key: instance.name.clone(),
-            cells: [
-                instance_cells(view, service, instance, task),
-                vec![
-                    table_cell("", version),
-                    table_cell("", Cell::Text(ports)),
-                    table_cell("num", Cell::time(task.and_then(|task| task.update_time()), view.now)),
-                    table_cell("", previous),
-                    table_cell("message", Cell::Text(plain(&message))),
-                ],
-            ]
-            .concat(),
+            cells,
         }
     });
     let headers = [
         ("Instance", "num"),
         ("State", ""),
+        ("Last exit", ""),
         ("Task", ""),
         ("Agent", ""),
         ("Version", ""),
         ("Endpoints", ""),
         ("Since", "num"),
-        ("Last exit", ""),
         ("Message", "message"),
     ];
     Table::new(&headers, rows, "The service has no instances.")

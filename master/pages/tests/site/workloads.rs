@@ -6,6 +6,7 @@ use proffer_pages::site::{self, Reply, Theme};
 use proffer_pages::{Extras, Model, links};
 use proffer_proto::v1::TaskState;
 use proffer_proto::v1::scheduler::subject::Condition;
+use serde_json::json;
 
 use crate::pages::{ask, page};
 
@@ -99,6 +100,37 @@ fn a_service_shows_versions_changes_and_the_output_of_a_crash() {
         "\"green\">+c\n",
     ];
     assert_contains(&section(&model, &address, "changes"), &changes);
+}
+
+#[test]
+fn a_service_without_a_fixed_count_explains_it_and_has_no_scale_button() {
+    let model = healthy(6, 40);
+    let autoscaled = json!({
+        "spec": {"instances": 4, "autoscale": {"min": 2, "max": 8, "cpu": 0.7}},
+        "autoscale": {"value": 0.25, "target": 0.7, "last_decision": {"at_ms": NOW, "from": 2, "to": 4, "value": 1.5}},
+    });
+    let cases: [(_, &[&str]); 2] = [
+        (
+            autoscaled,
+            &[
+                "2 to 8 instances, by CPU",
+                "0.25, with a target of 0.7",
+                "from 2 to 4 instances at a load of 1.5",
+            ],
+        ),
+        (json!({"spec": {"instances": "per-agent"}}), &["on each matching agent"]),
+    ];
+    for (status, expected) in cases {
+        let extras = Extras {
+            service: Some(status),
+            ..Extras::default()
+        };
+        let Reply::Page(_, html) = ask(&model, &links::workload(&model.workloads[0]), Theme::System, &extras) else {
+            panic!("no page");
+        };
+        assert_contains(&html, expected);
+        assert!(html.contains("Restart…") && !html.contains("Scale…"));
+    }
 }
 
 #[test]

@@ -115,7 +115,7 @@ async fn a_canary_that_fails_is_shown_with_the_way_back() -> anyhow::Result<()> 
             .contains("command: sleep 0.3; exit 7")
     );
     let versions =
-        "return [...document.querySelectorAll('#instances tbody tr')].map((row) => row.cells[4].textContent)";
+        "return [...document.querySelectorAll('#instances tbody tr')].map((row) => row.cells[5].textContent)";
     browser.until(&format!("{versions}.join() === '1,1'")).await?;
     browser.enter(&mut cluster, 0, "/ui/tasks?state=failed").await?;
     browser.click("#list tbody a").await?;
