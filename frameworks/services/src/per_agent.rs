@@ -137,6 +137,14 @@ impl ListedAgent {
     }
 }
 
+/// Explains why a per-agent service has no schedulable agent.
+pub(crate) fn no_agent_reason(spec: &ServiceSpec) -> &'static str {
+    match spec.constraints.is_empty() {
+        true => "there is no active agent",
+        false => "no active agent matches the constraints",
+    }
+}
+
 /// Compiles a constraint. Validation rejects the operators that depend on other instances.
 fn predicate(constraint: &Constraint) -> impl Fn(&AgentMetadata) -> bool {
     let pattern = match &constraint.operator {

@@ -46,7 +46,7 @@ pub struct Preview {
     /// The number of new instances that cannot be placed now.
     #[serde(rename = "without_place")]
     pub unplaceable: u32,
-    /// The reason why those instances cannot be placed.
+    /// The reason why those instances cannot be placed, or why a per-agent service would have none.
     #[serde(skip_serializing_if = "Option::is_none", rename = "obstacles")]
     pub unplaceable_reason: Option<String>,
     /// The indices of the instances that would be removed.
@@ -127,7 +127,7 @@ struct Changes {
     missing: usize,
     starts: Vec<PlannedStart>,
     removed_indices: Vec<u32>,
-    /// Why a per-agent instance cannot be placed on its agent.
+    /// Why a per-agent instance cannot be placed on its agent, or why there is no agent.
     unplaceable_reason: Option<String>,
 }
 
@@ -162,7 +162,7 @@ pub fn preview<'a>(
     };
     Preview {
         role: role.to_owned(),
-        unplaceable_reason: (unplaceable > 0).then(|| changes.unplaceable_reason.unwrap_or_else(explain)),
+        unplaceable_reason: changes.unplaceable_reason.or_else(|| (unplaceable > 0).then(explain)),
         quota,
         preemptions: impact::preemptions(&cluster.revocable, agents, role, &shape, &changes.starts),
         version: current.map(|versions| versions.current.version),

@@ -427,6 +427,8 @@ pub(super) fn plan(output: &OutputArgs, spec: &ServiceSpec, plan: &Value) -> Res
             .map(|why| format!(": {why}"))
             .unwrap_or_default();
         text.push(format!("cannot place {} instances now{why}", plan["without_place"]));
+    } else if let Some(why) = plan["obstacles"].as_str() {
+        text.push(format!("starts no instance: {}", plain(why)));
     }
     text.extend(side_effects(plan));
     for index in items(&plan["ends"]) {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::pending_reasons::explain_placement;
 use super::{Changes, Cluster, PlannedStart, Scope, free_capacity_offer, plan_starts};
 use crate::catalogue::{Catalogue, Instance};
-use crate::per_agent::{AgentList, Assignment, Assignments};
+use crate::per_agent::{AgentList, Assignment, Assignments, no_agent_reason};
 use crate::placement::PlacementRound;
 use crate::plan::SECOND_SIDE_START;
 use crate::scheduler::shape;
@@ -59,7 +59,10 @@ pub(super) fn changes(
     for start in &starts {
         missing.remove(&start.index);
     }
-    let first_unplaceable = missing.values().next();
+    let unplaceable_reason = match missing.values().next() {
+        Some(to) => Some(explain(spec, to, catalogue, cluster, scope)),
+        None => (schedulable().count() == 0).then(|| no_agent_reason(spec).to_owned()),
+    };
     Changes {
         instances: count(schedulable().count()),
         retained: count(schedulable().count() - missing_count),
@@ -69,7 +72,7 @@ pub(super) fn changes(
             .into_keys()
             .filter(|index| !assignments.contains_key(index))
             .collect(),
-        unplaceable_reason: first_unplaceable.map(|to| explain(spec, to, catalogue, cluster, scope)),
+        unplaceable_reason,
     }
 }
 
@@ -143,5 +146,11 @@ mod tests {
         assert_eq!((plan.replaced, plan.unplaceable), (1, 1));
         let reason = "its agent a2 has less than 1 cpus free (largest 0.5)";
         assert_eq!(plan.unplaceable_reason.as_deref(), Some(reason));
+
+        let spec = ServiceSpec::from_yaml(&text.replace("a0]", "'a.*']")).unwrap();
+        let plan = preview(Some(&current), &spec, &catalogue, &cluster, "*");
+        let reason = "no active agent matches the constraints";
+        assert_eq!(plan.unplaceable_reason.as_deref(), Some(reason));
+        assert_eq!(plan.removed_indices, [0, 1]);
     }
 }

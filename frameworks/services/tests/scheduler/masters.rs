@@ -128,6 +128,18 @@ async fn state_of_an_older_scheduler_is_read() {
 }
 
 #[tokio::test]
+async fn a_stored_autoscaled_service_keeps_its_number_and_last_decision() {
+    let master = FakeMaster::start().await;
+    let state = Kept::of(master.masters(), "services/scaled");
+    let stored = include_str!("service-autoscaled.json");
+    state.put("service/web", stored).await.unwrap();
+    let services = run(Config::replicated(master.masters(), "scaled")).await.unwrap();
+    let known = versions(&services, "web").await;
+    assert_eq!(known.autoscaled.map(|last| (last.from, last.to)), Some((4, 5)));
+    assert_eq!(services.remote().catalogue().services["web"].wanted, 5);
+}
+
+#[tokio::test]
 async fn state_lost_by_the_masters_is_rewritten() {
     let mut master = FakeMaster::start().await;
     let services = run(Config::replicated(master.masters(), "restored")).await.unwrap();

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::{Service, progress_timeout};
-use crate::per_agent::{AgentList, Assignment, Assignments};
+use crate::per_agent::{AgentList, Assignment, Assignments, no_agent_reason};
 use crate::plan::blue_green::IndexRanges;
 use crate::plan::{Launch, Millis};
 
@@ -39,8 +39,7 @@ impl Service {
     pub fn no_agent_reason(&self) -> Option<&'static str> {
         let reason = match self.per_agent.assignments {
             None => "the masters have not returned the agent list yet",
-            Some(_) if self.spec.constraints.is_empty() => "there is no active agent",
-            Some(_) => "no active agent matches the constraints",
+            Some(_) => no_agent_reason(&self.spec),
         };
         (self.awaits_agents() && !self.removed).then_some(reason)
     }
