@@ -159,6 +159,13 @@ fn summarize(id: &str, service: &ServiceStatus, wanted: u32) -> HealthSummary {
             ..summary(Condition::Troubled, "restarts", text)
         };
     }
+    if let Some(reason) = service.no_agent_reason.filter(|_| wanted == 0) {
+        return summary(
+            Condition::Away,
+            "no agents",
+            format!("{id} has no instances: {reason}."),
+        );
+    }
     let text = match wanted {
         1 if is_degraded => format!("{id} has no ready instance."),
         _ if ready > wanted && wanted > 0 => format!("{id} has {ready} instances, and needs {wanted}."),
