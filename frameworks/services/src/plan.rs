@@ -321,6 +321,8 @@ impl Plan {
 
     /// Applies one input, and appends the resulting effects in execution order.
     pub fn step(&mut self, now: Millis, input: Input, effects: &mut Vec<Effect>) {
+        // A recovery reports volumes before tasks, so an instance that seems to have no task may still get one.
+        let knows_tasks = !matches!(input, Input::VolumeSet(_) | Input::Recovered(_));
         match input {
             Input::Put(desired) => self.apply_desired(now, *desired, effects),
             Input::Scaled { service: id, instances } => {
@@ -343,8 +345,11 @@ impl Plan {
                 }
             }
             Input::Recovered(launch) => {
-                self.volume_sets.adopt_ports(&launch, effects);
+                let instance = launch.instance.clone();
                 self.assign_launch(now, launch, false, effects);
+                if let Some(service) = self.services.get(&instance.service) {
+                    self.volume_sets.adopt_ports(service, instance.index, effects);
+                }
             }
             Input::AwaitsAddress(changes) => {
                 for (id, awaits) in changes {
@@ -443,7 +448,7 @@ impl Plan {
             }
         }
         self.update_member_lists(now, effects);
-        self.volume_sets.sweep(now, &self.services, effects);
+        self.volume_sets.sweep(now, &self.services, knows_tasks, effects);
         self.update_member_lists(now, effects);
         self.request_offers(now, effects);
     }
@@ -502,6 +507,9 @@ impl Plan {
             service.apply_agents(now, self.agents.as_deref());
             service.apply_draining(&self.draining);
             service.apply_liveness(self.outage_detector.unresponsive());
+            for index in service.slots.keys() {
+                self.volume_sets.adopt_ports(service, *index, effects);
+            }
             service.update_member_list(now, &self.volume_sets);
         }
         self.reconcile_all_slots(now, &id, effects);
@@ -700,7 +708,7 @@ impl Plan {
         }
         if let Some(service) = self.services.get_mut(id) {
             let abandoned = service.advance_stops(now, &mut self.volume_sets, effects);
-            service.advance_serial_start();
+            service.advance_serial_start(&self.volume_sets);
             self.abandon(abandoned, effects);
         }
         if let Some(service) = self.services.get(id)

@@ -89,6 +89,8 @@ pub struct Services {
     queued_effects: Vec<Effect>,
     /// The plan's effects that need an asynchronous write. They run after the current event has been handled.
     deferred: VecDeque<Effect>,
+    /// The ids of the volume sets whose last write failed.
+    unsaved_volume_sets: BTreeSet<String>,
     inverse_offers: InverseOffers,
     roles: Roles,
     /// The masters' secrets, of which only the versions are used.
@@ -187,6 +189,7 @@ impl Services {
             draining: HashSet::new(),
             queued_effects,
             deferred: VecDeque::new(),
+            unsaved_volume_sets: BTreeSet::new(),
             inverse_offers: InverseOffers::new(),
             roles,
             secrets,
@@ -495,6 +498,7 @@ impl Scheduler for Services {
                     self.publish_and_arm_timer(context);
                 }
                 self.poll_volume_sizes(context);
+                self.retry_volume_set(context);
                 self.update_roles(context).await;
             }
             Message::Wake => self.step(context, Input::Tick),

@@ -92,9 +92,7 @@ pub fn add_ports(agent: AgentOffers<'_>, spec: &ServiceSpec, stored: &VolumeSet)
         port: port.port,
     }));
     let mut volume_set = stored.clone();
-    let is_replaced = |old: &PortAssignment| added.iter().any(|new| new.name == old.name || new.port == old.port);
-    volume_set.ports.retain(|old| !is_replaced(old));
-    volume_set.ports.extend(added);
+    volume_set.set_ports(added);
     Some(VolumeChange {
         volume_set,
         operations: pool.reserve_operation().into_iter().collect(),

@@ -22,7 +22,7 @@ use crate::agent_metadata::{AgentMetadata, AgentsById, PortAssignment};
 use crate::generated::GeneratedValues;
 use crate::spec::{PortSpec, ScaleDown, ServiceSpec};
 
-use super::{Effect, InstanceId, Launch, Millis, Phase, Service, millis};
+use super::{Effect, InstanceId, Millis, Phase, Service, millis};
 
 /// How long the scheduler requests offers in order to destroy obsolete volumes, counted from when they became obsolete
 /// or the scheduler started. Later, volumes are destroyed only if they happen to be offered.
@@ -102,6 +102,18 @@ impl VolumeSet {
 
     pub fn has_port_number(&self, number: u16) -> bool {
         self.ports.iter().any(|port| port.port == number)
+    }
+
+    /// Records ports in place of those with the same name or number.
+    pub(crate) fn set_ports(&mut self, ports: Vec<PortAssignment>) {
+        let is_replaced = |old: &PortAssignment| ports.iter().any(|new| new.name == old.name || new.port == old.port);
+        self.ports.retain(|old| !is_replaced(old));
+        self.ports.extend(ports);
+    }
+
+    /// Returns true if a task has run with these volumes.
+    pub(super) fn has_data(&self) -> bool {
+        self.exists && self.placed_at_ms.is_none() && !self.volumes.is_empty()
     }
 
     /// The ports of a specification that the instance does not have yet.
@@ -225,14 +237,26 @@ impl VolumeSets {
         !self.growing.is_subset(&before)
     }
 
-    /// Records the ports of a task that an older release launched, so that its instance keeps them.
-    pub(super) fn adopt_ports(&mut self, launch: &Launch, effects: &mut Vec<Effect>) {
-        if let Some(volume_set) = self.active.get_mut(&launch.instance)
-            && volume_set.ports.is_empty()
-            && !launch.ports.is_empty()
-            && volume_set.agent.agent_id == launch.agent.agent_id
-        {
-            volume_set.ports.clone_from(&launch.ports);
+    /// Records the ports of an instance's task: all if an older release launched it, and otherwise those that fit the
+    /// specification. After a rollback of a port change the record has the new port, while the task holds the old one,
+    /// which therefore is never offered.
+    pub(super) fn adopt_ports(&mut self, service: &Service, index: u32, effects: &mut Vec<Effect>) {
+        let Some(task) = service.slots.get(&index).and_then(|slot| slot.task.as_ref()) else {
+            return;
+        };
+        let volume_set = self.active.get_mut(&task.instance);
+        let Some(volume_set) = volume_set.filter(|set| set.agent.agent_id == task.agent.agent_id) else {
+            return;
+        };
+        let fits = |used: &PortAssignment| {
+            let mut ports = service.spec.ports.iter();
+            ports.any(|port| port.name == used.name && (port.port == 0 || port.port == used.port))
+        };
+        let recorded = &mut volume_set.ports;
+        let is_adopted = |used: &&PortAssignment| recorded.is_empty() || fits(used) && !recorded.contains(used);
+        let adopted: Vec<PortAssignment> = task.ports.iter().filter(is_adopted).cloned().collect();
+        if !adopted.is_empty() {
+            volume_set.set_ports(adopted);
             effects.push(Effect::SaveVolumeSet(Box::new(volume_set.clone())));
         }
     }
@@ -320,8 +344,14 @@ impl VolumeSets {
     }
 
     /// Marks volumes as obsolete if their instance is gone or their agent has timed out, and forgets expired obsolete
-    /// ones.
-    pub(super) fn sweep(&mut self, now: Millis, services: &BTreeMap<String, Service>, effects: &mut Vec<Effect>) {
+    /// ones. An instance counts as gone only if the plan `knows_tasks`.
+    pub(super) fn sweep(
+        &mut self,
+        now: Millis,
+        services: &BTreeMap<String, Service>,
+        knows_tasks: bool,
+        effects: &mut Vec<Effect>,
+    ) {
         let forgotten = self
             .obsolete
             .values()
@@ -333,7 +363,8 @@ impl VolumeSets {
         self.update_holds(now, services);
         let is_expired = |volume_set: &&VolumeSet| match services.get(&volume_set.instance.service) {
             Some(service) => {
-                is_unneeded(service, volume_set) || self.abandoned_at(service, volume_set).is_some_and(|at| at <= now)
+                knows_tasks && is_unneeded(service, volume_set)
+                    || self.abandoned_at(service, volume_set).is_some_and(|at| at <= now)
             }
             None => volume_set.volumes.is_empty(),
         };

@@ -34,8 +34,9 @@ impl Services {
                         tracing::warn!(
                             home = id,
                             error = &error as &dyn std::error::Error,
-                            "failed to delete the stored record of persistent volumes that were destroyed"
+                            "failed to delete the stored record of persistent volumes that were destroyed; retrying"
                         );
+                        self.unsaved_volume_sets.insert(id);
                     }
                 }
                 Effect::Completed { service, version } => self.on_update_done(context, &service, version).await,
@@ -62,15 +63,29 @@ impl Services {
         self.store.save_launches(launches).await
     }
 
-    /// Stores the record of an instance's persistent volumes. A failure is harmless, because the scheduler rediscovers
-    /// that the volumes exist or are obsolete.
+    /// Stores the record of an instance's persistent volumes.
     async fn save_volume_set(&mut self, volume_set: &VolumeSet) {
         if let Err(error) = self.store.save_volume_set(volume_set).await {
             tracing::warn!(
                 home = volume_set.id,
                 error = &error as &dyn std::error::Error,
-                "failed to store which agent has the persistent volumes of an instance"
+                "failed to store which agent has the persistent volumes of an instance; retrying"
             );
+            self.unsaved_volume_sets.insert(volume_set.id.clone());
+        }
+    }
+
+    /// Repeats one failed write of a volume set. If replaced volumes stayed stored as active, the next scheduler could
+    /// choose them and destroy their successors.
+    pub(super) fn retry_volume_set(&mut self, context: &Context<Message>) {
+        if context.is_connected()
+            && let Some(id) = self.unsaved_volume_sets.pop_first()
+        {
+            let current = self.plan.volume_sets().all().find(|volume_set| volume_set.id == id);
+            self.deferred.push_back(match current {
+                Some(volume_set) => Effect::SaveVolumeSet(Box::new(volume_set.clone())),
+                None => Effect::DeleteVolumeSet(id),
+            });
         }
     }
 

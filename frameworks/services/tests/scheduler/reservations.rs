@@ -63,3 +63,48 @@ fn a_volume_record_with_ports_and_growth_is_read_and_written_whole() {
     assert_eq!((record.port("sql"), record.volumes[0].growth), (Some(31_042), 16.0));
     assert_eq!(serde_json::to_value(record).unwrap(), stored);
 }
+
+#[tokio::test]
+async fn a_failed_write_of_replaced_volumes_is_retried() {
+    let mut master = FakeMaster::start().await;
+    let directory = tempfile::tempdir().unwrap();
+    let mut config = Config::new(master.masters(), directory.path());
+    config.program.role = "db".to_owned();
+    let services = run(config).await.unwrap();
+    master.subscribe().await;
+    let spec = "{id: db, command: x, volumes: [{persistent: {size: 64}, path: data}]}";
+    let remote = services.remote();
+    remote.put(ServiceSpec::from_yaml(spec).unwrap()).await.unwrap();
+    let mut offer = big("o1", "a1");
+    offer.allocation_info = None;
+    offer.resources.push(operations::scalar("disk", 4096.0));
+    for resource in &mut offer.resources {
+        resource.allocation_info = None;
+    }
+    master.offers(vec![offer]);
+    let launch = master.accept().await.operations.pop().unwrap().launch.unwrap();
+    let task_id = &launch.task_infos[0].task_id;
+    master.update(testing::status(task_id, "a1", TaskState::TaskUnreachable));
+    let is_unreachable = |catalogue: &proffer_services::Catalogue| {
+        let mut instances = catalogue.services["db"].instances.iter();
+        instances.any(|instance| instance.state == State::Unreachable)
+    };
+    remote.wait_for(is_unreachable).await.unwrap();
+
+    let (records, moved) = (directory.path().join("homes"), directory.path().join("moved"));
+    std::fs::rename(&records, &moved).unwrap();
+    let replace = "POST /v1/services/db/instances/0/replace?destroy_volumes=true";
+    assert_eq!(ask(&services, replace, "").await.0, 202);
+    // The scheduler answers the next request after the write has failed.
+    remote.versions("db").await.unwrap();
+    let record = std::fs::read_dir(&moved).unwrap().next().unwrap().unwrap();
+    std::fs::rename(&moved, &records).unwrap();
+    let record = records.join(record.file_name());
+    let is_obsolete = || std::fs::read_to_string(&record).unwrap().contains(r#""doomed": true"#);
+    let stored = async {
+        while !is_obsolete() {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(20), stored).await.unwrap();
+}

@@ -5,6 +5,7 @@
 
 use super::Service;
 use crate::plan::Slot;
+use crate::plan::volume_sets::VolumeSets;
 use crate::spec::StartOrder;
 
 impl Service {
@@ -18,12 +19,16 @@ impl Service {
     }
 
     /// Re-evaluates which members may start.
-    pub(in crate::plan) fn advance_serial_start(&mut self) {
+    pub(in crate::plan) fn advance_serial_start(&mut self, volume_sets: &VolumeSets) {
         if !self.starts_serially() {
             return;
         }
         let launched = self.slots.iter().rev().find(|(_, slot)| slot.task.is_some());
         let highest = self.highest_started.max(launched.map(|(index, _)| *index));
+        // After a failover or a re-creation, only its data may show that a member has run.
+        let with_data = volume_sets.of_service(&self.spec.id).filter(|set| set.has_data());
+        let with_data = with_data.map(|set| set.instance.index);
+        let highest = highest.max(with_data.filter(|index| self.slots.contains_key(index)).max());
         // An index that a scale-down has removed is new again.
         self.highest_started = highest.min(self.slots.keys().next_back().copied());
         let missing = self.slots.iter().filter(|(_, slot)| slot.task.is_none());

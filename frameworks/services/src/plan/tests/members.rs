@@ -374,3 +374,31 @@ fn a_serial_start_orders_only_the_first_start_of_each_member() {
     bench.put();
     assert_eq!(missing(&bench), [0, 1, 2].into());
 }
+
+#[test]
+fn members_with_data_start_together_after_a_failover_or_a_re_creation() {
+    let mut bench = Bench::ready(3, &format!("members: {{start: serial}}, {VOLUME}"));
+    (0..3).for_each(|index| bench.end(index));
+    bench.fail_over(Vec::new());
+    assert_eq!(bench.service().missing(bench.now).count(), 3);
+    bench.step(Input::Remove("db".to_owned()));
+    assert!(bench.plan.services().is_empty());
+    bench.spec.instances = 4;
+    bench.put();
+    assert_eq!(bench.service().missing(bench.now).collect::<Vec<_>>(), [0, 1, 2]);
+}
+
+#[test]
+fn a_failover_keeps_the_volumes_of_members_that_wait_for_a_scale_down() {
+    let fields = format!("members: {{gate: g}}, persistence: {{scale_down: delete}}, {VOLUME}");
+    let mut bench = Bench::ready(5, &fields);
+    bench.spec.instances = 2;
+    bench.put();
+    bench.fail_over(Vec::new());
+    assert_eq!(bench.plan.volume_sets().obsolete().count(), 0);
+    (0..5).for_each(|index| bench.set_ready(index, true));
+    bench.pass_gate(bench.service().gate().unwrap().serial);
+    bench.expect_kills(&[4]);
+    bench.end(4);
+    assert!(bench.volume_set(4).is_none() && bench.volume_set(3).is_some());
+}

@@ -262,6 +262,22 @@ fn waiting_for_an_address_never_costs_an_instance_its_volumes() {
 }
 
 #[test]
+fn a_rollback_of_a_port_change_restores_the_ports_of_running_members() {
+    let mut model = Model::new(3, VOLUME);
+    model.settle();
+    let before = model.digest();
+    // An update has reserved another number for the port.
+    for index in 0..3 {
+        let mut volume_set = model.set(index).unwrap().clone();
+        volume_set.ports[0].port = 2;
+        model.plan.volume_sets.insert(model.now, volume_set, &mut Vec::new());
+    }
+    model.scale(3);
+    assert_eq!(model.digest(), before);
+    assert!(model.settle().is_empty());
+}
+
+#[test]
 fn the_stored_digest_does_not_change_between_releases() {
     let mut model = Model::new(1, VOLUME);
     model.settle();
