@@ -90,7 +90,9 @@ async fn dry_run(client: &SchedulerClient, manifests: &Manifests) -> Result<Vec<
         let path = format!("{}/plan", path(&service.spec.id));
         match client.request("POST", &path, Some(body(service)?)).await {
             Ok(plan) => plans.push(plan),
-            Err(failure) if failure.kind == FailureKind::Rejected => rejections.push(service.describe(failure)),
+            Err(failure) if failure.kind == FailureKind::Rejected && manifests.services.len() > 1 => {
+                rejections.push(service.describe(failure));
+            }
             Err(failure) => return Err(failure),
         }
     }
