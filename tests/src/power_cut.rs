@@ -47,11 +47,11 @@ impl Site {
 
     fn prepare_reboot(&mut self, agent: &str) -> anyhow::Result<()> {
         let home = self.directory.join(agent);
-        let (runtime, boot_id) = (home.join("run"), home.join("boot_id"));
-        run(
-            "mv",
-            &[&runtime.to_string_lossy(), &home.join("run-before").to_string_lossy()],
-        )?;
+        for (_, mount_point) in mounts(&home)?.iter().rev() {
+            run("umount", &["--lazy", mount_point])?;
+        }
+        fs::remove_dir_all(home.join("run"))?;
+        let boot_id = home.join("boot_id");
         fs::write(&boot_id, format!("{}\n", uuid::Uuid::new_v4()))?;
         let spec = self.process(agent).spec_mut();
         let program = std::mem::replace(&mut spec.program, "/usr/bin/unshare".into());
@@ -62,32 +62,38 @@ impl Site {
     }
 }
 
+/// Returns the device and the mount point of each mount below `directory`, parents first.
+fn mounts(directory: &Path) -> anyhow::Result<Vec<(String, String)>> {
+    let table = fs::read_to_string("/proc/thread-self/mounts")?;
+    let entries = table.lines().filter_map(|line| {
+        let mut fields = line.split(' ').map(str::to_owned);
+        fields.next().zip(fields.next())
+    });
+    Ok(entries
+        .filter(|(_, point)| Path::new(point).starts_with(directory))
+        .collect())
+}
+
 /// Returns the image and the mount point of each persistent volume below `directory`.
 fn mounted_volumes(directory: &Path) -> anyhow::Result<Vec<(String, String)>> {
     let mut volumes = Vec::new();
-    for line in fs::read_to_string("/proc/thread-self/mounts")?.lines() {
-        let mut fields = line.split(' ');
-        let (Some(device), Some(mount_point)) = (fields.next(), fields.next()) else {
-            continue;
-        };
-        if let Some(name) = device.strip_prefix("/dev/loop")
-            && Path::new(mount_point).starts_with(directory.join(""))
+    for (device, mount_point) in mounts(directory)? {
+        if let Some(number) = device.strip_prefix("/dev/loop")
             && mount_point.contains("/volumes/")
         {
-            let image = fs::read_to_string(format!("/sys/block/loop{name}/loop/backing_file"));
+            let image = fs::read_to_string(format!("/sys/block/loop{number}/loop/backing_file"));
             let image = image.with_context(|| format!("find the image of {device}"))?;
-            volumes.push((image.trim().to_owned(), mount_point.to_owned()));
+            volumes.push((image.trim().to_owned(), mount_point));
         }
     }
     Ok(volumes)
 }
 
-/// Stops the file system without a flush of its journal or page cache, and unmounts it.
+/// Stops the file system without a flush of its journal or page cache.
 fn discard_unsynced_writes(image: &str, mount_point: &str) -> anyhow::Result<()> {
     run("xfs_io", &["-x", "-c", "shutdown", mount_point])?;
     // Another mount namespace may keep the loop device attached. A reboot detaches it, and so does a new inode.
     let copy = format!("{image}.copy");
     run("cp", &["--preserve=all", "--sparse=always", image, &copy])?;
-    run("umount", &["--lazy", mount_point])?;
     Ok(fs::rename(copy, image)?)
 }

@@ -22,7 +22,7 @@ async fn postgres_stops_cleanly_at_each_update() -> anyhow::Result<()> {
     };
     let dev = Dev::start("postgres", &[]).await?;
     let result = scenario(&dev.master, &file).await;
-    dev.stop().await.and(result)
+    result.and(dev.stop().await)
 }
 
 async fn scenario(master: &str, file: &str) -> anyhow::Result<()> {
