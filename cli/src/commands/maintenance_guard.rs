@@ -7,7 +7,7 @@ use proffer_proto::v1::master::response::GetAgents;
 use proffer_proto::v1::master::response::get_agents::Agent;
 use proffer_proto::v1::{AgentInfo, MachineId, Task};
 
-use super::{ClusterArgs, OrFail, all_tasks, is_active, warn_incomplete};
+use super::{ClusterArgs, OrFail, all_tasks, is_active};
 use crate::exit::Failure;
 
 /// Maximum number of tasks or volumes that a message names.
@@ -25,7 +25,6 @@ pub(super) async fn check(cluster: &ClusterArgs, machines: &[MachineId]) -> Resu
     }
     let agents = operator.get_agents().await.or_fail(cluster)?;
     let tasks = all_tasks(operator.get_tasks().await.or_fail(cluster)?);
-    warn_incomplete(&operator);
     let risks = risks(&scheduled, &agents, &tasks);
     if risks.is_empty() {
         return Ok(());
