@@ -27,6 +27,9 @@ const DESTROY_PREFIX: &str = "destroy.";
 /// How long an offer may take to confirm a placement, before the operations count as lost.
 const CONFIRMATION_TIMEOUT: Millis = 5_000;
 
+/// How long the destruction of an instance's volumes may delay the placement of its replacement.
+const VACATE_TIMEOUT: Millis = 30_000;
+
 static NO_PORTS: BTreeSet<u16> = BTreeSet::new();
 
 /// A change of volumes or reservations without a launch, and the offers that it uses.
@@ -39,6 +42,8 @@ pub(super) struct UnusedOffers<'a> {
     framework_id: &'a str,
     by_agent: BTreeMap<&'a str, Vec<&'a Offer>>,
     held_ports: BTreeMap<&'a str, BTreeSet<u16>>,
+    /// The services with a just replaced instance whose agent this round frees.
+    vacating: BTreeSet<String>,
 }
 
 impl UnusedOffers<'_> {
@@ -88,6 +93,7 @@ impl Services {
             framework_id,
             by_agent: BTreeMap::new(),
             held_ports: BTreeMap::new(),
+            vacating: BTreeSet::new(),
         };
         for offer in offers {
             unused.by_agent.entry(&offer.agent_id.value).or_default().push(offer);
@@ -124,6 +130,12 @@ impl Services {
             let unique = uuid::Uuid::new_v4().simple().to_string();
             let id = format!("{DESTROY_PREFIX}{}.{unique}", volume_set.id);
             operations.push(operations::named(last, &id));
+            if volume_set
+                .obsolete_at_ms
+                .is_some_and(|at| self.clock.now() < at + VACATE_TIMEOUT)
+            {
+                unused.vacating.insert(volume_set.instance.service.clone());
+            }
             decisions
                 .released
                 .push((unused.take(&volume_set.agent.agent_id), operations));
@@ -182,7 +194,10 @@ impl Services {
                 None => unplaced.push(index),
             }
         }
-        self.place_new_members(service, unplaced, unused, decisions);
+        // The freed agent is offered again at once. Without it, a replacement might join another member on its agent.
+        if !unused.vacating.contains(&spec.id) {
+            self.place_new_members(service, unplaced, unused, decisions);
+        }
     }
 
     /// Chooses agents for instances that have none yet, at most one instance for each agent.

@@ -73,9 +73,25 @@ async fn members_keep_their_addresses_and_resources_on_a_full_cluster() -> anyho
     let actual = starts(&mut cluster, 1).await?;
     ensure!(actual == expected, "{actual:?}");
 
-    for id in ["db", "batch-work", "db-work"] {
+    for id in ["batch-work", "db-work"] {
         services.ask("DELETE", &format!("/v1/services/{id}"), "", 202).await?;
     }
+    until("free agents", async || {
+        let all = services.ask("GET", "/v1/services", "", 200).await?;
+        Ok(all["batch-work"].is_null() && all["db-work"].is_null())
+    })
+    .await?;
+
+    // A replacement returns to the agent that it frees, and does not join the other member.
+    let before = settled(&services, "db", |_| true).await?;
+    proffer(&mut cluster, &["replace", "db.1", "--destroy-volumes"]).await?;
+    let after = settled(&services, "db", |now| {
+        now[1]["volumes"]["volumes"] != before[1]["volumes"]["volumes"]
+    })
+    .await?;
+    ensure!(after[1]["agent_id"] == before[1]["agent_id"], "{after:?}");
+
+    services.ask("DELETE", "/v1/services/db", "", 202).await?;
     until("no reservation", async || {
         let agents = cluster.operator().get_agents().await?.agents;
         let mut all = agents.iter().flat_map(|agent| &agent.total_resources);
@@ -121,20 +137,16 @@ fn start_line(addresses: &[(String, String)], index: usize) -> String {
 
 /// The lines that a member has written to its volume.
 async fn starts(cluster: &mut Cluster, index: usize) -> anyhow::Result<Vec<String>> {
+    let text = proffer(cluster, &["exec", &format!("db.{index}"), "--", "cat", "data/starts"]).await?;
+    Ok(text.lines().map(str::to_owned).collect())
+}
+
+/// Runs `proffer service` and returns its output.
+async fn proffer(cluster: &mut Cluster, arguments: &[&str]) -> anyhow::Result<String> {
     let master = cluster.local().master_address().to_owned();
     let mut command = tokio::process::Command::new(cluster.program());
-    command.envs(environment(&master));
-    command.args([
-        "service",
-        "exec",
-        "--master",
-        &master,
-        &format!("db.{index}"),
-        "--",
-        "cat",
-        "data/starts",
-    ]);
+    command.envs(environment(&master)).arg("service").args(arguments);
     let output = command.stdin(std::process::Stdio::null()).output().await?;
     ensure!(output.status.success(), "{output:?}");
-    Ok(String::from_utf8(output.stdout)?.lines().map(str::to_owned).collect())
+    Ok(String::from_utf8(output.stdout)?)
 }
