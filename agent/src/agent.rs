@@ -295,7 +295,7 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
     });
     let outcome = driver.run(inbox, commits, initial_effects).await;
     shutdown_launcher.cancel_all();
-    if let Ok(Some(_open)) = &outcome {
+    if let Ok(Some(_departure)) = &outcome {
         // The link exits once its last messages are sent and the master has closed the stream.
         let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, &mut link).await;
         shutdown_launcher.persistent.release_mounts(&shutdown_launcher.layout);

@@ -72,6 +72,13 @@ pub(crate) struct Driver {
     has_left_cluster: bool,
 }
 
+/// The result of an agent that has left the cluster.
+#[derive(Debug)]
+pub(crate) struct Departure {
+    /// Keeps the stream to the master open, if there is one, so that the last messages can be sent.
+    _stream: Option<oneshot::Sender<()>>,
+}
+
 impl Driver {
     pub(crate) fn new(
         core: Core,
@@ -129,8 +136,7 @@ impl Driver {
         self.usage_sampler.clone()
     }
 
-    /// Runs until the agent stops. If the agent has left the cluster, returns a handle that keeps the stream to the
-    /// master open, so that the last messages can be sent.
+    /// Runs until the agent stops. Returns `None` if it stops without leaving the cluster.
     ///
     /// # Errors
     /// Fails if the journal cannot be written.
@@ -139,7 +145,7 @@ impl Driver {
         mut inbox: mpsc::Receiver<Event>,
         mut commits: mpsc::UnboundedReceiver<Result<u64, journal::Error>>,
         initial_effects: Vec<Effect>,
-    ) -> Result<Option<oneshot::Sender<()>>, journal::Error> {
+    ) -> Result<Option<Departure>, journal::Error> {
         let work_dir = self.launcher.layout.work_dir().to_owned();
         let (changes, mut disk_full) = mpsc::channel(1);
         tokio::spawn(full_disk::watch(work_dir, changes));
@@ -174,7 +180,9 @@ impl Driver {
             return Ok(None);
         }
         let _ = tokio::time::timeout(CLEANUP_TIMEOUT, self.cleanups.finish()).await;
-        Ok(self.stream.map(|stream| stream.open))
+        Ok(Some(Departure {
+            _stream: self.stream.map(|stream| stream.open),
+        }))
     }
 
     fn handle_event(&mut self, event: Event) {
