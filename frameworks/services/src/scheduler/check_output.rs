@@ -4,7 +4,9 @@
 use std::collections::HashMap;
 
 use proffer_proto::v1::TaskStatus;
+use proffer_proto::v1::task_status::Reason;
 
+use super::task_updates::succeeded;
 use crate::catalogue::ServiceStatus;
 use crate::plan::{InstanceId, Plan};
 
@@ -19,7 +21,11 @@ pub(super) struct CheckOutputs(HashMap<String, HashMap<u32, String>>);
 impl CheckOutputs {
     /// Records the check output from an update of an instance's current task or sidecar.
     pub(super) fn record(&mut self, plan: &Plan, status: &TaskStatus) {
-        let Some(data) = status.data.as_ref().filter(|data| !data.is_empty()) else {
+        let Some(data) = status
+            .data
+            .as_ref()
+            .filter(|data| !data.is_empty() && !reports_success(status))
+        else {
             return;
         };
         let Some((instance, main)) = InstanceId::from_group_task_id(&status.task_id.value) else {
@@ -42,5 +48,14 @@ impl CheckOutputs {
                 instance.check_output = outputs.get(&instance.index).cloned();
             }
         }
+    }
+}
+
+/// Returns true if the update was sent because a check passed.
+fn reports_success(status: &TaskStatus) -> bool {
+    match status.reason() {
+        Reason::TaskHealthCheckStatusUpdated => status.healthy == Some(true),
+        Reason::TaskCheckStatusUpdated => status.check_status.as_ref().and_then(succeeded) == Some(true),
+        _ => false,
     }
 }

@@ -71,7 +71,7 @@ fn to_observed_state(state: TaskState) -> ObservedState {
 }
 
 /// Returns whether the check passed; `None` if it has no result of a known kind.
-fn succeeded(check: &CheckStatusInfo) -> Option<bool> {
+pub(super) fn succeeded(check: &CheckStatusInfo) -> Option<bool> {
     let command = check.command.as_ref().map(|command| command.exit_code == Some(0));
     let http = check.http.as_ref();
     let http = http.map(|http| http.status_code.is_some_and(|status| (200..400).contains(&status)));

@@ -34,6 +34,8 @@ async fn scenario(master: &str, file: &str) -> anyhow::Result<()> {
         instances[0]["host"].as_str().context("a host")?,
         &instances[0]["ports"]["sql"],
     );
+    let check_output = instances[0]["check_output"].to_string();
+    ensure!(!check_output.contains("accepting"), "a passed check is shown as failed");
     let url = format!("postgresql://postgres:{}@{host}:{port}/app", password.trim());
     query(&url, "create unlogged table t as select 42 as n").await?;
 
