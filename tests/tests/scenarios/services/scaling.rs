@@ -59,6 +59,7 @@ async fn a_per_agent_service_follows_agents_that_join_fill_up_and_leave() -> any
     administer(&master, &["agents", "reactivate", "node-a"]).await?;
     let returned = tasks_on(&services, &["node-a", "node-b"], 2).await?;
 
+    cluster.expect_error("was marked gone by an operator");
     administer(&master, &["agents", "gone", "node-b"]).await?;
     assert_eq!(tasks_on(&services, &["node-a"], 1).await?["node-a"], returned["node-a"]);
     services.ask("DELETE", "/v1/services/logs", "", 202).await?;
