@@ -129,8 +129,11 @@ impl Serialize for AgentJson<'_> {
 /// Returns the agent's libprocess pid, from which tools read its address.
 fn pid(agent: &Agent) -> String {
     let port = agent.agent_info.port();
+    // Connections come from 127.0.0.1 even if the agent listens on another loopback address, as in `proffer dev`.
+    let hostname = agent.agent_info.hostname.parse::<std::net::Ipv4Addr>();
+    let is_on_loopback = hostname.is_ok_and(|address| address.is_loopback());
     match agent.pid.as_deref().map(str::parse::<SocketAddr>) {
-        Some(Ok(connection)) => format!(
+        Some(Ok(connection)) if !(is_on_loopback && connection.ip().is_loopback()) => format!(
             "slave(1)@{}",
             SocketAddr::new(connection.ip(), port.try_into().unwrap_or_default())
         ),

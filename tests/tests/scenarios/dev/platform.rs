@@ -121,14 +121,20 @@ async fn resolve_names() -> anyhow::Result<()> {
     dev.submit(spec, &[]).await?;
 
     let agent = format!("{} ", dev.agents[0]);
-    let names = ["hosts", "0.zk.services.proffer", "other.example"];
+    let command = [
+        "--",
+        "/usr/bin/getent",
+        "hosts",
+        "0.zk.services.proffer",
+        "other.example",
+    ];
     for place in [
-        &["--", "getent"][..],
-        &["--network", "default", "--", "getent"],
-        &["--image", "getent", "--"],
-        &["--image", "getent", "--network", "default", "--"],
+        &[][..],
+        &["--network", "default"],
+        &["--image", "getent"],
+        &["--image", "getent", "--network", "default"],
     ] {
-        let found = dev.until_output(&[&["run"], place, &names].concat(), &agent).await?;
+        let found = dev.until_output(&[&["run"], place, &command].concat(), &agent).await?;
         let addresses = Vec::from_iter(found.lines().filter_map(|line| line.split(' ').next()));
         assert_eq!(addresses, [agent.trim(), &other.to_string()], "{place:?}");
     }
