@@ -29,12 +29,9 @@ async fn scenario(master: &str, file: &str) -> anyhow::Result<()> {
     let service = async |args: &[&str]| anyhow::Ok(succeed(master, &[&["service"], args].concat()).await?.0);
     service(&["run", file, "--wait", "55"]).await?;
     let password = service(&["generated", "postgres", "password"]).await?;
-    let instances: Value = serde_json::from_str(&service(&["show", "postgres", "-o", "json"]).await?)?;
-    let (host, port) = (
-        instances[0]["host"].as_str().context("a host")?,
-        &instances[0]["ports"]["sql"],
-    );
-    let check_output = instances[0]["check_output"].to_string();
+    let instance: Value = serde_json::from_str(&service(&["show", "postgres", "-o", "jsonl"]).await?)?;
+    let (host, port) = (instance["host"].as_str().context("a host")?, &instance["ports"]["sql"]);
+    let check_output = instance["check_output"].to_string();
     ensure!(!check_output.contains("accepting"), "a passed check is shown as failed");
     let url = format!("postgresql://postgres:{}@{host}:{port}/app", password.trim());
     query(&url, "create unlogged table t as select 42 as n").await?;
