@@ -72,7 +72,7 @@ async fn a_failed_write_of_replaced_volumes_is_retried() {
     config.program.role = "db".to_owned();
     let services = run(config).await.unwrap();
     master.subscribe().await;
-    let spec = "{id: db, command: x, volumes: [{persistent: {size: 64}, path: data}]}";
+    let spec = "{id: db, command: x, partition: keep, volumes: [{persistent: {size: 64}, path: data}]}";
     let remote = services.remote();
     remote.put(ServiceSpec::from_yaml(spec).unwrap()).await.unwrap();
     let mut offer = big("o1", "a1");
@@ -89,7 +89,8 @@ async fn a_failed_write_of_replaced_volumes_is_retried() {
         let mut instances = catalogue.services["db"].instances.iter();
         instances.any(|instance| instance.state == State::Unreachable)
     };
-    remote.wait_for(is_unreachable).await.unwrap();
+    let waited = tokio::time::timeout(Duration::from_secs(20), remote.wait_for(is_unreachable)).await;
+    waited.unwrap().unwrap();
 
     let (records, moved) = (directory.path().join("homes"), directory.path().join("moved"));
     std::fs::rename(&records, &moved).unwrap();
