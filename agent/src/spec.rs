@@ -583,6 +583,16 @@ mod tests {
     use super::*;
 
     #[test]
+    fn an_image_root_keeps_its_stored_field_names() {
+        let stored = serde_json::json!({
+            "directory": "/layers", "layers": ["a"], "working_directory": "/", "has_places": true, "ids": null, "is_pid_1": true,
+        });
+        let root: ImageRoot = serde_json::from_value(stored.clone()).unwrap();
+        assert!(root.has_mount_points);
+        assert_eq!(serde_json::to_value(root).unwrap(), stored);
+    }
+
+    #[test]
     fn a_name_that_could_leave_its_directory_is_not_valid() {
         for good in ["a", "a-b_c.d", "0123"] {
             assert!(ContainerId(good.into()).is_valid(), "{good}");
