@@ -453,7 +453,7 @@ impl Config {
         use clap::{Args as _, FromArgMatches as _};
         let command = Args::augment_args(clap::Command::new("master")).mut_args(|arg| arg.env(None::<&str>));
         let args = Args::from_arg_matches(&command.get_matches_from(["master"]));
-        let defaults = args.ok().and_then(|args| Self::from_args(args).ok());
+        let defaults = Self::from_args(args.expect("no flag is required"));
         Self {
             listen: SocketAddr::from(([127, 0, 0, 1], 0)),
             work_dir: work_dir.to_path_buf(),
