@@ -2,6 +2,7 @@
 
 use proffer_proto::v1::{self, agent, executor, maintenance, master, quota, scheduler};
 use proffer_proto::{DESCRIPTORS, json, required};
+use proffer_units::random::SplitMix64;
 use proptest::prelude::*;
 use prost::{Message, Name};
 use prost_reflect::{
@@ -17,15 +18,11 @@ use std::sync::LazyLock;
 static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| DescriptorPool::decode(DESCRIPTORS).unwrap());
 
 /// A small generator, so that a message is a function of its seed.
-struct Random(u64);
+struct Random(SplitMix64);
 
 impl Random {
     fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
+        self.0.next_u64()
     }
 
     fn below(&mut self, bound: usize) -> usize {
@@ -184,7 +181,7 @@ fn compare<T>(seed: u64)
 where
     T: Message + Name + Default + PartialEq + Debug + Serialize + DeserializeOwned,
 {
-    let mut random = Random(seed);
+    let mut random = Random(SplitMix64::new(seed));
     let descriptor = POOL.get_message_by_name(&T::full_name()).unwrap();
     let dynamic = random_message(&mut random, descriptor, 6);
     let message: T = required::decode(dynamic.encode_to_vec()).unwrap();

@@ -7,7 +7,8 @@
 //! assert!((500..=1_000).contains(&Jitter::new(7).apply(1_000)));
 //! ```
 
-use proffer_units::backoff::{SplitMix64, exponential};
+use proffer_units::backoff::exponential;
+use proffer_units::random::SplitMix64;
 
 /// The delay after consecutive `failures`: `initial_ms` after the first, multiplied by `factor` for each further one, up to `max_ms`.
 pub fn delay_ms(failures: u32, initial_ms: u64, factor: f64, max_ms: u64) -> u64 {

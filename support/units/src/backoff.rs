@@ -1,7 +1,9 @@
-//! Exponential backoff with jitter, and the seeded random number generator behind it.
+//! Exponential backoff with jitter.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::time::Duration;
+
+use crate::random::SplitMix64;
 
 /// The delays between the attempts of one operation. The *step* grows exponentially with each attempt, and each delay
 /// is a random value between half of the step and the whole step.
@@ -56,25 +58,6 @@ pub fn exponential(initial: f64, factor: f64, exponent: u32, max: f64) -> f64 {
     let growth = factor.powi(i32::try_from(exponent).unwrap_or(i32::MAX));
     // Capped before the multiplication, because zero times infinity is NaN.
     (initial * growth.min(1e12)).min(max)
-}
-
-/// The SplitMix64 pseudo-random number generator. It is not cryptographically secure.
-#[derive(Debug, Clone)]
-pub struct SplitMix64(u64);
-
-impl SplitMix64 {
-    /// Creates a generator. Equal seeds give equal sequences.
-    pub fn new(seed: u64) -> Self {
-        Self(seed)
-    }
-
-    /// Returns the next number.
-    pub fn next_u64(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        mixed ^ (mixed >> 31)
-    }
 }
 
 #[cfg(test)]

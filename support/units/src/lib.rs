@@ -1,4 +1,4 @@
-//! The Gregorian calendar, Unix time, backoff, and formatting of timestamps, durations and sizes.
+//! The Gregorian calendar, Unix time, backoff, seeded random numbers, and formatting of timestamps, durations and sizes.
 
 #![warn(missing_docs)]
 
@@ -8,6 +8,7 @@ mod format;
 #[cfg(test)]
 #[path = "../../../tests/imports.rs"]
 mod imports;
+pub mod random;
 pub mod unix_time;
 
 pub use format::{format_bytes, format_count, format_duration, format_mebibytes, format_thousandths, format_timestamp};

@@ -9,9 +9,10 @@ use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use arrow_array::{ArrayRef, Int64Array, TimestampMillisecondArray};
+use proffer_units::random::splitmix;
 
 use super::RowGenerator;
-use super::numbers::{Modulus, RowNumbers, splitmix};
+use super::numbers::{Modulus, RowNumbers};
 use crate::batch::{DataType, EVENT_TIME, SchemaRef};
 use crate::connect::{OptionError, Options};
 

@@ -175,7 +175,7 @@ fn check_range(field: &Field, ordered: bool) -> Result<(), OptionError> {
 /// The salt depends only on the column name, so projection does not change the values.
 fn salt(name: &str) -> u64 {
     name.bytes()
-        .fold(0, |salt, byte| super::numbers::splitmix(salt ^ u64::from(byte)))
+        .fold(0, |salt, byte| proffer_units::random::splitmix(salt ^ u64::from(byte)))
 }
 
 impl Column {

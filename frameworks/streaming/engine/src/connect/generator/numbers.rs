@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use arrow_array::{ArrayRef, Int64Array};
+use proffer_units::random::{SplitMix64, splitmix};
 
 /// The global numbers of the rows `index..index + count` of one split, a partition of the generator. Row `i` of the
 /// split has the number `split + i * splits`.
@@ -37,15 +38,6 @@ impl RowNumbers {
     }
 }
 
-/// The finalizer of the SplitMix64 generator (Steele, Lea, Flood: Fast splittable pseudorandom number generators,
-/// 2014), applied to the state that follows `state`.
-pub(super) fn splitmix(state: u64) -> u64 {
-    let z = state.wrapping_add(0x9E37_79B9_7F4A_7C15);
-    let z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-    let z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-    z ^ (z >> 31)
-}
-
 /// Fast modulo for a run-time divisor, by multiplication with its reciprocal.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Modulus {
@@ -76,17 +68,19 @@ impl Modulus {
 
 /// A pseudo-random generator, seeded for one row.
 #[derive(Debug)]
-pub(super) struct RowRng(u64);
+pub(super) struct RowRng(SplitMix64);
 
 impl RowRng {
     /// Seeds the generator for row `number`. `salt` selects an independent sequence.
     pub(super) fn new(number: u64, salt: u64) -> RowRng {
-        RowRng(splitmix(number ^ salt.rotate_left(32)))
+        let mut random = SplitMix64::new(splitmix(number ^ salt.rotate_left(32)));
+        // Released versions skip the first number, and generated rows must not change.
+        random.next_u64();
+        RowRng(random)
     }
 
     pub(super) fn bits(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        splitmix(self.0)
+        self.0.next_u64()
     }
 
     /// A number below `end`, which must not be 0.
@@ -116,12 +110,5 @@ mod tests {
         fn a_small_modulus_is_the_remainder(value: u64, divisor in 1..=100_000_u64) {
             prop_assert_eq!(Modulus::new(divisor).remainder(value), value % divisor);
         }
-    }
-
-    #[test]
-    fn splitmix_gives_the_numbers_of_its_reference() {
-        // The first two numbers of the reference implementation with the seed 0.
-        assert_eq!(splitmix(0), 0xE220_A839_7B1D_CDAF);
-        assert_eq!(splitmix(0x9E37_79B9_7F4A_7C15), 0x6E78_9E6A_A1B9_65F4);
     }
 }

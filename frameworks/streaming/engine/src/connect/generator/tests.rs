@@ -74,7 +74,7 @@ fn bids_are_those_of_the_definition_in_every_split() {
         let (auctions, bidders) = (numbers(&batches, "auction"), numbers(&batches, "bidder"));
         let prices = numbers(&batches, "price");
         for i in 0..auctions.len() {
-            let hash = numbers::splitmix(split + i as u64 * 3);
+            let hash = proffer_units::random::splitmix(split + i as u64 * 3);
             assert_eq!(auctions[i], (hash % 10_000) as i64);
             assert_eq!(bidders[i], ((hash >> 20) & 0xffff) as i64);
             assert_eq!(prices[i], 1 + ((hash >> 40) & 0xf_ffff) as i64);
