@@ -18,8 +18,6 @@ pub mod faults;
 #[path = "../../tests/imports.rs"]
 mod imports;
 mod launch;
-#[path = "../../proto/src/lifecycle.rs"]
-pub mod lifecycle;
 mod link;
 mod logging;
 mod monitor;

@@ -19,6 +19,7 @@ pub mod ids;
 #[path = "../../tests/imports.rs"]
 mod imports;
 pub mod json;
+pub mod lifecycle;
 pub mod limits;
 pub mod metadata;
 pub mod networks;

@@ -20,6 +20,9 @@ pub const ORDERED_DRAIN_LABEL: &str = "proffer/ordered-drain";
 /// `container_path`, and the value is a mode as [`parse_file_mode`] accepts it.
 pub const FILE_MODE_LABEL_PREFIX: &str = "proffer/file-mode:";
 
+/// The label of a reservation that belongs to one instance of a service. Its value is the instance, such as `db.0`.
+pub const INSTANCE_LABEL: &str = "proffer/instance";
+
 /// The label of a disk reservation that grows a persistent volume, even one in use. Its value is the ID of a volume of
 /// the same role on the same agent. The volume's size includes the disk for as long as it is reserved.
 pub const GROWS_VOLUME_LABEL: &str = "proffer/grows-volume";

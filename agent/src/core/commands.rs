@@ -1,15 +1,15 @@
-//! Commands in a task's container, and the life cycle requests of schedulers ([`crate::lifecycle`]).
+//! Commands in a task's container, and the life cycle requests of schedulers ([`proffer_proto::lifecycle`]).
 //!
 //! A request's ID is in the journal before its command starts, so a repeated request does not run the command twice,
 //! even after an agent restart. The master sets the framework ID of a request, so a framework reaches only its own tasks.
 
 use std::time::Duration;
 
+use proffer_proto::lifecycle::{COMMAND_BYTES_MAX, EXECUTOR_ID, REQUEST_ID_BYTES_MAX, Reply, Request, StopReason};
 use proffer_proto::link::{ExecutorMessage, FrameworkMessage, agent_message};
 use proffer_proto::v1;
 
 use super::{Core, Effect, Phase, Session, Task, TaskName, send, volumes};
-use crate::lifecycle::{COMMAND_BYTES_MAX, EXECUTOR_ID, REQUEST_ID_BYTES_MAX, Reply, Request, StopReason};
 use crate::spec::ContainerId;
 use crate::storage::checkpoint::record::{CommandOutcome, Lifecycle, RecordBody, RequestedCommand, TaskLifecycle};
 

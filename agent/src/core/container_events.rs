@@ -1,6 +1,7 @@
 //! Handling of the events of a task's container: the progress and result of its launch, and its exit. Each handler
 //! changes the task's phase and queues a status update for the framework.
 
+use proffer_proto::lifecycle::SIGNAL_NAMES;
 use proffer_proto::v1;
 use proffer_proto::v1::task_status::Reason;
 
@@ -12,7 +13,6 @@ use super::{
     Core, Effect, FailureKind, LaunchFailure, Phase, TaskName, Timestamp, cause_status, checks, stop, terminate,
     volumes,
 };
-use crate::lifecycle::SIGNAL_NAMES;
 use crate::spec::{ContainerId, Exit, Oom, output_labels};
 use crate::storage::checkpoint::record::Cause;
 

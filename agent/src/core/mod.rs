@@ -44,11 +44,11 @@ mod volumes;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fmt;
 
+use proffer_proto::lifecycle;
 use proffer_proto::link::{AgentMessage, MasterMessage, agent_message, master_message};
 use proffer_proto::{link, v1};
 
 use crate::container::networks;
-use crate::lifecycle;
 use crate::spec::{ContainerId, Exit, Recovered, RefusedBinds};
 use crate::storage::checkpoint::record::{self, Cause, Record, RecordBody};
 use crate::storage::checkpoint::state::has_tasks_or_executors;

@@ -6,12 +6,12 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use proffer_proto::lifecycle::REFUSED_BINDS_LABEL;
 use proffer_proto::link::{Acknowledge, Freed, StatusUpdate, agent_message};
 use proffer_proto::{redact, v1};
 
 use super::task::Delivery;
 use super::{Core, Effect, Session, TaskName, Timestamp, send};
-use crate::lifecycle::REFUSED_BINDS_LABEL;
 use crate::storage::checkpoint::record::{RecordBody, Update};
 use crate::storage::checkpoint::state::remember_uuid;
 

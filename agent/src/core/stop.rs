@@ -5,12 +5,12 @@
 
 use std::time::Duration;
 
+use proffer_proto::lifecycle::{BEFORE_STOP_VARIABLE, STOP_SIGNAL_LABEL, StopReason, parse_signal};
 use proffer_proto::{secrets, v1};
 
 use super::commands::{self, CommandKind, CommandResult};
 use super::status_updates::StatusDraft;
 use super::{Core, Effect, Phase, Task, TaskName, Timestamp};
-use crate::lifecycle::{BEFORE_STOP_VARIABLE, STOP_SIGNAL_LABEL, StopReason, parse_signal};
 use crate::spec::task_label;
 use crate::storage::checkpoint::record::{Cause, CommandOutcome};
 

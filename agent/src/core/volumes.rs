@@ -12,11 +12,11 @@
 //!
 //! A volume's size includes the disk that is reserved with [`GROWS_VOLUME_LABEL`] for it.
 
+use proffer_proto::lifecycle::{GROWS_VOLUME_LABEL, Reply};
 use proffer_proto::link::{self, LayoutApplied, agent_message};
 use proffer_proto::v1;
 
 use super::{Core, Effect, Session, TaskName, send};
-use crate::lifecycle::{GROWS_VOLUME_LABEL, Reply};
 use crate::storage::checkpoint::record::{RecordBody, Volume, VolumeFailure, Volumes};
 
 /// The number of recent volume failures that are kept and reported to the master.

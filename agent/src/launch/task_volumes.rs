@@ -2,13 +2,13 @@
 
 use std::path::{Component, Path, PathBuf};
 
+use proffer_proto::lifecycle::{FILE_MODE_LABEL_PREFIX, parse_file_mode};
 use proffer_proto::secrets;
 use proffer_proto::v1;
 use proffer_proto::v1::volume::source::{Type, sandbox_path};
 
 use crate::core::LaunchFailure;
 use crate::launch::failure::{invalid, unauthorized};
-use crate::lifecycle::{FILE_MODE_LABEL_PREFIX, parse_file_mode};
 use crate::spec::{Policy, SecretBytes, Volume, VolumeSource};
 
 const COUNT_MAX: usize = 32;

@@ -5,6 +5,7 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use proffer_proto::lifecycle::STOP_REASON_VARIABLE;
 use proffer_proto::v1;
 use proffer_units::format_duration;
 use tokio::sync::mpsc;
@@ -16,7 +17,6 @@ use crate::core::{CommandKind, CommandRequest, CommandResult, Input};
 use crate::event::Event;
 use crate::launch::launcher::{Launcher, SpecRequest};
 use crate::launch::task_environment;
-use crate::lifecycle::STOP_REASON_VARIABLE;
 use crate::spec::Exit;
 
 /// How much of the end of a command's output is kept.

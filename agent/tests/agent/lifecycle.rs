@@ -1,6 +1,6 @@
 //! Tests of stop signals, before-stop commands and requested commands in real containers, with a fake master.
 
-use proffer_agent::lifecycle::{BEFORE_STOP_VARIABLE, Reply, Request, STOP_SIGNAL_LABEL, StopReason};
+use proffer_proto::lifecycle::{BEFORE_STOP_VARIABLE, Reply, Request, STOP_SIGNAL_LABEL, StopReason};
 use proffer_proto::v1::TaskState::{TaskKilled, TaskRunning};
 use proffer_proto::{secrets, v1};
 

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, ensure};
-use proffer_agent::lifecycle::{GROWS_VOLUME_LABEL, Reply, Request};
 use proffer_agent::storage::disk::{Choice, Disk};
+use proffer_proto::lifecycle::{GROWS_VOLUME_LABEL, Reply, Request};
 use proffer_proto::link;
 use proffer_proto::v1::TaskState::{TaskError, TaskFailed, TaskFinished, TaskRunning};
 use proffer_proto::v1::resource::disk_info::Persistence;

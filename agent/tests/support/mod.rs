@@ -12,9 +12,9 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
-use proffer_agent::lifecycle;
 use proffer_proto::api::agent_link_server::{AgentLink, AgentLinkServer};
 use proffer_proto::api::agent_operator_client::AgentOperatorClient;
+use proffer_proto::lifecycle;
 use proffer_proto::link::{self, AgentMessage, MasterMessage, agent_message, master_message};
 use proffer_proto::v1;
 use tokio::sync::mpsc;

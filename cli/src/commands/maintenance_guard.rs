@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use proffer_agent::lifecycle::ORDERED_DRAIN_LABEL;
+use proffer_proto::lifecycle::ORDERED_DRAIN_LABEL;
 use proffer_proto::v1::master::response::GetAgents;
 use proffer_proto::v1::master::response::get_agents::Agent;
 use proffer_proto::v1::{AgentInfo, MachineId, Task};

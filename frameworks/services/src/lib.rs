@@ -42,8 +42,6 @@ mod http_api;
 #[cfg(test)]
 #[path = "../../../tests/imports.rs"]
 mod imports;
-#[path = "../../../proto/src/lifecycle.rs"]
-pub mod lifecycle;
 mod metrics;
 pub mod per_agent;
 pub mod placeholders;

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::time::Duration;
 
+use proffer_proto::lifecycle;
 use proffer_proto::v1::scheduler::{Call, OfferConstraints, event};
 use proffer_proto::v1::{FrameworkId, InverseOffer, OperationStatus, TaskState, TaskStatus};
 use proffer_sdk::clock::Clock;
@@ -15,7 +16,6 @@ use tokio::time::Instant;
 
 use crate::agent_metadata::AgentsById;
 use crate::catalogue::{Catalogue, SchedulerStats};
-use crate::lifecycle;
 use crate::placement::FailedPorts;
 use crate::plan::{Effect, Input, Millis, ObservedState, Plan};
 use crate::store::{Recovered, Store, StoreError};

@@ -1,7 +1,7 @@
 //! Draining agents, and maintenance windows.
 
 use anyhow::{Context as _, ensure};
-use proffer_agent::lifecycle::{EXECUTOR_ID, ORDERED_DRAIN_LABEL, Reply, Request};
+use proffer_proto::lifecycle::{EXECUTOR_ID, ORDERED_DRAIN_LABEL, Reply, Request};
 use proffer_proto::v1::task_status::Reason;
 use proffer_proto::v1::{TaskState, scheduler};
 use proffer_tests::{Cluster, TestFramework, require_isolation};

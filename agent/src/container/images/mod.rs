@@ -16,13 +16,13 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use proffer_images::{Config, IdRange, Image, Settings, Store, StoreMetrics};
+use proffer_proto::lifecycle::parse_signal;
 use proffer_proto::v1;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
 pub(crate) use self::command::task_argv as argv_of_task;
 pub(crate) use self::request::{has_image, parse as request};
-use crate::lifecycle::parse_signal;
 use crate::spec::{ContainerId, ImageRoot, User};
 
 /// The maximum number of tasks that wait for images at once, each on its own thread.

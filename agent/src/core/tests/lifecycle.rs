@@ -1,11 +1,11 @@
 //! Transcript tests of stop signals, before-stop commands and the requests of schedulers.
 
+use proffer_proto::lifecycle::{BEFORE_STOP_VARIABLE, EXECUTOR_ID, Request, STOP_SIGNAL_LABEL, StopReason};
 use proffer_proto::link::{self, master_message};
 use proffer_proto::{secrets, v1};
 
 use super::run;
 use crate::core::{CommandKind, CommandResult, Input};
-use crate::lifecycle::{BEFORE_STOP_VARIABLE, EXECUTOR_ID, Request, STOP_SIGNAL_LABEL, StopReason};
 use crate::spec::ContainerId;
 
 /// - `request f t id`: the framework `f` asks to run a command in the task `t`

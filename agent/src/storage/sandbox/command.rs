@@ -5,11 +5,11 @@
 
 use std::path::Path;
 
+use proffer_proto::lifecycle::COMMAND_LINE_VARIABLE;
 use proffer_proto::v1;
 use rustix::fs::XattrFlags;
 
 use super::files;
-use crate::lifecycle::COMMAND_LINE_VARIABLE;
 use crate::storage::checkpoint::layout::Layout;
 
 const ATTRIBUTE: &str = "trusted.proffer.command";

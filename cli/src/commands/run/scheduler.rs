@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use proffer_agent::lifecycle::REFUSED_BINDS_LABEL;
+use proffer_proto::lifecycle::REFUSED_BINDS_LABEL;
 use proffer_proto::v1::scheduler::Call;
 use proffer_proto::v1::{
     AgentId, ContainerId, ContainerInfo, DurationInfo, FrameworkId, KillPolicy, Offer, TaskId, TaskState, TaskStatus,

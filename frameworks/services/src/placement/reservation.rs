@@ -9,6 +9,7 @@
 
 use std::collections::BTreeSet;
 
+use proffer_proto::lifecycle::{GROWS_VOLUME_LABEL, INSTANCE_LABEL};
 use proffer_proto::resources::Ranges;
 use proffer_proto::v1::offer::Operation;
 use proffer_proto::v1::resource::ReservationInfo;
@@ -16,12 +17,8 @@ use proffer_proto::v1::{Label, Labels, Offer, Resource};
 use proffer_sdk::operations;
 
 use crate::agent_metadata::PortAssignment;
-use crate::lifecycle::GROWS_VOLUME_LABEL;
 use crate::plan::volume_sets::VolumeSet;
 use crate::spec::PortSpec;
-
-/// The label of a reservation with its instance, such as `db.0`.
-pub const INSTANCE_LABEL: &str = "proffer/instance";
 
 /// The label of a reservation with the id of the framework that made it.
 const FRAMEWORK_LABEL: &str = "proffer/framework";

@@ -4,13 +4,13 @@
 //! Each placement round puts at most one such instance on an agent. The launch accepts all offers of that agent, and
 //! the master offers the unused resources again at once.
 
+use proffer_proto::lifecycle::GROWS_VOLUME_LABEL;
 use proffer_proto::v1::offer::Operation;
 use proffer_proto::v1::{Offer, OfferId, Resource};
 use proffer_sdk::offers::{Placement, TaskShape};
 use proffer_sdk::operations;
 
 use crate::agent_metadata::PortAssignment;
-use crate::lifecycle::GROWS_VOLUME_LABEL;
 use crate::plan::volume_sets::{GROWTH_MIB_MIN, PersistentVolume, VolumeSet};
 use crate::spec::{Mode, PortSpec, ServiceSpec, VolumeSpec};
 

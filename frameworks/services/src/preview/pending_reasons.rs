@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use proffer_proto::lifecycle::INSTANCE_LABEL;
 use proffer_proto::v1::master::response::get_agents::Agent;
 use proffer_proto::v1::{Offer, Resource};
 use proffer_sdk::offers::{Matcher, TaskShape, WantedPort};
@@ -90,7 +91,7 @@ fn pinned_reason(
     // For the instance itself, its reservation is free capacity.
     let (name, mut reserved) = (format!("{}.{}", spec.id, volumes.index), Vec::new());
     for resource in agents.iter_mut().flat_map(|agent| &mut agent.total_resources) {
-        if reservation::label_of(resource, reservation::INSTANCE_LABEL) == Some(&name) {
+        if reservation::label_of(resource, INSTANCE_LABEL) == Some(&name) {
             resource.reservations.pop();
             reserved.push(resource.clone());
         }
@@ -282,7 +283,7 @@ fn port_owner(catalogue: &Catalogue, agent: &Agent, port: u16) -> Option<String>
                 impact::ports(std::slice::from_ref(*resource)).any(|range| range.contains(&port))
             };
             let resource = agent.total_resources.iter().find(has_port)?;
-            let instance = reservation::label_of(resource, reservation::INSTANCE_LABEL)?;
+            let instance = reservation::label_of(resource, INSTANCE_LABEL)?;
             // The catalogue has only the services that the caller may list.
             let (service, _) = instance.split_once('.')?;
             catalogue.services.contains_key(service).then(|| instance.to_owned())
@@ -497,7 +498,7 @@ mod tests {
         let mut cluster = cluster();
         cluster.agents.truncate(1);
         for resource in &mut cluster.agents[0].total_resources {
-            *resource = reservation::labelled(resource.clone(), "db", &[(reservation::INSTANCE_LABEL, "db.0")]);
+            *resource = reservation::labelled(resource.clone(), "db", &[(INSTANCE_LABEL, "db.0")]);
             resource.allocation_info = None;
         }
         let spec = ServiceSpec::from_yaml("{id: db, command: x, volumes: [{persistent: {size: 8}, path: d}]}").unwrap();

@@ -2,11 +2,11 @@
 
 use std::collections::HashMap;
 
+use proffer_proto::lifecycle::REFUSED_BINDS_LABEL;
 use proffer_proto::v1::TaskStatus;
 use proffer_sdk::is_over;
 
 use crate::catalogue::ServiceStatus;
-use crate::lifecycle::REFUSED_BINDS_LABEL;
 
 /// The latest report by task id. Sidecars share the ports of their main task, and so its report. After a failure the
 /// report is part of the instance's last exit.

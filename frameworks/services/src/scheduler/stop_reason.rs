@@ -2,10 +2,10 @@
 
 use std::collections::HashMap;
 
+use proffer_proto::lifecycle::{EXECUTOR_ID, Request, StopReason};
 use proffer_sdk::Context;
 
 use super::{Message, Services, task};
-use crate::lifecycle::{EXECUTOR_ID, Request, StopReason};
 use crate::plan::{InstanceId, Millis};
 
 /// The time to wait for the confirmation. An agent of an older release sends none.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use proffer_proto::lifecycle::{BEFORE_STOP_VARIABLE, FILE_MODE_LABEL_PREFIX, ORDERED_DRAIN_LABEL, STOP_SIGNAL_LABEL};
 use proffer_proto::secrets;
 use proffer_proto::v1::{
     CheckInfo, CommandInfo, ContainerInfo, DurationInfo, Environment, HealthCheck, Image, KillPolicy, Label, Labels,
@@ -14,7 +15,6 @@ use proffer_sdk::{Context, Pod, Task, operations, pod};
 use prost::Message as _;
 
 use super::Message;
-use crate::lifecycle::{BEFORE_STOP_VARIABLE, FILE_MODE_LABEL_PREFIX, ORDERED_DRAIN_LABEL, STOP_SIGNAL_LABEL};
 use crate::placeholders::{InstanceContext, fill, generated_names};
 use crate::plan::{InstanceId, LaunchedSidecar, PortAssignment};
 use crate::spec::env::secret_of;
@@ -167,7 +167,7 @@ fn displayed_command(run: &Run) -> environment::Variable {
         Run::Argv(words) | Run::Arguments(words) => serde_json::json!(words).to_string(),
     };
     environment::Variable {
-        name: crate::lifecycle::COMMAND_LINE_VARIABLE.to_owned(),
+        name: proffer_proto::lifecycle::COMMAND_LINE_VARIABLE.to_owned(),
         value: Some(line),
         ..Default::default()
     }

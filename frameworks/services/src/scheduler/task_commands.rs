@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
+use proffer_proto::lifecycle::{EXECUTOR_ID, Request};
 use proffer_sdk::Context;
 
 use super::{Message, Services};
-use crate::lifecycle::{EXECUTOR_ID, Request};
 use crate::placeholders::fill;
 use crate::plan::{Input, Launch, Millis, Service, millis};
 use crate::spec::AfterReadyStep;

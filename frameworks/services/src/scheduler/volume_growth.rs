@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use proffer_proto::lifecycle::{EXECUTOR_ID, Reply, Request};
 use proffer_sdk::Context;
 
 use super::{Message, Services};
 use crate::catalogue::{ServiceStatus, State};
-use crate::lifecycle::{EXECUTOR_ID, Reply, Request};
 use crate::plan::volume_sets::PersistentVolume;
 use crate::plan::{InstanceId, Millis, Phase};
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+use proffer_proto::lifecycle::parse_file_mode;
 use proffer_proto::{Rejection, secrets};
 use serde::ser::SerializeMap as _;
 use serde::{Deserialize, Serialize, Serializer};
@@ -12,7 +13,6 @@ use super::fields::{FieldReader, describe_value};
 use super::problems::Problems;
 use super::values::{check_file_path, check_text};
 use super::{ServiceSpec, env};
-use crate::lifecycle::parse_file_mode;
 
 /// The total size limit of a service's inline files.
 pub const FILES_BYTES_MAX: usize = 512 * 1024;

@@ -1,6 +1,7 @@
 //! The `members`, `stop_signal`, `before_stop` and `after_ready` fields.
 
 use proffer_proto::Rejection;
+use proffer_proto::lifecycle::parse_signal;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -8,7 +9,6 @@ use super::ServiceSpec;
 use super::fields::{FieldReader, describe_value};
 use super::problems::Problems;
 use super::values::{check_count, check_label, check_range, check_text};
-use crate::lifecycle::parse_signal;
 
 /// The maximum number of `after_ready` steps.
 pub const AFTER_READY_MAX: usize = 16;

@@ -16,6 +16,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use proffer_proto::lifecycle::ORDERED_DRAIN_LABEL;
 use proffer_proto::link::master_message::Body as ToAgent;
 use proffer_proto::link::{self};
 use proffer_proto::registry::change::Body;
@@ -35,8 +36,6 @@ use crate::state::task::Task;
 use crate::state::time::Timestamp;
 use crate::state::timers::Timer;
 use crate::state::{executor, feature_level};
-
-pub(crate) const ORDERED_DRAIN_LABEL: &str = "proffer/ordered-drain";
 
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum DrainRequest {

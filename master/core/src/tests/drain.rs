@@ -1,9 +1,9 @@
 //! Draining, deactivation and reactivation of agents.
 
+use proffer_proto::lifecycle::ORDERED_DRAIN_LABEL;
 use proffer_proto::v1;
 
 use super::check;
-use crate::cluster::drain::ORDERED_DRAIN_LABEL;
 
 /// Tasks whose names begin with `ordered` have the label for ordered drains.
 pub(super) fn labels_of(task: &str) -> Option<v1::Labels> {

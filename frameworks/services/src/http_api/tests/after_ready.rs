@@ -1,9 +1,9 @@
 //! Tests of `after_ready` steps against a scripted agent.
 
+use proffer_proto::lifecycle::{EXECUTOR_ID, Reply, Request as AgentRequest};
 use proffer_proto::v1::scheduler::{Event, event};
 
 use super::*;
-use crate::lifecycle::{EXECUTOR_ID, Reply, Request as AgentRequest};
 
 /// Waits for a request to run `line` that is not among `seen`, and answers it.
 async fn answer(bench: &mut Bench, seen: &mut Vec<String>, line: &str, error: Option<&str>) {
