@@ -1,12 +1,13 @@
 //! Placement of tasks on offers.
 //!
 //! A [`Matcher`] tracks the remaining resources of a set of offers while it places tasks one by one. It combines offers
-//! from the same agent and role, uses reserved resources before unreserved ones, and ignores persistent volumes and
-//! shared resources.
+//! from the same agent and role, uses reserved resources before unreserved ones, and ignores persistent volumes, shared
+//! resources, and what is reserved for one instance of a service or for the growth of a volume.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, SystemTime};
 
+use proffer_proto::lifecycle::{GROWS_VOLUME_LABEL, INSTANCE_LABEL};
 use proffer_proto::resources::{Ranges, Scalar};
 use proffer_proto::v1::scheduler::Call;
 use proffer_proto::v1::{
@@ -322,7 +323,10 @@ impl Agent {
         for resource in &offer.resources {
             let is_plain_disk =
                 |disk: &proffer_proto::v1::resource::DiskInfo| disk.persistence.is_none() && disk.source.is_none();
-            if resource.shared.is_some() || !resource.disk.as_deref().is_none_or(is_plain_disk) {
+            if resource.shared.is_some()
+                || !resource.disk.as_deref().is_none_or(is_plain_disk)
+                || is_dedicated(resource)
+            {
                 continue;
             }
             let remaining = match (resource.name.as_str(), &resource.scalar, &resource.ranges) {
@@ -559,6 +563,29 @@ pub fn launch(task_infos: Vec<TaskInfo>) -> offer::Operation {
 
 fn is_reserved(resource: &Resource) -> bool {
     !resource.reservations.is_empty() || resource.reservation.is_some()
+}
+
+/// Returns true if the resource is reserved for one instance of a service, or for the growth of one volume.
+///
+/// ```
+/// use proffer_sdk::offers::{Matcher, TaskShape, is_dedicated};
+/// use proffer_sdk::proto::v1::{Label, Labels};
+/// use proffer_sdk::{operations, testing};
+///
+/// let mut cpus = operations::reserved(operations::scalar("cpus", 1.0), "db");
+/// let label = Label { key: "proffer/instance".into(), value: Some("db.0".into()) };
+/// cpus.reservations[0].labels = Some(Labels { labels: vec![label] });
+/// assert!(is_dedicated(&cpus));
+///
+/// let mut offer = testing::offer("o1", "agent1", 0.5, 64.0, 31000..=31000);
+/// offer.resources.push(cpus);
+/// assert!(Matcher::new([&offer]).place(&TaskShape::default().cpus(1.0)).is_none());
+/// ```
+pub fn is_dedicated(resource: &Resource) -> bool {
+    let reservations = resource.reservations.iter().chain(&resource.reservation);
+    let labels = reservations.flat_map(|reservation| &reservation.labels);
+    let mut labels = labels.flat_map(|labels| &labels.labels);
+    labels.any(|label| matches!(label.key.as_str(), INSTANCE_LABEL | GROWS_VOLUME_LABEL))
 }
 
 /// Rounds up to thousandths. Returns `None` for an invalid amount.

@@ -9,11 +9,12 @@
 
 use std::collections::BTreeSet;
 
-use proffer_proto::lifecycle::{GROWS_VOLUME_LABEL, INSTANCE_LABEL};
+use proffer_proto::lifecycle::INSTANCE_LABEL;
 use proffer_proto::resources::Ranges;
 use proffer_proto::v1::offer::Operation;
 use proffer_proto::v1::resource::ReservationInfo;
 use proffer_proto::v1::{Label, Labels, Offer, Resource};
+pub use proffer_sdk::offers::is_dedicated;
 use proffer_sdk::operations;
 
 use crate::agent_metadata::PortAssignment;
@@ -189,11 +190,6 @@ impl<'a> Pool<'a> {
 /// The operation that releases reservations, if there are any.
 pub fn release(resources: Vec<Resource>) -> Option<Operation> {
     (!resources.is_empty()).then(|| operations::unreserve(resources))
-}
-
-/// Returns true if the resource is reserved for one instance or for the growth of one volume.
-pub fn is_dedicated(resource: &Resource) -> bool {
-    label_of(resource, INSTANCE_LABEL).is_some() || label_of(resource, GROWS_VOLUME_LABEL).is_some()
 }
 
 /// Returns a copy of the offer without dedicated resources and without `held_ports`.
