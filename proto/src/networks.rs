@@ -2,6 +2,10 @@
 
 use crate::v1::Attribute;
 
+/// The start of the agents' default port range. Lower ports are the last choice for a port without a fixed number, because an
+/// agent offers them for tasks that request them by number.
+pub const FIRST_DYNAMIC_PORT: u16 = 31_000;
+
 /// The attribute, a set, that lists an agent's networks.
 pub const ATTRIBUTE: &str = "networks";
 /// The attribute that says why an agent has no default network.

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, SystemTime};
 
 use proffer_proto::lifecycle::{GROWS_VOLUME_LABEL, INSTANCE_LABEL};
+use proffer_proto::networks::FIRST_DYNAMIC_PORT;
 use proffer_proto::resources::{Ranges, Scalar};
 use proffer_proto::v1::scheduler::Call;
 use proffer_proto::v1::{
@@ -15,9 +16,6 @@ use proffer_proto::v1::{
 };
 
 use crate::calls::build;
-
-/// The start of the agents' default port range. An agent offers lower ports for tasks that request them by number.
-const FIRST_DYNAMIC_PORT: u64 = 31_000;
 
 /// Returns the time at which an offer expires, on the master's clock, or `None` if it does not expire.
 pub fn deadline(offer: &Offer) -> Option<SystemTime> {
@@ -434,7 +432,8 @@ impl Agent {
                 ports.map(move |port| (index, port))
             })
         };
-        let dynamic = within(FIRST_DYNAMIC_PORT, u64::MAX).chain(within(0, FIRST_DYNAMIC_PORT - 1));
+        let dynamic =
+            within(u64::from(FIRST_DYNAMIC_PORT), u64::MAX).chain(within(0, u64::from(FIRST_DYNAMIC_PORT) - 1));
         let dynamic = dynamic.filter(|(_, port)| !fixed.contains(port));
         taken.extend(dynamic.take(wanted.len() - fixed.len()));
         if taken.len() < wanted.len() {

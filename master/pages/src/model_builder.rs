@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::net::Ipv4Addr;
 
+use proffer_proto::lifecycle::REFUSED_BINDS_LABEL;
 use proffer_proto::masters::MastersList;
 use proffer_proto::masters::master::Role as RaftRole;
 use proffer_proto::permissions;
@@ -474,9 +475,6 @@ fn agent_host<'a>(pid: Option<&'a str>, hostname: &'a str) -> &'a str {
         _ => hostname,
     }
 }
-
-/// The status label in which an agent reports refused binds.
-const REFUSED_BINDS_LABEL: &str = "proffer/refused-binds";
 
 fn task(task: &v1::Task) -> Task {
     let ranges = task.resources.iter().filter(|resource| resource.name == "ports");

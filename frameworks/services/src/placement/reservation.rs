@@ -10,6 +10,7 @@
 use std::collections::BTreeSet;
 
 use proffer_proto::lifecycle::INSTANCE_LABEL;
+use proffer_proto::networks::FIRST_DYNAMIC_PORT;
 use proffer_proto::resources::Ranges;
 use proffer_proto::v1::offer::Operation;
 use proffer_proto::v1::resource::ReservationInfo;
@@ -23,9 +24,6 @@ use crate::spec::PortSpec;
 
 /// The label of a reservation with the id of the framework that made it.
 const FRAMEWORK_LABEL: &str = "proffer/framework";
-
-/// Lower ports are the last choice for a port without a fixed number, as in [`proffer_sdk::offers::Matcher`].
-const FIRST_DYNAMIC_PORT: u16 = 31_000;
 
 /// The offers of one agent for one role.
 #[derive(Clone, Copy, Debug)]

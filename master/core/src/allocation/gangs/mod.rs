@@ -30,6 +30,7 @@ mod submit;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use proffer_proto::networks::FIRST_DYNAMIC_PORT;
 use proffer_proto::resources::{Ranges, Resources};
 use proffer_proto::v1;
 
@@ -47,9 +48,6 @@ use crate::allocation::Allocation;
 use crate::state::sequence_numbers::{GangNumber, ParkedNumber};
 use crate::state::slots::{AgentSlot, FrameworkRoleSlot, FrameworkSlot};
 use crate::state::time::Timestamp;
-
-/// The start of the agents' default port range.
-const FIRST_DYNAMIC_PORT: u64 = 31_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct Gangs {
@@ -240,7 +238,7 @@ impl MemberShape {
         let unreserved = resources.checked_sub(&self.resources)?.unreserved().non_revocable();
         let free = unreserved.ports();
         // Lower ports are usually offered for tasks that request them by number, so they are the last choice.
-        let high = free.intersection(&Ranges::from_intervals([(FIRST_DYNAMIC_PORT, u16::MAX.into())]).ok()?);
+        let high = free.intersection(&Ranges::from_intervals([(u64::from(FIRST_DYNAMIC_PORT), u16::MAX.into())]).ok()?);
         let chosen = high.lowest(self.ports).or_else(|| free.lowest(self.ports))?;
         Some(self.resources.clone() + &Resources::of_ranges("ports", chosen))
     }
