@@ -581,7 +581,7 @@ fn is_reserved(resource: &Resource) -> bool {
 /// assert!(Matcher::new([&offer]).place(&TaskShape::default().cpus(1.0)).is_none());
 /// ```
 pub fn is_dedicated(resource: &Resource) -> bool {
-    let reservations = resource.reservations.iter().chain(&resource.reservation);
+    let reservations = resource.reservations.iter().chain(resource.reservation.as_deref());
     let labels = reservations.flat_map(|reservation| &reservation.labels);
     let mut labels = labels.flat_map(|labels| &labels.labels);
     labels.any(|label| matches!(label.key.as_str(), INSTANCE_LABEL | GROWS_VOLUME_LABEL))
