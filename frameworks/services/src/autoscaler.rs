@@ -247,7 +247,9 @@ impl Load {
         if self.unmeasured * INSTANCES_PER_MISSING_SAMPLE > self.measured + self.unmeasured {
             return Err("the load is low, but too few instances have a sample".to_owned());
         }
-        match instances_for(self.total + self.unmeasured as f64 * target).max(policy.min) {
+        // The unmeasured instances may have the lowest indices, and must not be all that remains.
+        let at_least = policy.min.max(self.unmeasured as u32 + 1);
+        match instances_for(self.total + self.unmeasured as f64 * target).max(at_least) {
             needed if needed < current => Ok(needed),
             _ => Err("fewer instances would exceed the target".to_owned()),
         }

@@ -159,6 +159,12 @@ fn a_large_service_scales_down_despite_one_broken_instance() {
 }
 
 #[test]
+fn an_idle_service_keeps_an_instance_besides_its_broken_ones() {
+    let decision = first_decision(|now| [vec![Observation::Unready; 2], vec![ready(now, 0.0); 20]].concat());
+    assert_eq!(decision, Some((300, 3)));
+}
+
+#[test]
 fn instances_without_room_are_given_up_only_when_the_others_are_idle() {
     let unplaced = || vec![Observation::Unplaced; 5];
     let last = |value| first_decision(|now| [vec![ready(now, value); 3], unplaced()].concat());
