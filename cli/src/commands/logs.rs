@@ -109,16 +109,17 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &LogsArgs) -> Result<(), Fa
     let mut operator = cluster.operator();
     let framework = args.framework.as_deref();
     let task = cluster.task(&mut operator, &args.task, framework).await?;
-    let copied = copy(cluster, &task, &args.options, Stream::write).await;
+    let copied = copy(cluster, &task, &args.options, || false, Stream::write).await;
     copied.or_else(CopyError::into_result)
 }
 
 /// Passes the output of a task to `write`. If part of the output was lost, it prints a message, continues, and fails at
-/// the end.
+/// the end. While `is_known_active` returns true, it does not ask the masters whether the task has ended.
 pub(crate) async fn copy(
     cluster: &ClusterArgs,
     task: &Task,
     args: &LogOptions,
+    is_known_active: impl Fn() -> bool,
     mut write: impl FnMut(Stream, &[u8]) -> Result<(), WriteError>,
 ) -> Result<(), CopyError> {
     let mut operator = cluster.operator();
@@ -157,6 +158,7 @@ pub(crate) async fn copy(
     loop {
         // Checked before the files are read, so that the last output is not missed.
         let is_finished = match args.follow {
+            true if is_known_active() => Ok(false),
             true => has_ended(&mut operator, &mut task).await,
             false => Ok(true),
         };

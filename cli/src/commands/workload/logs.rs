@@ -5,11 +5,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use proffer_proto::v1::{Task, TaskState};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::client::SchedulerClient;
 use super::instances::{InstanceSelector, SidecarArgs, latest, no_task_failure, task_history};
 use super::{SchedulerArgs, percent_encoded};
+use crate::commands::is_active;
 use crate::commands::logs::{CopyError, LogOptions, copy};
 use crate::commands::session::stdio::{Stream, warn};
 use crate::exit::Failure;
@@ -36,13 +38,21 @@ pub(crate) async fn run(
         }
         warn(format_args!("{failure}; waiting for one"));
     }
+    // All copies share this function's poll of the task list.
+    let (active, _) = watch::channel(active_ids(&history));
     let start_copy = |copies: &mut JoinSet<_>, (index, task): (u32, Task), options: &LogOptions| {
         // With several instances, each line is prefixed with the instance's name.
         let name = selector
             .index
             .is_none()
             .then(|| format!("{}.{index}", selector.service));
-        copies.spawn(copy_task(scheduler.clone(), task, options.clone(), name));
+        copies.spawn(copy_task(
+            scheduler.clone(),
+            task,
+            options.clone(),
+            name,
+            active.subscribe(),
+        ));
     };
     let mut copies = JoinSet::new();
     let mut seen = SeenTasks::default();
@@ -70,7 +80,9 @@ pub(crate) async fn run(
                 _ => {}
             }
         }
-        match task_history(scheduler, selector, sidecar).await {
+        let polled = task_history(scheduler, selector, sidecar).await;
+        active.send_replace(active_ids(polled.as_deref().unwrap_or_default()));
+        match polled {
             Ok(history) => {
                 is_outage_reported = false;
                 for task in seen.take_new(history) {
@@ -81,6 +93,11 @@ pub(crate) async fn run(
             Err(_) => {}
         }
     }
+}
+
+fn active_ids(tasks: &[(u32, Task)]) -> BTreeSet<String> {
+    let active = tasks.iter().filter(|(_, task)| is_active(task));
+    active.map(|(_, task)| task.task_id.value.clone()).collect()
 }
 
 /// Returns true if the scheduler knows the service or job.
@@ -126,16 +143,18 @@ async fn copy_task(
     task: Task,
     options: LogOptions,
     name: Option<String>,
+    active: watch::Receiver<BTreeSet<String>>,
 ) -> Result<(), CopyError> {
+    let is_known_active = || active.borrow().contains(&task.task_id.value);
     let Some(name) = name else {
-        return copy(&scheduler.cluster, &task, &options, Stream::write).await;
+        return copy(&scheduler.cluster, &task, &options, is_known_active, Stream::write).await;
     };
     let (mut output, mut errors) = (LinePrefixer::new(name.clone()), LinePrefixer::new(name));
     let write = |stream: Stream, bytes: &[u8]| match stream {
         Stream::Stdout => stream.write(&output.take(bytes)),
         Stream::Stderr => stream.write(&errors.take(bytes)),
     };
-    let copied = copy(&scheduler.cluster, &task, &options, write).await;
+    let copied = copy(&scheduler.cluster, &task, &options, is_known_active, write).await;
     Stream::Stdout.write(&output.end()).map_err(CopyError::Write)?;
     Stream::Stderr.write(&errors.end()).map_err(CopyError::Write)?;
     copied
