@@ -336,7 +336,7 @@ impl Plan {
                 for service in self.services.values_mut() {
                     service.apply_agents(now, self.agents.as_deref());
                 }
-                self.reconcile_services(now, effects);
+                self.reconcile_matching(now, |spec| spec.per_agent, effects);
             }
             Input::Remove(id) => {
                 if let Some(service) = self.services.get_mut(&id) {
@@ -373,7 +373,7 @@ impl Plan {
                 for service in self.services.values_mut() {
                     service.set_drained_tasks(&task_ids);
                 }
-                self.reconcile_services(now, effects);
+                self.reconcile_matching(now, |spec| spec.members.is_some(), effects);
             }
             Input::StopRequests { service: id, requests } => {
                 if let Some(service) = self.services.get_mut(&id) {
@@ -684,7 +684,13 @@ impl Plan {
     }
 
     fn reconcile_services(&mut self, now: Millis, effects: &mut Vec<Effect>) {
-        for id in self.services.keys().cloned().collect::<Vec<_>>() {
+        self.reconcile_matching(now, |_| true, effects);
+    }
+
+    fn reconcile_matching(&mut self, now: Millis, is_match: fn(&ServiceSpec) -> bool, effects: &mut Vec<Effect>) {
+        let matching = self.services.iter().filter(|(_, service)| is_match(&service.spec));
+        let ids: Vec<String> = matching.map(|(id, _)| id.clone()).collect();
+        for id in ids {
             self.reconcile_all_slots(now, &id, effects);
         }
     }

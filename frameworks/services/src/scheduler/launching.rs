@@ -170,6 +170,9 @@ impl Services {
 
     /// Builds the tasks for a service's placements. Instances of one round see each other as peers.
     pub(super) fn build_instances(&self, service: &Service, decisions: Vec<InstancePlacement>) -> Vec<PlacedInstance> {
+        if decisions.is_empty() {
+            return Vec::new();
+        }
         let spec = &*with_pinned_image(service);
         let launches: Vec<_> = decisions
             .into_iter()

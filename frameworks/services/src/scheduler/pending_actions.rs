@@ -10,7 +10,7 @@ impl Services {
         let Some(service) = self.plan.services().get(id) else {
             return Vec::new();
         };
-        let members = service.slots.keys().filter(|_| service.spec.members.is_some());
+        let members = service.slots.keys().take_while(|_| service.spec.members.is_some());
         let members = members.filter_map(|index| {
             let stop = self.pending_stop(service, *index);
             stop.or_else(|| self.pending_start(service, *index))

@@ -270,7 +270,7 @@ impl Services {
     ) {
         let volume_set = &mut change.volume_set;
         volume_set.placed_at_ms = None;
-        volume_set.member_list = service.member_list_digest(&service.member_list(self.plan.volume_sets()));
+        volume_set.member_list = service.member_list_digest(self.plan.volume_sets());
         unused.take(&volume_set.agent.agent_id);
         let decision = InstancePlacement {
             index: volume_set.instance.index,

@@ -85,13 +85,13 @@ impl Service {
         members.collect()
     }
 
-    /// The digest of a member list, if the templates use it. The digest is stored, so its algorithm, FNV-1a, is fixed.
-    pub fn member_list_digest(&self, members: &[Member<'_>]) -> Option<String> {
+    /// The digest of the member list, if the templates use it. The digest is stored, so its algorithm, FNV-1a, is fixed.
+    pub fn member_list_digest(&self, volume_sets: &VolumeSets) -> Option<String> {
         if !self.references().members {
             return None;
         }
         let mut text = String::new();
-        for (index, host, ports) in members {
+        for (index, host, ports) in self.member_list(volume_sets) {
             text.push_str(&format!("\n{index} {host}"));
             for name in self.spec.ports.iter().map(|port| &port.name) {
                 let number = ports.iter().find(|port| port.name == *name).map_or(0, |port| port.port);
@@ -134,7 +134,7 @@ impl Service {
         }
         let mut stale = BTreeSet::new();
         if self.references().members && placed.len() == self.desired() as usize {
-            let digest = self.member_list_digest(&self.member_list(volume_sets));
+            let digest = self.member_list_digest(volume_sets);
             let outdated = placed.iter().filter(|volume_set| volume_set.member_list != digest);
             stale.extend(outdated.map(|volume_set| volume_set.instance.index));
         }

@@ -83,8 +83,7 @@ impl Model {
     }
 
     fn digest(&self) -> Option<String> {
-        let members = self.service().member_list(self.plan.volume_sets());
-        self.service().member_list_digest(&members)
+        self.service().member_list_digest(self.plan.volume_sets())
     }
 
     fn place(&mut self, index: u32) {
