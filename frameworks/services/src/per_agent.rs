@@ -12,8 +12,8 @@ use proffer_proto::v1::master::response::get_agents::Agent;
 use serde::Serialize;
 
 use crate::agent_metadata::AgentMetadata;
-use crate::spec::constraints::regex;
-use crate::spec::{Constraint, Operator, ServiceSpec};
+use crate::placement::agent_filter;
+use crate::spec::ServiceSpec;
 
 /// All agents of the cluster, by id.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -95,7 +95,7 @@ impl AgentList {
         let mut unassigned: BTreeMap<&str, &ListedAgent> =
             self.0.iter().map(|(id, agent)| (id.as_str(), agent)).collect();
         for constraint in &spec.constraints {
-            let matches = predicate(constraint);
+            let matches = agent_filter(constraint);
             unassigned.retain(|_, agent| matches(&agent.metadata));
         }
         let mut assignments = Assignments::new();
@@ -142,24 +142,6 @@ pub(crate) fn no_agent_reason(spec: &ServiceSpec) -> &'static str {
     match spec.constraints.is_empty() {
         true => "there is no active agent",
         false => "no active agent matches the constraints",
-    }
-}
-
-/// Compiles a constraint. Validation rejects the operators that depend on other instances.
-fn predicate(constraint: &Constraint) -> impl Fn(&AgentMetadata) -> bool {
-    let pattern = match &constraint.operator {
-        Operator::Like(pattern) | Operator::Unlike(pattern) => regex("", pattern).ok(),
-        _ => None,
-    };
-    move |agent| {
-        let value = agent.value(&constraint.attribute);
-        let is_like = value.is_some_and(|value| pattern.as_ref().is_some_and(|pattern| pattern.is_match(value)));
-        match &constraint.operator {
-            Operator::Like(_) => is_like,
-            Operator::Unlike(_) => !is_like,
-            Operator::Cluster(Some(wanted)) => value == Some(wanted.as_str()),
-            _ => value.is_some(),
-        }
     }
 }
 

@@ -10,7 +10,7 @@ use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap};
 
 use crate::spec::constraints::regex;
-use crate::spec::{AffinityTo, Operator, ServiceSpec};
+use crate::spec::{AffinityTo, Constraint, Operator, ServiceSpec};
 
 use super::AgentMetadata;
 use super::attribute_counts::AttributeCounts;
@@ -82,7 +82,7 @@ impl AgentSelector {
             class_heap: BinaryHeap::new(),
         };
         for constraint in &spec.constraints {
-            selector.add_constraint(&constraint.attribute, &constraint.operator, agents, &placed);
+            selector.add_constraint(constraint, agents, &placed);
         }
         for preference in &spec.spread {
             let counts = AttributeCounts::new(&preference.attribute, agents, &placed);
@@ -105,15 +105,9 @@ impl AgentSelector {
         selector
     }
 
-    fn add_constraint(
-        &mut self,
-        attribute: &str,
-        operator: &Operator,
-        agents: &[AgentMetadata],
-        placed: &[&AgentMetadata],
-    ) {
-        let counts = || AttributeCounts::new(attribute, agents, placed);
-        match operator {
+    fn add_constraint(&mut self, constraint: &Constraint, agents: &[AgentMetadata], placed: &[&AgentMetadata]) {
+        let counts = || AttributeCounts::new(&constraint.attribute, agents, placed);
+        match &constraint.operator {
             Operator::Unique => self.rules.push(Rule::MaxPer(counts(), 1)),
             Operator::MaxPer(limit) => self.rules.push(Rule::MaxPer(counts(), *limit)),
             Operator::Cluster(None) => self.rules.push(Rule::Cluster(counts())),
@@ -121,17 +115,9 @@ impl AgentSelector {
                 counts: counts(),
                 min_values: min_values.unwrap_or(1),
             }),
-            Operator::Cluster(Some(value)) => {
-                return self.retain_eligible(agents, |agent| agent.value(attribute) == Some(value));
-            }
-            Operator::Like(pattern) => return self.retain_eligible(agents, matches(attribute, pattern)),
-            Operator::Unlike(pattern) => {
-                let matching = matches(attribute, pattern);
-                return self.retain_eligible(agents, |agent| !matching(agent));
-            }
+            Operator::Cluster(Some(_)) | Operator::Like(_) | Operator::Unlike(_) => {}
         }
-        // An agent without the attribute cannot be counted, so it is excluded.
-        self.retain_eligible(agents, |agent| agent.value(attribute).is_some());
+        self.retain_eligible(agents, agent_filter(constraint));
     }
 
     fn retain_eligible(&mut self, agents: &[AgentMetadata], predicate: impl Fn(&AgentMetadata) -> bool) {
@@ -249,6 +235,25 @@ impl GroupBy {
     /// The highest count that a value may have and still receive an instance.
     fn max_allowed_count(&self) -> u32 {
         self.counts.min_count(self.min_values as usize)
+    }
+}
+
+/// Compiles the part of a constraint that does not depend on other instances. An agent without the attribute passes
+/// only `UNLIKE`.
+pub(crate) fn agent_filter(constraint: &Constraint) -> impl Fn(&AgentMetadata) -> bool {
+    let pattern = match &constraint.operator {
+        Operator::Like(pattern) | Operator::Unlike(pattern) => regex("", pattern).ok(),
+        _ => None,
+    };
+    move |agent| {
+        let value = agent.value(&constraint.attribute);
+        let is_like = value.is_some_and(|value| pattern.as_ref().is_some_and(|pattern| pattern.is_match(value)));
+        match &constraint.operator {
+            Operator::Like(_) => is_like,
+            Operator::Unlike(_) => !is_like,
+            Operator::Cluster(Some(wanted)) => value == Some(wanted.as_str()),
+            _ => value.is_some(),
+        }
     }
 }
 
