@@ -519,7 +519,7 @@ impl Plan {
         let instance = launch.instance.clone();
         let refused = match self.services.get_mut(&instance.service) {
             Some(service) => {
-                self.volume_sets.touch(service);
+                self.volume_sets.mark_members_changed(service);
                 service.assign_launch(now, launch, is_reconciled)
             }
             None => Some(launch),
@@ -578,7 +578,7 @@ impl Plan {
             effects.push(service.restart_effect());
         }
         if outcome.has_terminated {
-            self.volume_sets.touch(service);
+            self.volume_sets.mark_members_changed(service);
             effects.push(Effect::Forget(main));
         }
         self.reconcile_slot(now, instance, effects);

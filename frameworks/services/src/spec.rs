@@ -62,7 +62,7 @@ pub use partition::Partition;
 pub use persistence::{Persistence, ScaleDown};
 pub use ports::{PORTS_MAX, PortSpec};
 pub use preferences::{Affinity, AffinityTo, PREFERENCES_MAX, Spread};
-pub use resources::{Limits, RESOURCES_MAX, parse_mebibytes};
+pub use resources::{Limits, RESOURCES_MAX};
 pub use run::Run;
 pub(crate) use scaling::TOLERANCE;
 pub use scaling::{Autoscale, AutoscaleTarget, MetricTarget, PER_AGENT};

@@ -5,9 +5,7 @@
 //! back to an earlier definition of the instances reuses that definition's instance version, so instances that still
 //! run that definition are not replaced.
 
-use std::collections::BTreeMap;
-
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -62,7 +60,8 @@ pub struct Versions {
     /// [`SECOND_SIDE_START`](crate::plan::SECOND_SIDE_START).
     #[serde(default)]
     pub base: u32,
-    /// For each service whose address the templates name: a role in which an author of a change could list it, or `all`.
+    /// The permission to resolve `{{service.NAME.PORT}}` across roles. By referenced service: the role in which the
+    /// author of a change was allowed to list it, or `all`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub visible_services: BTreeMap<String, String>,
     /// The requests to restart or replace single instances. Some may have been carried out.

@@ -71,7 +71,7 @@ async fn wait(client: &SchedulerClient, id: &str, index: u32, old: &Value, args:
         let Some(instance) = instances.find(|instance| instance["index"] == index) else {
             return Err(Failure::failed(format!("{id}.{index} was removed by a scale-down")));
         };
-        if is_renewed(instance, old) {
+        if has_completed(instance, old) {
             return print(&format!("{id}.{index}: ready\n"));
         }
         if started.elapsed() >= Duration::from_secs(seconds) {
@@ -84,8 +84,8 @@ async fn wait(client: &SchedulerClient, id: &str, index: u32, old: &Value, args:
     }
 }
 
-/// Returns true if the instance is ready without the task and the volumes that the request has named.
-fn is_renewed(instance: &Value, old: &Value) -> bool {
+/// Returns true if the instance is ready with a new task, and after a replacement also with new volumes.
+fn has_completed(instance: &Value, old: &Value) -> bool {
     let keeps_volumes = old["volumes"].is_array() && instance["volumes"]["volumes"] == old["volumes"];
     instance["ready"] == true && instance["task_id"] != old["task_id"] && !keeps_volumes
 }
@@ -101,9 +101,9 @@ mod tests {
         let instance =
             |task: &str, volume: &str| json!({"ready": true, "task_id": task, "volumes": {"volumes": [volume]}});
         let (restart, replace) = (json!({"task_id": "a"}), json!({"task_id": "a", "volumes": ["v"]}));
-        assert!(!is_renewed(&instance("a", "v"), &restart));
-        assert!(is_renewed(&instance("b", "v"), &restart));
-        assert!(!is_renewed(&instance("b", "v"), &replace));
-        assert!(is_renewed(&instance("b", "w"), &replace));
+        assert!(!has_completed(&instance("a", "v"), &restart));
+        assert!(has_completed(&instance("b", "v"), &restart));
+        assert!(!has_completed(&instance("b", "v"), &replace));
+        assert!(has_completed(&instance("b", "w"), &replace));
     }
 }

@@ -52,7 +52,7 @@ pub struct VolumeSet {
     /// The ports that the instance keeps. Older records have none until a task of the instance is seen.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ports: Vec<PortAssignment>,
-    /// When the instance was placed, if that was before its first launch and the launch is still to come.
+    /// When the instance was placed. Set only between the placement and the first launch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub placed_at_ms: Option<Millis>,
     /// The digest of the member list that the instance's last task got.
@@ -177,7 +177,8 @@ pub struct VolumeSets {
     needs_offers_until: Millis,
     /// The services whose member list may have changed in this step.
     pub(super) changed: BTreeSet<String>,
-    /// The instances without a task that wait for something other than their agent (`None`), or did so until a time.
+    /// The instances without a task whose agent timeout was suspended, because they waited for other members or
+    /// services. The value is the end of that wait, or `None` while it lasts.
     holds: BTreeMap<InstanceId, Option<Millis>>,
     /// The running instances whose volumes must grow.
     growing: BTreeSet<InstanceId>,
@@ -262,7 +263,7 @@ impl VolumeSets {
     }
 
     /// Notes that the member list of a service may have changed.
-    pub(super) fn touch(&mut self, service: &Service) {
+    pub(super) fn mark_members_changed(&mut self, service: &Service) {
         if service.places_all_first() {
             self.changed.insert(service.spec.id.clone());
         }
@@ -344,7 +345,7 @@ impl VolumeSets {
     }
 
     /// Marks volumes as obsolete if their instance is gone or their agent has timed out, and forgets expired obsolete
-    /// ones. An instance counts as gone only if the plan `knows_tasks`.
+    /// ones. `knows_tasks` is false during recovery, when an instance without a task may still get one.
     pub(super) fn sweep(
         &mut self,
         now: Millis,
@@ -432,7 +433,7 @@ fn is_unneeded(service: &Service, volume_set: &VolumeSet) -> bool {
     if !volume_set.volumes.is_empty() {
         return surplus && service.spec.persistence.scale_down == ScaleDown::Delete;
     }
-    let moves = !service.has_stable_identity() || service.leaves(&volume_set.agent.agent_id);
+    let moves = !service.has_stable_identity() || service.must_leave(&volume_set.agent.agent_id);
     surplus || moves && !service.has_task(index)
 }
 

@@ -42,7 +42,7 @@ pub(super) struct UnusedOffers<'a> {
     framework_id: &'a str,
     by_agent: BTreeMap<&'a str, Vec<&'a Offer>>,
     held_ports: BTreeMap<&'a str, BTreeSet<u16>>,
-    /// The services with a just replaced instance whose agent this round frees.
+    /// The services for which this round destroys the volumes of a recently replaced instance.
     vacating: BTreeSet<String>,
 }
 
@@ -61,7 +61,7 @@ impl UnusedOffers<'_> {
         volume_affinity::ids(&self.by_agent.remove(agent_id).unwrap_or_default())
     }
 
-    /// The offers without what belongs to an instance.
+    /// The offers without the reservations and ports of instances.
     pub(super) fn undedicated(&self) -> impl Iterator<Item = Offer> {
         self.by_agent.iter().flat_map(|(agent_id, offers)| {
             let held_ports = self.held_ports.get(agent_id).unwrap_or(&NO_PORTS);

@@ -31,10 +31,7 @@ pub struct Limits {
 }
 
 /// Parses a size such as `512MiB` or `2GB`, and returns it in MiB. A plain number is in MiB.
-///
-/// # Errors
-/// The text is not a size above 0.
-pub fn parse_mebibytes(text: &str) -> Result<f64, String> {
+fn parse_mebibytes(text: &str) -> Result<f64, String> {
     let size = match text.trim().parse::<f64>() {
         Ok(size) => size,
         Err(_) => proffer_settings::bytes(text)? as f64 / f64::from(1 << 20),

@@ -85,7 +85,7 @@ impl Service {
         members.collect()
     }
 
-    /// The digest of the member list, if the templates use it. The digest is stored, so its algorithm, FNV-1a, is fixed.
+    /// The digest of the member list, if the templates use it. It is stored, so its algorithm, FNV-1a, is fixed.
     pub fn member_list_digest(&self, volume_sets: &VolumeSets) -> Option<String> {
         if !self.references().members {
             return None;
@@ -173,7 +173,7 @@ impl Service {
     }
 
     /// Returns true if instances must leave the agent.
-    pub(in crate::plan) fn leaves(&self, agent_id: &str) -> bool {
+    pub(in crate::plan) fn must_leave(&self, agent_id: &str) -> bool {
         self.draining.contains(agent_id) || self.stops.evacuates(agent_id)
     }
 }

@@ -50,7 +50,7 @@ pub enum StopBlocker {
     Gate,
 }
 
-/// A demand to run the gate in the member that stops next.
+/// A request to run the gate command in the member that stops next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Gate {
     pub index: u32,
@@ -136,7 +136,7 @@ impl Service {
         self.is_wanted(index) && self.stops.replacement(index).is_none()
     }
 
-    /// Returns true if voluntary stops follow the rule. A service that is removed stops at once.
+    /// Returns true if instances stop one at a time. A service that is removed stops at once.
     pub(super) fn is_ordered(&self) -> bool {
         self.spec.members.is_some() && !self.removed
     }
@@ -272,7 +272,7 @@ impl Service {
         });
         let stopping = self.slots.iter().find(|(_, slot)| is_stopping(slot));
         let stopping = stopping.map(|(index, _)| *index);
-        // Two suffice to find, for any member, another one that is not ready.
+        // Each member needs to know only one unready member other than itself, so two are enough.
         let unready: Vec<u32> = self.unready().take(2).collect();
         let blocker = |cause, index| self.stop_blocker(now, cause, index, stopping, &unready);
         let mut queue: Vec<_> = (queue.into_iter())
@@ -318,7 +318,7 @@ impl Service {
         })
     }
 
-    /// Applies the rule, apart from the gate.
+    /// Returns why a member may not stop yet, not counting the gate.
     fn stop_blocker(
         &self,
         now: Millis,
@@ -353,7 +353,7 @@ impl Service {
             .then_some(StopBlocker::Turn(highest))
     }
 
-    /// Returns true if the next member needs no gate, or has passed it. Otherwise demands the gate.
+    /// Returns true if the next member needs no gate, or has passed it. Otherwise requests a run of the gate.
     fn check_gate(&mut self, now: Millis, next: Option<u32>) -> bool {
         let previous = self.stops.gate.take();
         let Some(index) = next else { return false };
