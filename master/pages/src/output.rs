@@ -11,6 +11,8 @@ use crate::text::visible;
 const MATCHES_MAX: usize = 1_000;
 /// The size beyond which a search returns fewer lines.
 const MATCH_BYTES_MAX: usize = 256 << 10;
+/// A search cuts longer lines, because a decoded line can need many times its size in memory.
+const LINE_BYTES_MAX: usize = 64 << 10;
 /// Longer parameter lists of a control sequence are truncated.
 const PARAMETER_BYTES_MAX: usize = 64;
 
@@ -225,8 +227,9 @@ pub fn search(output: &str, needle: &str) -> Matches {
     let needle = needle.to_ascii_lowercase();
     let (mut decoder, mut found) = (Decoder::default(), VecDeque::new());
     let (mut total, mut bytes) = (0, 0);
-    for line in output.split_inclusive(['\n', '\r']) {
-        let spans = decoder.decode(line);
+    for (line, is_cut) in output.split_inclusive(['\n', '\r']).flat_map(cut_line) {
+        let mut spans = decoder.decode(line);
+        spans.extend(is_cut.then(|| Span::new("", "\n")));
         let text: String = spans.iter().map(|span| span.text.to_ascii_lowercase()).collect();
         if !text.contains(&needle) {
             continue;
@@ -243,6 +246,15 @@ pub fn search(output: &str, needle: &str) -> Matches {
         shown: found.len(),
         total,
     }
+}
+
+/// Cuts a line into pieces of at most [`LINE_BYTES_MAX`]. The flag is true for all but the last.
+fn cut_line(mut line: &str) -> impl Iterator<Item = (&str, bool)> {
+    std::iter::from_fn(move || {
+        let (piece, rest) = line.split_at(line.floor_char_boundary(LINE_BYTES_MAX));
+        line = rest;
+        (!piece.is_empty()).then_some((piece, !rest.is_empty()))
+    })
 }
 
 /// Splits the spans of a line at its first matches. `text` is the line in lower case.
@@ -343,5 +355,14 @@ mod tests {
         let found = search(&many, "line");
         assert_eq!((found.shown, found.total), (MATCHES_MAX, 1_500));
         assert!(markup(&found.spans).starts_with("<match:line> 500\n"));
+    }
+
+    #[test]
+    fn a_search_returns_a_bounded_part_of_a_long_line() {
+        let found = search(&"é.".repeat(MATCH_BYTES_MAX), "é");
+        let text: String = found.spans.iter().map(|span| span.text.as_str()).collect();
+        assert!(text.len() <= MATCH_BYTES_MAX && text.ends_with("é."));
+        assert_eq!(text.lines().count(), found.shown);
+        assert!(found.shown < found.total);
     }
 }
