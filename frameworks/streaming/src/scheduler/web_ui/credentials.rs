@@ -10,7 +10,7 @@ use proffer_sdk::proto::redact;
 pub(super) fn hide(script: &str) -> String {
     let (mut shown, mut rest) = (String::new(), script);
     while let Some((before, after)) = rest.split_once('=') {
-        let key = last_word(before).to_ascii_lowercase();
+        let key = last_word(before).replace(['\'', '"', '`'], "").to_ascii_lowercase();
         let is_url = key == "url" || key.ends_with(".url");
         let is_secret = ["password", "secret", "jaas", "headers."]
             .iter()
@@ -34,7 +34,7 @@ pub(super) fn hide(script: &str) -> String {
     shown + rest
 }
 
-/// Returns the last word of `text`, without quotes and without the comments that follow it.
+/// Returns the last word of `text`, without the comments that follow it.
 fn last_word(mut text: &str) -> &str {
     loop {
         let trimmed = text.trim_end();
@@ -49,7 +49,7 @@ fn last_word(mut text: &str) -> &str {
         };
         let Some(start) = comment else {
             let mut words = trimmed.rsplit(|character: char| character.is_whitespace() || "(,".contains(character));
-            return words.next().unwrap_or_default().trim_matches(['\'', '"', '`']);
+            return words.next().unwrap_or_default();
         };
         text = &text[..start];
     }
@@ -110,6 +110,10 @@ mod tests {
           = /* d */ 'hidden', headers.X-Key = 'hidden', url = 'http://host/in', sasl.password_file = '/run/p');
         SELECT password FROM a WHERE kind = 'x' AND a.password = b.password;";
         assert_eq!(hide(SCRIPT), expected);
+        assert_eq!(
+            hide(r#"("headers"."X-Key" = '§')"#),
+            r#"("headers"."X-Key" = 'hidden')"#
+        );
     }
 
     #[test]
