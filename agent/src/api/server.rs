@@ -138,7 +138,7 @@ async fn not_found(uri: Uri, headers: HeaderMap) -> Response {
     let text = format!(
         "there is nothing at {path}; accepted: /api/v1, /health, /livez, /readyz, /version, /state, /flags, /containers, \
          /monitor/statistics, /monitor/usage, /metrics, /metrics/snapshot, /files/browse, /files/read, /files/download, /files/follow, \
-         /files/acknowledge, /files/debug"
+         /files/acknowledge, /files/command, /files/debug"
     );
     (StatusCode::NOT_FOUND, text).into_response()
 }
