@@ -89,7 +89,10 @@ fn due_services(catalogue: &Catalogue, is_due: impl Fn(u64) -> bool) -> Vec<DueS
 }
 
 /// Runs requests concurrently, and returns the results that arrive within [`ROUND_TIMEOUT`].
-async fn collect_round<F: Future>(requests: Vec<F>) -> Vec<F::Output> {
+async fn collect_round<F: Future>(mut requests: Vec<F>) -> Vec<F::Output> {
+    // A round may time out before its last requests, so each round begins at a random one.
+    let first = uuid::Uuid::new_v4().as_fields().0 as usize % requests.len().max(1);
+    requests.rotate_left(first);
     let results = stream::iter(requests).buffer_unordered(REQUESTS_MAX);
     results.take_until(tokio::time::sleep(ROUND_TIMEOUT)).collect().await
 }
