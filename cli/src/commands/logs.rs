@@ -36,7 +36,7 @@ pub(crate) struct LogsArgs {
 /// Selects which of a task's output to print.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct LogOptions {
-    /// Keep printing until the task has ended.
+    /// Keep printing new output. For a single task, stop when it has ended.
     #[arg(long, short)]
     pub(crate) follow: bool,
     /// Print only standard output. By default the task's standard error is printed too, to standard error.

@@ -229,7 +229,7 @@ pub struct Instance {
     /// The image digest.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub image: Option<String>,
-    /// What it waits for. Placement obstacles are set only in responses about a single service.
+    /// The reason why it is pending. Placement obstacles are set only in responses about a single service.
     #[serde(skip_serializing_if = "Option::is_none", rename = "waits_for")]
     pub pending_reason: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]

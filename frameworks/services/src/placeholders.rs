@@ -48,7 +48,7 @@ pub struct InstanceContext<'a> {
     pub addresses: &'a ServiceAddresses,
 }
 
-/// What templates need to know about other instances and services.
+/// The template values that depend on other instances and services.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct References {
     /// True if `{{members}}` is used.

@@ -26,7 +26,7 @@ pub(crate) struct WorkerSummary {
     pub(crate) rows_written_per_s: f64,
     /// The fraction of its time that the vertices use, 0 to 1.
     pub(crate) busy: f64,
-    /// How far its lowest watermark lags behind the clock.
+    /// The lag of its lowest watermark behind the clock.
     pub(crate) lag_ms: Option<i64>,
     pub(crate) state_bytes: u64,
     pub(crate) memory_bytes: u64,

@@ -312,7 +312,9 @@ impl Action {
                     name: "grace",
                     label: "Maximum grace period, in seconds".to_owned(),
                     value: String::new(),
-                    hint: "leave empty to use each task's own".to_owned(),
+                    hint:
+                        "leave empty to use each task's own; a value also stops the members of a database out of order"
+                            .to_owned(),
                     required_value: String::new(),
                 };
                 Confirmation {

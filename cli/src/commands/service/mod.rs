@@ -232,7 +232,7 @@ pub(crate) struct ChangeArgs {
     /// Change the service only if it has this version; 0 means that it must not exist.
     #[arg(long, value_name = "VERSION")]
     if_version: Option<u64>,
-    /// Wait until all instances are ready, for at most this number of seconds.
+    /// Wait until the affected instances are ready, for at most this number of seconds.
     #[arg(long, value_name = "SECONDS")]
     wait: Option<u64>,
 }

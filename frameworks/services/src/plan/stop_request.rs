@@ -19,7 +19,7 @@ pub struct StopRequest {
     pub was_ready: bool,
 }
 
-/// What a user asks of one instance.
+/// A user's request for one instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum InstanceAction {

@@ -63,7 +63,7 @@ pub enum Message {
 #[derive(Debug)]
 pub struct LoadSamples {
     pub service: String,
-    /// What was measured.
+    /// The measured quantity.
     pub target: AutoscaleTarget,
     pub taken_at: Instant,
     /// By task id: the load, or why it is unknown.

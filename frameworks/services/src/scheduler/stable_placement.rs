@@ -24,10 +24,10 @@ use crate::plan::{Input, InstanceId, Millis, Service};
 /// The id prefix of operations that destroy volumes.
 const DESTROY_PREFIX: &str = "destroy.";
 
-/// How long an offer may take to confirm a placement, before the operations count as lost.
+/// The timeout for an offer that confirms a placement. After it the operations count as lost.
 const CONFIRMATION_TIMEOUT: Millis = 5_000;
 
-/// How long the destruction of an instance's volumes may delay the placement of its replacement.
+/// The longest delay of a replacement's placement by the destruction of the old volumes.
 const VACATE_TIMEOUT: Millis = 30_000;
 
 static NO_PORTS: BTreeSet<u16> = BTreeSet::new();

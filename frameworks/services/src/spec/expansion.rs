@@ -13,7 +13,7 @@ const PLACEHOLDERS_MAX: usize = 10_000;
 const ADDRESSES_MAX: usize = 100_000;
 
 impl ServiceSpec {
-    /// What the templates need to know about other instances and services.
+    /// The templates' references to other instances and services.
     pub fn references(&self) -> References {
         let mut references = References::default();
         self.templates().iter().for_each(|(_, text)| references.add(text));

@@ -25,7 +25,7 @@ use crate::view;
 pub(super) const AGENT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How much of a file's tail is shown.
 const TAIL_BYTES: u64 = 64 << 10;
-/// How much of a file's tail is searched.
+/// The size of the file's tail that is searched.
 const SEARCH_BYTES: u64 = 8 << 20;
 /// How many lines of output a task's page shows.
 const OUTPUT_LINES: usize = 20;

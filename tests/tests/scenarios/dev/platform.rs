@@ -1,4 +1,4 @@
-//! What databases and their clients need from `proffer dev`: volumes, fixed ports, names, and reports of refused binds.
+//! Databases and their clients on `proffer dev`: volumes, fixed ports, names, and reports of refused binds.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! What an instance waits for before it starts: the placement of the other members, and the addresses of other services.
+//! Preconditions of an instance's start: the placement of the other members, and the addresses of other services.
 //!
 //! An instance has a *stable identity* if it keeps its host and ports from task to task. Its [`VolumeSet`] records
 //! them, and has no volumes if the service only uses `{{members}}`. The *member list* has the identities of all desired
