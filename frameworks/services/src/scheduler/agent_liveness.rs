@@ -4,13 +4,18 @@
 //! masters notice the disconnection within seconds, so this module polls them. The agent may be healthy and only cut
 //! off from the masters, so the module then probes an instance on each disconnected agent. The same poll returns the
 //! current host names and attributes of the agents, and which of them are drained.
+//!
+//! GET_AGENTS lists a deactivated or draining agent as inactive whether it is connected or not. While such an agent has
+//! instances, the module also polls GET_METRICS, which names the unresponsive agents.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use proffer_proto::v1::master::response::GetAgents;
+use proffer_proto::v1::Metric;
+use proffer_proto::v1::master::response::{GetAgents, get_agents};
+use proffer_proto::v1::master::{Call, call};
 use proffer_sdk::operator::OperatorClient;
 use proffer_sdk::{Masters, Sender};
 use tokio::net::TcpStream;
@@ -62,6 +67,7 @@ pub(crate) async fn poll_liveness(masters: Masters, catalogue: watch::Receiver<C
     let mut agent_list: Option<Arc<AgentList>> = None;
     let mut last = None;
     let mut last_drained = BTreeSet::new();
+    let mut unresponsive = BTreeSet::new();
     loop {
         let mut interval = INTERVAL;
         let endpoints = probe_endpoints(&catalogue.borrow());
@@ -92,7 +98,12 @@ pub(crate) async fn poll_liveness(masters: Masters, catalogue: watch::Receiver<C
                         last_drained.clone_from(&drained);
                         let _ = sender.send(Message::DrainedTasks(drained));
                     }
-                    let liveness = assess_liveness(&agents, &endpoints, &mut missing_since).await;
+                    if !has_deactivated(&agents, &endpoints) {
+                        unresponsive.clear();
+                    } else if let Some(metrics) = fetch_metrics(&mut operator).await {
+                        unresponsive = unresponsive_agents(&metrics);
+                    }
+                    let liveness = assess_liveness(&agents, &unresponsive, &endpoints, &mut missing_since).await;
                     if last.as_ref() != Some(&liveness) {
                         if sender.send(Message::AgentLiveness(liveness.clone())).is_err() {
                             return;
@@ -146,8 +157,41 @@ fn metadata_of(agents: &GetAgents, is_used: impl Fn(&str) -> bool) -> AgentsById
     machines.map(|machine| (machine.agent_id.clone(), machine)).collect()
 }
 
+fn is_deactivated(agent: &get_agents::Agent) -> bool {
+    agent.deactivated() || agent.drain_info.is_some()
+}
+
+/// Returns true if a deactivated or draining agent has instances.
+fn has_deactivated(agents: &GetAgents, endpoints: &Endpoints) -> bool {
+    let deactivated = agents.agents.iter().filter(|agent| is_deactivated(agent));
+    let mut ids = deactivated.filter_map(|agent| agent.agent_info.id.as_ref());
+    ids.any(|id| endpoints.contains_key(&id.value))
+}
+
+async fn fetch_metrics(operator: &mut OperatorClient) -> Option<Vec<Metric>> {
+    let request = Call {
+        r#type: Some(call::Type::GetMetrics.into()),
+        ..Call::default()
+    };
+    match operator.submit(request).await {
+        Ok(response) => Some(response.get_metrics?.metrics),
+        Err(error) => {
+            tracing::warn!(%error, "failed to fetch the liveness of deactivated agents from the masters");
+            None
+        }
+    }
+}
+
+/// The ids of the agents that the masters' metrics report as unresponsive.
+fn unresponsive_agents(metrics: &[Metric]) -> BTreeSet<String> {
+    let names = metrics.iter().map(|metric| metric.name.as_str());
+    let ids = names.filter_map(|name| name.strip_prefix("proffer/agents/")?.strip_suffix("/silent_since_ms"));
+    ids.map(str::to_owned).collect()
+}
+
 async fn assess_liveness(
     agents: &GetAgents,
+    unresponsive: &BTreeSet<String>,
     endpoints: &Endpoints,
     missing_since: &mut HashMap<String, Instant>,
 ) -> AgentLiveness {
@@ -159,9 +203,8 @@ async fn assess_liveness(
         .map(|agent| id(&agent.agent_info))
         .collect();
     let recovered: BTreeSet<String> = agents.recovered_agents.iter().map(id).collect();
-    // A deactivated or draining agent is inactive, but not lost.
-    let is_connected = |agent: &&proffer_proto::v1::master::response::get_agents::Agent| {
-        agent.active || agent.deactivated() || agent.drain_info.is_some()
+    let is_connected = |agent: &&get_agents::Agent| {
+        agent.active || is_deactivated(agent) && !unresponsive.contains(&id(&agent.agent_info))
     };
     let connected_agents: BTreeSet<String> = agents
         .agents
@@ -208,4 +251,49 @@ async fn probe(host: &str, port: u16) -> bool {
     let host = host.trim_matches(['[', ']']);
     let connected = tokio::time::timeout(PROBE_TIMEOUT, TcpStream::connect((host, port))).await;
     matches!(connected, Ok(Ok(_)))
+}
+
+#[cfg(test)]
+mod tests {
+    use proffer_proto::v1::{AgentInfo, DrainInfo};
+
+    use super::*;
+
+    fn inactive(id: &str, is_draining: bool) -> get_agents::Agent {
+        get_agents::Agent {
+            agent_info: AgentInfo {
+                id: Some(id.into()),
+                ..AgentInfo::default()
+            },
+            deactivated: Some(true),
+            drain_info: is_draining.then(DrainInfo::default),
+            ..get_agents::Agent::default()
+        }
+    }
+
+    #[tokio::test]
+    async fn a_draining_or_deactivated_agent_is_silent_once_the_masters_lose_contact() {
+        let agents = GetAgents {
+            agents: vec![inactive("a1", true), inactive("a2", false), inactive("a3", true)],
+            ..GetAgents::default()
+        };
+        let ids = ["a1", "a2", "a3"].map(str::to_owned);
+        let endpoints: Endpoints = ids.iter().map(|id| (id.clone(), None)).collect();
+        assert!(has_deactivated(&agents, &endpoints) && !has_deactivated(&agents, &Endpoints::new()));
+        let names = [
+            "proffer/agents/a1/silent_since_ms",
+            "proffer/agents/a2/silent_since_ms",
+            "proffer/time_ms",
+        ];
+        let metrics = names.map(|name| Metric {
+            name: name.to_owned(),
+            value: Some(1.0),
+        });
+        let since = Instant::now() - DISCONNECT_GRACE;
+        let mut missing_since: HashMap<String, Instant> = ids.iter().map(|id| (id.clone(), since)).collect();
+        let unresponsive = unresponsive_agents(&metrics);
+        let liveness = assess_liveness(&agents, &unresponsive, &endpoints, &mut missing_since).await;
+        assert_eq!(Vec::from_iter(liveness.silent), ["a1", "a2"]);
+        assert!(liveness.has_connected_agent);
+    }
 }
