@@ -723,7 +723,9 @@ impl Plan {
         {
             let deletes = service.spec.persistence.scale_down == ScaleDown::Delete;
             self.services.remove(id);
-            if deletes {
+            // Once any member has run, its data may name the hosts and ports of the others.
+            let never_started = self.volume_sets.of_service(id).all(|volume_set| volume_set.is_unused);
+            if deletes || never_started {
                 self.volume_sets.mark_service_obsolete(now, id, effects);
             }
             effects.push(Effect::Removed(id.to_owned()));

@@ -55,6 +55,10 @@ pub struct VolumeSet {
     /// When the instance was placed. Set only between the placement and the first launch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub placed_at_ms: Option<Millis>,
+    /// True if this scheduler created the set and has launched no task with it. It is not stored, because a record that
+    /// was restored from a backup may predate a launch.
+    #[serde(skip)]
+    pub is_unused: bool,
     /// The digest of the member list that the instance's last task got.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub member_list: Option<String>,
@@ -83,6 +87,7 @@ impl VolumeSet {
             volumes: Vec::new(),
             ports: Vec::new(),
             placed_at_ms: None,
+            is_unused: false,
             member_list: None,
             generated: GeneratedValues::default(),
             exists: false,

@@ -227,7 +227,10 @@ impl Services {
             });
             let Some(decision) = decision else { return };
             let id = uuid::Uuid::new_v4().simple().to_string();
-            let volume_set = VolumeSet::new(&id[..12], InstanceId::new(&spec.id, index), decision.agent.clone());
+            let volume_set = VolumeSet {
+                is_unused: true,
+                ..VolumeSet::new(&id[..12], InstanceId::new(&spec.id, index), decision.agent.clone())
+            };
             let agent = unused.of(&decision.agent.agent_id);
             match agent.and_then(|agent| volume_affinity::place(agent, spec, &shape, &volume_set)) {
                 Some((change, _)) if service.places_all_first() => self.request_placement(change, unused, decisions),
@@ -270,6 +273,7 @@ impl Services {
     ) {
         let volume_set = &mut change.volume_set;
         volume_set.placed_at_ms = None;
+        volume_set.is_unused = false;
         volume_set.member_list = service.member_list_digest(self.plan.volume_sets());
         unused.take(&volume_set.agent.agent_id);
         let decision = InstancePlacement {

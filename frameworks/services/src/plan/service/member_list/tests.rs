@@ -103,6 +103,7 @@ impl Model {
                 port: 1,
             }],
             placed_at_ms: Some(self.now),
+            is_unused: true,
             ..VolumeSet::new(&name, InstanceId::new("db", index), agent)
         };
         self.step(Input::VolumeSet(Box::new(volume_set)));
@@ -122,6 +123,7 @@ impl Model {
             };
             let volume_set = VolumeSet {
                 placed_at_ms: None,
+                is_unused: false,
                 member_list: self.digest(),
                 ..stored.clone()
             };
@@ -199,6 +201,34 @@ fn no_member_starts_before_all_are_confirmed() {
     assert_eq!(model.tasks, 0);
     model.confirm(1);
     assert_eq!((model.settle(), model.tasks), (vec![], 3));
+}
+
+#[test]
+fn a_removal_releases_kept_volumes_only_if_the_service_certainly_never_started() {
+    let partly_placed = || {
+        let mut model = Model::new(3, VOLUME);
+        model.place(0);
+        model.confirm(0);
+        model
+    };
+    let kept_after_removal = |mut model: Model| {
+        model.step(Input::Remove("db".to_owned()));
+        (0..3).for_each(|index| model.lose(index));
+        assert!(model.plan.services().is_empty());
+        model.plan.volume_sets().of_service("db").count()
+    };
+    assert_eq!(kept_after_removal(partly_placed()), 0);
+
+    let stored = serde_json::to_string(partly_placed().set(0).unwrap()).unwrap();
+    let mut recovered = Model::new(3, VOLUME);
+    recovered.step(Input::VolumeSet(Box::new(serde_json::from_str(&stored).unwrap())));
+    assert_eq!(kept_after_removal(recovered), 1);
+
+    let mut started = Model::new(1, VOLUME);
+    started.settle();
+    started.scale(3);
+    started.place(1);
+    assert_eq!(kept_after_removal(started), 2);
 }
 
 #[test]
