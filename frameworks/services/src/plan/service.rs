@@ -227,7 +227,9 @@ impl Service {
             .map(|(due, _)| *due);
         let timer = self.counters.timers.first().map(|(at, _)| *at);
         let times = [due, timer, self.rollout.deadline(now), self.blue_green.retires_at()];
-        let times = times.into_iter().chain([self.stops.wake_at(now)]);
+        let times = times
+            .into_iter()
+            .chain([self.stops.wake_at(now), self.next_join_deadline(now)]);
         times.flatten().filter(|time| *time > now).min()
     }
 

@@ -24,6 +24,8 @@ pub(super) struct Dependencies {
     without_ports: Vec<u32>,
     /// The members that were launched with another member list.
     pub(super) stale: BTreeSet<u32>,
+    /// During a scale-up by one, the number of the new member.
+    pub(super) added: Option<u32>,
 }
 
 impl Dependencies {
@@ -85,13 +87,15 @@ impl Service {
         members.collect()
     }
 
-    /// The digest of the member list, if the templates use it. It is stored, so its algorithm, FNV-1a, is fixed.
+    /// The digest of the member list, if the templates use it.
     pub fn member_list_digest(&self, volume_sets: &VolumeSets) -> Option<String> {
-        if !self.references().members {
-            return None;
-        }
+        (self.references().members).then(|| self.digest(&self.member_list(volume_sets)))
+    }
+
+    /// Digests are stored, so the algorithm, FNV-1a, is fixed.
+    fn digest(&self, members: &[Member<'_>]) -> String {
         let mut text = String::new();
-        for (index, host, ports) in self.member_list(volume_sets) {
+        for (index, host, ports) in members {
             text.push_str(&format!("\n{index} {host}"));
             for name in self.spec.ports.iter().map(|port| &port.name) {
                 let number = ports.iter().find(|port| port.name == *name).map_or(0, |port| port.port);
@@ -99,7 +103,7 @@ impl Service {
             }
         }
         let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-        Some(format!("{:016x}", text.bytes().fold(0xcbf2_9ce4_8422_2325, step)))
+        format!("{:016x}", text.bytes().fold(0xcbf2_9ce4_8422_2325, step))
     }
 
     /// The volume set of a member, once its placement is certain.
@@ -132,12 +136,15 @@ impl Service {
                 None => unplaced.push(index),
             }
         }
-        let mut stale = BTreeSet::new();
+        let (mut stale, mut added) = (BTreeSet::new(), None);
         if self.references().members && placed.len() == self.desired() as usize {
-            let digest = self.member_list_digest(volume_sets);
-            let outdated = placed.iter().filter(|volume_set| volume_set.member_list != digest);
-            stale.extend(outdated.map(|volume_set| volume_set.instance.index));
+            let members = self.member_list(volume_sets);
+            let digest = Some(self.digest(&members));
+            placed.retain(|volume_set| volume_set.member_list != digest);
+            stale.extend(placed.iter().map(|volume_set| volume_set.instance.index));
+            added = self.added_member(&members, &placed);
         }
+        self.dependencies.added = added;
         (self.dependencies.unplaced, self.dependencies.without_ports) = (unplaced, without_ports);
         if stale == self.dependencies.stale {
             return false;
@@ -148,6 +155,15 @@ impl Service {
         self.dependencies.stale = stale;
         self.rebuild_counters();
         true
+    }
+
+    /// The number of the last member, if the `stale` members lack only that one. With several added members, a majority of
+    /// the old list and a majority of the new list need not overlap, so both could accept writes.
+    fn added_member(&self, members: &[Member<'_>], stale: &[&VolumeSet]) -> Option<u32> {
+        let (last, others) = members.split_last()?;
+        let old_list = Some(self.digest(others));
+        let is_added = !stale.is_empty() && stale.iter().all(|volume_set| volume_set.member_list == old_list);
+        is_added.then_some(last.0)
     }
 
     /// Resumes an update that paused while a new member could not be placed. One with a new version stays paused.

@@ -7,6 +7,9 @@
 //! ready peers, or a service without a quorum could never be repaired. The period starts again after each stop,
 //! because members often lose readiness while they elect a new leader.
 //!
+//! The member that a scale-up by one has added may be unable to join until its peers know it. Once it has run for
+//! [`BROKEN_AFTER`] without ever being ready, it no longer blocks the restarts that give them the new member list.
+//!
 //! A service without `members` has only the causes that users request, and its instances stop at once.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -274,7 +277,13 @@ impl Service {
         let stopping = stopping.map(|(index, _)| *index);
         // Each member needs to know only one unready member other than itself, so two are enough.
         let unready: Vec<u32> = self.unready().take(2).collect();
-        let blocker = |cause, index| self.stop_blocker(now, cause, index, stopping, &unready);
+        let is_awaited = |index: &u32| self.join_deadline(*index).is_none_or(|deadline| now < deadline);
+        let awaited: Vec<u32> = self.unready().filter(is_awaited).take(2).collect();
+        let blocker = |cause: StopCause, index: u32| {
+            let gets_new_list = cause == StopCause::Update && self.dependencies.stale.contains(&index);
+            let peers = if gets_new_list { &awaited } else { &unready };
+            self.stop_blocker(now, cause, index, stopping, peers)
+        };
         let mut queue: Vec<_> = (queue.into_iter())
             .map(|(cause, index)| (index, cause, blocker(cause, index)))
             .collect();
@@ -380,6 +389,23 @@ impl Service {
             }
         };
         false
+    }
+
+    /// When the peers of an added member stop waiting for it to become ready for the first time.
+    fn join_deadline(&self, index: u32) -> Option<Millis> {
+        let is_added = Self::number(index) == self.dependencies.added?;
+        let slot = self.slots.get(&index)?;
+        let Phase::Running { since } = slot.phase else {
+            return None;
+        };
+        (is_added && !slot.has_been_ready && self.is_responsive(slot)).then_some(since + BROKEN_AFTER)
+    }
+
+    /// The next time at which an added member stops blocking its peers.
+    pub(super) fn next_join_deadline(&self, now: Millis) -> Option<Millis> {
+        self.dependencies.added?;
+        let deadlines = self.slots.keys().filter_map(|index| self.join_deadline(*index));
+        deadlines.filter(|deadline| *deadline > now).min()
     }
 
     /// The members that are not known to be ready.

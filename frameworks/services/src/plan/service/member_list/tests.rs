@@ -6,7 +6,7 @@ use super::*;
 use crate::agent_metadata::{AgentMetadata, PortAssignment};
 use crate::plan::volume_sets::PersistentVolume;
 use crate::plan::{
-    CheckResults, DesiredService, Effect, Input, Launch, ObservedState, Plan, ReadinessGates, TaskUpdate,
+    BROKEN_AFTER, CheckResults, DesiredService, Effect, Input, Launch, ObservedState, Plan, ReadinessGates, TaskUpdate,
 };
 
 const VOLUME: &str = "volumes: [{persistent: {size: 8}, path: data}]";
@@ -133,7 +133,7 @@ impl Model {
                 instance: volume_set.instance.clone(),
                 version: 1,
                 agent: volume_set.agent.clone(),
-                gates: ReadinessGates::default(),
+                gates: ReadinessGates::of(&self.service().spec),
                 ports: volume_set.ports.clone(),
                 sidecars: Vec::new(),
             };
@@ -150,6 +150,26 @@ impl Model {
             agent_id: None,
             state,
             checks: CheckResults::default(),
+            message: String::new(),
+            image: None,
+            addresses: Vec::new(),
+        }));
+    }
+
+    fn task(&self, index: u32) -> String {
+        self.service().slots[&index].task.as_ref().unwrap().task_id.clone()
+    }
+
+    fn set_ready(&mut self, index: u32) {
+        let task_id = self.task(index);
+        self.step(Input::Task(TaskUpdate {
+            task_id,
+            agent_id: None,
+            state: ObservedState::Running,
+            checks: CheckResults {
+                healthy: None,
+                ready: Some(true),
+            },
             message: String::new(),
             image: None,
             addresses: Vec::new(),
@@ -244,6 +264,58 @@ fn scaling_rolls_the_other_members_one_at_a_time_and_a_crash_does_not() {
         assert_eq!(model.settle().iter().sum::<usize>(), 4);
         assert_eq!(model.set(3).is_some(), fields == VOLUME, "only data is kept");
     }
+}
+
+/// Three ready members with ordered stops.
+fn ordered_members() -> Model {
+    let mut model = Model::new(3, &format!("{VOLUME}, members: {{}}, readiness: {{command: y}}"));
+    model.advance();
+    (0..3).for_each(|index| model.set_ready(index));
+    model
+}
+
+#[test]
+fn two_added_members_that_cannot_join_block_the_roll_of_their_peers() {
+    let mut model = ordered_members();
+    model.scale(5);
+    model.advance();
+    model.wait(BROKEN_AFTER);
+    assert!(
+        model.kills.is_empty(),
+        "they would form a second majority with the first restarted member"
+    );
+}
+
+#[test]
+fn one_added_member_that_cannot_join_does_not_block_the_roll_of_its_peers() {
+    let mut model = ordered_members();
+    model.scale(4);
+    model.advance();
+    assert!(model.kills.is_empty());
+    assert_eq!(model.plan.wake_at(model.now), Some(BROKEN_AFTER));
+    model.wait(BROKEN_AFTER);
+    for index in 0..3 {
+        assert_eq!(model.kills, [model.task(index)]);
+        model.advance();
+        model.wait(BROKEN_AFTER);
+        assert!(model.kills.is_empty(), "a restarted member must be ready first");
+        model.set_ready(index);
+    }
+    model.set_ready(3);
+    assert!(model.settle().is_empty());
+}
+
+#[test]
+fn a_replaced_member_blocks_the_roll_of_its_peers_until_it_is_ready() {
+    let mut model = ordered_members();
+    model.lose(2);
+    model.place(2);
+    model.confirm(2);
+    model.launch();
+    model.wait(BROKEN_AFTER);
+    assert!(model.kills.is_empty());
+    model.set_ready(2);
+    assert_eq!(model.kills, [model.task(0)]);
 }
 
 #[test]
