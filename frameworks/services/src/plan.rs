@@ -79,7 +79,7 @@ pub enum Input {
     },
     /// The command of the [`Gate`] with this serial number has succeeded.
     GatePassed { service: String, serial: u64 },
-    /// An agent has begun to kill this task, perhaps for a previous scheduler.
+    /// An agent is killing or has killed this task, perhaps for a previous scheduler.
     Killing(String),
     /// The existing or planned persistent volumes of an instance.
     VolumeSet(Box<VolumeSet>),

@@ -438,7 +438,7 @@ impl Scheduler for Services {
         self.refused_binds.record(&status);
         let draining = status.agent_id.as_ref().filter(|_| task_updates::is_draining(&status));
         let draining = draining.map(|agent| agent.value.clone());
-        if status.state() == TaskState::TaskKilling {
+        if matches!(status.state(), TaskState::TaskKilling | TaskState::TaskKilled) {
             self.step(context, Input::Killing(status.task_id.value.clone()));
         }
         let update = task_updates::to_task_update(status);

@@ -395,6 +395,9 @@ impl Service {
             };
             (outcome.has_terminated, outcome.is_running) =
                 (update.is_terminal(), update.state == ObservedState::Running);
+            // A previous scheduler requested the kill, unless a failed health check explains it.
+            let is_unhealthy = slot.checks.and_then(update.checks).healthy == Some(false);
+            slot.killing |= update.is_terminal() && slot.inherits_kill && !is_unhealthy;
             outcome.is_restart = update.is_terminal() && !slot.killing;
             self.restarts += u64::from(outcome.is_restart);
             let ended = update.state == ObservedState::Ended && !slot.killing;

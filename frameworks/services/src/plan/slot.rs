@@ -53,6 +53,8 @@ pub struct Slot {
     pub killing: bool,
     /// True once its agent has reported that it is killing the task, whoever asked for that.
     pub(super) reports_killing: bool,
+    /// True if the kill began before this scheduler had reconciled the task.
+    pub(super) inherits_kill: bool,
     /// False for a task that a previous scheduler launched, until the master has confirmed its state.
     pub is_reconciled: bool,
     /// The latest check results.
@@ -98,6 +100,7 @@ impl Slot {
         self.task = Some(launch);
         self.killing = false;
         self.reports_killing = false;
+        self.inherits_kill = false;
         self.is_reconciled = is_reconciled;
         (self.ready_since, self.has_been_ready) = (None, false);
         self.checks = CheckResults::default();

@@ -155,8 +155,11 @@ impl Service {
     }
 
     pub(in crate::plan) fn record_killing(&mut self, index: u32, main: &str) {
-        if let Some(slot) = self.slots.get_mut(&index) {
-            slot.reports_killing |= task_id(slot).is_some_and(|own| own == main);
+        if let Some(slot) = self.slots.get_mut(&index)
+            && task_id(slot).is_some_and(|own| own == main)
+        {
+            slot.reports_killing = true;
+            slot.inherits_kill |= !slot.is_reconciled;
         }
     }
 

@@ -310,6 +310,26 @@ fn a_new_scheduler_waits_for_a_stop_that_its_predecessor_began() {
 }
 
 #[test]
+fn a_stop_that_the_previous_scheduler_began_is_not_a_failure() {
+    let mut bench = Bench::ready(3, "members: {}");
+    bench.fail_over(Vec::new());
+    // Member 0 failed its health check, 1 is killed externally after the failover, and 2 was being stopped.
+    bench.step(Input::Killing(bench.task(0)));
+    bench.step(Input::Killing(bench.task(2)));
+    (0..3).for_each(|index| bench.set_ready(index, true));
+    bench.step(Input::Killing(bench.task(1)));
+    let mut unhealthy = news(&bench.task(0), ObservedState::Ended);
+    unhealthy.checks.healthy = Some(false);
+    bench.step(Input::Task(unhealthy));
+    bench.end(1);
+    bench.end(2);
+    let failures: Vec<u32> = bench.service().slots.values().map(|slot| slot.failures).collect();
+    assert_eq!(failures, [1, 1, 0]);
+    assert_eq!(bench.service().restarts, 2);
+    assert_eq!(bench.service().missing(bench.now).collect::<Vec<_>>(), [2]);
+}
+
+#[test]
 fn live_data_is_destroyed_only_while_all_peers_are_ready() {
     let mut bench = Bench::ready(3, &format!("members: {{}}, {VOLUME}"));
     bench.request(0, InstanceAction::Replace);
