@@ -218,3 +218,57 @@ fn members_reason(service: &str, awaited: &[u32]) -> String {
     }
     format!("it waits until all members have a host and ports; not placed yet: {names}")
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::agent_metadata::AgentMetadata;
+    use crate::plan::{DesiredService, Plan, ReadinessGates};
+    use crate::spec::ServiceSpec;
+
+    fn put(plan: &mut Plan, version: u64) {
+        let desired = DesiredService {
+            spec: ServiceSpec::from_yaml("{id: web, command: x, instances: 2}").unwrap(),
+            version,
+            instance_version: version,
+            rollback_reason: None,
+            base: 0,
+            is_stable: true,
+        };
+        plan.step(0, Input::Put(Box::new(desired)), &mut Vec::new());
+    }
+
+    fn launch(index: u32, version: u64) -> Launch {
+        let instance = InstanceId::new("web", index);
+        Launch {
+            task_id: instance.task_id(&version.to_string()),
+            instance,
+            version,
+            agent: AgentMetadata {
+                agent_id: format!("a{index}"),
+                hostname: format!("h{index}v{version}"),
+                ..AgentMetadata::default()
+            },
+            gates: ReadinessGates::default(),
+            ports: Vec::new(),
+            sidecars: Vec::new(),
+        }
+    }
+
+    fn peer_hosts(plan: &Plan, launch: &Launch) -> Vec<String> {
+        let peers = stateless_peers(&plan.services()["web"], &[launch]);
+        peers.into_iter().map(|(_, host, _)| host.to_owned()).collect()
+    }
+
+    #[test]
+    fn the_extra_instance_of_an_update_is_not_a_peer() {
+        let mut plan = Plan::new(1);
+        put(&mut plan, 1);
+        plan.step(0, Input::Launched(vec![launch(0, 1), launch(1, 1)]), &mut Vec::new());
+        put(&mut plan, 2);
+        assert_eq!(peer_hosts(&plan, &launch(2, 2)), ["h0v1", "h1v1"]);
+        plan.step(0, Input::Launched(vec![launch(2, 2)]), &mut Vec::new());
+        assert!(plan.services()["web"].has_task(2));
+        assert_eq!(peer_hosts(&plan, &launch(0, 2)), ["h0v2", "h1v1"]);
+    }
+}
