@@ -78,7 +78,7 @@ async fn specifications_are_checked_and_converted_without_a_cluster() -> anyhow:
     let wrong = file("wrong.yaml", "{id: web, command: x, constraints: [[rack, ONCE]]}")?;
     let old = file(
         "old.json",
-        r#"{"id": "/prod/web", "cmd": "x", "gpus": 1, "healthChecks": [{"protocol": "HTTPS"}]}"#,
+        r#"{"id": "/prod/web", "cmd": "x", "tty": true, "healthChecks": [{"protocol": "HTTPS"}]}"#,
     )?;
     for (arguments, code, out, err) in [
         (vec!["schema"], 0, "\"$schema\"", ""),
@@ -100,7 +100,7 @@ async fn specifications_are_checked_and_converted_without_a_cluster() -> anyhow:
             vec!["convert", &old],
             0,
             "\"id\": \"prod-web\"",
-            "`gpus` is 1, which is not supported",
+            "`tty` is true, which is not supported",
         ),
     ] {
         let mut command = tokio::process::Command::new(cluster::built("proffer-under-test")?);

@@ -299,6 +299,7 @@ fn convert_scalars(fields: &mut FieldReader, draft: &mut Draft) {
     spec.mem = fields.nullable("mem", "a number of MiB").unwrap_or(128.0);
     let disk: Option<f64> = fields.nullable("disk", "a number of MiB");
     spec.disk = disk.filter(|disk| *disk != 0.0);
+    spec.gpus = fields.integer("gpus", "a non-negative integer").unwrap_or(0);
     spec.user = fields.nullable("user", "the name of a user");
     spec.kill_grace_seconds = fields
         .nullable("taskKillGracePeriodSeconds", "a number of seconds")
@@ -379,13 +380,12 @@ fn roles_and_residency(fields: &mut FieldReader, draft: &mut Draft) {
 fn check_default_only_fields(fields: &mut FieldReader, draft: &mut Draft) {
     let allowed = || vec![json!([]), json!({})];
     roles_and_residency(fields, draft);
-    let default_only: [(&'static str, Vec<Value>); 13] = [
+    let default_only: [(&'static str, Vec<Value>); 12] = [
         ("dependencies", allowed()),
         ("storeUrls", allowed()),
         ("secrets", allowed()),
         ("volumes", allowed()),
         ("checks", allowed()),
-        ("gpus", vec![json!(0), json!(0.0)]),
         // The command executor, which Proffer uses for every command.
         ("executor", vec![json!(""), json!("//cmd")]),
         ("tty", vec![json!(false)]),

@@ -132,6 +132,16 @@ fn a_minimal_application_gets_marathons_defaults() {
 }
 
 #[test]
+fn gpus_are_converted_and_an_update_needs_no_spare_ones() {
+    let converted = application(r#"{"id": "a", "cmd": "x", "gpus": 2}"#);
+    assert!(converted.unsupported.is_empty(), "{:?}", converted.unsupported);
+    assert_eq!(converted.spec.gpus, 2);
+    assert_eq!(converted.spec.env["MARATHON_APP_RESOURCE_GPUS"], "2");
+    assert_eq!(converted.spec.over_capacity(), 0.0);
+    assert!(refusal(r#"{"id": "a", "cmd": "x", "gpus": 0.5}"#).contains("`gpus`"));
+}
+
+#[test]
 fn an_image_has_a_command_of_its_own() {
     let docker = r#""container": {"type": "DOCKER", "docker": {"image": "nginx:1", "network": "HOST"}}"#;
     for (more, run) in [
@@ -155,7 +165,7 @@ fn unsupported_fields_are_reported_by_path() {
             r#""container": {"volumes": [{"containerPath": "d", "external": {"name": "x"}}]}"#,
             "container.volumes[0]",
         ),
-        (r#""gpus": 1"#, "gpus"),
+        (r#""tty": true"#, "tty"),
         (r#""dependencies": ["/db"]"#, "dependencies"),
         (
             r#""networks": [{"mode": "container", "name": "n"}, {"mode": "host"}]"#,
@@ -488,12 +498,12 @@ fn single_application_documents_are_accepted_and_others_identified() {
         assert_eq!(ServiceSpec::from_yaml(&one).unwrap(), spec, "{one}");
     }
     let group = r#"{"id": "/shop", "groups": [{"id": "db", "apps": [{"id": "kv", "cmd": "x"}], "dependencies": ["/x"]}],
-        "apps": [{"id": "/shop/web", "cmd": "x", "dependencies": ["/shop/db"], "gpus": 1}]}"#;
+        "apps": [{"id": "/shop/web", "cmd": "x", "dependencies": ["/shop/db"], "tty": true}]}"#;
     let text = refusal(group);
     for part in [
         "a Marathon group with 2 applications (/shop/web, /shop/db/kv)",
         "`apps[0].dependencies`",
-        "`apps[0].gpus`",
+        "`apps[0].tty`",
         "`groups[0].dependencies`",
     ] {
         assert!(text.contains(part), "{part}: {text}");

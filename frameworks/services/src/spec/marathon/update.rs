@@ -96,6 +96,7 @@ fn convert_upgrade_strategy(fields: &mut FieldReader, draft: &mut Draft) {
 fn cannot_surge(spec: &ServiceSpec) -> bool {
     let limits_count = |operator: &Operator| matches!(operator, Operator::Unique | Operator::MaxPer(_));
     spec.is_stateful()
+        || spec.gpus > 0
         || spec.ports.iter().any(|port| port.port != 0)
         || spec
             .constraints

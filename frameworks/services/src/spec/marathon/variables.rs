@@ -18,7 +18,6 @@ pub(super) fn add(id: &str, draft: &mut Draft) {
     let mut variables = BTreeMap::from([
         (ids::APP_ID_VARIABLE.to_owned(), id.to_owned()),
         ("MARATHON_APP_VERSION".to_owned(), "{{version}}".to_owned()),
-        ("MARATHON_APP_RESOURCE_GPUS".to_owned(), "0".to_owned()),
     ]);
     variables.extend(resource_variables(spec).map(|(name, amount)| (name.to_owned(), amount)));
     for (number, name) in &draft.numbered_ports {
@@ -57,12 +56,13 @@ pub(super) fn add(id: &str, draft: &mut Draft) {
     }
 }
 
-/// The resource variables. Whole numbers get a decimal point, as in Marathon.
-fn resource_variables(spec: &ServiceSpec) -> [(&'static str, String); 3] {
+/// The resource variables. As in Marathon, whole numbers get a decimal point, except for GPUs.
+fn resource_variables(spec: &ServiceSpec) -> [(&'static str, String); 4] {
     [
         ("MARATHON_APP_RESOURCE_CPUS", format!("{:?}", spec.cpus)),
         ("MARATHON_APP_RESOURCE_MEM", format!("{:?}", spec.mem)),
         ("MARATHON_APP_RESOURCE_DISK", format!("{:?}", spec.disk.unwrap_or(0.0))),
+        ("MARATHON_APP_RESOURCE_GPUS", spec.gpus.to_string()),
     ]
 }
 
