@@ -70,7 +70,7 @@ enum Command {
     /// Show a live overview of agents, frameworks and tasks until Ctrl-C.
     Top(OnCluster<commands::top::TopArgs>),
     /// Run one command on the cluster, show its output, and exit with its exit code.
-    Run(OnCluster<commands::run::RunArgs>),
+    Run(Box<OnCluster<commands::run::RunArgs>>),
     /// List agents; drain, deactivate or remove one.
     #[command(args_conflicts_with_subcommands = true)]
     Agents {
@@ -269,7 +269,7 @@ fn run_async(command: Command) -> Result<ExitCode, Failure> {
     let execution = async {
         let result = match command {
             // These commands choose their own exit code.
-            Command::Run(OnCluster { cluster, args }) => return commands::run::run(&cluster, &args).await,
+            Command::Run(run) => return commands::run::run(&run.cluster, &run.args).await,
             Command::Exec(OnCluster { cluster, args }) => return commands::exec::run(&cluster, &args).await,
             #[cfg(feature = "services")]
             Command::Service(command) => return commands::service::run(command).await,
