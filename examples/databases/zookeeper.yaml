@@ -34,5 +34,8 @@ command: >-
 
 readiness:
   # A member reports its mode only while it is part of a quorum.
-  command: bash -c 'exec 3<>/dev/tcp/$HOST/$PORT_CLIENT; echo srvr >&3; grep -q ^Mode <&3'
+  # It does not sync its snapshots, and cannot start if a power cut has emptied them, so the check syncs them.
+  command: |
+    bash -c 'exec 3<>/dev/tcp/$HOST/$PORT_CLIENT && echo srvr >&3 && grep -q ^Mode <&3' &&
+    sync data/version-2/snapshot.*
 kill_grace_seconds: 30
