@@ -177,7 +177,8 @@ impl Model {
     }
 
     fn lose(&mut self, index: u32) {
-        if let Some(task) = self.service().slots.get(&index).and_then(|slot| slot.task.as_ref()) {
+        let service = self.plan.services().get("db");
+        if let Some(task) = service.and_then(|service| service.slots.get(&index)?.task.as_ref()) {
             self.report(task.task_id.clone(), ObservedState::Lost);
         }
     }
