@@ -12,8 +12,8 @@ use proffer_proto::v1::master::response::get_agents::Agent;
 use serde::Serialize;
 
 use crate::agent_metadata::AgentMetadata;
-use crate::placement::agent_filter;
 use crate::spec::ServiceSpec;
+use crate::spec::constraints::agent_filter;
 
 /// All agents of the cluster, by id.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -15,7 +15,6 @@ pub mod volume_affinity;
 
 pub use crate::agent_metadata::AgentMetadata;
 pub use agent_selector::AgentSelector;
-pub(crate) use agent_selector::agent_filter;
 pub use failed_ports::FailedPorts;
 pub(crate) use networks::missing_network;
 pub(crate) use offer_constraints::demand_by_role;

@@ -9,7 +9,7 @@
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap};
 
-use crate::spec::constraints::regex;
+use crate::spec::constraints::{agent_filter, regex};
 use crate::spec::{AffinityTo, Constraint, Operator, ServiceSpec};
 
 use super::AgentMetadata;
@@ -235,25 +235,6 @@ impl GroupBy {
     /// The highest count that a value may have and still receive an instance.
     fn max_allowed_count(&self) -> u32 {
         self.counts.min_count(self.min_values as usize)
-    }
-}
-
-/// Compiles the part of a constraint that does not depend on other instances. An agent without the attribute passes
-/// only `UNLIKE`.
-pub(crate) fn agent_filter(constraint: &Constraint) -> impl Fn(&AgentMetadata) -> bool {
-    let pattern = match &constraint.operator {
-        Operator::Like(pattern) | Operator::Unlike(pattern) => regex("", pattern).ok(),
-        _ => None,
-    };
-    move |agent| {
-        let value = agent.value(&constraint.attribute);
-        let is_like = value.is_some_and(|value| pattern.as_ref().is_some_and(|pattern| pattern.is_match(value)));
-        match &constraint.operator {
-            Operator::Like(_) => is_like,
-            Operator::Unlike(_) => !is_like,
-            Operator::Cluster(Some(wanted)) => value == Some(wanted.as_str()),
-            _ => value.is_some(),
-        }
     }
 }
 

@@ -12,6 +12,7 @@ use serde_json::Value;
 use super::fields::describe_value;
 use super::problems::Problems;
 use super::values::{check_count, check_text};
+use crate::agent_metadata::AgentMetadata;
 
 /// The maximum number of constraints of one service.
 pub const CONSTRAINTS_MAX: usize = 32;
@@ -164,4 +165,23 @@ pub(crate) fn regex(field: &str, pattern: &str) -> Result<Regex, Rejection> {
         let accepted = "a regular expression in the syntax of the regex crate, without look-around and back-references";
         Rejection::new(field, format!("is {pattern:?}"), accepted)
     })
+}
+
+/// Compiles the part of a constraint that does not depend on other instances. An agent without the attribute passes
+/// only `UNLIKE`.
+pub(crate) fn agent_filter(constraint: &Constraint) -> impl Fn(&AgentMetadata) -> bool {
+    let pattern = match &constraint.operator {
+        Operator::Like(pattern) | Operator::Unlike(pattern) => regex("", pattern).ok(),
+        _ => None,
+    };
+    move |agent| {
+        let value = agent.value(&constraint.attribute);
+        let is_like = value.is_some_and(|value| pattern.as_ref().is_some_and(|pattern| pattern.is_match(value)));
+        match &constraint.operator {
+            Operator::Like(_) => is_like,
+            Operator::Unlike(_) => !is_like,
+            Operator::Cluster(Some(wanted)) => value == Some(wanted.as_str()),
+            _ => value.is_some(),
+        }
+    }
 }
