@@ -209,7 +209,6 @@ impl<'de> DeserializeSeed<'de> for SingleValue<'_> {
                 end_field(start, out);
                 Ok(())
             }
-            Kind::Bool => deserializer.deserialize_bool(SingleValue(FieldValue { field, out })),
             Kind::Text | Kind::Bytes | Kind::Duration => {
                 deserializer.deserialize_str(SingleValue(FieldValue { field, out }))
             }
@@ -301,7 +300,12 @@ impl Visitor<'_> for SingleValue<'_> {
                 Ok(value) => return self.visit_u64(value),
                 Err(_) => return Err(invalid(&self)),
             },
-            Kind::Bool | Kind::Message(_) | Kind::Map(_) => {
+            // Mesos accepts a boolean as a string, and some of its clients send one.
+            Kind::Bool => match value.parse() {
+                Ok(value) => return self.visit_bool(value),
+                Err(_) => return Err(invalid(&self)),
+            },
+            Kind::Message(_) | Kind::Map(_) => {
                 return Err(E::invalid_type(Unexpected::Str(value), &self));
             }
         }
