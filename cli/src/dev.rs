@@ -7,12 +7,14 @@ mod schedulers;
 
 use std::collections::BTreeSet;
 use std::fs::File;
+use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use proffer_files::modes;
 use proffer_master::access::administrator;
 use proffer_proto::permissions::shell_word;
+use rustix::process::Signal;
 
 use crate::credentials::{Contexts, DEFAULT_MASTER, LOCAL};
 use crate::exit::Failure;
@@ -24,6 +26,7 @@ use schedulers::Schedulers;
 const DEFAULT_DIRECTORY: &str = "/var/tmp/proffer-dev";
 /// Default user of the schedulers' tasks, because agents reject root tasks.
 const TASK_USER: &str = "nobody";
+const AGENT_START_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct DevArgs {
@@ -161,7 +164,7 @@ fn lock_against_cleanup(directory: &Path) -> Option<File> {
     File::open(directory).ok().filter(|file| file.try_lock_shared().is_ok())
 }
 
-/// Returns on an interrupt. Fails when an agent exits or the masters lose their quorum.
+/// Returns on an interrupt. Restarts a killed agent. Fails when an agent exits otherwise or the masters lose their quorum.
 async fn watch(cluster: &mut LocalCluster, schedulers: &mut Option<Schedulers>) -> Result<(), Failure> {
     use tokio::signal::unix::{SignalKind, signal};
     let mut terminate = signal(SignalKind::terminate())?;
@@ -193,11 +196,15 @@ async fn watch(cluster: &mut LocalCluster, schedulers: &mut Option<Schedulers>) 
             }
         }
         for index in 0..cluster.agent_addresses().len() {
-            if !cluster.agent(index).is_running() {
-                return Err(exit_failure(
-                    &format!("agent {index}"),
-                    &cluster.agent(index).log_tail(),
-                ));
+            let agent = cluster.agent(index);
+            match agent.try_wait() {
+                None => {}
+                Some(status) if status.signal() == Some(Signal::KILL.as_raw()) => {
+                    eprintln!("agent {index} was killed; restarting it");
+                    agent.restart()?;
+                    agent.address(AGENT_START_TIMEOUT).await?;
+                }
+                Some(_) => return Err(exit_failure(&format!("agent {index}"), &agent.log_tail())),
             }
         }
     }

@@ -259,7 +259,8 @@ impl LocalProcess {
             .map_err(LocalError::file("open", &path))
     }
 
-    fn try_wait(&mut self) -> Option<ExitStatus> {
+    /// Returns the exit status once, if the process has exited.
+    pub(crate) fn try_wait(&mut self) -> Option<ExitStatus> {
         let status = self.child.as_mut()?.try_wait().ok().flatten()?;
         self.child = None;
         Some(status)
