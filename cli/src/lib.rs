@@ -163,6 +163,10 @@ enum Command {
     #[command(subcommand)]
     #[cfg(feature = "services")]
     Service(commands::service::ServiceCommand),
+    /// Install and manage packages of services, such as Kafka or PostgreSQL.
+    #[command(subcommand)]
+    #[cfg(feature = "services")]
+    Package(commands::package::PackageCommand),
     /// Run and manage streaming jobs.
     #[command(subcommand)]
     #[cfg(feature = "streaming")]
@@ -273,6 +277,8 @@ fn run_async(command: Command) -> Result<ExitCode, Failure> {
             Command::Exec(OnCluster { cluster, args }) => return commands::exec::run(&cluster, &args).await,
             #[cfg(feature = "services")]
             Command::Service(command) => return commands::service::run(command).await,
+            #[cfg(feature = "services")]
+            Command::Package(command) => commands::package::run(command).await,
             Command::Status(OnCluster { cluster, args }) => return commands::status::run(&cluster, &args).await,
             Command::Attach(OnCluster { cluster, args }) => return commands::attach::run(&cluster, &args).await,
             Command::Dev(args) => dev::run(&args).await,
@@ -353,7 +359,7 @@ mod tests {
          access rm, access grant, access revoke, access require-auth, access allow-anonymous, \
          access rotate-key, secret put, secret rm, state put, state rm, service run, service update, service scale, \
          service restart, service replace, service rollback, service stop, stream run, stream rescale, stream restart, stream update, \
-         stream drain, stream stop, stream cancel, config check",
+         stream drain, stream stop, stream cancel, package install, package upgrade, package remove, config check",
         // The output of a program or script, or a screen.
         "run, logs, exec, attach, service logs, service exec, stream logs, stream try, top",
         // One token, address, or text in a format of its own.

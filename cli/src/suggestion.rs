@@ -66,7 +66,7 @@ impl Flags {
         Self {
             cluster: flag("master").into_iter().chain(flag("context").or(global)).collect(),
             scheduler: scheduler
-                .filter(|_| matches!(top_command, "service" | "stream"))
+                .filter(|_| matches!(top_command, "service" | "package" | "stream"))
                 .collect(),
             top_command: top_command.to_owned(),
             command_tree,

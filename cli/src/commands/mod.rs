@@ -16,6 +16,8 @@ mod maintenance_guard;
 pub(crate) mod masters;
 pub(crate) mod offers;
 pub(crate) mod open;
+#[cfg(feature = "services")]
+pub(crate) mod package;
 pub(crate) mod quota;
 pub(crate) mod reservations;
 mod resources;

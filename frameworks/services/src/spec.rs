@@ -141,6 +141,9 @@ pub struct ServiceSpec {
     /// Labels for its tasks and for discovery.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
+    /// Data of tools that manage the service. Instances do not get it, so a change restarts nothing.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub annotations: BTreeMap<String, String>,
     /// Files to fetch into the sandbox before the start.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub artifacts: Vec<Artifact>,
@@ -228,6 +231,7 @@ impl ServiceSpec {
             port_mappings: Vec::new(),
             env: BTreeMap::new(),
             labels: BTreeMap::new(),
+            annotations: BTreeMap::new(),
             artifacts: Vec::new(),
             files: Vec::new(),
             generated: BTreeMap::new(),
@@ -346,6 +350,7 @@ impl ServiceSpec {
             port_mappings: fields.list("port_mappings", PortMapping::read),
             env: fields.optional("env", texts).unwrap_or_default(),
             labels: fields.optional("labels", texts).unwrap_or_default(),
+            annotations: fields.optional("annotations", texts).unwrap_or_default(),
             artifacts: fields.list("artifacts", Artifact::read),
             files: fields.list("files", FileSpec::read),
             generated: fields.optional("generated", generated::ACCEPTED).unwrap_or_default(),
@@ -425,9 +430,11 @@ impl ServiceSpec {
             &self.ports,
         ));
         problems.push(env::validate(&self.env, &self.ports));
-        for (name, value) in &self.labels {
-            problems.push(check_text(&format!("labels.{name}"), name, 1, 1024));
-            problems.push(check_text(&format!("labels.{name}"), value, 0, values::TEXT_BYTES_MAX));
+        for (field, map) in [("labels", &self.labels), ("annotations", &self.annotations)] {
+            for (name, value) in map {
+                problems.push(check_text(&format!("{field}.{name}"), name, 1, 1024));
+                problems.push(check_text(&format!("{field}.{name}"), value, 0, values::TEXT_BYTES_MAX));
+            }
         }
         problems.push(artifacts::validate(&self.artifacts));
         problems.push(volumes::validate(&self.volumes, &self.files, self.image.is_some()));
@@ -517,6 +524,7 @@ impl ServiceSpec {
             // Only the presence of `members` reaches the task, as a label.
             members: spec.members.as_ref().map(|_| MembersPolicy::default()),
             after_ready: Vec::new(),
+            annotations: BTreeMap::new(),
             generated: BTreeMap::new(),
             on_secret_change: OnChange::Ignore,
             files: spec.files.iter().map(FileSpec::restart_relevant).collect(),

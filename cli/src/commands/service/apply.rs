@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use serde_json::Value;
 
 use super::manifests::{Manifests, Service, combined};
-use super::run::{change as submit_change, submit, wait};
+use super::run::{Rollout, change as submit_change, submit, wait};
 use super::{ChangeArgs, RoleArgs, listing, path};
 use crate::commands::OutputArgs;
 use crate::commands::workload::SchedulerArgs;
@@ -55,18 +55,32 @@ pub(super) async fn run(scheduler: &SchedulerArgs, args: &ManifestArgs, change: 
         let conflict = |(service, _): (&Service, _)| service.describe(Failure::rejected("already exists"));
         combined(existing.map(conflict).collect())?;
     }
-    let mut rollouts = Vec::new();
+    let rollouts = submit_all(&client, &manifests, |_| change.if_version).await?;
+    wait(&client, rollouts, change).await
+}
+
+/// Submits the services in order, each only if it has the version that `if_version` returns for its id.
+pub(crate) async fn submit_all(
+    client: &SchedulerClient,
+    manifests: &Manifests,
+    if_version: impl Fn(&str) -> Option<u64>,
+) -> Result<Vec<Rollout>, Failure> {
+    let (services, mut rollouts) = (&manifests.services, Vec::new());
     for (index, service) in services.iter().enumerate() {
-        match submit(&client, &service.spec.id, "PUT", "", Some(body(service)?), change).await {
+        let change = ChangeArgs {
+            if_version: if_version(&service.spec.id),
+            wait: None,
+        };
+        match submit(client, &service.spec.id, "PUT", "", Some(body(service)?), &change).await {
             Ok(rollout) => rollouts.push(rollout),
             Err(failure) => {
                 let skipped = services[index + 1..].iter();
                 let skipped = skipped.map(|service| service.describe(Failure::failed("was not submitted")));
-                return combined([service.describe(failure)].into_iter().chain(skipped).collect());
+                combined([service.describe(failure)].into_iter().chain(skipped).collect())?;
             }
         }
     }
-    wait(&client, rollouts, change).await
+    Ok(rollouts)
 }
 
 /// Prints the plan of each service. Each assumes that the others stay as they are.
@@ -84,7 +98,7 @@ pub(super) async fn plan(scheduler: &SchedulerArgs, args: &ManifestArgs, output:
 }
 
 /// Returns the plan of each service, or all rejections.
-async fn dry_run(client: &SchedulerClient, manifests: &Manifests) -> Result<Vec<Value>, Failure> {
+pub(crate) async fn dry_run(client: &SchedulerClient, manifests: &Manifests) -> Result<Vec<Value>, Failure> {
     let (mut plans, mut rejections) = (Vec::new(), Vec::new());
     for service in &manifests.services {
         let path = format!("{}/plan", path(&service.spec.id));

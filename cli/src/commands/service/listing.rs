@@ -396,7 +396,7 @@ pub(super) fn versions(output: &OutputArgs, versions: &Value) -> Result<(), Fail
 }
 
 /// Prints the plan for a specification.
-pub(super) fn plan(output: &OutputArgs, spec: &ServiceSpec, plan: &Value) -> Result<(), Failure> {
+pub(crate) fn plan(output: &OutputArgs, spec: &ServiceSpec, plan: &Value) -> Result<(), Failure> {
     if output.output != Format::Table {
         return Ok(document(output.output, plan)?);
     }

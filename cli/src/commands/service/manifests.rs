@@ -18,14 +18,14 @@ const EXTENSIONS: [&str; 3] = ["yaml", "yml", "json"];
 
 /// Valid services with distinct ids, in the order of their files. There is at least one.
 #[derive(Debug)]
-pub(super) struct Manifests {
-    pub(super) services: Vec<Service>,
+pub(crate) struct Manifests {
+    pub(crate) services: Vec<Service>,
     is_directory: bool,
 }
 
 #[derive(Debug)]
-pub(super) struct Service {
-    pub(super) spec: ServiceSpec,
+pub(crate) struct Service {
+    pub(crate) spec: ServiceSpec,
     file: PathBuf,
 }
 
@@ -76,6 +76,18 @@ impl Manifests {
         }
     }
 
+    /// Wraps specifications that `origin` has produced.
+    pub(crate) fn of(origin: &str, specs: Vec<ServiceSpec>) -> Self {
+        let service = |spec| Service {
+            spec,
+            file: origin.into(),
+        };
+        Self {
+            services: specs.into_iter().map(service).collect(),
+            is_directory: true,
+        }
+    }
+
     /// Returns the service of a file that has only one. A directory counts as several, so that the form of a command's
     /// output does not depend on the number of its files.
     pub(super) fn single(&self) -> Option<&ServiceSpec> {
@@ -95,7 +107,7 @@ impl Service {
 }
 
 /// Merges failures into one with a line for each, and the exit code of the first.
-pub(super) fn combined(failures: Vec<Failure>) -> Result<(), Failure> {
+pub(crate) fn combined(failures: Vec<Failure>) -> Result<(), Failure> {
     let lines: Vec<&str> = failures.iter().map(|failure| failure.message.as_str()).collect();
     { failures.first() }.map_or(Ok(()), |first| Err(Failure::new(first.kind, lines.join("\n"))))
 }

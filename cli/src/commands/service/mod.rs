@@ -2,15 +2,15 @@
 //!
 //! Commands that need a cluster call the control API of the services scheduler, which they find through the masters.
 
-mod apply;
+pub(super) mod apply;
 mod generated;
 mod history;
 mod instance;
-mod listing;
+pub(super) mod listing;
 mod local;
-mod manifests;
+pub(super) mod manifests;
 mod render;
-mod run;
+pub(super) mod run;
 mod scaling;
 mod update;
 
@@ -231,10 +231,10 @@ impl RoleArgs {
 pub(crate) struct ChangeArgs {
     /// Change the service only if it has this version; 0 means that it must not exist.
     #[arg(long, value_name = "VERSION")]
-    if_version: Option<u64>,
+    pub(super) if_version: Option<u64>,
     /// Wait until the affected instances are ready, for at most this number of seconds.
     #[arg(long, value_name = "SECONDS")]
-    wait: Option<u64>,
+    pub(super) wait: Option<u64>,
 }
 
 pub(crate) async fn run(command: ServiceCommand) -> Result<ExitCode, Failure> {
@@ -341,7 +341,7 @@ pub(crate) async fn run(command: ServiceCommand) -> Result<ExitCode, Failure> {
 }
 
 /// The path of a service in the scheduler's API.
-fn path(id: &str) -> String {
+pub(super) fn path(id: &str) -> String {
     format!("/v1/services/{}", percent_encoded(id))
 }
 

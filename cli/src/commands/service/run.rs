@@ -16,7 +16,7 @@ use crate::exit::{Failure, FailureKind};
 const INTERVAL: Duration = Duration::from_millis(200);
 
 /// The rollout of an accepted version.
-pub(super) struct Rollout {
+pub(crate) struct Rollout {
     id: String,
     version: u64,
     /// The time for which the version's instances must stay ready (`update.min_ready_seconds`).
@@ -63,7 +63,7 @@ pub(super) async fn submit(
 }
 
 /// With `--wait`, waits until every rollout has finished or failed. They share one timeout.
-pub(super) async fn wait(
+pub(crate) async fn wait(
     client: &SchedulerClient,
     mut pending: Vec<Rollout>,
     args: &ChangeArgs,

@@ -50,7 +50,7 @@ enum Segment {
 /// Returns true for a field that is a string even if its value looks like a number or a boolean.
 fn is_text(segments: &[Segment]) -> bool {
     match segments {
-        [Segment::Field(map), _] if map == "env" || map == "labels" => true,
+        [Segment::Field(map), _] if map == "env" || map == "labels" || map == "annotations" => true,
         [Segment::Field(list), Segment::Index(_), _] if list == "files" => true,
         [.., Segment::Field(name)] => matches!(name.as_str(), "command" | "before_stop" | "gate"),
         _ => false,
@@ -79,7 +79,7 @@ fn remove_alternative(spec: &mut Value, segments: &[Segment]) {
 
 fn parse_path(path: &str) -> Result<Vec<Segment>, Rejection> {
     // Names of variables, labels and resources may have dots.
-    for map in ["env", "labels", "resources"] {
+    for map in ["env", "labels", "annotations", "resources"] {
         if let Some(name) = path.strip_prefix(map).and_then(|rest| rest.strip_prefix('.')) {
             return Ok(vec![Segment::Field(map.to_owned()), Segment::Field(name.to_owned())]);
         }

@@ -14,6 +14,7 @@ impl ServiceSpec {
         self.init.iter_mut().for_each(|step| redact_command(&mut step.run));
         let inline = self.files.iter_mut().filter(|file| file.secret.is_none());
         inline.for_each(|file| hide(&mut file.content));
+        self.annotations.values_mut().for_each(hide);
         self.before_stop.iter_mut().for_each(hide);
         self.members
             .iter_mut()
@@ -71,7 +72,7 @@ mod tests {
         let text = format!(
             "{{id: web, command: MARKER, {task}, ports: [{{name: http}}], init: [{{name: a, argv: [x, MARKER]}}],
               files: [{{path: a, content: MARKER}}], readiness: {{http: {{port: http, path: '/up?key=MARKER'}}}},
-              before_stop: MARKER, members: {{gate: MARKER}}, after_ready: [{{name: a, command: MARKER}}],
+              annotations: {{a: MARKER}}, before_stop: MARKER, members: {{gate: MARKER}}, after_ready: [{{name: a, command: MARKER}}],
               sidecars: [{{name: b, image: app, arguments: [MARKER], {task}}}]}}"
         );
         let mut spec = ServiceSpec::from_yaml(&text).unwrap();

@@ -19,7 +19,7 @@ fn full() -> Value {
         "shared_disk": 10,
         "ports": [{"name": "http", "port": 0}],
         "network": "default", "port_mappings": [{"port": "http", "container_port": 80, "protocol": "udp"}],
-        "env": {"A": "b"}, "labels": {"team": "t"},
+        "env": {"A": "b"}, "labels": {"team": "t"}, "annotations": {"owner": "o"},
         "artifacts": [{
             "uri": "http://h/f", "checksum": format!("sha256:{}", "0a".repeat(32)), "extract": true,
             "executable": false, "cache": true, "path": "bin/f",

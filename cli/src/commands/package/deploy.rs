@@ -1,0 +1,278 @@
+//! `proffer package install` and `upgrade`.
+
+use std::path::PathBuf;
+
+use proffer_packages::installation::Record;
+use proffer_packages::{Overrides, Package};
+use proffer_services::ServiceSpec;
+
+use super::installation::Installation;
+use super::{is_path, load, remove, with_line};
+use crate::commands::service::manifests::{Manifests, combined};
+use crate::commands::service::{ChangeArgs, apply, listing, run};
+use crate::commands::workload::SchedulerArgs;
+use crate::commands::workload::client::SchedulerClient;
+use crate::commands::{OutputArgs, name_and_value};
+use crate::exit::Failure;
+use crate::output::{self, Format};
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct InstallArgs {
+    /// Name of a built-in package, or a path with a `/`.
+    #[arg(value_name = "NAME|DIRECTORY")]
+    package: String,
+    /// Name of the installation, with which the ids of its services begin; by default the package's name.
+    #[arg(long)]
+    name: Option<String>,
+    /// Role of the services; by default your only role, or else the scheduler's.
+    #[arg(long)]
+    role: Option<String>,
+    #[command(flatten)]
+    deploy: DeployArgs,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct UpgradeArgs {
+    /// Name of the installation.
+    name: String,
+    /// Directory with a new version of the package, or the name of a built-in one.
+    #[arg(long, value_name = "DIRECTORY")]
+    from: Option<PathBuf>,
+    /// Return an option, or an entry of a map, to its default; can be repeated.
+    #[arg(long, value_name = "OPTION")]
+    unset: Vec<String>,
+    #[command(flatten)]
+    deploy: DeployArgs,
+}
+
+#[derive(Debug, clap::Args)]
+struct DeployArgs {
+    /// Set an option, such as `brokers=3`, `hosts=a,b` or `settings.some.key=value`; can be repeated.
+    #[arg(long, value_name = "OPTION=VALUE", value_parser = name_and_value)]
+    set: Vec<(String, String)>,
+    /// Wait until all services are ready, for at most this number of seconds.
+    #[arg(long, value_name = "SECONDS")]
+    wait: Option<u64>,
+    /// Print the services as YAML for `proffer service run`, and change nothing.
+    #[arg(long, conflicts_with_all = ["wait", "dry_run"])]
+    print: bool,
+    /// Show the plan, and change nothing.
+    #[arg(long, conflicts_with = "wait")]
+    dry_run: bool,
+}
+
+/// The desired state of an installation.
+struct Deployment {
+    name: String,
+    package: Package,
+    is_built_in: bool,
+    overrides: Overrides,
+    specs: Vec<ServiceSpec>,
+}
+
+pub(super) async fn install(scheduler: &SchedulerArgs, args: &InstallArgs) -> Result<(), Failure> {
+    let package = load(&args.package)?;
+    let name = args.name.clone().unwrap_or_else(|| package.name.clone());
+    let overrides = args.deploy.set.iter().cloned().collect();
+    let mut deployment = Deployment::render(name, package, !is_path(&args.package), overrides)?;
+    deployment.set_role(args.role.as_deref());
+    if args.deploy.print {
+        return deployment.print();
+    }
+    let client = SchedulerClient::find(scheduler).await?;
+    let existing = Installation::find(&client, &deployment.name).await?;
+    if let Some(existing) = &existing {
+        let (name, role, previous) = (&existing.name, existing.role(), existing.record()?);
+        let has_other_role = args.role.as_ref().is_some_and(|other| other != role);
+        if has_other_role || existing.package() != deployment.package.name {
+            let package = existing.package();
+            let text = format!("`{name}` is an installation of {package} in the role {role}; choose another --name");
+            return Err(Failure::rejected(text));
+        }
+        if !existing.is_incomplete() && deployment.record(Some(&previous)) != previous {
+            return Err(Failure::rejected(format!(
+                "`{name}` is already installed, with other options or templates; change it with \
+                 `proffer package upgrade {name}`, or choose another --name"
+            )));
+        }
+        deployment.set_role(Some(role));
+    }
+    deployment.apply(&client, existing.as_ref(), &args.deploy).await
+}
+
+pub(super) async fn upgrade(scheduler: &SchedulerArgs, args: &UpgradeArgs) -> Result<(), Failure> {
+    let client = SchedulerClient::find(scheduler).await?;
+    let existing = Installation::get(&client, &args.name).await?;
+    let previous = existing.record()?;
+    let (package, is_built_in) = match args.from.as_ref().map(|from| from.to_string_lossy()) {
+        Some(from) => (load(&from)?, !is_path(&from)),
+        None if previous.built_in => (load(existing.package())?, true),
+        None => (previous.package()?, false),
+    };
+    if package.name != existing.package() {
+        let (name, installed) = (&args.name, existing.package());
+        let text = format!("`{name}` is an installation of {installed}, not of {}", package.name);
+        return Err(Failure::rejected(text));
+    }
+    let overrides = args.overrides(previous.overrides, &package)?;
+    let mut deployment = Deployment::render(args.name.clone(), package, is_built_in, overrides)?;
+    deployment.set_role(Some(existing.role()));
+    match args.deploy.print {
+        true => deployment.print(),
+        false => deployment.apply(&client, Some(&existing), &args.deploy).await,
+    }
+}
+
+impl UpgradeArgs {
+    /// Applies `--unset` and `--set` to the earlier options.
+    fn overrides(&self, mut overrides: Overrides, package: &Package) -> Result<Overrides, Failure> {
+        for unset in &self.unset {
+            let count = overrides.len();
+            overrides.retain(|key, _| key != unset && option_of(key) != unset);
+            if overrides.len() == count {
+                package.option(option_of(unset))?;
+                eprintln!("`{unset}` was not set");
+            }
+        }
+        if let Some(key) = overrides.keys().find(|key| package.option(option_of(key)).is_err()) {
+            let option = option_of(key);
+            let text = format!(
+                "this version of {} has no option `{option}`; add --unset {option}",
+                package.name
+            );
+            return Err(Failure::usage(text));
+        }
+        overrides.extend(self.deploy.set.iter().cloned());
+        Ok(overrides)
+    }
+}
+
+/// The option of a key such as `settings.some.key`.
+fn option_of(key: &str) -> &str {
+    key.split_once('.').map_or(key, |(option, _)| option)
+}
+
+impl Deployment {
+    fn render(name: String, package: Package, is_built_in: bool, overrides: Overrides) -> Result<Self, Failure> {
+        let specs = package.render(&name, &package.values(&overrides)?)?;
+        Ok(Self {
+            name,
+            package,
+            is_built_in,
+            overrides,
+            specs,
+        })
+    }
+
+    fn set_role(&mut self, role: Option<&str>) {
+        for spec in &mut self.specs {
+            spec.role = role.map(str::to_owned);
+        }
+    }
+
+    fn record(&self, previous: Option<&Record>) -> Record {
+        Record::new(
+            previous,
+            &self.package,
+            self.is_built_in,
+            self.overrides.clone(),
+            &self.specs,
+        )
+    }
+
+    fn print(&self) -> Result<(), Failure> {
+        let documents = self.specs.iter().map(|spec| output::encode(Format::Yaml, spec));
+        Ok(output::text(&documents.collect::<Result<Vec<_>, _>>()?.join("---\n"))?)
+    }
+
+    /// Prints the plan, submits the services, removes those that the package no longer has, and waits.
+    async fn apply(
+        mut self,
+        client: &SchedulerClient,
+        existing: Option<&Installation>,
+        args: &DeployArgs,
+    ) -> Result<(), Failure> {
+        let previous = existing.map(Installation::record).transpose()?;
+        if let Some(previous) = &previous {
+            let before = previous.package()?.values(&previous.overrides)?;
+            self.package
+                .check_fixed(&before, &self.package.values(&self.overrides)?)?;
+        }
+        let (name, record) = (&self.name, self.record(previous.as_ref()));
+        for spec in &mut self.specs {
+            record.attach(spec, &self.package.name, name);
+        }
+        let manifests = Manifests::of(&self.package.name, self.specs);
+        let version_of = |id: &str| existing.map_or(0, |existing| existing.version_of(id));
+        print_plan(client, &manifests, name, version_of).await?;
+        let services = existing.into_iter().flat_map(Installation::services);
+        let obsolete: Vec<_> = services.filter(|(id, _)| !record.services.contains(id)).collect();
+        output::lines(
+            obsolete
+                .iter()
+                .map(|(id, _)| format!("removes {id}, and keeps its data")),
+        )?;
+        if args.dry_run {
+            return Ok(());
+        }
+
+        let rollouts = apply::submit_all(client, &manifests, |id| Some(version_of(id))).await;
+        let repeat = format!("`{name}` is incomplete; repeat the command to finish it");
+        let rollouts = rollouts.map_err(|failure| with_line(failure, &repeat))?;
+        for (id, service) in obsolete {
+            let removed = remove::service(client, id, service, false).await;
+            removed.map_err(|failure| with_line(failure, &repeat))?;
+        }
+        let change = ChangeArgs {
+            if_version: None,
+            wait: args.wait,
+        };
+        let show = format!("`proffer package show {name}`");
+        let ready = run::wait(client, rollouts, &change).await;
+        ready.map_err(|failure| with_line(failure, &format!("`{name}` stays installed; {show} has its state")))?;
+        let connect = match args.wait {
+            Some(_) => Installation::get(client, name).await?.connect()?,
+            None => None,
+        };
+        match connect {
+            Some(connect) => output::text(&output::printable(&format!("\n{connect}")))?,
+            None => eprintln!("{show} has its state, and how to connect"),
+        }
+        Ok(())
+    }
+}
+
+/// Prints the plan of each service. Fails if the scheduler rejects one, or if its id belongs to another service.
+async fn print_plan(
+    client: &SchedulerClient,
+    manifests: &Manifests,
+    name: &str,
+    version_of: impl Fn(&str) -> u64,
+) -> Result<(), Failure> {
+    let mut plans = apply::dry_run(client, manifests).await?;
+    let specs = || manifests.services.iter().map(|service| &service.spec);
+    let taken = specs().zip(&plans);
+    let taken = taken.filter(|(spec, plan)| version_of(&spec.id) == 0 && !plan["version"].is_null());
+    let conflict = |(spec, _): (&ServiceSpec, _)| {
+        let id = &spec.id;
+        Failure::rejected(format!(
+            "the service `{id}` exists and is not part of `{name}`; nothing was changed"
+        ))
+    };
+    combined(taken.map(conflict).collect())?;
+    let table = OutputArgs {
+        output: Format::Table,
+        watch: None,
+    };
+    for (spec, plan) in specs().zip(&mut plans) {
+        if let Some(differences) = plan["differences"].as_array_mut() {
+            differences.retain(|difference| {
+                !difference["field"]
+                    .as_str()
+                    .is_some_and(|field| field.starts_with("annotations"))
+            });
+        }
+        listing::plan(&table, spec, plan)?;
+    }
+    Ok(())
+}

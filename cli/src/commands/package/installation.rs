@@ -1,0 +1,192 @@
+//! Installed packages, as the labels and annotations of the scheduler's services describe them.
+
+use std::collections::BTreeMap;
+
+use proffer_packages::installation::{INSTALLATION_LABEL, PACKAGE_LABEL, RECORD_ANNOTATION, Record};
+use proffer_packages::suggestion;
+use serde_json::Value;
+
+use crate::commands::workload::client::SchedulerClient;
+use crate::exit::Failure;
+
+#[derive(Debug)]
+pub(super) struct Installation {
+    pub(super) name: String,
+    /// The status of each service by id, including those that are being removed. There is at least one.
+    services: BTreeMap<String, Value>,
+}
+
+impl Installation {
+    /// Returns the installations that the caller may list, by name.
+    pub(super) async fn all(client: &SchedulerClient) -> Result<BTreeMap<String, Self>, Failure> {
+        let services = client.request("GET", "/v1/services", None).await?;
+        let mut all = BTreeMap::new();
+        for (id, service) in services.as_object().into_iter().flatten() {
+            let name = service["spec"]["labels"][INSTALLATION_LABEL].as_str();
+            // A copy of a specification under another id has the label too.
+            if let Some(name) = name.filter(|name| id == name || id.starts_with(&format!("{name}-"))) {
+                let installation = all.entry(name.to_owned()).or_insert_with(|| Self {
+                    name: name.to_owned(),
+                    services: BTreeMap::new(),
+                });
+                installation.services.insert(id.clone(), service.clone());
+            }
+        }
+        Ok(all)
+    }
+
+    /// Returns the installation with this name, unless all its services are being removed.
+    pub(super) async fn find(client: &SchedulerClient, name: &str) -> Result<Option<Self>, Failure> {
+        Ok(Self::all(client)
+            .await?
+            .remove(name)
+            .filter(|found| !found.is_removed()))
+    }
+
+    /// Returns the installation with this name, also if it is being removed.
+    pub(super) async fn get(client: &SchedulerClient, name: &str) -> Result<Self, Failure> {
+        let mut all = Self::all(client).await?;
+        all.remove(name).ok_or_else(|| {
+            let hint = suggestion(name, all.keys().map(String::as_str));
+            Failure::not_found(format!("`{name}` is not installed{hint}; see `proffer package ls`"))
+        })
+    }
+
+    /// The services that are not being removed, by id.
+    pub(super) fn services(&self) -> impl Iterator<Item = (&String, &Value)> {
+        self.services.iter().filter(|(_, service)| service["removed"] != true)
+    }
+
+    /// The services that are being removed, by id.
+    pub(super) fn removed_services(&self) -> impl Iterator<Item = (&String, &Value)> {
+        self.services.iter().filter(|(_, service)| service["removed"] == true)
+    }
+
+    pub(super) fn is_removed(&self) -> bool {
+        self.services().next().is_none()
+    }
+
+    fn any_service(&self) -> &Value {
+        let service = self.services().chain(&self.services).next();
+        service.expect("an installation has a service").1
+    }
+
+    pub(super) fn package(&self) -> &str {
+        let label = &self.any_service()["spec"]["labels"][PACKAGE_LABEL];
+        label.as_str().unwrap_or_default()
+    }
+
+    pub(super) fn role(&self) -> &str {
+        self.any_service()["role"].as_str().unwrap_or_default()
+    }
+
+    /// The current version of a service, or 0 if the installation lacks it.
+    pub(super) fn version_of(&self, id: &str) -> u64 {
+        let service = self.services().find(|(other, _)| *other == id);
+        service
+            .and_then(|(_, service)| service["version"].as_u64())
+            .unwrap_or(0)
+    }
+
+    fn records(&self) -> impl Iterator<Item = Option<Record>> {
+        let record = |service: &Value| Record::parse(service["spec"]["annotations"][RECORD_ANNOTATION].as_str()?);
+        self.services().map(move |(_, service)| record(service))
+    }
+
+    /// The latest record of any service.
+    pub(super) fn record(&self) -> Result<Record, Failure> {
+        let latest = self.records().flatten().max_by_key(|record| record.revision);
+        latest.ok_or_else(|| {
+            let (name, role) = (&self.name, self.role());
+            Failure::rejected(match self.is_removed() {
+                true => format!("`{name}` is being removed"),
+                false => format!(
+                    "cannot read the options of `{name}`: this needs the permission `read` for the role {role}, and the \
+                     annotation {RECORD_ANNOTATION} of its services"
+                ),
+            })
+        })
+    }
+
+    /// Returns true if an install or upgrade has reached only some of the services.
+    pub(super) fn is_incomplete(&self) -> bool {
+        self.record().is_ok_and(|latest| {
+            let mut ids = latest.services.clone();
+            ids.sort();
+            !self.services().map(|(id, _)| id).eq(&ids) || self.records().any(|record| record.as_ref() != Some(&latest))
+        })
+    }
+
+    /// Sums a counter of the services, such as `ready`.
+    pub(super) fn total(&self, field: &str) -> u64 {
+        self.services().filter_map(|(_, service)| service[field].as_u64()).sum()
+    }
+
+    pub(super) fn state(&self) -> &'static str {
+        let any = |test: fn(&Value) -> bool| self.services().any(|(_, service)| test(service));
+        if self.is_removed() {
+            "removing"
+        } else if self.is_incomplete() {
+            "incomplete"
+        } else if any(|service| service["update"]["state"] == "paused") {
+            "paused"
+        } else if any(|service| service["update"]["state"] != "done" || service["pending"].is_array()) {
+            "deploying"
+        } else if any(|service| {
+            service["ready"].as_u64() < service["wanted"].as_u64() || service["waits_for"].is_string()
+        }) {
+            "degraded"
+        } else {
+            "ready"
+        }
+    }
+
+    /// The comma-separated addresses of the placed instances, for each service and port name.
+    pub(super) fn addresses(&self) -> BTreeMap<(String, String), String> {
+        let mut addresses = BTreeMap::new();
+        for (id, service) in self.services() {
+            for name in items(&service["spec"]["ports"]).filter_map(|port| port["name"].as_str()) {
+                // An instance with a stable identity has an address while it is down, too.
+                let found = items(&service["instances"])
+                    .filter(|instance| instance["state"] != "ending" || instance["volumes"].is_object())
+                    .filter_map(|instance| address(instance, name).or_else(|| address(&instance["volumes"], name)));
+                addresses.insert((id.clone(), name.to_owned()), found.collect::<Vec<_>>().join(","));
+            }
+        }
+        addresses
+    }
+
+    /// Renders the package's connection instructions, or returns `None` while a service has no address yet.
+    pub(super) fn connect(&self) -> Result<Option<String>, Failure> {
+        let (record, addresses) = (self.record()?, self.addresses());
+        let is_unplaced = |id: &String| {
+            let has_no_address = addresses
+                .iter()
+                .any(|((other, _), list)| other == id && list.is_empty());
+            let service = self.services.get(id).filter(|service| service["removed"] != true);
+            service.is_none_or(|service| has_no_address && service["spec"]["instances"] != 0)
+        };
+        if record.services.iter().any(is_unplaced) {
+            return Ok(None);
+        }
+        let package = record.package()?;
+        Ok(Some(package.connect(
+            &self.name,
+            &package.values(&record.overrides)?,
+            addresses,
+        )?))
+    }
+}
+
+fn address(location: &Value, port: &str) -> Option<String> {
+    let host = location["host"].as_str()?;
+    let port = &items(&location["ports"]).find(|other| other["name"] == port)?["port"];
+    Some(match host.contains(':') {
+        true => format!("[{host}]:{port}"),
+        false => format!("{host}:{port}"),
+    })
+}
+
+pub(super) fn items(value: &Value) -> impl Iterator<Item = &Value> {
+    value.as_array().into_iter().flatten()
+}

@@ -1,0 +1,176 @@
+//! `proffer package ls` and `show`.
+
+use std::collections::BTreeMap;
+
+use proffer_packages::{OptionSpec, Package, Values};
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use super::installation::Installation;
+use super::{is_path, load};
+use crate::commands::service::listing::wait_reasons;
+use crate::commands::workload::SchedulerArgs;
+use crate::commands::workload::client::SchedulerClient;
+use crate::exit::Failure;
+use crate::output::{self, Format, columns, dash_if_empty, or_dash};
+
+#[derive(Serialize)]
+struct PackageRow {
+    /// The name of the installation; `None` in the row of a built-in package.
+    name: Option<String>,
+    package: String,
+    state: &'static str,
+    ready: Option<u64>,
+    wanted: Option<u64>,
+    role: Option<String>,
+    description: String,
+}
+
+columns!(row: PackageRow {
+    "NAME" => or_dash(row.name.as_ref()),
+    "PACKAGE" => row.package,
+    "STATE" => row.state,
+    "READY" => or_dash(row.ready.zip(row.wanted).map(|(ready, wanted)| format!("{ready}/{wanted}"))),
+    "ROLE" => or_dash(row.role.as_ref()),
+    "DESCRIPTION" => row.description,
+});
+
+impl PackageRow {
+    fn available(package: &Package) -> Self {
+        Self {
+            name: None,
+            package: package.name.clone(),
+            state: "available",
+            ready: None,
+            wanted: None,
+            role: None,
+            description: package.description.clone(),
+        }
+    }
+
+    fn installed(installation: &Installation) -> Self {
+        let package = installation.record().ok().and_then(|record| record.package().ok());
+        Self {
+            name: Some(installation.name.clone()),
+            package: installation.package().to_owned(),
+            state: installation.state(),
+            ready: Some(installation.total("ready")),
+            wanted: Some(installation.total("wanted")),
+            role: Some(installation.role().to_owned()),
+            description: package.map(|package| package.description).unwrap_or_default(),
+        }
+    }
+}
+
+#[derive(Serialize)]
+struct OptionRow<'a> {
+    name: &'a str,
+    /// The installation's value, or else the default.
+    value: Option<&'a Value>,
+    #[serde(flatten)]
+    option: &'a OptionSpec,
+}
+
+columns!(row: OptionRow<'_> {
+    "OPTION" => row.name,
+    "VALUE" => row.value.map_or("(required)".to_owned(), |value| dash_if_empty(row.option.display(value))),
+    "DESCRIPTION" => row.description(),
+});
+
+impl OptionRow<'_> {
+    fn description(&self) -> String {
+        let fixed = if self.option.fixed {
+            "; fixed after the installation"
+        } else {
+            ""
+        };
+        format!("{} ({}{fixed})", self.option.description.trim(), self.option.accepted())
+    }
+}
+
+fn option_rows<'a>(package: &'a Package, values: &'a Values) -> Vec<OptionRow<'a>> {
+    let row = |(name, option): &'a (String, OptionSpec)| OptionRow {
+        name,
+        value: values.get(name).or(option.default.as_ref()),
+        option,
+    };
+    package.options.iter().map(row).collect()
+}
+
+/// Returns the installations, or none without a scheduler.
+async fn installations(scheduler: Option<&SchedulerArgs>) -> Result<BTreeMap<String, Installation>, Failure> {
+    let Some(scheduler) = scheduler else {
+        return Ok(BTreeMap::new());
+    };
+    let client = SchedulerClient::find(scheduler).await;
+    let client = client.map_err(|failure| super::with_line(failure, "--built-in shows packages without a cluster"))?;
+    Installation::all(&client).await
+}
+
+pub(super) async fn ls(scheduler: Option<&SchedulerArgs>, format: Format) -> Result<(), Failure> {
+    let mut rows: Vec<_> = installations(scheduler)
+        .await?
+        .values()
+        .map(PackageRow::installed)
+        .collect();
+    for name in Package::built_in_names() {
+        rows.push(PackageRow::available(&load(name)?));
+    }
+    Ok(output::print(format, &rows)?)
+}
+
+pub(super) async fn show(scheduler: Option<&SchedulerArgs>, format: Format, name: &str) -> Result<(), Failure> {
+    let installations = installations(scheduler.filter(|_| !is_path(name))).await?;
+    if let Some(installation) = installations.get(name).filter(|found| !found.is_removed()) {
+        return show_installed(format, installation);
+    }
+    let (package, no_values) = (load(name)?, Values::new());
+    let options = option_rows(&package, &no_values);
+    if format != Format::Table {
+        let mut document = json!(PackageRow::available(&package));
+        document["options"] = json!(options);
+        return Ok(output::document(format, &document)?);
+    }
+    output::lines([
+        format!("{}: {}", package.name, package.description.trim()),
+        String::new(),
+    ])?;
+    Ok(output::print(format, &options)?)
+}
+
+fn show_installed(format: Format, installation: &Installation) -> Result<(), Failure> {
+    let record = installation.record()?;
+    let package = record.package()?;
+    let values = package.values(&record.overrides)?;
+    let (options, connect) = (option_rows(&package, &values), installation.connect()?);
+    if format != Format::Table {
+        let mut document = json!(PackageRow::installed(installation));
+        document["options"] = json!(options);
+        document["services"] = json!(record.services);
+        document["connect"] = json!(connect);
+        for ((service, port), addresses) in installation.addresses() {
+            document["addresses"][service][port] = addresses.split_terminator(',').collect();
+        }
+        return Ok(output::document(format, &document)?);
+    }
+    let (name, role, state) = (&installation.name, installation.role(), installation.state());
+    let mut lines = vec![format!("{name}: package {}, role {role}, {state}", package.name)];
+    for (id, service) in installation.services() {
+        lines.push(format!(
+            "service {id}: {} of {} ready",
+            service["ready"], service["wanted"]
+        ));
+        lines.extend(wait_reasons(service));
+    }
+    if installation.is_incomplete() {
+        lines.push(format!(
+            "not all services have these options; `proffer package upgrade {name}` applies them"
+        ));
+    } else if state != "ready" {
+        lines.push("`proffer service show ID` explains what a service waits for".to_owned());
+    }
+    output::lines(lines.into_iter().chain([String::new()]))?;
+    output::print(format, &options)?;
+    let connect = connect.unwrap_or_else(|| "The addresses are not known yet.\n".to_owned());
+    Ok(output::text(&output::printable(&format!("\n{connect}")))?)
+}

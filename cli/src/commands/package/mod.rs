@@ -1,0 +1,115 @@
+//! `proffer package`: installs and manages packages, which are templates of services.
+
+mod deploy;
+mod installation;
+mod listing;
+mod remove;
+
+use std::path::Path;
+
+use proffer_packages::{Error, Package, suggestion};
+
+use crate::commands::FormatArgs;
+use crate::commands::workload::SchedulerArgs;
+use crate::exit::Failure;
+
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum PackageCommand {
+    /// List installed and built-in packages.
+    Ls {
+        #[command(flatten)]
+        scheduler: SchedulerArgs,
+        #[command(flatten)]
+        format: FormatArgs,
+        /// List only the built-in packages, which needs no cluster.
+        #[arg(long)]
+        built_in: bool,
+    },
+    /// Show the options of a package, and for an installed one its state and how to connect.
+    Show {
+        #[command(flatten)]
+        scheduler: SchedulerArgs,
+        #[command(flatten)]
+        format: FormatArgs,
+        /// Name of an installation or a built-in package, or a path with a `/`.
+        #[arg(value_name = "NAME|DIRECTORY")]
+        package: String,
+        /// Show the built-in package even if one of this name is installed, which needs no cluster.
+        #[arg(long)]
+        built_in: bool,
+    },
+    /// Run the services of a package.
+    Install {
+        #[command(flatten)]
+        scheduler: SchedulerArgs,
+        #[command(flatten)]
+        args: deploy::InstallArgs,
+    },
+    /// Change the options or the templates of an installed package.
+    Upgrade {
+        #[command(flatten)]
+        scheduler: SchedulerArgs,
+        #[command(flatten)]
+        args: deploy::UpgradeArgs,
+    },
+    /// Stop and delete the services of an installed package, and keep their data.
+    Remove {
+        #[command(flatten)]
+        scheduler: SchedulerArgs,
+        #[command(flatten)]
+        args: remove::RemoveArgs,
+    },
+}
+
+pub(crate) async fn run(command: PackageCommand) -> Result<(), Failure> {
+    match command {
+        PackageCommand::Ls {
+            scheduler,
+            format,
+            built_in,
+        } => listing::ls((!built_in).then_some(&scheduler), format.output).await,
+        PackageCommand::Show {
+            scheduler,
+            format,
+            package,
+            built_in,
+        } => listing::show((!built_in).then_some(&scheduler), format.output, &package).await,
+        PackageCommand::Install { scheduler, args } => deploy::install(&scheduler, &args).await,
+        PackageCommand::Upgrade { scheduler, args } => deploy::upgrade(&scheduler, &args).await,
+        PackageCommand::Remove { scheduler, args } => remove::run(&scheduler, &args).await,
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        match error {
+            Error::Read { .. } => Self::not_found(error),
+            Error::File { .. } => Self::rejected(error),
+            Error::Option { .. } | Error::Name(_) => Self::usage(error),
+        }
+    }
+}
+
+/// Returns true if an argument names a directory. A plain name never does, whatever the working directory contains.
+fn is_path(source: &str) -> bool {
+    source.contains('/') || source == "." || source == ".."
+}
+
+/// Loads a built-in package or a directory.
+fn load(source: &str) -> Result<Package, Failure> {
+    if is_path(source) {
+        return Ok(Package::read(Path::new(source))?);
+    }
+    Package::built_in(source)?.ok_or_else(|| {
+        let hint = suggestion(source, Package::built_in_names());
+        let names = Package::built_in_names().collect::<Vec<_>>().join(", ");
+        Failure::not_found(format!(
+            "no package is named `{source}`{hint}; built in: {names}. For a directory, write ./{source}"
+        ))
+    })
+}
+
+/// Adds a line of advice to a failure.
+fn with_line(failure: Failure, line: &str) -> Failure {
+    Failure::new(failure.kind, format!("{failure}\n{line}"))
+}

@@ -1,0 +1,111 @@
+//! `proffer package remove`.
+
+use std::time::Duration;
+
+use serde_json::Value;
+use tokio::time::Instant;
+
+use super::installation::{Installation, items};
+use super::with_line;
+use crate::commands::service::path;
+use crate::commands::workload::SchedulerArgs;
+use crate::commands::workload::client::SchedulerClient;
+use crate::exit::{Failure, FailureKind};
+use crate::output;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct RemoveArgs {
+    /// Name of the installation.
+    name: String,
+    /// Also destroy the persistent volumes, with their data.
+    #[arg(long)]
+    destroy_data: bool,
+    /// Wait until all instances have stopped, for at most this number of seconds.
+    #[arg(long, value_name = "SECONDS")]
+    wait: Option<u64>,
+}
+
+pub(super) async fn run(scheduler: &SchedulerArgs, args: &RemoveArgs) -> Result<(), Failure> {
+    let (client, name) = (SchedulerClient::find(scheduler).await?, &args.name);
+    let reinstall = "to destroy the data of a removed package, install it again under the same name and role first";
+    let installation = match Installation::get(&client, name).await {
+        Err(failure) if args.destroy_data && failure.kind == FailureKind::NotFound => {
+            Err(with_line(failure, reinstall))
+        }
+        other => other,
+    }?;
+    let mut removed = installation.removed_services();
+    if let Some((id, service)) = removed.find(|(_, service)| needs_policy(service, args.destroy_data)) {
+        let text = match service["spec"]["persistence"]["scale_down"] == policy(true) {
+            true => format!("`{id}` is already being removed, and its data destroyed"),
+            false => format!("`{id}` is already being removed, and keeps its data; {reinstall}"),
+        };
+        return Err(Failure::rejected(text));
+    }
+    for (id, status) in installation.services() {
+        let removed = service(&client, id, status, args.destroy_data).await;
+        removed.map_err(|failure| with_line(failure, &format!("`{id}` was not removed; repeat the command")))?;
+        let data = match (has_data(status), args.destroy_data) {
+            (false, _) => "",
+            (true, true) => "; its volumes are destroyed when its instances have stopped",
+            (true, false) => {
+                "; its volumes and reservations are kept for the next installation with this name and role"
+            }
+        };
+        output::lines([format!("{id}: removed{data}")])?;
+    }
+    let Some(timeout) = args.wait else { return Ok(()) };
+    let started = Instant::now();
+    while let Some(left) = Installation::all(&client).await?.remove(name) {
+        let ids: Vec<&str> = left.removed_services().map(|(id, _)| id.as_str()).collect();
+        if ids.is_empty() {
+            break;
+        }
+        if started.elapsed().as_secs() >= timeout {
+            let text = format!("instances of {} have not stopped after {timeout} s", ids.join(", "));
+            return Err(Failure::failed(text));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
+}
+
+/// Deletes a service. The scheduler applies `persistence.scale_down` to its volumes, so that is set first.
+pub(super) async fn service(
+    client: &SchedulerClient,
+    id: &str,
+    status: &Value,
+    destroy_data: bool,
+) -> Result<(), Failure> {
+    if needs_policy(status, destroy_data) {
+        let stored = client.request("GET", &format!("{}/spec", path(id)), None).await?;
+        if stored["redacted"] == true {
+            let text = format!("setting the volume policy of `{id}` needs the permission `read` for its role");
+            return Err(Failure::rejected(text));
+        }
+        let mut spec = stored["spec"].clone();
+        spec["persistence"]["scale_down"] = policy(destroy_data).into();
+        let path = format!("{}?version={}", path(id), stored["version"]);
+        client.request("PUT", &path, Some(spec)).await?;
+    }
+    client.request("DELETE", &path(id), None).await.map(drop)
+}
+
+fn policy(destroy_data: bool) -> &'static str {
+    if destroy_data { "delete" } else { "keep" }
+}
+
+fn needs_policy(status: &Value, destroy_data: bool) -> bool {
+    has_data(status) && status["spec"]["persistence"]["scale_down"] != policy(destroy_data)
+}
+
+/// Returns true if the service has persistent volumes, or has kept some from an earlier version.
+fn has_data(status: &Value) -> bool {
+    let mut locations = items(&status["instances"])
+        .map(|instance| &instance["volumes"])
+        .chain(items(&status["kept_volumes"]));
+    items(&status["spec"]["volumes"]).any(|volume| volume["persistent"].is_object())
+        || locations.any(|location| location["volumes"][0].is_string())
+}

@@ -1,0 +1,70 @@
+//! The record of an installed package.
+//!
+//! There is no store of installations. Each service has two labels that name its package and installation, and an
+//! annotation with a copy of the [`Record`]. The labels never change, and a changed annotation restarts nothing.
+
+use proffer_services::ServiceSpec;
+use serde::{Deserialize, Serialize};
+
+use crate::{Error, Files, Overrides, Package};
+
+/// The label with the name of the package.
+pub const PACKAGE_LABEL: &str = "proffer/package";
+/// The label with the name of the installation.
+pub const INSTALLATION_LABEL: &str = "proffer/installation";
+/// The annotation with the [`Record`] as JSON.
+pub const RECORD_ANNOTATION: &str = "proffer/installation";
+
+/// The inputs from which the services of an installation were rendered. It is a stored format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Record {
+    /// Increases with each change. If an upgrade reached only some services, the highest revision is the intended one.
+    pub revision: u64,
+    /// True if an upgrade uses the built-in package of this name, rather than `files`.
+    pub built_in: bool,
+    pub files: Files,
+    pub overrides: Overrides,
+    /// The ids of all services.
+    pub services: Vec<String>,
+}
+
+impl Record {
+    /// Creates the record that follows `previous`. It keeps the revision if nothing has changed.
+    pub fn new(
+        previous: Option<&Self>,
+        package: &Package,
+        built_in: bool,
+        overrides: Overrides,
+        specs: &[ServiceSpec],
+    ) -> Self {
+        let mut record = Self {
+            revision: previous.map_or(0, |previous| previous.revision),
+            built_in,
+            files: package.files.clone(),
+            overrides,
+            services: specs.iter().map(|spec| spec.id.clone()).collect(),
+        };
+        if previous != Some(&record) {
+            record.revision = record.revision.saturating_add(1);
+        }
+        record
+    }
+
+    /// Parses the value of [`RECORD_ANNOTATION`]. Returns `None` if it is redacted or damaged.
+    pub fn parse(annotation: &str) -> Option<Self> {
+        serde_json::from_str(annotation).ok()
+    }
+
+    /// The package as it was installed.
+    pub fn package(&self) -> Result<Package, Error> {
+        Package::parse(self.files.clone())
+    }
+
+    /// Marks a service as part of the installation `name` of `package`.
+    pub fn attach(&self, spec: &mut ServiceSpec, package: &str, name: &str) {
+        spec.labels.insert(PACKAGE_LABEL.to_owned(), package.to_owned());
+        spec.labels.insert(INSTALLATION_LABEL.to_owned(), name.to_owned());
+        let record = serde_json::to_string(self).expect("all keys are strings");
+        spec.annotations.insert(RECORD_ANNOTATION.to_owned(), record);
+    }
+}

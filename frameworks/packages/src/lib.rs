@@ -1,0 +1,71 @@
+//! Packages: typed options and templates that render to specifications of services.
+//!
+//! The crate does not talk to a cluster. `proffer package` submits the specifications to the services scheduler.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `package` | `package.yaml`, package directories and the built-in packages |
+//! | `options` | option types, and the parsing of `--set` |
+//! | `template` | the template language |
+//! | `render` | specifications and connection instructions from templates |
+//! | [`installation`] | the record that an installed package keeps in its services |
+
+pub mod installation;
+mod options;
+mod package;
+mod render;
+mod template;
+#[cfg(test)]
+mod tests;
+
+pub use options::{OptionSpec, OptionType, Overrides, Values};
+pub use package::{Files, PACKAGE_BYTES_MAX, Package};
+
+/// A package or an option that cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("failed to read {path}: {cause}")]
+    Read { path: String, cause: std::io::Error },
+    /// A file of the package is invalid, or rejects the options.
+    #[error("{file}: {problem}")]
+    File { file: String, problem: String },
+    #[error("option `{name}` {problem}")]
+    Option { name: String, problem: String },
+    #[error("the name `{0}` is invalid; accepted: 1 to 63 of `a-z`, `0-9` and `-`, with no `-` at either end")]
+    Name(String),
+}
+
+impl Error {
+    fn file(file: &str, problem: impl ToString) -> Self {
+        Self::File {
+            file: file.to_owned(),
+            problem: problem.to_string(),
+        }
+    }
+
+    fn option(name: &str, problem: impl Into<String>) -> Self {
+        Self::Option {
+            name: name.to_owned(),
+            problem: problem.into(),
+        }
+    }
+}
+
+/// Returns a hint with the most similar of `known`, or an empty string if none is similar.
+pub fn suggestion<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> String {
+    let scored = known
+        .into_iter()
+        .map(|other| (strsim::jaro_winkler(name, other), other));
+    let best = scored.max_by(|(one, _), (other, _)| one.total_cmp(other));
+    let similar = best.filter(|(similarity, _)| *similarity > 0.8);
+    similar
+        .map(|(_, other)| format!(" (did you mean `{other}`?)"))
+        .unwrap_or_default()
+}
+
+/// Checks the name of a package or an installation, which must be valid as the id of a service.
+fn check_name(name: &str) -> Result<(), Error> {
+    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
+    let is_valid = (1..=63).contains(&name.len()) && name.bytes().all(is_allowed) && name.trim_matches('-') == name;
+    is_valid.then_some(()).ok_or_else(|| Error::Name(name.to_owned()))
+}

@@ -1,0 +1,252 @@
+//! Option definitions, and the values that result from defaults and `--set`.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+use crate::template::{RESERVED_NAMES, is_marker};
+use crate::{Error, Package, suggestion};
+
+/// The maximum size of one value as text.
+const VALUE_BYTES_MAX: usize = 8 * 1024;
+
+/// The options that a user has set, as written. A key is an option's name, or `NAME.KEY` for an entry of a map.
+pub type Overrides = BTreeMap<String, String>;
+
+/// The typed value of every option, by name.
+pub type Values = Map<String, Value>;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum OptionType {
+    Integer,
+    Number,
+    Boolean,
+    /// A whole number of MiB, which may be written with a unit.
+    Size,
+    String,
+    /// An absolute path on the agents, or an empty string.
+    Path,
+    Choice,
+    List,
+    Map,
+}
+
+/// The definition of an option in `package.yaml`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct OptionSpec {
+    #[serde(rename = "type")]
+    pub kind: OptionType,
+    /// `None` for a required option.
+    pub default: Option<Value>,
+    #[serde(default)]
+    pub description: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub min: Option<Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max: Option<Value>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub choices: Vec<String>,
+    /// True if an upgrade cannot change the value.
+    #[serde(default)]
+    pub fixed: bool,
+}
+
+impl OptionSpec {
+    /// Parses a definition, and converts its bounds and default to the option's type.
+    pub(crate) fn parse(name: &str, definition: serde_yaml_ng::Value) -> Result<Self, Error> {
+        let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_';
+        if !name.starts_with(|c: char| c.is_ascii_lowercase()) || !name.chars().all(is_allowed) {
+            return Err(Error::option(
+                name,
+                "has an invalid name; accepted: `a-z`, then also `0-9` and `_`",
+            ));
+        }
+        if RESERVED_NAMES.contains(&name) {
+            return Err(Error::option(name, "has a name that templates already use"));
+        }
+        let invalid = |problem: String| Error::option(name, problem);
+        let mut option: Self =
+            serde_yaml_ng::from_value(definition).map_err(|error| invalid(format!("is invalid: {error}")))?;
+        if option.choices.is_empty() == (option.kind == OptionType::Choice) {
+            return Err(invalid(
+                "must have both the type `choice` and `choices`, or neither".into(),
+            ));
+        }
+        let kind = option.kind;
+        for bound in [&mut option.min, &mut option.max].into_iter().flatten() {
+            *bound =
+                parse_number(kind, &text_of(bound)).ok_or_else(|| invalid(format!("cannot have the bound {bound}")))?;
+        }
+        let default = option.default.take().map(|default| option.convert_default(&default));
+        option.default = default
+            .transpose()
+            .map_err(|problem| invalid(format!("has a default that {problem}")))?;
+        Ok(option)
+    }
+
+    /// Defaults are the author's, so unlike a user's values they may have placeholders and several lines.
+    fn convert_default(&self, default: &Value) -> Result<Value, String> {
+        let text = |value: &Value| Value::from(text_of(value));
+        match (self.kind, default) {
+            (OptionType::List, Value::Array(items)) => Ok(items.iter().map(text).collect()),
+            (OptionType::Map, Value::Object(map)) => {
+                Ok(map.iter().map(|(key, item)| (key.clone(), text(item))).collect())
+            }
+            (OptionType::Map, _) | (_, Value::Array(_) | Value::Object(_)) => Err("has another type".into()),
+            _ => self.convert(&text_of(default)),
+        }
+    }
+
+    /// Converts text to a value. The error completes a sentence about the option.
+    fn convert(&self, text: &str) -> Result<Value, String> {
+        let value = match self.kind {
+            OptionType::Integer | OptionType::Number | OptionType::Size => {
+                parse_number(self.kind, text).filter(|number| self.is_in_range(number))
+            }
+            OptionType::Boolean => text.parse::<bool>().ok().map(Value::from),
+            OptionType::String => Some(text.into()),
+            OptionType::Path => (text.is_empty() || text.starts_with('/')).then(|| text.into()),
+            OptionType::Choice => self.choices.iter().any(|choice| choice == text).then(|| text.into()),
+            OptionType::List => Some(text.split(',').map(str::trim).filter(|item| !item.is_empty()).collect()),
+            OptionType::Map => None,
+        };
+        value.ok_or_else(|| format!("is {text:?}; accepted: {}", self.accepted()))
+    }
+
+    fn is_in_range(&self, number: &Value) -> bool {
+        self.min.as_ref().is_none_or(|min| min.as_f64() <= number.as_f64())
+            && self.max.as_ref().is_none_or(|max| number.as_f64() <= max.as_f64())
+    }
+
+    /// Describes the accepted values.
+    pub fn accepted(&self) -> String {
+        let kind = match self.kind {
+            OptionType::Integer => "an integer",
+            OptionType::Number => "a number",
+            OptionType::Boolean => "true or false",
+            OptionType::Size => "a size such as 512MiB or 2GiB",
+            OptionType::String => "a string",
+            OptionType::Path => "an absolute path",
+            OptionType::Choice => return format!("one of {}", self.choices.join(", ")),
+            OptionType::List => "a list such as a,b",
+            OptionType::Map => "entries as OPTION.KEY=VALUE",
+        };
+        let bounds = [("at least", &self.min), ("at most", &self.max)].into_iter();
+        let bounds = bounds.filter_map(|(words, bound)| Some(format!(", {words} {}", self.display(bound.as_ref()?))));
+        kind.to_owned() + &bounds.collect::<String>()
+    }
+
+    /// Formats a value of this option, in the form of `--set` unless it is a map.
+    pub fn display(&self, value: &Value) -> String {
+        match value {
+            Value::Array(items) => items.iter().map(text_of).collect::<Vec<_>>().join(","),
+            Value::Object(map) => {
+                let entries = map.iter().map(|(key, item)| format!("{key}={}", text_of(item)));
+                entries.collect::<Vec<_>>().join(" ")
+            }
+            _ if self.kind == OptionType::Size => format!("{value}MiB"),
+            _ => text_of(value),
+        }
+    }
+}
+
+impl Package {
+    /// Returns the value of every option: its override, or else its default. Entries of a map are added to its default.
+    pub fn values(&self, overrides: &Overrides) -> Result<Values, Error> {
+        let defaults = self.options.iter();
+        let defaults = defaults.filter_map(|(name, option)| Some((name.clone(), option.default.clone()?)));
+        let mut values: Values = defaults.collect();
+        for (key, text) in overrides {
+            let (name, entry) = match key.split_once('.') {
+                Some((name, entry)) => (name, Some(entry)),
+                None => (key.as_str(), None),
+            };
+            let option = self.option(name)?;
+            check_text(key, key)?;
+            check_text(key, text)?;
+            match entry {
+                None => {
+                    let value = option.convert(text).map_err(|problem| Error::option(key, problem))?;
+                    values.insert(key.clone(), value);
+                }
+                Some("") => return Err(Error::option(key, "lacks a key after the dot")),
+                Some(entry) if option.kind == OptionType::Map => {
+                    values.entry(name).or_insert(Value::Null)[entry] = text.as_str().into();
+                }
+                Some(_) => return Err(Error::option(name, format!("is not a map; set it as {name}=VALUE"))),
+            }
+        }
+        match self.options.iter().find(|(name, _)| !values.contains_key(name)) {
+            Some((name, option)) => {
+                let problem = format!("is required; add `--set {name}=VALUE` with {}", option.accepted());
+                Err(Error::option(name, problem))
+            }
+            None => Ok(values),
+        }
+    }
+
+    /// Rejects a change of a fixed option.
+    pub fn check_fixed(&self, before: &Values, after: &Values) -> Result<(), Error> {
+        for (name, option) in self.options.iter().filter(|(_, option)| option.fixed) {
+            if let Some(old) = before.get(name).filter(|old| after.get(name) != Some(old)) {
+                let problem = format!("cannot change after the installation; it is {:?}", option.display(old));
+                return Err(Error::option(name, problem));
+            }
+        }
+        Ok(())
+    }
+
+    /// Looks up an option. The error lists the known ones.
+    pub fn option(&self, name: &str) -> Result<&OptionSpec, Error> {
+        let found = self.options.iter().find(|(other, _)| other == name);
+        found.map(|(_, option)| option).ok_or_else(|| {
+            let known: Vec<&str> = self.options.iter().map(|(name, _)| name.as_str()).collect();
+            let hint = suggestion(name, known.iter().copied());
+            let known = if known.is_empty() {
+                "no options".to_owned()
+            } else {
+                known.join(", ")
+            };
+            Error::option(name, format!("is unknown{hint}; {} has {known}", self.name))
+        })
+    }
+}
+
+/// Rejects text that would not reach a program literally, or that could add lines to a configuration file.
+fn check_text(key: &str, text: &str) -> Result<(), Error> {
+    let is_special = |c: char| c.is_control() || is_marker(c) || "\u{2028}\u{2029}\u{feff}\u{fffe}\u{ffff}".contains(c);
+    let problem = if text.len() > VALUE_BYTES_MAX {
+        format!("is longer than {VALUE_BYTES_MAX} bytes")
+    } else if let Some(special) = text.chars().find(|c| is_special(*c)) {
+        format!("contains {special:?}; accepted: one line of printable text")
+    } else if text.contains("{{") {
+        "contains `{{`, which would start a placeholder of the service".to_owned()
+    } else {
+        return Ok(());
+    };
+    Err(Error::option(key, problem))
+}
+
+fn parse_number(kind: OptionType, text: &str) -> Option<Value> {
+    match kind {
+        OptionType::Integer => text.parse::<i64>().ok().map(Value::from),
+        OptionType::Number => text
+            .parse()
+            .ok()
+            .and_then(serde_json::Number::from_f64)
+            .map(Value::from),
+        OptionType::Size => {
+            let has_unit = text.ends_with(|c: char| c.is_ascii_alphabetic());
+            let bytes = proffer_settings::bytes(&format!("{text}{}", if has_unit { "" } else { "MiB" }));
+            bytes.ok().map(|bytes| bytes.div_ceil(1 << 20).into())
+        }
+        _ => None,
+    }
+}
+
+fn text_of(value: &Value) -> String {
+    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+}

@@ -1,0 +1,110 @@
+//! A package's files and its `package.yaml`.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, Read as _};
+use std::path::Path;
+
+use serde::Deserialize;
+
+use crate::{Error, OptionSpec, check_name};
+
+pub(crate) const MANIFEST: &str = "package.yaml";
+
+/// The maximum size of a package's files together, with their names. Each of its services stores a copy.
+pub const PACKAGE_BYTES_MAX: usize = 96 * 1024;
+
+type Embedded = (&'static str, &'static [(&'static str, &'static str)]);
+
+const BUILT_IN: &[Embedded] = include!(concat!(env!("OUT_DIR"), "/builtin.rs"));
+
+/// The contents of a package's files, by name.
+pub type Files = BTreeMap<String, String>;
+
+/// A package with a valid `package.yaml`.
+#[derive(Clone, Debug)]
+pub struct Package {
+    pub name: String,
+    pub description: String,
+    /// The options by name, in the order of the file.
+    pub options: Vec<(String, OptionSpec)>,
+    pub(crate) connect: String,
+    pub(crate) files: Files,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Manifest {
+    name: String,
+    description: String,
+    #[serde(default)]
+    options: serde_yaml_ng::Mapping,
+    #[serde(default)]
+    connect: String,
+}
+
+impl Package {
+    pub fn built_in_names() -> impl Iterator<Item = &'static str> {
+        BUILT_IN.iter().map(|(name, _)| *name)
+    }
+
+    /// Returns the built-in package with this name, if there is one.
+    pub fn built_in(name: &str) -> Result<Option<Self>, Error> {
+        let found = BUILT_IN.iter().find(|(other, _)| *other == name);
+        let owned = |(name, text): &(&str, &str)| ((*name).to_owned(), (*text).to_owned());
+        found
+            .map(|(_, files)| Self::parse(files.iter().map(owned).collect()))
+            .transpose()
+    }
+
+    /// Reads the regular files of a directory, except hidden ones.
+    pub fn read(directory: &Path) -> Result<Self, Error> {
+        let unreadable = |path: &Path, cause: io::Error| Error::Read {
+            path: path.display().to_string(),
+            cause,
+        };
+        let manifest = directory.join(MANIFEST);
+        fs::metadata(&manifest).map_err(|cause| unreadable(&manifest, cause))?;
+        let (mut files, mut total) = (Files::new(), 0);
+        for entry in fs::read_dir(directory).map_err(|cause| unreadable(directory, cause))? {
+            let entry = entry.map_err(|cause| unreadable(directory, cause))?;
+            let (path, name) = (entry.path(), entry.file_name().to_string_lossy().into_owned());
+            if name.starts_with('.') || !path.is_file() {
+                continue;
+            }
+            let mut bytes = Vec::new();
+            File::open(&path)
+                .and_then(|file| file.take(PACKAGE_BYTES_MAX as u64).read_to_end(&mut bytes))
+                .map_err(|cause| unreadable(&path, cause))?;
+            total += name.len() + bytes.len();
+            if total > PACKAGE_BYTES_MAX {
+                let problem =
+                    format!("the package exceeds {PACKAGE_BYTES_MAX} bytes; fetch large files as `artifacts`");
+                return Err(Error::file(&name, problem));
+            }
+            let text = String::from_utf8(bytes).map_err(|_| Error::file(&name, "is not UTF-8 text"))?;
+            files.insert(name, text);
+        }
+        Self::parse(files)
+    }
+
+    /// Parses and checks `package.yaml`. Templates are checked when they are rendered.
+    pub fn parse(files: Files) -> Result<Self, Error> {
+        let text = files.get(MANIFEST).ok_or_else(|| Error::file(MANIFEST, "is missing"))?;
+        let manifest: Manifest = proffer_sdk::yaml::from_str(text).map_err(|error| Error::file(MANIFEST, error))?;
+        check_name(&manifest.name).map_err(|error| Error::file(MANIFEST, error))?;
+        let mut options = Vec::new();
+        for (name, definition) in manifest.options {
+            let name = name.as_str().unwrap_or_default();
+            let option = OptionSpec::parse(name, definition).map_err(|error| Error::file(MANIFEST, error))?;
+            options.push((name.to_owned(), option));
+        }
+        Ok(Self {
+            name: manifest.name,
+            description: manifest.description,
+            options,
+            connect: manifest.connect,
+            files,
+        })
+    }
+}

@@ -1,0 +1,138 @@
+//! The template language: Jinja with `${{ }}` for expressions, so that `{{ }}` remains for the services scheduler.
+//!
+//! A string that an expression prints never passes through the YAML parser. It is printed as a token, its hexadecimal
+//! form between two private-use characters, and [`decode`] restores it in the parsed document. So quotes, `#` and `: `
+//! in a value cannot change the document's structure, wherever the template puts the value.
+
+use minijinja::syntax::SyntaxConfig;
+use minijinja::value::ValueKind;
+use minijinja::{AutoEscape, Environment, Error, ErrorKind, UndefinedBehavior, Value};
+
+use crate::Files;
+
+/// Variables and functions of templates, which options cannot be named after.
+pub(crate) const RESERVED_NAMES: [&str; 3] = ["name", "fail", "address"];
+
+const TOKEN_START: char = '\u{e000}';
+const TOKEN_END: char = '\u{e001}';
+
+pub(crate) fn is_marker(c: char) -> bool {
+    c == TOKEN_START || c == TOKEN_END
+}
+
+/// Creates an environment in which each of the files is a template.
+pub(crate) fn environment(files: &Files) -> Environment<'static> {
+    let syntax = SyntaxConfig::builder()
+        .variable_delimiters("${{", "}}")
+        // This disables comments, because shell scripts contain `{#`.
+        .comment_delimiters("\0", "\0")
+        .trim_blocks(true)
+        .lstrip_blocks(true)
+        .keep_trailing_newline(true)
+        .build();
+    let mut environment = Environment::new();
+    environment.set_syntax(syntax.expect("the delimiters are distinct"));
+    environment.set_undefined_behavior(UndefinedBehavior::Strict);
+    // With auto-escaping, the output of macros and blocks is marked as safe, and so stays YAML.
+    environment.set_auto_escape_callback(|_| AutoEscape::Custom("token".into()));
+    environment.set_formatter(|out, _, value| Ok(out.write_str(&format_value(value)?)?));
+    let files = files.clone();
+    environment.set_loader(move |name: &str| Ok(files.get(name).cloned()));
+    environment.add_filter("json", |value: Value| json(&value).map(Value::from_safe_string));
+    environment.add_filter("shell", |value: Value| Ok::<_, Error>(shell(&text(&value)?)));
+    for name in ["escape", "e"] {
+        environment.add_filter(name, |value: Value| Ok::<_, Error>(xml(&text(&value)?)));
+    }
+    environment.add_function("fail", |message: String| {
+        Err::<Value, _>(Error::new(ErrorKind::InvalidOperation, decode(&message)))
+    });
+    environment
+}
+
+/// Describes the innermost error, with its file and line.
+pub(crate) fn explain(file: &str, error: &Error) -> crate::Error {
+    let mut error = error;
+    while let Some(cause) = std::error::Error::source(error).and_then(|cause| cause.downcast_ref::<Error>()) {
+        error = cause;
+    }
+    let line = error.line().map(|line| format!(":{line}")).unwrap_or_default();
+    let problem = match (error.kind(), error.detail()) {
+        (ErrorKind::InvalidOperation, Some(detail)) => detail.to_owned(),
+        (kind, Some(detail)) => format!("{kind}: {detail}"),
+        (kind, None) => kind.to_string(),
+    };
+    crate::Error::file(&format!("{}{line}", error.name().unwrap_or(file)), problem)
+}
+
+fn format_value(value: &Value) -> Result<String, Error> {
+    match value.as_str() {
+        // A user's value has one line, so a text with several was laid out by the template.
+        Some(text) if value.is_safe() || text.is_empty() || text.contains('\n') => Ok(text.to_owned()),
+        Some(text) => Ok(encode(&decode(text))),
+        None if value.is_undefined() || value.is_none() => Ok(String::new()),
+        None => json(value),
+    }
+}
+
+fn encode(text: &str) -> String {
+    let digits: String = text.bytes().map(|byte| format!("{byte:02x}")).collect();
+    format!("{TOKEN_START}{digits}{TOKEN_END}")
+}
+
+/// Replaces each token by its text.
+pub(crate) fn decode(text: &str) -> String {
+    let decode_token = |part: &str| {
+        let (digits, rest) = part.split_once(TOKEN_END)?;
+        let byte = |at: usize| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok();
+        let bytes = (0..digits.len()).step_by(2).map(byte).collect::<Option<Vec<u8>>>()?;
+        Some(String::from_utf8(bytes).ok()? + rest)
+    };
+    let mut parts = text.split(TOKEN_START);
+    let mut decoded = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        decoded += &decode_token(part).unwrap_or_else(|| format!("{TOKEN_START}{part}"));
+    }
+    decoded
+}
+
+/// Decodes the tokens in all strings and keys of a document.
+pub(crate) fn decode_all(value: serde_json::Value) -> serde_json::Value {
+    use serde_json::Value::{Array, Object, String};
+    match value {
+        String(text) => String(decode(&text)),
+        Array(items) => items.into_iter().map(decode_all).collect(),
+        Object(map) => map
+            .into_iter()
+            .map(|(key, item)| (decode(&key), decode_all(item)))
+            .collect(),
+        other => other,
+    }
+}
+
+fn json(value: &Value) -> Result<String, Error> {
+    if value.kind() == ValueKind::Undefined {
+        return Err(ErrorKind::UndefinedError.into());
+    }
+    let value =
+        serde_json::to_value(value).map_err(|error| Error::new(ErrorKind::InvalidOperation, error.to_string()))?;
+    Ok(decode_all(value).to_string())
+}
+
+fn text(value: &Value) -> Result<String, Error> {
+    value.as_str().map_or_else(|| json(value), |text| Ok(decode(text)))
+}
+
+fn shell(word: &str) -> String {
+    format!("'{}'", word.replace('\'', r"'\''"))
+}
+
+fn xml(text: &str) -> String {
+    let entities = [
+        ('&', "&amp;"),
+        ('<', "&lt;"),
+        ('>', "&gt;"),
+        ('"', "&quot;"),
+        ('\'', "&apos;"),
+    ];
+    { entities.iter() }.fold(text.to_owned(), |text, (c, entity)| text.replace(*c, entity))
+}

@@ -1,0 +1,1 @@
+//! Tests of options, templates and the built-in packages.
