@@ -1,0 +1,80 @@
+{% set managed = [
+  "listen_address", "storage_port", "rpc_address", "native_transport_port", "seed_provider", "auto_bootstrap",
+  "data_file_directories", "commitlog_directory", "hints_directory", "saved_caches_directory", "cdc_raw_directory",
+] %}
+{% set defaults = {
+  "cluster_name": name | json,
+  "partitioner": "org.apache.cassandra.dht.Murmur3Partitioner",
+  "endpoint_snitch": "SimpleSnitch",
+  "num_tokens": "16",
+  "allocate_tokens_for_local_replication_factor": "3",
+  "commitlog_sync": "batch",
+  "commit_failure_policy": "die",
+  "disk_failure_policy": "die",
+} %}
+{% for key in managed if key in settings %}
+${{ fail("settings." ~ key ~ " is set by the package") }}
+{% endfor %}
+{% if mem < 768 %}
+${{ fail("mem must be at least 768 MiB") }}
+{% endif %}
+id: ${{ name | json }}
+instances: ${{ nodes }}
+{% if not home %}
+image: ${{ image | json }}
+user: cassandra
+{% endif %}
+cpus: ${{ cpus }}
+mem: ${{ mem }}
+ports: [{name: cql, port: ${{ port }}}, {name: storage}, {name: jmx}]
+volumes: [{persistent: {size: ${{ volume_size }}}, path: data}]
+constraints: [[hostname, UNIQUE]]
+partition: keep
+generated: {jmx-password: password}
+
+env:
+  CASSANDRA_HOME: ${{ (home or "/opt/cassandra") | json }}
+  JAVA_OPTIONS: ${{ ("-Xms" ~ mem // 2 ~ "m -Xmx" ~ mem // 2 ~ "m " ~ java_options) | json }}
+  # Unlike the list of members, the list of peers does not restart the nodes when it changes.
+  STORAGE_PEERS: "{{peers.storage}}"
+  CQL_PEERS: "{{peers.cql}}"
+argv: [bash, start.sh]
+# Cassandra drains itself on SIGTERM.
+kill_grace_seconds: 300
+
+# Cassandra opens the CQL port once it has joined the ring.
+readiness:
+  tcp: {port: cql}
+# Restarts a node whose scale-down was cancelled too late, so that it joins again.
+health:
+  command: test ! -e data/node/decommissioned
+members:
+  start: serial
+  # The gate decommissions: unlike before_stop it keeps the node if it fails, and stopping the service skips it.
+  gate: bash gate.sh {{instances}}
+  gate_timeout_seconds: 3600
+# Streaming can take hours, and an older Cassandra may be unable to read the files of a newer one.
+update: {progress_deadline_seconds: 86400, on_failure: pause}
+
+files:
+  - path: settings.yaml
+    content: |
+      listen_address: "{{host}}"
+      storage_port: {{port.storage}}
+      rpc_address: "{{host}}"
+      native_transport_port: {{port.cql}}
+{% for key, value in defaults | items if key not in settings %}
+      ${{ key }}: ${{ value }}
+{% endfor %}
+{% for key, value in settings | items %}
+      ${{ (key ~ ": " ~ value) | indent(6) }}
+{% endfor %}
+  - {path: jmx.password, content: "admin {{generated.jmx-password}}\n", mode: "0400"}
+{% for file in ["start.sh", "gate.sh", "nodetool", "modules.options", "logback.xml"] %}
+  - path: ${{ file }}
+{% if file == "nodetool" %}
+    mode: "0555"
+{% endif %}
+    content: |
+      {%+ filter indent(6) %}{% include file %}{% endfilter +%}
+{% endfor %}

@@ -1,0 +1,65 @@
+#!/usr/bin/env bash
+# The start of a node. Two marker files lie beside its data in data/node:
+#   seed            The node is part of the ring, and may start without its peers. A seed never bootstraps.
+#   decommissioned  The node has handed its data over and left the ring.
+set -euo pipefail
+
+IFS=, read -ra storage_peers <<<"${STORAGE_PEERS?}"
+IFS=, read -ra cql_peers <<<"${CQL_PEERS?}"
+
+# Succeeds if any of the given HOST:PORT accepts a connection.
+accepts() {
+  local address
+  for address; do
+    timeout 5 bash -c ": <>/dev/tcp/${address%:*}/${address##*:}" 2>/dev/null && return
+  done
+  return 1
+}
+
+if [ -e data/node/decommissioned ]; then
+  echo "deleting the obsolete data of a decommissioned node"
+  mv data/node data/obsolete
+fi
+rm -rf data/obsolete
+mkdir -p data/node
+
+if [ "$INSTANCE_INDEX" = 0 ] && [ ! -e data/node/data ] && ! accepts "${storage_peers[@]}"; then
+  echo "founding a new ring"
+  touch data/node/seed
+  storage_peers=()
+fi
+
+seeds=("${storage_peers[@]:0:3}")
+if [ -e data/node/seed ]; then
+  seeds+=("$HOST:$PORT_STORAGE")
+else
+  # Nodes must bootstrap one at a time. The scheduler's serial start does not cover nodes that find an old volume.
+  for peer in "${cql_peers[@]:0:INSTANCE_INDEX}"; do
+    accepts "$peer" || echo "waiting for $peer before joining the ring"
+    until accepts "$peer"; do sleep 2; done
+  done
+  {
+    until accepts "$HOST:$PORT_CQL"; do sleep 1; done
+    touch data/node/seed
+  } &
+fi
+
+cat settings.yaml - >cassandra.yaml <<YAML
+
+seed_provider:
+  - class_name: org.apache.cassandra.locator.SimpleSeedProvider
+    parameters: [{seeds: "$(IFS=, && echo "${seeds[*]}")"}]
+YAML
+
+jamm=("$CASSANDRA_HOME"/lib/jamm-*.jar)
+read -ra options <<<"${JAVA_OPTIONS//$'\n'/ }"
+# JMX has a password and listens on all addresses, since any task of the host could reach a loopback port as well.
+exec java @modules.options "-javaagent:${jamm[0]}" -cp "$CASSANDRA_HOME/lib/*" \
+  -XX:+ExitOnOutOfMemoryError -XX:+PerfDisableSharedMem \
+  -Djava.net.preferIPv4Stack=true -Djdk.attach.allowAttachSelf=true -Dio.netty.tryReflectionSetAccessible=true \
+  -Dcassandra-foreground=yes "-Dcassandra.config=file://$PWD/cassandra.yaml" "-Dcassandra.storagedir=$PWD/data/node" \
+  "-Dcassandra.logdir=$PWD" -Dlogback.configurationFile=logback.xml \
+  "-Dcassandra.jmx.remote.port=$PORT_JMX" "-Dcom.sun.management.jmxremote.rmi.port=$PORT_JMX" \
+  "-Djava.rmi.server.hostname=$HOST" \
+  -Dcom.sun.management.jmxremote.authenticate=true -Dcom.sun.management.jmxremote.password.file=jmx.password \
+  "${options[@]}" org.apache.cassandra.service.CassandraDaemon
