@@ -4,7 +4,7 @@ use clap::Command;
 
 const GROUPS: [(&str, &str); 6] = [
     ("Log in", "login logout whoami context"),
-    ("Run workloads", "run service package stream"),
+    ("Run workloads", "run service package stream pool"),
     (
         "Inspect a cluster",
         "status open top events agents frameworks tasks offers roles why revocable",

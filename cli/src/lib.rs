@@ -171,6 +171,9 @@ enum Command {
     #[command(subcommand)]
     #[cfg(feature = "streaming")]
     Stream(commands::stream::StreamCommand),
+    /// Start and stop workers for another program, which speaks JSON lines on standard input and output.
+    #[cfg(feature = "pool")]
+    Pool(OnCluster<commands::pool::PoolArgs>),
     /// Validate settings files, and show a program's effective settings.
     #[command(subcommand)]
     Config(commands::config::ConfigCommand),
@@ -325,6 +328,8 @@ fn run_async(command: Command) -> Result<ExitCode, Failure> {
             Command::State(command) => commands::state::run(command).await,
             #[cfg(feature = "streaming")]
             Command::Stream(command) => commands::stream::run(command).await,
+            #[cfg(feature = "pool")]
+            Command::Pool(OnCluster { cluster, args }) => commands::pool::run(&cluster, &args).await,
             Command::Completions(args) => completions::run(command_line::command(), &args).await,
             _ => unreachable!("`main` handles the other commands"),
         };
@@ -364,7 +369,7 @@ mod tests {
         "run, logs, exec, attach, service logs, service exec, stream logs, stream try, top",
         // One token, address, or text in a format of its own.
         "open, access add, access renew, access key, access ca, service render, service template, stream plan, stream peek, \
-         completions",
+         completions, pool",
         // Logs.
         "dev, master, agent, services, streaming",
     ];

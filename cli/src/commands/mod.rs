@@ -16,8 +16,11 @@ mod maintenance_guard;
 pub(crate) mod masters;
 pub(crate) mod offers;
 pub(crate) mod open;
+mod own_framework;
 #[cfg(feature = "services")]
 pub(crate) mod package;
+#[cfg(feature = "pool")]
+pub(crate) mod pool;
 pub(crate) mod quota;
 pub(crate) mod reservations;
 mod resources;

@@ -9,7 +9,7 @@ mod input;
 mod network;
 mod outcome;
 mod output;
-mod pending;
+pub(super) mod pending;
 mod resources;
 mod scheduler;
 
@@ -18,19 +18,17 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use proffer_agent::spec::output_labels;
-use proffer_proto::access::Right;
-use proffer_proto::roles;
 use proffer_proto::v1::framework_info::capability;
 use proffer_proto::v1::{ContainerId, TaskStatus};
 use proffer_sdk::offers::Constraint;
 use proffer_sdk::operator::AgentTokens;
-use proffer_sdk::{Driver, Framework, Masters, Options, RunError, Sender, Task, offer_constraints};
+use proffer_sdk::{Driver, Masters, Options, RunError, Sender, Task, offer_constraints};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
 use super::exec::Signals;
 use super::session::stdio::{Stream, WriteError, warn};
-use super::{ClusterArgs, session};
+use super::{ClusterArgs, own_framework, session};
 use crate::commands::name_and_value;
 use crate::exit::Failure;
 use constraints::{Constraints, has_network};
@@ -48,9 +46,6 @@ const FAILOVER_TIMEOUT: Duration = Duration::from_secs(5);
 const KILL_GRACE: Duration = Duration::from_secs(3);
 /// Timeout for removing the framework at exit.
 const TEARDOWN_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Default task user when root runs the command, because agents reject root tasks.
-const UNPRIVILEGED_USER: &str = "nobody";
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct RunArgs {
@@ -193,43 +188,11 @@ impl RunArgs {
         }
     }
 
-    async fn role(&self, cluster: &ClusterArgs) -> Result<String, Failure> {
-        if let Some(role) = &self.role {
-            return Ok(role.clone());
-        }
-        if !matches!(cluster.master.credential(), Ok(Some(_))) {
-            return Ok(roles::ANY.to_owned());
-        }
-        let identity = cluster.whoami().await?;
-        let granted: Vec<&str> = identity.grants.roles(Right::Run).collect();
-        if granted.len() > 1 && !identity.grants.may(Right::Run, roles::ANY) {
-            let text = format!(
-                "{} has the roles {}; choose one with --role",
-                identity.name(),
-                granted.join(", ")
-            );
-            return Err(Failure::usage(text));
-        }
-        Ok(identity.grants.only_role().unwrap_or(roles::ANY).to_owned())
-    }
-
     fn options(&self, cluster: &ClusterArgs, role: &str) -> Result<Options, Failure> {
-        let mut framework = Framework::new(format!("run-{}", self.name()))
-            .role(role)
+        let name = format!("run-{}", self.name());
+        let framework = own_framework::framework(cluster, &name, role, self.user.as_deref())
             .capability(capability::Type::GpuResources)
             .failover_timeout(FAILOVER_TIMEOUT);
-        let is_root = rustix::process::geteuid().is_root();
-        let has_credential = matches!(cluster.master.credential(), Ok(Some(_)));
-        let default = match (has_credential, is_root) {
-            // The master fills in the Unix user of the credential.
-            (true, _) => Some(""),
-            (false, true) => Some(UNPRIVILEGED_USER),
-            (false, false) => None,
-        };
-        let user = self.user.as_deref().or(default);
-        if let Some(user) = user {
-            framework = framework.user(user);
-        }
         // Declare the minimum, so that the master can explain which offers are too small.
         let framework = framework.minimum(role, &[&self.resources.to_text()]);
         let framework = framework.map_err(Failure::usage)?;
@@ -255,7 +218,7 @@ enum Exit {
 /// Runs the command and returns its exit code.
 pub(crate) async fn run(cluster: &ClusterArgs, args: &RunArgs) -> Result<ExitCode, Failure> {
     args.resources.validate()?;
-    let role = args.role(cluster).await?;
+    let role = own_framework::role(cluster, args.role.as_deref()).await?;
     let constraints = args.constraints(cluster).await;
     let mut signals = Signals::new()?;
     let (events, mut received) = mpsc::unbounded_channel();

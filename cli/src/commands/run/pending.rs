@@ -85,7 +85,7 @@ impl<'a> PendingReporter<'a> {
 }
 
 /// Explains why no offer fits.
-fn reason(explained: &Explain) -> String {
+pub(crate) fn reason(explained: &Explain) -> String {
     let reasons = explained.claims.iter().flat_map(|claim| &claim.reasons);
     let reasons: Vec<String> = reasons
         .map(|reason| {

@@ -1,0 +1,33 @@
+//! The settings of a pool.
+
+use std::time::Duration;
+
+use proffer_proto::v1::master::response::Explain;
+use proffer_sdk::operator::OperatorClient;
+use proffer_sdk::{Framework, Masters};
+
+/// The settings of a pool.
+#[derive(Debug, Clone)]
+pub struct Config {
+    pub masters: Masters,
+    /// The timeout of queries to the masters.
+    pub timeout: Duration,
+    /// The framework, with its name, its only role and its default Unix user.
+    pub framework: Framework,
+    /// The Unix user of all workers, even of those whose image names another.
+    pub user: Option<String>,
+    /// Uses revocable resources for workers that fit on no regular ones.
+    pub revocable: bool,
+    /// How long the workers wait for the next pool of this name and role.
+    pub recover: Option<Duration>,
+    /// The time that a worker gets to leave an agent that is drained or due for maintenance.
+    pub drain_timeout: Duration,
+    /// Formats the masters' explanation of why the framework gets no offers. The text follows "waiting for".
+    pub describe: fn(&Explain) -> String,
+}
+
+impl Config {
+    pub(crate) fn operator(&self) -> OperatorClient {
+        OperatorClient::new(self.masters.clone()).timeout(self.timeout)
+    }
+}

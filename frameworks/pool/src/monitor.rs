@@ -1,0 +1,59 @@
+//! Polling for what the scheduler API does not report: drains, and the reason why workers wait.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use proffer_proto::v1::FrameworkId;
+use proffer_proto::v1::master::response::{Explain, get_agents};
+use proffer_sdk::operator::OperatorClient;
+
+use crate::pool::{Drain, Input, Pool, millis};
+
+/// The interval grows with the size of the response, by one step for this many agents.
+const AGENTS_PER_STEP: usize = 200;
+const STEPS_MAX: usize = 10;
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// Polls until `send` returns false. An idle pool makes no calls.
+pub(crate) async fn poll(
+    mut operator: OperatorClient,
+    framework_id: FrameworkId,
+    pool: Arc<Mutex<Pool>>,
+    describe: fn(&Explain) -> String,
+    send: impl Fn(Input) -> bool,
+) {
+    let mut steps = 1;
+    loop {
+        tokio::time::sleep(INTERVAL * steps as u32).await;
+        let (has_tasks, has_waiting) = {
+            let pool = pool.lock();
+            (pool.has_tasks(), pool.has_waiting())
+        };
+        let mut drains = Vec::new();
+        if has_tasks && let Ok(list) = operator.get_agents().await {
+            steps = (1 + list.agents.len() / AGENTS_PER_STEP).min(STEPS_MAX);
+            drains.extend(list.agents.iter().filter_map(drain));
+        }
+        if !send(Input::Drains(drains)) {
+            return;
+        }
+        if has_waiting {
+            let reason = match operator.explain(Some(framework_id.clone()), None).await {
+                Ok(explanation) => describe(&explanation),
+                Err(error) if error.is_rejection() => "resources".to_owned(),
+                Err(_) => "a leading master".to_owned(),
+            };
+            send(Input::Explanation(format!("waiting for {reason}")));
+        }
+    }
+}
+
+fn drain(agent: &get_agents::Agent) -> Option<Drain> {
+    let grace = agent.drain_info.as_ref()?.config.max_grace_period;
+    let times = agent.estimated_drain_start_time.zip(grace);
+    Some(Drain {
+        agent_id: agent.agent_info.id.clone()?,
+        deadline: times.map(|(start, grace)| millis(start.nanoseconds) + millis(grace.nanoseconds)),
+    })
+}

@@ -1,0 +1,113 @@
+//! The demand of waiting workers, and their placement on offers.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use proffer_proto::v1::Offer;
+use proffer_sdk::offers::{Matcher, Placement, TaskShape};
+
+use super::eviction::is_due;
+use super::worker::{Launched, WORKER_LABEL};
+use super::{Effect, Millis, Pool};
+use crate::event::{Event, Location};
+use crate::spec::GROUP;
+
+/// The masters' limit on the shapes of a demand.
+const SHAPES_MAX: usize = 64;
+/// The least time between two `waiting` events of a worker.
+const WAITING_INTERVAL: Millis = 5_000;
+/// Leaves room for a suffix within the masters' limit of 255 bytes.
+const TASK_ID_PREFIX_BYTES_MAX: usize = 200;
+
+/// What the waiting workers need.
+#[derive(Debug, Default, PartialEq)]
+pub(crate) struct Demand {
+    /// The number of workers by their resources.
+    pub(crate) counts: BTreeMap<String, u32>,
+    /// An agent is useful if it has all attributes of one of these sets.
+    pub(crate) attributes: BTreeSet<BTreeMap<String, String>>,
+}
+
+impl Pool {
+    /// If there are too many shapes, those of the oldest workers are declared first.
+    pub(super) fn demand(&self) -> Demand {
+        let mut demand = Demand::default();
+        for id in self.select(|worker| worker.task.is_none()) {
+            let spec = &self.workers[&id].spec;
+            let resources = spec.resources();
+            if demand.counts.len() < SHAPES_MAX || demand.counts.contains_key(&resources) {
+                *demand.counts.entry(resources).or_default() += 1;
+                demand.attributes.insert(spec.attributes().clone());
+            }
+        }
+        demand
+    }
+
+    pub(super) fn place(&mut self, now: Millis, offers: &[Offer]) {
+        let horizon = now.saturating_add(self.settings.drain_timeout);
+        let is_available = |offer: &&Offer| !offer.unavailability.iter().any(|window| is_due(window, now, horizon));
+        let mut matcher = Matcher::new(offers.iter().filter(is_available));
+        for task in self.tasks() {
+            matcher.running(GROUP, &task.agent_id);
+        }
+        let mut too_large: Vec<TaskShape> = Vec::new();
+        for id in self.select(|worker| worker.task.is_none()) {
+            let shape = self.workers[&id].spec.shape();
+            if too_large.contains(&shape) {
+                continue;
+            }
+            let revocable = self.settings.revocable.then(|| TaskShape {
+                revocable: true,
+                ..shape.clone()
+            });
+            match matcher.place(&shape).or_else(|| matcher.place(&revocable?)) {
+                Some(placement) => self.launch(id, placement),
+                None => too_large.push(shape),
+            }
+        }
+    }
+
+    pub(super) fn explain(&mut self, now: Millis, message: &str) {
+        for (id, worker) in &mut self.workers {
+            if worker.task.is_none() && now >= worker.explain_at && worker.explanation != message {
+                message.clone_into(&mut worker.explanation);
+                worker.explain_at = now + WAITING_INTERVAL;
+                self.effects.push(Effect::Emit(Event::Waiting {
+                    id: id.clone(),
+                    message: message.to_owned(),
+                }));
+            }
+        }
+    }
+
+    fn launch(&mut self, id: String, placement: Placement) {
+        let Some(worker) = self.workers.get_mut(&id) else {
+            return;
+        };
+        self.sequence += 1;
+        let name = format!("{}-{id}", self.settings.name);
+        let safe = |c: char| if c.is_ascii_alphanumeric() || c == '_' { c } else { '-' };
+        let prefix: String = name.chars().map(safe).take(TASK_ID_PREFIX_BYTES_MAX).collect();
+        let names = worker.spec.port_names().iter().cloned();
+        let location = Location {
+            id: id.clone(),
+            host: placement.hostname.clone(),
+            ports: names.zip(placement.ports.iter().copied()).collect(),
+            task_id: format!("{prefix}.{}-{}", self.settings.nonce, self.sequence),
+        };
+        let label = serde_json::to_string(&location).expect("a location has only strings and numbers");
+        let mut task = worker.spec.task(&name).with_id(&location.task_id);
+        if let Some(user) = &self.settings.user {
+            task = task.user(user);
+        }
+        let mut task = task.label(WORKER_LABEL, label).at(&placement);
+        worker.spec.add_volumes(&mut task);
+        self.worker_ids.insert(location.task_id.clone(), id);
+        worker.task = Some(Launched::new(
+            location,
+            placement.agent_id.clone(),
+            &placement.resources,
+        ));
+        self.is_demand_stale = true;
+        self.effects.push(Effect::Launch(placement, Box::new(task)));
+    }
+}

@@ -1,0 +1,94 @@
+//! Status updates of tasks.
+
+use std::os::unix::process::ExitStatusExt as _;
+use std::process::ExitStatus;
+
+use proffer_proto::lifecycle::REFUSED_BINDS_LABEL;
+use proffer_proto::v1::{TaskState, TaskStatus, task_status};
+use proffer_sdk::is_over;
+
+use super::{Effect, Millis, Pool};
+use crate::event::{Event, Reason};
+
+/// A launch that is dropped this often has a permanent cause.
+const DROPPED_LAUNCHES_MAX: u32 = 20;
+
+impl Pool {
+    pub(super) fn update(&mut self, now: Millis, status: &TaskStatus) {
+        let state = status.state();
+        let id = self.worker_ids.get(&status.task_id.value).cloned().unwrap_or_default();
+        let Some(task) = self.workers.get_mut(&id).and_then(|worker| worker.task.as_mut()) else {
+            // For example a worker that was reported as lost, and whose agent has returned.
+            if !is_over(state) && state != TaskState::TaskKilling {
+                self.effects.push(Effect::Kill(status.task_id.clone()));
+            }
+            return;
+        };
+        if !is_over(state) && state != TaskState::TaskUnreachable {
+            if task.started.is_infinite() && state != TaskState::TaskStaging {
+                task.started = status.timestamp.unwrap_or(now as f64 / 1000.0);
+            }
+            if state == TaskState::TaskRunning && !std::mem::replace(&mut task.is_running, true) {
+                let events = [Some(Event::Running(task.location.clone())), task.leave_event(now)];
+                self.effects.extend(events.into_iter().flatten().map(Effect::Emit));
+            }
+            return;
+        }
+        let is_unknown = matches!(state, TaskState::TaskGone | TaskState::TaskUnknown)
+            && status.reason() == task_status::Reason::Reconciliation
+            && task.started.is_infinite();
+        let never_ran = !task.is_running && (state == TaskState::TaskDropped || is_unknown);
+        let reason = match task.stop_reason {
+            None if never_ran => return self.retry(&id, status),
+            Some(reason) if never_ran || state == TaskState::TaskKilled => reason,
+            _ => reason(status),
+        };
+        if state == TaskState::TaskUnreachable {
+            self.effects.push(Effect::Kill(status.task_id.clone()));
+        }
+        self.end(&id, reason, status.exit_status.and_then(exit_code), message(status));
+    }
+
+    fn retry(&mut self, id: &str, status: &TaskStatus) {
+        let Some(worker) = self.workers.get_mut(id) else { return };
+        worker.dropped_launches += 1;
+        if worker.dropped_launches >= DROPPED_LAUNCHES_MAX {
+            let message = format!("{DROPPED_LAUNCHES_MAX} launches were dropped: {}", message(status));
+            return self.end(id, Reason::Rejected, None, message);
+        }
+        worker.task = None;
+        self.worker_ids.remove(&status.task_id.value);
+        self.is_demand_stale = true;
+    }
+}
+
+fn reason(status: &TaskStatus) -> Reason {
+    match (status.state(), status.reason()) {
+        (TaskState::TaskFinished, _) => Reason::Finished,
+        (_, task_status::Reason::ContainerLimitationMemory) => Reason::OutOfMemory,
+        (_, task_status::Reason::ContainerPreempted) => Reason::Preempted,
+        (_, task_status::Reason::AgentDraining) => Reason::Drained,
+        (TaskState::TaskFailed, _) => Reason::Failed,
+        (TaskState::TaskKilled, _) => Reason::Killed,
+        (TaskState::TaskError, _) => Reason::Rejected,
+        _ => Reason::Lost,
+    }
+}
+
+/// Returns the exit code of a wait status, or 128 plus the signal, as shells report it.
+fn exit_code(wait_status: i32) -> Option<i32> {
+    let status = ExitStatus::from_raw(wait_status);
+    status.code().or(status.signal().map(|signal| 128 + signal))
+}
+
+fn message(status: &TaskStatus) -> String {
+    let message = status.message.as_deref().unwrap_or(status.state().as_str_name());
+    let mut labels = status.labels.iter().flat_map(|labels| &labels.labels);
+    match labels
+        .find(|label| label.key == REFUSED_BINDS_LABEL)
+        .map(|label| label.value())
+    {
+        Some(binds) if !message.contains(binds) => format!("{message}; it {binds}"),
+        _ => message.to_owned(),
+    }
+}

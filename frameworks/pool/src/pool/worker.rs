@@ -1,0 +1,116 @@
+//! The state of one worker.
+
+use proffer_proto::resources::Resources;
+use proffer_proto::v1::{AgentId, Resource, Task, TaskId};
+
+use crate::event::{Cause, Event, Location, Reason};
+use crate::spec::Spec;
+
+/// The task label with the worker's [`Location`] as JSON.
+pub(super) const WORKER_LABEL: &str = "proffer/pool-worker";
+
+/// The delay of the first `waiting` event, because most workers are placed at once.
+const WAITING_DELAY_MS: u64 = 500;
+
+#[derive(Debug)]
+pub(super) struct Worker {
+    pub(super) sequence: u64,
+    /// Empty for a recovered worker, which is never launched again.
+    pub(super) spec: Box<Spec>,
+    /// `None` while the worker waits.
+    pub(super) task: Option<Launched>,
+    pub(super) dropped_launches: u32,
+    /// The message of the last `waiting` event, and the earliest time of the next.
+    pub(super) explanation: String,
+    pub(super) explain_at: u64,
+}
+
+/// The task of a worker.
+#[derive(Debug)]
+pub(crate) struct Launched {
+    pub(super) location: Location,
+    pub(super) agent_id: AgentId,
+    /// The task's revocable resources.
+    pub(super) revocable: Resources,
+    /// The timestamp of its first status in seconds, or infinity. The master preempts the latest tasks first.
+    pub(super) started: f64,
+    pub(super) is_running: bool,
+    pub(super) notice: Option<Notice>,
+    /// Why the pool has killed the task.
+    pub(super) stop_reason: Option<Reason>,
+}
+
+/// The order to leave the agent.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Notice {
+    pub(super) cause: Cause,
+    pub(super) deadline_ms: u64,
+}
+
+impl Worker {
+    pub(super) fn new(now: u64, sequence: u64, spec: Box<Spec>) -> Self {
+        Worker {
+            sequence,
+            spec,
+            task: None,
+            dropped_launches: 0,
+            explanation: String::new(),
+            explain_at: now + WAITING_DELAY_MS,
+        }
+    }
+
+    pub(super) fn recovered(task: Launched) -> Self {
+        Worker {
+            task: Some(task),
+            ..Worker::new(0, 0, Box::default())
+        }
+    }
+}
+
+impl Launched {
+    pub(super) fn new(location: Location, agent_id: AgentId, resources: &[Resource]) -> Self {
+        Launched {
+            location,
+            agent_id,
+            revocable: revocable(resources),
+            started: f64::INFINITY,
+            is_running: false,
+            notice: None,
+            stop_reason: None,
+        }
+    }
+
+    /// Reads a running task of an earlier process. Returns `None` if it has no valid worker label.
+    pub(crate) fn recover(task: &Task) -> Option<Self> {
+        let mut labels = task.labels.iter().flat_map(|labels| &labels.labels);
+        let label = labels.find(|label| label.key == WORKER_LABEL)?;
+        let location = serde_json::from_str(label.value()).ok()?;
+        Some(Launched {
+            started: task.statuses.first().and_then(|first| first.timestamp).unwrap_or(0.0),
+            is_running: true,
+            ..Launched::new(location, task.agent_id.clone(), &task.resources)
+        })
+    }
+
+    pub(crate) fn id(&self) -> TaskId {
+        TaskId {
+            value: self.location.task_id.clone(),
+        }
+    }
+
+    /// Returns the `leave` event, if the task runs and has to leave.
+    pub(super) fn leave_event(&self, now: u64) -> Option<Event> {
+        let notice = self.notice.filter(|_| self.is_running && self.stop_reason.is_none())?;
+        Some(Event::Leave {
+            id: self.location.id.clone(),
+            cause: notice.cause,
+            deadline_ms: notice.deadline_ms,
+            seconds: notice.deadline_ms.saturating_sub(now) as f64 / 1000.0,
+        })
+    }
+}
+
+/// Returns the revocable part of the resources.
+pub(super) fn revocable(resources: &[Resource]) -> Resources {
+    Resources::from_wire(resources).unwrap_or_default().revocable()
+}

@@ -1,0 +1,48 @@
+//! Takeover of the framework and the workers of an earlier process.
+//!
+//! The pool finds both in the masters' lists. It stores nothing, so its token needs no state namespace.
+
+use std::time::Duration;
+
+use proffer_proto::v1::{FrameworkId, FrameworkInfo, Label, Task};
+use proffer_sdk::CallError;
+use proffer_sdk::operator::OperatorClient;
+
+/// The label of a framework that the next pool of its name and role takes over.
+const RECOVER_LABEL: &str = "proffer/pool-recover";
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Marks the framework as recoverable, and gives it the id of its predecessor if there is one.
+pub(crate) async fn resume(operator: &mut OperatorClient, framework: &mut FrameworkInfo) -> Result<(), CallError> {
+    let label = Label {
+        key: RECOVER_LABEL.to_owned(),
+        value: Some("true".to_owned()),
+    };
+    let is_predecessor = |other: &FrameworkInfo| {
+        other.name == framework.name
+            && other.roles == framework.roles
+            && other.labels.iter().any(|labels| labels.labels.contains(&label))
+    };
+    let frameworks = operator.get_frameworks().await?.frameworks.into_iter();
+    let latest = frameworks
+        .filter(|other| is_predecessor(&other.framework_info))
+        .max_by_key(|other| other.registered_time.map(|time| time.nanoseconds));
+    framework.id = latest.and_then(|other| other.framework_info.id);
+    framework.labels.get_or_insert_default().labels.push(label);
+    Ok(())
+}
+
+/// Lists the framework's tasks. Retries until a leader knows all agents.
+pub(crate) async fn tasks(mut operator: OperatorClient, framework_id: FrameworkId) -> Vec<Task> {
+    loop {
+        match operator.get_tasks().await {
+            Ok(mut list) if operator.incomplete().is_none() => {
+                list.tasks.retain(|task| task.framework_id == framework_id);
+                return list.tasks;
+            }
+            Ok(_) => {}
+            Err(error) => tracing::warn!(%error, "failed to list the workers of the previous pool; retrying"),
+        }
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
+}

@@ -1,0 +1,161 @@
+//! The main loop: it subscribes, forwards the client's requests, and exits.
+
+use std::io::{self, Write as _};
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use proffer_proto::v1::FrameworkInfo;
+use proffer_proto::v1::framework_info::capability;
+use proffer_sdk::{CallError, Driver, Options, RunError, Sender};
+
+use crate::config::Config;
+use crate::event::Event;
+use crate::pool::{Effect, Input, Millis, Pool, Settings};
+use crate::recovery;
+use crate::scheduler::{Message, PoolScheduler};
+use crate::stdio::{self, BACKLOG_BYTES_MAX, Output, REQUEST_BATCH_MAX};
+
+/// How long the workers of a pool without `recover` survive while it is dead or disconnected.
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long an exiting pool waits for the masters, and then for its client to read the last events.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
+const TICK: Duration = Duration::from_millis(200);
+
+/// The reason that a pool has failed.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error(transparent)]
+    Masters(#[from] CallError),
+    #[error("another pool with the same name and role has taken over the workers")]
+    Replaced,
+    #[error("the masters removed the pool's framework and killed its workers")]
+    Removed,
+    #[error(transparent)]
+    Rejected(RunError),
+    #[error("no leading master confirmed the pool's exit; the masters stop its workers after the failover timeout")]
+    ExitTimeout,
+    #[error("the client left more than {} MiB of events unread", BACKLOG_BYTES_MAX >> 20)]
+    Overflow,
+}
+
+/// Runs a pool on standard input and output. The completion of `interrupt` acts like the end of input.
+///
+/// # Errors
+/// The client has received the error as a fatal event, if it still reads.
+pub async fn run(config: Config, interrupt: impl Future<Output = ()>) -> Result<(), Error> {
+    let output = Output::start(io::stdout());
+    let result = serve(&config, &output, interrupt).await;
+    if let Err(error) = &result {
+        output.send(&fatal(error));
+    }
+    let _ = tokio::time::timeout(EXIT_TIMEOUT, output.flush()).await;
+    match output.has_overflowed() {
+        true => Err(Error::Overflow),
+        false => result,
+    }
+}
+
+/// Reports a failure before [`run`] to the client.
+pub fn report_fatal(error: &impl ToString) {
+    // The caller also prints the error to standard error.
+    let _ = io::stdout().write_all(&fatal(error).encode());
+}
+
+fn fatal(error: &impl ToString) -> Event {
+    Event::Error {
+        message: error.to_string(),
+        fatal: true,
+    }
+}
+
+async fn serve(config: &Config, output: &Output, interrupt: impl Future<Output = ()>) -> Result<(), Error> {
+    let mut operator = config.operator();
+    let mut framework = framework(config);
+    match config.recover {
+        Some(_) => recovery::resume(&mut operator, &mut framework).await?,
+        // The driver would search for a leader forever.
+        None => drop(operator.get_master().await?),
+    }
+    let pool = Arc::new(Mutex::new(Pool::new(Settings {
+        name: framework.name.clone(),
+        nonce: uuid::Uuid::new_v4().simple().to_string()[..8].to_owned(),
+        user: config.user.clone(),
+        revocable: config.revocable,
+        recover: config.recover.is_some(),
+        drain_timeout: config.drain_timeout.as_millis() as Millis,
+    })));
+    let scheduler = PoolScheduler {
+        pool: pool.clone(),
+        output: output.clone(),
+        config: config.clone(),
+        role: framework.roles.concat(),
+        constraints: None,
+    };
+    let mut options = Options::new(config.masters.clone(), framework).tick(TICK);
+    options.suppressed_roles = options.framework.roles.clone();
+    let driver = Driver::new(scheduler, options);
+    let sender = driver.sender();
+    let result = tokio::select! {
+        result = driver.run() => result.map(drop).map_err(classify),
+        () = forward(&sender, &pool, output, interrupt) => Err(Error::ExitTimeout),
+        () = closed(&pool) => Err(Error::ExitTimeout),
+    };
+    if let Err(error @ (Error::Removed | Error::Rejected(_))) = &result {
+        for effect in pool.lock().abort(&error.to_string()) {
+            if let Effect::Emit(event) = effect {
+                output.send(&event);
+            }
+        }
+    }
+    result
+}
+
+fn framework(config: &Config) -> FrameworkInfo {
+    let framework = config.framework.clone().capability(capability::Type::GpuResources);
+    let framework = framework.failover_timeout(config.recover.unwrap_or(FAILOVER_TIMEOUT));
+    match config.revocable {
+        true => framework.revocable().build(),
+        false => framework.build(),
+    }
+}
+
+fn classify(error: RunError) -> Error {
+    match error {
+        error if error.is_replaced() => Error::Replaced,
+        error if error.is_removed() => Error::Removed,
+        error => Error::Rejected(error),
+    }
+}
+
+/// Forwards requests until the client is gone. Returns only if the pool has still not subscribed some time after that.
+async fn forward(sender: &Sender<Message>, pool: &Mutex<Pool>, output: &Output, interrupt: impl Future<Output = ()>) {
+    // Sending fails only after the driver has returned.
+    let send = |input| drop(sender.send(Message::Input(input)));
+    let read = async {
+        let mut requests = stdio::read_stdin();
+        let mut batch = Vec::new();
+        while requests.recv_many(&mut batch, REQUEST_BATCH_MAX).await > 0 {
+            send(Input::Requests(std::mem::take(&mut batch)));
+        }
+    };
+    tokio::select! {
+        () = read => {}
+        () = interrupt => {}
+        () = output.broken() => {}
+    }
+    send(Input::Hangup);
+    tokio::time::sleep(EXIT_TIMEOUT).await;
+    let is_ready = pool.lock().is_ready();
+    if is_ready {
+        std::future::pending().await
+    }
+}
+
+/// Returns some time after the pool has closed. The driver would retry the teardown forever.
+async fn closed(pool: &Mutex<Pool>) {
+    while !pool.lock().is_closed() {
+        tokio::time::sleep(TICK).await;
+    }
+    tokio::time::sleep(EXIT_TIMEOUT).await;
+}

@@ -1,0 +1,187 @@
+//! The connection between the SDK's driver and the state machine.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use proffer_proto::v1::scheduler::{Call, OfferConstraints, call};
+use proffer_proto::v1::{Filters, FrameworkId, InverseOffer, OfferId, Task, TaskId, TaskState, TaskStatus};
+use proffer_sdk::offer_constraints::{self, Attribute};
+use proffer_sdk::{Context, Offers, Scheduler};
+use proffer_units::unix_time;
+
+use crate::config::Config;
+use crate::pool::{Demand, Effect, Input, Launched, Millis, Pool};
+use crate::stdio::Output;
+use crate::{monitor, recovery};
+
+/// With more sets of attributes than this, the pool sets no offer constraints and declines the useless offers.
+const CONSTRAINT_GROUPS_MAX: usize = 16;
+
+#[derive(Debug)]
+pub(crate) enum Message {
+    Input(Input),
+    /// The framework's tasks, listed after a takeover.
+    Tasks(Vec<Task>),
+}
+
+pub(crate) struct PoolScheduler {
+    /// Shared, because the driver drops its scheduler when it fails.
+    pub(crate) pool: Arc<Mutex<Pool>>,
+    pub(crate) output: Output,
+    pub(crate) config: Config,
+    pub(crate) role: String,
+    pub(crate) constraints: Option<OfferConstraints>,
+}
+
+impl PoolScheduler {
+    fn step(&mut self, context: &mut Context<Message>, input: Input) {
+        let now = unix_time::now().as_millis() as Millis;
+        let effects = self.pool.lock().step(now, input);
+        for effect in effects {
+            match effect {
+                Effect::Emit(event) => self.output.send(&event),
+                Effect::Launch(placement, task) => drop(context.launch(placement, *task)),
+                Effect::Kill(task_id) => context.kill(&task_id),
+                Effect::Declare(demand) => self.declare(context, &demand),
+                Effect::AcceptInverseOffer(id) => context.submit(accept_inverse_offer(id)),
+                Effect::DeclineInverseOffer(id, retry) => context.submit(decline_inverse_offer(id, retry)),
+                Effect::Detach => context.stop(),
+                Effect::Teardown => context.teardown(),
+            }
+        }
+    }
+
+    fn declare(&mut self, context: &mut Context<Message>, demand: &Demand) {
+        if demand.counts.is_empty() {
+            return context.suppress();
+        }
+        let constraints = constraints(&self.role, demand);
+        if constraints != self.constraints {
+            self.constraints.clone_from(&constraints);
+            context.constrain(constraints);
+        }
+        let requests = demand.counts.iter().map(|(resources, count)| {
+            offer_constraints::demand(resources, *count).expect("the resources of a specification are valid")
+        });
+        context.request(requests.collect());
+        context.revive();
+    }
+
+    /// Adopts the listed tasks that run, and kills all others.
+    fn ready(&mut self, context: &mut Context<Message>, listed: &[Task]) {
+        let is_running = |task: &&Task| {
+            let known = context.tasks().get(&task.task_id);
+            known.is_some_and(|known| known.state == TaskState::TaskRunning)
+        };
+        let survivors: Vec<Launched> = listed.iter().filter(is_running).filter_map(Launched::recover).collect();
+        let adopted: Vec<TaskId> = survivors.iter().map(Launched::id).collect();
+        let known = context.tasks().iter().map(|known| known.task_id.clone());
+        for task_id in known.filter(|id| !adopted.contains(id)).collect::<Vec<_>>() {
+            context.kill(&task_id);
+        }
+        let framework_id = context.framework_id().cloned().unwrap_or_default();
+        let sender = context.sender();
+        tokio::spawn(monitor::poll(
+            self.config.operator(),
+            framework_id.clone(),
+            self.pool.clone(),
+            self.config.describe,
+            move |input| sender.send(Message::Input(input)).is_ok(),
+        ));
+        let framework_id = framework_id.value;
+        self.step(
+            context,
+            Input::Ready {
+                framework_id,
+                survivors,
+            },
+        );
+    }
+}
+
+impl Scheduler for PoolScheduler {
+    type Message = Message;
+
+    async fn registered(&mut self, context: &mut Context<Message>, _: &FrameworkId) {
+        if context.is_reconciled() {
+            self.ready(context, &[]);
+        }
+    }
+
+    async fn reconciled(&mut self, context: &mut Context<Message>) {
+        let framework_id = context.framework_id().cloned().unwrap_or_default();
+        let (operator, sender) = (self.config.operator(), context.sender());
+        tokio::spawn(async move {
+            // Fails only if the pool has stopped.
+            let _ = sender.send(Message::Tasks(recovery::tasks(operator, framework_id).await));
+        });
+    }
+
+    async fn reregistered(&mut self, context: &mut Context<Message>) {
+        // The subscription may have been built before the last change of constraints.
+        context.constrain(self.constraints.clone());
+        self.step(context, Input::Resubscribed);
+    }
+
+    async fn offers(&mut self, context: &mut Context<Message>, offers: Offers) {
+        self.step(context, Input::Offers(offers.to_vec()));
+    }
+
+    async fn inverse_offers(&mut self, context: &mut Context<Message>, offers: Vec<InverseOffer>) {
+        for offer in offers {
+            self.step(context, Input::InverseOffer(Box::new(offer)));
+        }
+    }
+
+    async fn update(&mut self, context: &mut Context<Message>, status: TaskStatus) {
+        self.step(context, Input::Update(Box::new(status)));
+    }
+
+    async fn message(&mut self, context: &mut Context<Message>, message: Message) {
+        match message {
+            Message::Input(input) => self.step(context, input),
+            Message::Tasks(tasks) => self.ready(context, &tasks),
+        }
+    }
+
+    async fn tick(&mut self, context: &mut Context<Message>) {
+        self.step(context, Input::Tick);
+    }
+}
+
+fn constraints(role: &str, demand: &Demand) -> Option<OfferConstraints> {
+    if demand.attributes.len() > CONSTRAINT_GROUPS_MAX || demand.attributes.iter().any(|set| set.is_empty()) {
+        return None;
+    }
+    let constraint = |(name, value): (&String, &String)| match name.as_str() {
+        "hostname" => Attribute::hostname().equals(value),
+        name => Attribute::named(name).equals(value),
+    };
+    let sets = demand.attributes.iter();
+    let groups = sets.map(|set| set.iter().map(constraint).collect::<Vec<_>>());
+    Some(offer_constraints::constraints([(role, groups)]))
+}
+
+fn accept_inverse_offer(id: OfferId) -> Call {
+    Call {
+        r#type: Some(call::Type::AcceptInverseOffers.into()),
+        accept_inverse_offers: Some(call::AcceptInverseOffers {
+            inverse_offer_ids: vec![id],
+            filters: None,
+        }),
+        ..Call::default()
+    }
+}
+
+fn decline_inverse_offer(id: OfferId, retry: Millis) -> Call {
+    Call {
+        r#type: Some(call::Type::DeclineInverseOffers.into()),
+        decline_inverse_offers: Some(call::DeclineInverseOffers {
+            inverse_offer_ids: vec![id],
+            filters: Some(Filters {
+                refuse_seconds: Some(retry as f64 / 1000.0),
+            }),
+        }),
+        ..Call::default()
+    }
+}
