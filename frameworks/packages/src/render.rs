@@ -14,7 +14,8 @@ use crate::{Error, Package, Values, check_name, template};
 
 impl Package {
     /// Renders the services of the installation `name`, in the order of their files. There is at least one.
-    pub fn render(&self, name: &str, values: &Values) -> Result<Vec<ServiceSpec>, Error> {
+    /// `previous` has the installed values in an upgrade.
+    pub fn render(&self, name: &str, values: &Values, previous: Option<&Values>) -> Result<Vec<ServiceSpec>, Error> {
         check_name(name)?;
         let environment = template::environment(&self.files);
         let mut specs: Vec<ServiceSpec> = Vec::new();
@@ -22,7 +23,7 @@ impl Package {
         for file in files.filter(|file| file.ends_with(".yaml") && *file != MANIFEST) {
             let text = environment
                 .get_template(file)
-                .and_then(|template| template.render(context(name, values)))
+                .and_then(|template| template.render(context(name, values, previous)))
                 .map_err(|error| template::explain(file, &error))?;
             for spec in self
                 .parse_services(&text)
@@ -60,7 +61,7 @@ impl Package {
                 minijinja::Error::new(ErrorKind::InvalidOperation, problem)
             })
         });
-        let text = environment.render_named_str("connect", &self.connect, context(name, values));
+        let text = environment.render_named_str("connect", &self.connect, context(name, values, None));
         Ok(template::decode(
             &text.map_err(|error| template::explain(MANIFEST, &error))?,
         ))
@@ -87,8 +88,9 @@ impl Package {
     }
 }
 
-fn context(name: &str, values: &Values) -> minijinja::Value {
+fn context(name: &str, values: &Values, previous: Option<&Values>) -> minijinja::Value {
     let mut variables = values.clone();
     variables.insert("name".to_owned(), name.into());
+    variables.insert("previous".to_owned(), previous.cloned().into());
     Serde(variables).into()
 }

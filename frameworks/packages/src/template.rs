@@ -7,11 +7,12 @@
 use minijinja::syntax::SyntaxConfig;
 use minijinja::value::ValueKind;
 use minijinja::{AutoEscape, Environment, Error, ErrorKind, UndefinedBehavior, Value};
+use sha2::{Digest as _, Sha256};
 
 use crate::Files;
 
 /// Variables and functions of templates, which options cannot be named after.
-pub(crate) const RESERVED_NAMES: [&str; 3] = ["name", "fail", "address"];
+pub(crate) const RESERVED_NAMES: [&str; 4] = ["name", "previous", "fail", "address"];
 
 const TOKEN_START: char = '\u{e000}';
 const TOKEN_END: char = '\u{e001}';
@@ -40,6 +41,9 @@ pub(crate) fn environment(files: &Files) -> Environment<'static> {
     environment.set_loader(move |name: &str| Ok(files.get(name).cloned()));
     environment.add_filter("json", |value: Value| json(&value).map(Value::from_safe_string));
     environment.add_filter("shell", |value: Value| Ok::<_, Error>(shell(&text(&value)?)));
+    environment.add_filter("digest", |value: Value| {
+        Ok::<_, Error>(hex(&Sha256::digest(text(&value)?)[..6]))
+    });
     for name in ["escape", "e"] {
         environment.add_filter(name, |value: Value| Ok::<_, Error>(xml(&text(&value)?)));
     }
@@ -75,8 +79,11 @@ fn format_value(value: &Value) -> Result<String, Error> {
 }
 
 fn encode(text: &str) -> String {
-    let digits: String = text.bytes().map(|byte| format!("{byte:02x}")).collect();
-    format!("{TOKEN_START}{digits}{TOKEN_END}")
+    format!("{TOKEN_START}{}{TOKEN_END}", hex(text.as_bytes()))
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Replaces each token by its text.

@@ -74,7 +74,7 @@ pub(super) async fn install(scheduler: &SchedulerArgs, args: &InstallArgs) -> Re
     let package = load(&args.package)?;
     let name = args.name.clone().unwrap_or_else(|| package.name.clone());
     let overrides = args.deploy.set.iter().cloned().collect();
-    let mut deployment = Deployment::render(name, package, !is_path(&args.package), overrides)?;
+    let mut deployment = Deployment::render(name, package, !is_path(&args.package), overrides, None)?;
     deployment.set_role(args.role.as_deref());
     if args.deploy.print {
         return deployment.print();
@@ -95,6 +95,14 @@ pub(super) async fn install(scheduler: &SchedulerArgs, args: &InstallArgs) -> Re
                  `proffer package upgrade {name}`, or choose another --name"
             )));
         }
+        let Deployment {
+            name,
+            package,
+            is_built_in,
+            overrides,
+            ..
+        } = deployment;
+        deployment = Deployment::render(name, package, is_built_in, overrides, Some(&previous))?;
         deployment.set_role(Some(role));
     }
     deployment.apply(&client, existing.as_ref(), &args.deploy).await
@@ -114,8 +122,8 @@ pub(super) async fn upgrade(scheduler: &SchedulerArgs, args: &UpgradeArgs) -> Re
         let text = format!("`{name}` is an installation of {installed}, not of {}", package.name);
         return Err(Failure::rejected(text));
     }
-    let overrides = args.overrides(previous.overrides, &package)?;
-    let mut deployment = Deployment::render(args.name.clone(), package, is_built_in, overrides)?;
+    let overrides = args.overrides(previous.overrides.clone(), &package)?;
+    let mut deployment = Deployment::render(args.name.clone(), package, is_built_in, overrides, Some(&previous))?;
     deployment.set_role(Some(existing.role()));
     match args.deploy.print {
         true => deployment.print(),
@@ -153,8 +161,21 @@ fn option_of(key: &str) -> &str {
 }
 
 impl Deployment {
-    fn render(name: String, package: Package, is_built_in: bool, overrides: Overrides) -> Result<Self, Failure> {
-        let specs = package.render(&name, &package.values(&overrides)?)?;
+    fn render(
+        name: String,
+        package: Package,
+        is_built_in: bool,
+        overrides: Overrides,
+        previous: Option<&Record>,
+    ) -> Result<Self, Failure> {
+        let values = package.values(&overrides)?;
+        let before = previous
+            .map(|record| record.package()?.values(&record.overrides))
+            .transpose()?;
+        if let Some(before) = &before {
+            package.check_fixed(before, &values)?;
+        }
+        let specs = package.render(&name, &values, before.as_ref())?;
         Ok(Self {
             name,
             package,
@@ -193,11 +214,6 @@ impl Deployment {
         args: &DeployArgs,
     ) -> Result<(), Failure> {
         let previous = existing.map(Installation::record).transpose()?;
-        if let Some(previous) = &previous {
-            let before = previous.package()?.values(&previous.overrides)?;
-            self.package
-                .check_fixed(&before, &self.package.values(&self.overrides)?)?;
-        }
         let (name, record) = (&self.name, self.record(previous.as_ref()));
         for spec in &mut self.specs {
             record.attach(spec, &self.package.name, name);
