@@ -519,7 +519,7 @@ impl Startup {
             },
         );
         tracing::debug!(target: "proffer::routes", ?router, "serving routes");
-        drop(routers.send_replace(router));
+        drop(routers.send_replace(transport::with_aliases(router)));
         if !other_addresses.is_empty() {
             running.incoming.seek(other_addresses);
         }

@@ -2,6 +2,7 @@
 
 use std::io::{IsTerminal as _, Write as _};
 
+use proffer_proto::permissions::framework_roles;
 use proffer_proto::v1::master::response::GetFrameworks;
 use proffer_proto::v1::master::response::get_frameworks::Framework;
 use proffer_proto::v1::{FrameworkId, FrameworkInfo};
@@ -139,7 +140,7 @@ fn row(framework: &Framework, completed: bool) -> FrameworkRow {
         id: info.id.clone().unwrap_or_default().value,
         name: info.name.clone(),
         user: info.user.clone(),
-        roles: info.roles.clone(),
+        roles: framework_roles(info).map(str::to_owned).collect(),
         state: match (completed, framework.connected, framework.active) {
             (true, ..) => "completed",
             (_, false, _) => "disconnected",

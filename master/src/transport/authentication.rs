@@ -40,6 +40,10 @@ use crate::driver::Handle;
 
 /// The prefix of tokens. Any other credential belongs to another system, and is ignored if authentication is optional.
 const TOKEN_PREFIX: &str = "pfr_";
+/// Some Mesos clients put their credentials into the body of SUBSCRIBE only, which Mesos does not read either.
+const SCHEDULER_WITHOUT_CREDENTIAL: &str = "this call needs a credential: send the name and the token from \"proffer access add\" \
+ with every call, by HTTP Basic authentication. `credentials` in the body of SUBSCRIBE are not read. Many clients take them \
+ from ~/.netrc, or from a master's address of the form NAME:TOKEN@HOST:PORT";
 
 /// The middleware's state.
 #[derive(Debug, Clone)]
@@ -119,7 +123,10 @@ pub(super) async fn authenticate_request(
             _ if is_health_check(request.uri().path()) => without_details(next.run(request).await),
             _ => login::redirect_to_login(request.uri(), request.headers()).unwrap_or_else(|| {
                 state.audit.count_unauthenticated();
-                unauthorized(request.headers(), WITHOUT_CREDENTIAL)
+                match request.uri().path().ends_with("/api/v1/scheduler") {
+                    true => unauthorized(request.headers(), SCHEDULER_WITHOUT_CREDENTIAL),
+                    false => unauthorized(request.headers(), WITHOUT_CREDENTIAL),
+                }
             }),
         };
     }

@@ -19,6 +19,7 @@ mod keys;
 mod large_grpc_responses;
 mod listener;
 mod masters;
+mod mesos_paths;
 mod operator;
 mod operator_http;
 mod plaintext;
@@ -52,6 +53,7 @@ use tonic::service::Routes;
 pub use self::raft::Founders;
 pub use forming::forming;
 pub use listener::{ListenerConfig, serve};
+pub use mesos_paths::with_aliases;
 pub use tls::Certificates;
 pub use write_coalescing::CoalescingStream;
 

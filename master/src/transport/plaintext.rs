@@ -17,6 +17,8 @@ use super::error_responses;
 use crate::config::PlainHttp;
 
 const REFUSED: &str = "this port requires TLS and a credential: see \"proffer login --help\"";
+const REFUSED_HTTP: &str = "this port requires TLS and a credential: use https://, with the CA certificate that \
+                            \"proffer access ca\" prints, or start the masters with --allow-plaintext all";
 
 /// The policy for requests without TLS.
 #[derive(Debug, Clone, Copy)]
@@ -51,7 +53,7 @@ impl PlaintextPolicy {
             let path = request.uri().path_and_query().map_or("/", |path| path.as_str());
             return Redirect::temporary(&format!("https://{host}{path}")).into_response();
         }
-        error_responses::refused(&Refusal::new(StatusCode::FORBIDDEN, REFUSED))
+        error_responses::refused(&Refusal::new(StatusCode::FORBIDDEN, REFUSED_HTTP))
     }
 }
 

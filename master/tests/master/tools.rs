@@ -179,6 +179,7 @@ async fn pages_tell_of_the_cluster() -> anyhow::Result<()> {
     for (query, count) in [
         ("", 1),
         ("?limit=0", 0),
+        ("/?order=asc&limit=-1", 1),
         ("?offset=1", 0),
         ("?task_id=t1&order=asc", 1),
         ("?task_id=t2", 0),

@@ -1,14 +1,17 @@
 //! The scheduler call handler. SUBSCRIBE returns an event stream, and every other call a status.
 
+use std::time::Instant;
+
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, Method, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use proffer_http::{Encoding, body};
-use proffer_master_core::access::{RequiredPermission, WITHOUT_CREDENTIAL};
+use proffer_master_core::access::{Permissions, RequiredPermission, WITHOUT_CREDENTIAL};
 use proffer_master_core::{Answer, Dialect};
 use proffer_proto::Rejection;
+use proffer_proto::compiled::Compiled as _;
 use proffer_proto::v1::FrameworkId;
 use proffer_proto::v1::scheduler::call::{Subscribe, Type};
 use proffer_proto::v1::scheduler::{Call, Event, event};
@@ -24,6 +27,8 @@ use crate::transport::{CALL_BYTES_MAX, STREAM_ID, authentication};
 
 /// Mesos schedulers compare this text to learn that they must discard their framework id.
 const REMOVED: &str = "Framework has been removed";
+/// The length to which a field's path is truncated in the log.
+const LOGGED_FIELD_BYTES_MAX: usize = 256;
 
 /// Handles a request to the scheduler API.
 pub(super) async fn call(State(api): State<Api>, request: Request) -> Response {
@@ -52,11 +57,49 @@ impl Api {
         )
         .map_err(refused)?;
         let encoding = Encoding::from_content_type(&head.headers).map_err(refused)?;
-        let call: Call = encoding.decode(body.map_err(refused)?).map_err(refused)?;
+        let body = body.map_err(refused)?;
+        let decoded = match encoding {
+            Encoding::Json => Call::decode_json(&body),
+            Encoding::Protobuf => Call::decode_checked(&body),
+        };
+        let mut call = decoded.map_err(|rejection| {
+            self.warn_rejected(head, &rejection);
+            refuse(StatusCode::BAD_REQUEST, rejection.to_string())
+        })?;
+        self.clear_ungranted_root(head, &mut call);
         if call.r#type() == Type::Subscribe {
             self.subscribe(head, call).await
         } else {
             self.submit(head, call).await
+        }
+    }
+
+    /// Replaces the framework's user `root` by the principal's default user, unless root is granted. Many Mesos clients
+    /// always send `root`. A task that names root itself is still rejected.
+    fn clear_ungranted_root(&self, head: &Parts, call: &mut Call) {
+        let subscribed = call.subscribe.as_mut().map(|subscribe| &mut subscribe.framework_info);
+        let updated = call.update_framework.as_mut().map(|update| &mut update.framework_info);
+        for info in subscribed.into_iter().chain(updated).filter(|info| info.user == "root") {
+            let (access, caller) = (self.handle.access(), authentication::caller(&head.extensions));
+            if let Permissions::Of(principal) = Permissions::of(&access, &caller)
+                && !principal.grants.may_run_as(&info.user)
+            {
+                tracing::info!(
+                    principal = caller.name(),
+                    "root is not granted; the framework gets the default user"
+                );
+                info.user.clear();
+            }
+        }
+    }
+
+    /// Logs a rejected call of a subscribed scheduler. Many clients ignore the status, and then wait forever for the
+    /// tasks of an ACCEPT. The rejected value is not logged, because it may be a secret.
+    fn warn_rejected(&self, head: &Parts, rejection: &Rejection) {
+        let stream_id = stream_id(&head.headers).unwrap_or_default();
+        if let Some(framework) = self.subscriptions.claim_warning(&stream_id, Instant::now()) {
+            let field = &rejection.field[..rejection.field.floor_char_boundary(LOGGED_FIELD_BYTES_MAX)];
+            tracing::warn!(?framework, ?field, accepted = ?rejection.accepted, "rejected an invalid call of a scheduler");
         }
     }
 
@@ -77,6 +120,9 @@ impl Api {
         if let (Answer::Accepted, Some(info), Some(stream_id)) = (&answer, described, stream_id) {
             self.subscriptions.update(&stream_id, &info);
         }
+        if let Answer::Rejected(rejection) = &answer {
+            self.warn_rejected(head, rejection);
+        }
         Ok(self.submitted(answer, kind, &head.uri))
     }
 
@@ -96,7 +142,8 @@ impl Api {
             subscriptions.remove(&closed_id);
             handle.end(ClosedStream::Scheduler(stream));
         });
-        self.subscriptions.put(&stream_id, formats.clone());
+        let framework_name = subscribe.framework_info.name.clone();
+        self.subscriptions.put(&stream_id, framework_name, formats.clone());
         ConnectionCloser::with(head, &outbox);
         let subscriber = Subscription { outbox, formats };
         let request = |reply| driver::Request::Subscribe {

@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use proffer_proto::v1::FrameworkInfo;
@@ -19,6 +19,9 @@ use crate::stream_queue::{Outbox, QueueLimits, SendError, Sent};
 /// The heartbeat interval, which is independent of other events.
 pub(super) const HEARTBEAT: Duration = Duration::from_secs(8);
 
+/// The minimum time between two warnings about the rejected calls of one subscription.
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+
 /// Returns the queue limits of one scheduler.
 pub(super) fn limits(general: QueueLimits) -> QueueLimits {
     QueueLimits {
@@ -29,11 +32,38 @@ pub(super) fn limits(general: QueueLimits) -> QueueLimits {
 
 /// The open subscriptions, by stream id.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Subscriptions(Arc<Mutex<HashMap<String, ResourceFormats>>>);
+pub(super) struct Subscriptions(Arc<Mutex<HashMap<String, OpenSubscription>>>);
+
+#[derive(Debug)]
+struct OpenSubscription {
+    formats: ResourceFormats,
+    framework_name: String,
+    last_warning: Option<Instant>,
+}
 
 impl Subscriptions {
-    pub(super) fn put(&self, stream_id: &str, formats: ResourceFormats) {
-        self.with(|open| open.insert(stream_id.to_owned(), formats));
+    pub(super) fn put(&self, stream_id: &str, framework_name: String, formats: ResourceFormats) {
+        let subscription = OpenSubscription {
+            formats,
+            framework_name,
+            last_warning: None,
+        };
+        self.with(|open| open.insert(stream_id.to_owned(), subscription));
+    }
+
+    /// Returns the name of the subscription's framework, unless a warning about it was logged recently.
+    pub(super) fn claim_warning(&self, stream_id: &str, now: Instant) -> Option<String> {
+        self.with(|open| {
+            let subscription = open.get_mut(stream_id)?;
+            if subscription
+                .last_warning
+                .is_some_and(|last| now < last + WARNING_INTERVAL)
+            {
+                return None;
+            }
+            subscription.last_warning = Some(now);
+            Some(subscription.framework_name.clone())
+        })
     }
 
     pub(super) fn remove(&self, stream_id: &str) {
@@ -42,12 +72,12 @@ impl Subscriptions {
 
     /// Applies a framework's changed capabilities.
     pub(super) fn update(&self, stream_id: &str, info: &FrameworkInfo) {
-        if let Some(formats) = self.with(|open| open.get(stream_id).cloned()) {
+        if let Some(formats) = self.with(|open| open.get(stream_id).map(|subscription| subscription.formats.clone())) {
             formats.update(info);
         }
     }
 
-    fn with<T>(&self, act: impl FnOnce(&mut HashMap<String, ResourceFormats>) -> T) -> T {
+    fn with<T>(&self, act: impl FnOnce(&mut HashMap<String, OpenSubscription>) -> T) -> T {
         act(&mut self.0.lock())
     }
 }
@@ -110,6 +140,23 @@ impl Subscriber for Subscription {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn warnings_are_rate_limited_for_each_subscription() {
+        let (subscriptions, now) = (Subscriptions::default(), Instant::now());
+        for name in ["a", "b"] {
+            subscriptions.put(name, name.to_owned(), ResourceFormats::of(&FrameworkInfo::default()));
+        }
+        let claims = [
+            ("a", now),
+            ("a", now),
+            ("b", now),
+            ("closed", now),
+            ("a", now + WARNING_INTERVAL),
+        ];
+        let granted = claims.map(|(stream_id, time)| subscriptions.claim_warning(stream_id, time).is_some());
+        assert_eq!(granted, [true, false, true, false, true]);
+    }
 
     #[test]
     fn the_end_of_an_executor_is_told_as_by_wait() {

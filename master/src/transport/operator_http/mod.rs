@@ -6,6 +6,7 @@
 mod agents;
 mod caller;
 mod calls;
+mod configuration;
 pub(super) mod core_requests;
 pub(super) mod events;
 pub(super) mod forward;
@@ -69,6 +70,12 @@ impl Context {
     pub(super) fn is_leader(&self) -> bool {
         self.handle.leader().as_deref() == Some(self.me.address.as_str())
     }
+}
+
+/// Returns the paths of all routes.
+pub(super) fn paths() -> impl Iterator<Item = &'static str> {
+    let routes = routes::forwarded().into_iter().chain(routes::local());
+    routes.map(|route| route.path)
 }
 
 /// Returns all routes. Each is also served under `/master`, as Mesos tools expect.

@@ -72,6 +72,10 @@ fn operation(route: &Route) -> Value {
             let responses = with_default("200", typed_response("application/json", json!({ "type": "object" })));
             json!({ "get": { "summary": route.summary, "parameters": parameters, "responses": responses } })
         }
+        Kind::List => {
+            let responses = with_default("200", typed_response("application/json", json!({ "type": "array" })));
+            json!({ "get": { "summary": route.summary, "responses": responses } })
+        }
         Kind::Text => {
             let responses = with_default("200", typed_response("text/plain", json!({ "type": "string" })));
             json!({ "get": { "summary": route.summary, "responses": responses } })

@@ -2,7 +2,9 @@
 
 use axum::routing::{MethodRouter, get, post};
 
-use super::{Context, agents, calls, frameworks, health, metrics, openapi, roles, state, summary, tasks};
+use super::{
+    Context, agents, calls, configuration, frameworks, health, metrics, openapi, roles, state, summary, tasks,
+};
 
 pub(super) struct Route {
     pub(super) path: &'static str,
@@ -18,6 +20,8 @@ pub(super) enum Kind {
     Calls,
     /// GET with these parameters, returning a JSON object.
     Page(&'static [Parameter]),
+    /// GET, returning a JSON array.
+    List,
     /// GET, returning text.
     Text,
     /// GET, returning a redirect.
@@ -52,7 +56,7 @@ pub(super) fn forwarded() -> Vec<Route> {
     const TASKS: &[Parameter] = &[
         ("framework_id", "Only tasks of the framework with this id"),
         ("task_id", "Only tasks with this id"),
-        ("limit", "Number of tasks; 100 by default"),
+        ("limit", "Number of tasks; 100 by default, -1 for all"),
         ("offset", "Number of tasks to skip"),
         ("order", "`asc` for the oldest task first"),
     ];
@@ -86,6 +90,30 @@ pub(super) fn forwarded() -> Vec<Route> {
             Kind::Page(NONE),
             get(roles::page),
         ),
+        route(
+            "/weights",
+            "Lists the weights of roles",
+            Kind::List,
+            get(configuration::weights),
+        ),
+        route(
+            "/quota",
+            "Lists the quotas of roles",
+            Kind::Page(NONE),
+            get(configuration::quota),
+        ),
+        route(
+            "/maintenance/schedule",
+            "Shows the maintenance schedule",
+            Kind::Page(NONE),
+            get(configuration::maintenance_schedule),
+        ),
+        route(
+            "/maintenance/status",
+            "Lists machines that are draining or down",
+            Kind::Page(NONE),
+            get(configuration::maintenance_status),
+        ),
     ]
 }
 
@@ -111,6 +139,7 @@ pub(super) fn local() -> Vec<Route> {
             NONE,
             get(health::ready),
         ),
+        route("/flags", "Shows the master's settings", NONE, get(configuration::flags)),
         route("/version", "Shows the version", NONE, get(health::version)),
         route(
             "/redirect",

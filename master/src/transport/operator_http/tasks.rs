@@ -9,13 +9,14 @@ use super::task_json;
 use crate::view::{JsonPlanner, LazyList, decode_entry};
 
 /// The default of the `limit` parameter.
-const DEFAULT_LIMIT: usize = 100;
+const DEFAULT_LIMIT: i64 = 100;
 
 #[derive(Debug, Clone, serde::Deserialize)]
 pub(super) struct Parameters {
     framework_id: Option<String>,
     task_id: Option<String>,
-    limit: Option<usize>,
+    /// A negative limit means no limit, as in Mesos.
+    limit: Option<i64>,
     offset: Option<usize>,
     /// `asc` for the oldest first.
     order: Option<String>,
@@ -39,7 +40,7 @@ pub(super) async fn page(context: Context, parsed: ParsedQuery<Parameters>) -> P
         }
         let (offset, limit) = (
             parameters.offset.unwrap_or_default(),
-            parameters.limit.unwrap_or(DEFAULT_LIMIT),
+            usize::try_from(parameters.limit.unwrap_or(DEFAULT_LIMIT)).unwrap_or(usize::MAX),
         );
         let tasks = tasks.into_iter().skip(offset).take(limit).map(|(_, entry)| entry);
         let planner = JsonPlanner::default();
