@@ -29,6 +29,7 @@ use crate::api::server;
 use crate::api::sessions::agent_token::AgentToken;
 use crate::auth::access::Access;
 use crate::auth::caller::Caller;
+use crate::auth::exchange::Exchange;
 use crate::auth::identity;
 use crate::auth::identity::Identity;
 use crate::auth::listener::DualListener;
@@ -264,6 +265,7 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
         start_time: unix_time::now().as_secs_f64(),
         hosts: Hosts::new(launcher.config.allowed_hosts.iter().chain([&launcher.config.hostname])),
         agent_token,
+        exchange: (config.exchange_credentials).then(|| Exchange::new(config.masters.clone(), access.clone())),
         access: access.clone(),
         usage_sampler: driver.usage_sampler(),
     };

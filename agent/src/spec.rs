@@ -362,10 +362,14 @@ pub struct Policy {
     pub capabilities: u64,
     /// True if containers may disable seccomp.
     pub unconfined: bool,
+    /// True if a container that requests Docker's `privileged` runs without privileges, instead of being rejected.
+    pub drop_privileged: bool,
     /// Host paths that containers may write to, subject to file permissions.
     pub writable: Vec<PathBuf>,
     /// Host directories under which containers may mount volumes.
     pub host_volumes: Vec<PathBuf>,
+    /// The host directory whose subdirectories are the Docker volumes.
+    pub docker_volumes: Option<PathBuf>,
     /// The parent of all sandboxes, if a container sees only its own sandbox or its pod's there.
     pub hidden_sandboxes: Option<PathBuf>,
     /// The devices to assign to containers.

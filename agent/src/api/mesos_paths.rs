@@ -1,4 +1,4 @@
-//! Mesos-compatible path aliases: the prefix `/slave(1)` and the suffix `.json`.
+//! Mesos-compatible path aliases: the prefix `/slave(1)`, the suffix `.json`, and a trailing slash.
 
 use axum::Router;
 use axum::extract::Request;
@@ -26,7 +26,10 @@ fn canonical_uri(uri: &Uri) -> Option<Uri> {
     let path = uri.path();
     let unprefixed = MESOS_PREFIXES.into_iter().find_map(|name| path.strip_prefix(name));
     let unprefixed = unprefixed.filter(|rest| rest.starts_with('/')).unwrap_or(path);
-    let canonical = unprefixed.strip_suffix(".json").unwrap_or(unprefixed);
+    let canonical = unprefixed
+        .strip_suffix(".json")
+        .or_else(|| unprefixed.strip_suffix('/'));
+    let canonical = canonical.filter(|rest| !rest.is_empty()).unwrap_or(unprefixed);
     if canonical == path {
         return None;
     }
@@ -55,7 +58,8 @@ mod tests {
             canonical("http://agent:5051/slave(1)/health").as_deref(),
             Some("http://agent:5051/health")
         );
-        for same in ["/health", "/files/read?path=/a.json", "/slave(1)", "/slave(1)x"] {
+        assert_eq!(canonical("/state/?a=b/").as_deref(), Some("/state?a=b/"));
+        for same in ["/", "/health", "/files/read?path=/a.json", "/slave(1)", "/slave(1)x"] {
             assert_eq!(canonical(same), None, "{same}");
         }
     }

@@ -36,7 +36,9 @@ use crate::api::executor_api;
 use crate::api::sessions::agent_token::AgentToken;
 use crate::api::sessions::{Sessions, TaskInputs};
 use crate::auth::access::Access;
+use crate::auth::basic;
 use crate::auth::caller::Caller;
+use crate::auth::exchange::Exchange;
 use crate::core::Core;
 use crate::event::Event;
 use crate::launch::launcher::Launcher;
@@ -57,6 +59,8 @@ pub(crate) struct Api {
     pub(crate) hosts: Hosts,
     /// The secret from `--token-file`. It authorizes exec and attach for callers that have no token from the masters.
     pub(crate) agent_token: AgentToken,
+    /// Set with `--exchange-credentials`.
+    pub(crate) exchange: Option<Exchange>,
     pub(crate) access: Access,
     pub(crate) usage_sampler: UsageSampler,
 }
@@ -113,8 +117,11 @@ async fn guard(
     if is_public || executor_api::serves_path(path) {
         return next.run(request).await;
     }
-    let permissions = CallerPermissions::authenticate(&api, &caller, request.headers());
-    let permissions = permissions.and_then(|permissions| permissions.authorize_path(&request).map(|()| permissions));
+    let (uri, authorization) = (request.uri().clone(), basic::authorization_as_bearer(request.headers()));
+    let permissions = match CallerPermissions::authenticate(&api, &caller, authorization).await {
+        Ok(permissions) => api.authorize_path(permissions, &uri).await,
+        Err(status) => Err(status),
+    };
     match permissions {
         Ok(permissions) => {
             let revoked = permissions.caller().map(|caller| api.access.revoked(caller));

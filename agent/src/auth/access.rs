@@ -12,7 +12,7 @@ use std::time::Instant;
 
 use parking_lot::Mutex;
 use proffer_files::atomic::write_private;
-use proffer_identity::{Credential, ScopedToken, ScopedTokenError, ScopedTokenVerifier, Token, server};
+use proffer_identity::{Credential, Pin, ScopedToken, ScopedTokenError, ScopedTokenVerifier, Token, server};
 use proffer_proto::compiled::Compiled as _;
 use proffer_proto::link;
 use proffer_units::unix_time;
@@ -40,6 +40,7 @@ struct Inner {
 struct Certificate {
     settings: Arc<ServerConfig>,
     verifier: ScopedTokenVerifier,
+    pin: Option<Pin>,
 }
 
 #[derive(Debug, Default)]
@@ -69,7 +70,11 @@ impl Access {
     pub(crate) fn set_certificate(&self, credential: &Credential) {
         if let Some(verifier) = ScopedTokenVerifier::new(credential) {
             let settings = server::of_agent(credential);
-            *self.0.certificate.lock() = Some(Arc::new(Certificate { settings, verifier }));
+            *self.0.certificate.lock() = Some(Arc::new(Certificate {
+                settings,
+                verifier,
+                pin: credential.pin(),
+            }));
         }
     }
 
@@ -77,6 +82,11 @@ impl Access {
     pub(crate) fn tls(&self) -> Option<Arc<ServerConfig>> {
         let certificate = self.0.certificate.lock().clone();
         certificate.map(|certificate| Arc::clone(&certificate.settings))
+    }
+
+    /// Returns the pin of the cluster's key, once there is a certificate.
+    pub(crate) fn pin(&self) -> Option<Pin> {
+        self.0.certificate.lock().as_ref()?.pin
     }
 
     /// Applies a policy from the master, and stores it before returning.

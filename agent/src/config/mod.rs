@@ -156,6 +156,18 @@ pub struct Args {
     #[arg(long, env = "PROFFER_AGENT_ALLOW_UNCONFINED_TASKS", value_name = "BOOL", value_parser = bool_parser(), action = ArgAction::Set,
         num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value = "false")]
     pub allow_unconfined_tasks: bool,
+    /// Run tasks that request a privileged Docker container without privileges, instead of rejecting them
+    ///
+    /// Their Docker parameters `group-add`, and `volume` for the Docker socket, are ignored too.
+    #[arg(long, env = "PROFFER_AGENT_DROP_PRIVILEGED", value_name = "BOOL", value_parser = bool_parser(), action = ArgAction::Set,
+        num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value = "false")]
+    pub drop_privileged: bool,
+    /// Accept credentials for the masters, and exchange them there for scoped tokens
+    ///
+    /// Mesos tools need it for exec and attach. The agent's machine learns the credentials that callers send.
+    #[arg(long, env = "PROFFER_AGENT_EXCHANGE_CREDENTIALS", value_name = "BOOL", value_parser = bool_parser(), action = ArgAction::Set,
+        num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value = "false")]
+    pub exchange_credentials: bool,
     /// Host directories that tasks may write to, if file permissions allow it
     ///
     /// Tasks can always write to their sandbox, their volumes, and their private `/tmp` and `/dev/shm`.
@@ -169,6 +181,9 @@ pub struct Args {
         value_name = "DIR,..."
     )]
     pub host_volumes: Vec<PathBuf>,
+    /// Host directory whose subdirectories tasks may mount by name, as Docker volumes of the driver `local`
+    #[arg(long, env = "PROFFER_AGENT_DOCKER_VOLUMES", value_name = "DIR")]
+    pub docker_volumes: Option<PathBuf>,
     /// Let tasks read each other's sandboxes, if file permissions allow it
     ///
     /// Use it only if all teams trust each other: by default their tasks run as the same user.
@@ -386,6 +401,7 @@ pub struct Config {
     pub isolation: Vec<String>,
     pub disk: Choice,
     pub allow_root_tasks: bool,
+    pub exchange_credentials: bool,
     pub policy: Policy,
     /// The user for tasks whose own user does not exist.
     pub default_user: Option<String>,
@@ -479,8 +495,10 @@ impl Config {
             explicit_isolators,
             capabilities: capabilities(&args.allow_capabilities)?,
             unconfined: args.allow_unconfined_tasks,
+            drop_privileged: args.drop_privileged,
             writable,
             host_volumes: existing_paths("host-volumes", args.host_volumes)?,
+            docker_volumes: existing_paths("docker-volumes", Vec::from_iter(args.docker_volumes))?.pop(),
             hidden_sandboxes: (has_own_mounts && !args.shared_sandboxes).then(|| Layout::new(&work_dir).sandboxes()),
             devices: devices::units(&args.devices, &mut resources, Path::new("/dev"))?,
             io_max: devices::io_max(&args.io_max)?,
@@ -520,6 +538,7 @@ impl Config {
             isolation,
             disk,
             allow_root_tasks: args.allow_root_tasks,
+            exchange_credentials: args.exchange_credentials,
             policy,
             default_user: args.default_user,
             kill_grace: args.kill_grace,
@@ -568,8 +587,11 @@ impl Config {
             ("allow-root-tasks", self.allow_root_tasks.to_string()),
             ("allow-capabilities", Policy::names(self.policy.capabilities)),
             ("allow-unconfined-tasks", self.policy.unconfined.to_string()),
+            ("drop-privileged", self.policy.drop_privileged.to_string()),
+            ("exchange-credentials", self.exchange_credentials.to_string()),
             ("writable", paths(&self.policy.writable)),
             ("host-volumes", paths(&self.policy.host_volumes)),
+            ("docker-volumes", paths(self.policy.docker_volumes.as_slice())),
             ("shared-sandboxes", self.policy.hidden_sandboxes.is_none().to_string()),
             ("devices", format_devices(&self.policy.devices)),
             ("io-max", self.policy.io_max.len().to_string()),

@@ -14,6 +14,13 @@ pub(crate) fn from_task(task: &v1::TaskInfo, policy: &Policy) -> Result<Confinem
     let Some(container) = &task.container else {
         return Ok(Confinement::default());
     };
+    if container.docker.as_ref().is_some_and(|docker| docker.privileged()) && !policy.drop_privileged {
+        return Err(unauthorized(
+            "container.docker.privileged: is not supported; request capabilities in `linux_info`, or start the agent with \
+             --drop-privileged to run the task without privileges"
+                .into(),
+        ));
+    }
     let mut confinement = match &container.linux_info {
         Some(linux) => privileges(linux, policy)?,
         None => Confinement::default(),
@@ -122,6 +129,30 @@ mod tests {
     use rustix::process::Resource;
 
     use super::*;
+
+    #[test]
+    fn a_privileged_container_is_rejected_or_gets_no_privileges() {
+        let container = v1::ContainerInfo {
+            docker: Some(v1::container_info::DockerInfo {
+                privileged: Some(true),
+                ..Default::default()
+            }),
+            ..Default::default()
+        };
+        let task = v1::TaskInfo {
+            container: Some(Box::new(container)),
+            ..Default::default()
+        };
+        let rejection = from_task(&task, &Policy::default()).unwrap_err();
+        assert!(rejection.message.contains("--drop-privileged"), "{}", rejection.message);
+        let policy = Policy {
+            drop_privileged: true,
+            capabilities: u64::MAX,
+            unconfined: true,
+            ..Policy::default()
+        };
+        assert_eq!(from_task(&task, &policy).unwrap(), Confinement::default());
+    }
     use crate::core::FailureKind;
 
     fn ask(container: v1::ContainerInfo, policy: &Policy) -> Result<Confinement, (FailureKind, String)> {

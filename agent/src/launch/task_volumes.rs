@@ -5,7 +5,7 @@ use std::path::{Component, Path, PathBuf};
 use proffer_proto::lifecycle::{FILE_MODE_LABEL_PREFIX, parse_file_mode};
 use proffer_proto::secrets;
 use proffer_proto::v1;
-use proffer_proto::v1::volume::source::{Type, sandbox_path};
+use proffer_proto::v1::volume::source::{DockerVolume, Type, sandbox_path};
 
 use crate::core::LaunchFailure;
 use crate::launch::failure::{invalid, unauthorized};
@@ -133,11 +133,46 @@ fn source(volume: &v1::Volume, policy: &Policy, in_pod: bool) -> Result<VolumeSo
             let bytes = SecretBytes::new(bytes.to_vec());
             Ok(VolumeSource::Secret { bytes, mode: None })
         }
-        Type::DockerVolume => Err(invalid(
-            "source.type: DOCKER_VOLUME is not supported; HOST_PATH, SANDBOX_PATH and SECRET are".into(),
+        Type::DockerVolume => docker(
+            source.docker_volume.as_ref().ok_or_else(|| missing("docker_volume"))?,
+            policy,
+        ),
+        Type::Unknown => Err(invalid(
+            "source.type: must be HOST_PATH, SANDBOX_PATH, DOCKER_VOLUME or SECRET".into(),
         )),
-        Type::Unknown => Err(invalid("source.type: must be HOST_PATH, SANDBOX_PATH or SECRET".into())),
     }
+}
+
+/// Maps a Docker volume to the subdirectory of `--docker-volumes` with its name.
+fn docker(volume: &DockerVolume, policy: &Policy) -> Result<VolumeSource, LaunchFailure> {
+    let reject = |field: &str, problem: &str| Err(invalid(format!("source.docker_volume.{field}: {problem}")));
+    if !matches!(volume.driver(), "" | "local") {
+        return reject("driver", "only `local` is supported");
+    }
+    if volume
+        .driver_options
+        .as_ref()
+        .is_some_and(|options| !options.parameter.is_empty())
+    {
+        return reject("driver_options", "is not supported; leave it unset");
+    }
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '-');
+    if !volume.name.starts_with(|c: char| c.is_ascii_alphanumeric()) || !volume.name.chars().all(is_allowed) {
+        return reject(
+            "name",
+            "must consist of [A-Za-z0-9_.-], and start with a letter or digit",
+        );
+    }
+    let Some(directory) = &policy.docker_volumes else {
+        return Err(unauthorized(format!(
+            "source.docker_volume: this agent has no Docker volumes; start it with --docker-volumes DIR, and create DIR/{}",
+            volume.name
+        )));
+    };
+    Ok(VolumeSource::Host {
+        allowed: directory.clone(),
+        path: PathBuf::from(&volume.name),
+    })
 }
 
 fn sandbox(field: &str, path: &str) -> Result<VolumeSource, LaunchFailure> {
@@ -265,6 +300,35 @@ mod tests {
     }
 
     #[test]
+    fn a_docker_volume_is_a_subdirectory_of_the_configured_one() {
+        let named = |driver: &str, name: &str| DockerVolume {
+            driver: Some(driver.into()),
+            name: name.into(),
+            driver_options: None,
+        };
+        let policy = Policy {
+            docker_volumes: Some("/srv/volumes".into()),
+            ..Policy::default()
+        };
+        let expected = VolumeSource::Host {
+            allowed: "/srv/volumes".into(),
+            path: "dags".into(),
+        };
+        assert_eq!(docker(&named("local", "dags"), &policy).unwrap(), expected);
+        for (driver, name) in [
+            ("rexray", "dags"),
+            ("local", ""),
+            ("local", ".."),
+            ("local", "a/b"),
+            ("local", "/a"),
+        ] {
+            assert!(docker(&named(driver, name), &policy).is_err(), "{driver} {name}");
+        }
+        let rejection = docker(&named("local", "dags"), &Policy::default()).unwrap_err();
+        assert!(rejection.message.contains("--docker-volumes"), "{}", rejection.message);
+    }
+
+    #[test]
     fn tasks_of_a_group_share_what_is_their_pod_s() {
         let shared = sourced(Source {
             r#type: Some(Type::SandboxPath.into()),
@@ -314,7 +378,7 @@ mod tests {
                     r#type: Some(Type::DockerVolume.into()),
                     ..Default::default()
                 }),
-                "source.type: DOCKER_VOLUME",
+                "source.docker_volume: must be set",
             ),
             (
                 sourced(Source {

@@ -6,13 +6,16 @@
 //! If the cluster allows anonymous access, any caller may read everything, and the agent token allows exec and attach.
 //! If the cluster requires authentication, a caller needs a scoped token. The agent token then still works, but only
 //! from the agent's machine.
+//!
+//! With `--exchange-credentials`, a caller may also present its credential for the masters. The agent then requests the
+//! scoped token for each call, and checks it like any other.
 
 use std::sync::Arc;
 
-use axum::extract::{Query, Request};
-use axum::http::{HeaderMap, HeaderValue, Uri, header};
+use axum::extract::Query;
+use axum::http::{HeaderValue, Uri};
 use proffer_identity::{ScopedToken, is_scoped_token};
-use proffer_proto::access::Right;
+use proffer_proto::access::{PassRequest, Right};
 use proffer_proto::agent_rights::right_for;
 use proffer_proto::api::agent_operator_server::SERVICE_NAME;
 use proffer_proto::v1::ContainerId as WireId;
@@ -24,6 +27,8 @@ use tonic::Status;
 use super::{Api, files};
 use crate::api::sessions::split_container_id;
 use crate::auth::caller::Caller;
+use crate::auth::exchange::Principal;
+use crate::core::Core;
 use crate::storage::sandbox::files::owner_of;
 
 /// The prefix of all credentials that the masters issue. The agent token does not have it.
@@ -32,8 +37,8 @@ const TLS_REQUIRED: &str =
     "this port requires TLS and a scoped token: use the `proffer` command, which gets one from the masters";
 const TOKEN_REQUIRED: &str = "this agent requires a scoped token from the masters: use the `proffer` command with a credential, or on this \
  machine the token in the file that the agent's flag `token-file` names";
-const MASTER_CREDENTIAL: &str = "this credential is for masters, and agents do not accept it: use the `proffer` command, which exchanges \
-     it for a scoped token";
+const MASTER_CREDENTIAL: &str = "this credential is for masters, and this agent does not accept it: use the `proffer` command, which \
+     exchanges it for a scoped token. For other tools, start the agent with --exchange-credentials";
 const REMOTE_AGENT_TOKEN: &str =
     "the agent's token is accepted on the agent's machine only: use the `proffer` command with a credential";
 const CALLER_IN_CONTAINER: &str = "authorization: callers in containers of this agent need `Bearer` and the agent's token, which is in the file \
@@ -52,6 +57,8 @@ pub(super) enum CallerPermissions {
     /// A token that may read only metrics.
     MetricsOnly,
     ScopedToken(Arc<ScopedToken>),
+    /// A credential for the masters. It has no permission until it is exchanged for a scoped token.
+    Principal(Arc<Principal>),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -66,13 +73,17 @@ enum CallTarget {
 
 impl CallerPermissions {
     /// Authenticates a request by its credential and its origin.
-    pub(super) fn authenticate(api: &Api, caller: &Caller, headers: &HeaderMap) -> Result<Self, Status> {
+    pub(super) async fn authenticate(
+        api: &Api,
+        caller: &Caller,
+        authorization: Option<HeaderValue>,
+    ) -> Result<Self, Status> {
         let (cgroups, networks) = (api.launcher.containerizer.hierarchy(), &api.launcher.networks);
         let auth_required = api.access.requires_authentication();
         if auth_required && !caller.is_encrypted() && !caller.is_on_this_host(cgroups, networks) {
             return Err(Status::permission_denied(TLS_REQUIRED));
         }
-        let authorization = headers.get(header::AUTHORIZATION);
+        let authorization = authorization.as_ref();
         let credential = authorization.and_then(|authorization| authorization.to_str().ok()?.split_once(' '));
         let credential = credential.map(|(_, credential)| credential.trim());
         match credential.filter(|credential| credential.starts_with(CREDENTIAL_PREFIX)) {
@@ -82,8 +93,15 @@ impl CallerPermissions {
                 return Ok(CallerPermissions::ScopedToken(Arc::new(token)));
             }
             Some(token) if api.access.is_metrics_token(token) => return Ok(CallerPermissions::MetricsOnly),
-            Some(_) if auth_required => return Err(Status::unauthenticated(MASTER_CREDENTIAL)),
-            _ => {}
+            Some(token) => match &api.exchange {
+                Some(exchange) => {
+                    let principal = exchange.authenticate(token).await?;
+                    return Ok(CallerPermissions::Principal(Arc::new(principal)));
+                }
+                None if auth_required => return Err(Status::unauthenticated(MASTER_CREDENTIAL)),
+                None => {}
+            },
+            None => {}
         }
         let has_token = api.agent_token.check(authorization.map(HeaderValue::as_bytes)).is_ok();
         match has_token {
@@ -103,38 +121,37 @@ impl CallerPermissions {
         found.ok_or_else(|| Status::unauthenticated(TOKEN_REQUIRED))
     }
 
-    /// Returns the principal of a scoped token. The request is aborted if that principal is revoked.
+    /// Returns the name of the caller's principal. The request is aborted if that principal is revoked.
     pub(super) fn caller(&self) -> Option<&str> {
         match self {
             CallerPermissions::ScopedToken(token) => Some(&token.caller),
+            CallerPermissions::Principal(principal) => Some(&principal.name),
             CallerPermissions::Anonymous(_) | CallerPermissions::Full | CallerPermissions::MetricsOnly => None,
         }
     }
 
-    /// Authorizes a request by its path. Calls to `/api/v1` or over gRPC are authorized later, once their body is
-    /// parsed.
-    pub(super) fn authorize_path(&self, request: &Request) -> Result<(), Status> {
-        let path = request.uri().path();
-        let service = path.strip_prefix('/').and_then(|path| path.strip_prefix(SERVICE_NAME));
-        if path.starts_with("/api/v1") || service.is_some() {
-            return match self {
-                CallerPermissions::MetricsOnly => Err(Status::permission_denied(METRICS_ONLY)),
-                _ => Ok(()),
-            };
+    /// Returns true if the request has only the one permission that it needs.
+    pub(super) fn is_scoped(&self) -> bool {
+        matches!(
+            self,
+            CallerPermissions::ScopedToken(_) | CallerPermissions::Principal(_)
+        )
+    }
+
+    fn check_path(&self, uri: &Uri) -> Result<(), Status> {
+        if matches!(self, CallerPermissions::MetricsOnly) && matches!(uri.path(), "/metrics" | "/metrics/snapshot") {
+            return Ok(());
         }
-        match path {
-            "/version" => self.check(None, &CallTarget::Agent),
-            "/metrics" | "/metrics/snapshot" if matches!(self, CallerPermissions::MetricsOnly) => Ok(()),
-            "/flags" => self.check(Some(Right::Operate), &CallTarget::Agent),
-            _ if path.starts_with("/files/") => self.check(Some(Right::Read), &target_of_uri(request.uri())),
-            _ => self.check(Some(Right::List), &CallTarget::Agent),
-        }
+        let (right, target) = required_for_path(uri);
+        self.check(right, &target)
     }
 
     fn check(&self, right: Option<Right>, target: &CallTarget) -> Result<(), Status> {
         let token = match self {
             CallerPermissions::Anonymous(_) | CallerPermissions::Full => return Ok(()),
             CallerPermissions::MetricsOnly => return Err(Status::permission_denied(METRICS_ONLY)),
+            CallerPermissions::Principal(_) if right.is_none() => return Ok(()),
+            CallerPermissions::Principal(_) => return Err(Status::permission_denied(TOKEN_REQUIRED)),
             CallerPermissions::ScopedToken(token) => token,
         };
         let granted = Right::try_from(i32::from(token.right)).unwrap_or(Right::Unknown);
@@ -157,6 +174,20 @@ impl CallerPermissions {
                 }
             ))),
         }
+    }
+}
+
+/// Returns the permission that a path requires. Calls to `/api/v1` or over gRPC are authorized later, once their body is
+/// parsed.
+fn required_for_path(uri: &Uri) -> (Option<Right>, CallTarget) {
+    let path = uri.path();
+    let service = path.strip_prefix('/').and_then(|path| path.strip_prefix(SERVICE_NAME));
+    match path {
+        _ if path.starts_with("/api/v1") || service.is_some() => (None, CallTarget::Agent),
+        "/version" => (None, CallTarget::Agent),
+        "/flags" => (Some(Right::Operate), CallTarget::Agent),
+        _ if path.starts_with("/files/") => (Some(Right::Read), target_of_uri(uri)),
+        _ => (Some(Right::List), CallTarget::Agent),
     }
 }
 
@@ -184,6 +215,48 @@ fn sandbox(path: &str) -> CallTarget {
 }
 
 impl Api {
+    /// Authorizes a request by its path, and returns the permissions for its handler.
+    pub(super) async fn authorize_path(
+        &self,
+        permissions: CallerPermissions,
+        uri: &Uri,
+    ) -> Result<CallerPermissions, Status> {
+        let (right, target) = required_for_path(uri);
+        let permissions = self.scope(&permissions, right, &target).await?;
+        permissions.check_path(uri).map(|()| permissions)
+    }
+
+    /// Exchanges a principal's credential for a scoped token. Returns other permissions unchanged.
+    async fn scope(
+        &self,
+        permissions: &CallerPermissions,
+        right: Option<Right>,
+        target: &CallTarget,
+    ) -> Result<CallerPermissions, Status> {
+        let (CallerPermissions::Principal(principal), Some(right), Some(exchange)) =
+            (permissions, right, &self.exchange)
+        else {
+            return Ok(permissions.clone());
+        };
+        let agent = self.inspect(Core::agent_info).await?.id;
+        let agent = agent.ok_or_else(|| Status::unavailable("the agent has not registered yet; try again"))?;
+        let (framework_id, executor_id) = match target.clone() {
+            CallTarget::Agent => (None, None),
+            CallTarget::Executor { framework, executor } => (Some(framework), Some(executor)),
+        };
+        let request = PassRequest {
+            agent_id: agent.value,
+            right: Some(right.into()),
+            framework_id,
+            executor_id,
+        };
+        let token = self
+            .access
+            .verify_token(&exchange.scoped_token(principal, request).await?);
+        let token = token.map_err(|error| Status::unauthenticated(error.to_string()))?;
+        Ok(CallerPermissions::ScopedToken(Arc::new(token)))
+    }
+
     pub(super) async fn authorize(&self, permissions: &CallerPermissions, call: &Call) -> Result<(), Status> {
         let kind = call.r#type();
         let right = right_for(kind);
@@ -197,10 +270,14 @@ impl Api {
                 false => Ok(()),
             };
         }
-        let CallerPermissions::ScopedToken(_) = permissions else {
+        if !permissions.is_scoped() {
             return permissions.check(right, &CallTarget::Agent);
-        };
+        }
+        let is_principal = matches!(permissions, CallerPermissions::Principal(_));
         let target = match kind {
+            Type::GetContainers if is_principal => CallTarget::Agent,
+            // `authorize_input` checks the stream's first message.
+            Type::AttachContainerInput if is_principal => return Ok(()),
             // The listing is filtered later, and an input stream names its container in its first message.
             Type::GetContainers | Type::AttachContainerInput => return permissions.check_right(right),
             Type::ListFiles => sandbox(call.list_files.as_ref().map_or("", |body| &body.path)),
@@ -210,7 +287,7 @@ impl Api {
                 None => CallTarget::Agent,
             },
         };
-        permissions.check(right, &target)
+        self.scope(permissions, right, &target).await?.check(right, &target)
     }
 
     pub(super) async fn authorize_input(
@@ -218,12 +295,11 @@ impl Api {
         permissions: &CallerPermissions,
         container: &WireId,
     ) -> Result<(), Status> {
-        match permissions {
-            CallerPermissions::ScopedToken(_) => {
-                permissions.check(Some(Right::Exec), &self.owner_of_container(container).await?)
-            }
-            _ => Ok(()),
+        if !permissions.is_scoped() {
+            return Ok(());
         }
+        let (right, target) = (Some(Right::Exec), self.owner_of_container(container).await?);
+        self.scope(permissions, right, &target).await?.check(right, &target)
     }
 
     /// Returns the owner of a container, or of an exec session's parent.
@@ -318,8 +394,7 @@ mod tests {
     }
 
     fn may(permissions: &CallerPermissions, address: &str) -> bool {
-        let request = Request::builder().uri(address).body(axum::body::Body::empty());
-        permissions.authorize_path(&request.unwrap()).is_ok()
+        permissions.check_path(&address.parse().unwrap()).is_ok()
     }
 
     #[test]

@@ -170,7 +170,7 @@ impl Api {
         }
         let kind = response::Type::from_str_name(kind.as_str_name()).unwrap_or(response::Type::Unknown);
         reply.set_type(kind);
-        if matches!(permissions, CallerPermissions::ScopedToken(_)) {
+        if permissions.is_scoped() {
             redact_listing(&mut reply);
         }
         Ok(reply)

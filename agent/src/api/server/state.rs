@@ -26,7 +26,7 @@ pub(super) async fn get_state(State(api): State<Api>, Extension(permissions): Ex
     let mut value = snapshot.to_json(&api);
     // `/state` requires the `list` permission, but the flags require `operate`. A token from the masters grants only
     // one permission, so its holder does not get the flags.
-    if matches!(permissions, CallerPermissions::ScopedToken(_)) {
+    if permissions.is_scoped() {
         value["flags"] = json!({});
     }
     Ok(Json(value).into_response())

@@ -24,10 +24,9 @@ pub(crate) fn has_image(container: Option<&v1::ContainerInfo>) -> bool {
 }
 
 fn parse_docker(docker: &DockerInfo) -> Result<(ImageRequest, String), String> {
-    if docker.privileged() {
-        return Err("container.docker.privileged: is not supported; request capabilities in `linux_info`".into());
-    }
-    if let Some(parameter) = docker.parameters.first() {
+    // `task_confinement` rejects a privileged container, unless the operator lets it run without privileges.
+    let is_dropped = |parameter: &v1::Parameter| docker.privileged() && grants_docker_access(parameter);
+    if let Some(parameter) = docker.parameters.iter().find(|parameter| !is_dropped(parameter)) {
         let key = parameter.key.escape_debug();
         return Err(format!("container.docker.parameters: `{key}` is not supported"));
     }
@@ -35,6 +34,15 @@ fn parse_docker(docker: &DockerInfo) -> Result<(ImageRequest, String), String> {
         parse_name(&docker.image, !docker.force_pull_image())?,
         docker.image.clone(),
     ))
+}
+
+/// Returns true for the parameters that give a container access to the host's Docker daemon: its socket, and its group.
+fn grants_docker_access(parameter: &v1::Parameter) -> bool {
+    match parameter.key.as_str() {
+        "group-add" => true,
+        "volume" => parameter.value.split(':').nth(1) == Some("/var/run/docker.sock"),
+        _ => false,
+    }
 }
 
 #[allow(deprecated, reason = "a deprecated field must be rejected, not ignored")]
@@ -121,14 +129,31 @@ mod tests {
     }
 
     #[test]
+    fn only_docker_access_of_a_privileged_container_is_dropped() {
+        for (privileged, key, value, is_accepted) in [
+            (true, "volume", "/run/docker.sock:/var/run/docker.sock", true),
+            (true, "group-add", "998", true),
+            (true, "volume", "/srv/data:/data", false),
+            (true, "shm-size", "1g", false),
+            (false, "group-add", "998", false),
+        ] {
+            let mut container = docker("nginx");
+            let info = container.docker.as_mut().unwrap();
+            info.privileged = Some(privileged);
+            info.parameters = vec![v1::Parameter {
+                key: key.into(),
+                value: value.into(),
+            }];
+            assert_eq!(parse(&container).is_ok(), is_accepted, "{privileged} {key}={value}");
+        }
+    }
+
+    #[test]
     fn what_cannot_be_had_is_named() {
         assert_eq!(
             parse(&docker("Nginx")).unwrap_err(),
             "image: \"Nginx\": image names must be lower case"
         );
-        let mut privileged = docker("nginx");
-        privileged.docker.as_mut().unwrap().privileged = Some(true);
-        assert!(parse(&privileged).unwrap_err().contains("privileged"));
         let mut tuned = docker("nginx");
         tuned.docker.as_mut().unwrap().parameters = vec![v1::Parameter {
             key: "shm-size".into(),
