@@ -13,6 +13,9 @@ use crate::commands::workload::client::SchedulerClient;
 use crate::exit::{Failure, FailureKind};
 use crate::output::{self, Format};
 
+/// How long `run` without `--wait` waits for services that others depend on.
+const STAGE_TIMEOUT_SECONDS: u64 = 600;
+
 /// The services to apply.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ManifestArgs {
@@ -34,7 +37,7 @@ impl ManifestArgs {
 }
 
 /// Submits the services in order. Several services first get a dry run, so that one that the scheduler would reject
-/// leaves all unchanged.
+/// leaves all unchanged. Each stage must be ready before the next one is submitted.
 pub(super) async fn run(scheduler: &SchedulerArgs, args: &ManifestArgs, change: &ChangeArgs) -> Result<(), Failure> {
     let manifests = args.read()?;
     let services = &manifests.services[..];
@@ -55,8 +58,28 @@ pub(super) async fn run(scheduler: &SchedulerArgs, args: &ManifestArgs, change: 
         let conflict = |(service, _): (&Service, _)| service.describe(Failure::rejected("already exists"));
         combined(existing.map(conflict).collect())?;
     }
-    let rollouts = submit_all(&client, &manifests, |_| change.if_version).await?;
-    wait(&client, rollouts, change).await
+    let mut remaining = services;
+    for stage in services.chunk_by(|left, right| left.stage == right.stage) {
+        remaining = &remaining[stage.len()..];
+        let change = ChangeArgs {
+            if_version: change.if_version,
+            wait: change.wait.or((!remaining.is_empty()).then_some(STAGE_TIMEOUT_SECONDS)),
+        };
+        let deployed = match submit_each(&client, stage, |_| change.if_version).await {
+            Ok(rollouts) => wait(&client, rollouts, &change).await,
+            Err(failure) => Err(failure),
+        };
+        deployed.or_else(|failure| with_skipped(failure, remaining))?;
+    }
+    Ok(())
+}
+
+/// Fails with `failure`, and a line for each service that was not submitted because of it.
+fn with_skipped(failure: Failure, skipped: &[Service]) -> Result<(), Failure> {
+    let skipped = skipped
+        .iter()
+        .map(|service| service.describe(Failure::failed("was not submitted")));
+    combined([failure].into_iter().chain(skipped).collect())
 }
 
 /// Submits the services in order, each only if it has the version that `if_version` returns for its id.
@@ -65,7 +88,15 @@ pub(crate) async fn submit_all(
     manifests: &Manifests,
     if_version: impl Fn(&str) -> Option<u64>,
 ) -> Result<Vec<Rollout>, Failure> {
-    let (services, mut rollouts) = (&manifests.services, Vec::new());
+    submit_each(client, &manifests.services, if_version).await
+}
+
+async fn submit_each(
+    client: &SchedulerClient,
+    services: &[Service],
+    if_version: impl Fn(&str) -> Option<u64>,
+) -> Result<Vec<Rollout>, Failure> {
+    let mut rollouts = Vec::new();
     for (index, service) in services.iter().enumerate() {
         let change = ChangeArgs {
             if_version: if_version(&service.spec.id),
@@ -73,11 +104,7 @@ pub(crate) async fn submit_all(
         };
         match submit(client, &service.spec.id, "PUT", "", Some(body(service)?), &change).await {
             Ok(rollout) => rollouts.push(rollout),
-            Err(failure) => {
-                let skipped = services[index + 1..].iter();
-                let skipped = skipped.map(|service| service.describe(Failure::failed("was not submitted")));
-                combined([service.describe(failure)].into_iter().chain(skipped).collect())?;
-            }
+            Err(failure) => with_skipped(service.describe(failure), &services[index + 1..])?,
         }
     }
     Ok(rollouts)

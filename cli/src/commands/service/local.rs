@@ -30,6 +30,14 @@ pub(super) fn convert(file: &Path, into: Option<&Path>, format: Format) -> Resul
     for setting in converted.unsupported.iter().chain(unsupported) {
         eprintln!("left out: {}", output::printable(&setting.to_string()));
     }
+    for application in converted
+        .applications
+        .iter()
+        .filter(|application| application.has_dependencies())
+    {
+        let id = output::printable(&application.id);
+        eprintln!("left out: the `dependencies` of {id}; \"proffer service run\" follows those of a Marathon file");
+    }
     let invalid = converted
         .applications
         .iter()

@@ -16,7 +16,7 @@ use crate::exit::Failure;
 /// The extensions of the files that are read from a directory, in any case.
 const EXTENSIONS: [&str; 3] = ["yaml", "yml", "json"];
 
-/// Valid services with distinct ids, in the order of their files. There is at least one.
+/// Valid services with distinct ids, in the order of their stages, and then of their files. There is at least one.
 #[derive(Debug)]
 pub(crate) struct Manifests {
     pub(crate) services: Vec<Service>,
@@ -26,6 +26,8 @@ pub(crate) struct Manifests {
 #[derive(Debug)]
 pub(crate) struct Service {
     pub(crate) spec: ServiceSpec,
+    /// See [`Entry::stage`].
+    pub(super) stage: usize,
     file: PathBuf,
 }
 
@@ -48,7 +50,7 @@ impl Manifests {
             }
             let entries = entries.map_err(|failure| failures.push(failure)).unwrap_or_default();
             let is_alone = !is_directory && entries.len() == 1;
-            for (index, Entry { id, spec }) in entries.into_iter().enumerate() {
+            for (index, Entry { id, spec, stage }) in entries.into_iter().enumerate() {
                 let name = match id {
                     Some(id) => format!("service `{id}`: "),
                     None if is_alone => String::new(),
@@ -62,6 +64,7 @@ impl Manifests {
                 match spec {
                     Ok(spec) => services.push(Service {
                         spec,
+                        stage,
                         file: file.clone(),
                     }),
                     Err(problem) => failures.push(rejected(file, &format!("{name}{problem}"))),
@@ -69,6 +72,7 @@ impl Manifests {
             }
         }
         combined(failures)?;
+        services.sort_by_key(|service| service.stage);
         match (services.is_empty(), is_directory) {
             (true, true) => Err(rejected(path, &"no service in a file named *.yaml, *.yml or *.json")),
             (true, false) => Err(rejected(path, &"the file has no service")),
@@ -80,6 +84,7 @@ impl Manifests {
     pub(crate) fn of(origin: &str, specs: Vec<ServiceSpec>) -> Self {
         let service = |spec| Service {
             spec,
+            stage: 0,
             file: origin.into(),
         };
         Self {

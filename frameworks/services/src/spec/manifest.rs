@@ -22,6 +22,9 @@ pub struct Entry {
     /// The `id` as written, if it is a string.
     pub id: Option<String>,
     pub spec: Result<ServiceSpec, Rejection>,
+    /// The service is deployed after all services of earlier stages are ready. Only Marathon's `dependencies` give a
+    /// stage other than 0.
+    pub stage: usize,
 }
 
 /// Parses all services of a text in YAML or JSON, including [`marathon`] applications. Empty documents are skipped.
@@ -42,6 +45,7 @@ pub fn read(text: &str, read_source: &mut SourceReader<'_>) -> Result<Vec<Entry>
                 false => entries.push(Entry {
                     id: value["id"].as_str().map(str::to_owned),
                     spec: read_service(value, read_source),
+                    stage: 0,
                 }),
             }
         }
@@ -51,17 +55,22 @@ pub fn read(text: &str, read_source: &mut SourceReader<'_>) -> Result<Vec<Entry>
 
 fn read_applications(value: Value) -> Result<Vec<Entry>, Rejection> {
     let read = marathon::Applications::read(value)?;
-    let group = Problems(read.unsupported).into_result().err();
+    let stages = read.stages();
+    let mut problems = Problems(read.unsupported);
+    let stages = stages.map_err(|cycle| problems.push(cycle)).unwrap_or_default();
+    let group = problems.into_result().err();
     let group = group.map(|rejection| Entry {
         id: None,
         spec: Err(rejection),
+        stage: 0,
     });
-    let applications = read.applications.iter().map(|application| {
+    let applications = read.applications.iter().enumerate().map(|(index, application)| {
         let problems = application.invalid.iter().chain(&application.unsupported);
         let checked = Problems(problems.cloned().collect()).into_result();
         Entry {
             id: Some(application.id.clone()),
             spec: checked.and_then(|()| application.draft().clone().check_startable()),
+            stage: stages.get(index).copied().unwrap_or_default(),
         }
     });
     Ok(group.into_iter().chain(applications).collect())
@@ -201,7 +210,7 @@ mod tests {
             (ids, specs[1].env["V"].as_str()),
             (vec!["a", "shop-b", "shop-c"], "1.10")
         );
-        let group = entries("{id: /shop, dependencies: [/db], apps: [{id: b, cmd: x}]}").unwrap();
+        let group = entries("{id: /shop, dependencies: [/shop/b], apps: [{id: b, cmd: x}]}").unwrap();
         assert_eq!(group[0].spec.as_ref().unwrap_err().field, "dependencies");
     }
 

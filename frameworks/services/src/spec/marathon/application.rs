@@ -1,11 +1,15 @@
 //! Field-by-field conversion of one Marathon application.
 
+use std::sync::Arc;
+
 use proffer_proto::Rejection;
 use serde_json::{Map, Value, json};
 
 use super::super::fields::{FieldReader, describe_value};
 use super::super::problems::Problems;
 use super::super::{Constraint, Operator, Run, ServiceSpec, artifacts as native, values};
+use super::dependencies::{self, Dependencies};
+use super::normalize::normalize;
 use super::{artifacts, checks, container, ids, ports, update, variables};
 
 /// Fields that distinguish a Marathon application from a native specification.
@@ -62,6 +66,8 @@ pub struct Application {
     pub(super) draft: ServiceSpec,
     /// The application's path in the file, with a trailing dot.
     pub(super) path: String,
+    /// Its own dependencies, and those of its groups.
+    pub(super) dependencies: Vec<Arc<Dependencies>>,
 }
 
 impl Application {
@@ -70,13 +76,21 @@ impl Application {
         &self.draft
     }
 
-    pub(super) fn read(value: Value, group: &str) -> Self {
+    /// Returns true if it or one of its groups has `dependencies`, which a specification cannot express.
+    pub fn has_dependencies(&self) -> bool {
+        !self.dependencies.is_empty()
+    }
+
+    pub(super) fn read(mut value: Value, group: &str) -> Self {
+        normalize(&mut value);
+        let mut dependencies = Vec::new();
         let mut draft = Draft::new();
         let mut id = String::new();
         match FieldReader::new(value) {
             Err(rejection) => draft.invalid.push(rejection),
             Ok(mut fields) => {
                 id = read_id(&mut fields, group, &mut draft);
+                dependencies.extend(dependencies::read(&mut fields, &id));
                 convert(&mut fields, &id, &mut draft);
                 let (rest, problems) = fields.rest();
                 draft.invalid.push(problems);
@@ -95,6 +109,7 @@ impl Application {
             invalid: draft.invalid.0,
             draft: draft.spec,
             path: String::new(),
+            dependencies,
         }
     }
 }
@@ -159,6 +174,12 @@ impl Draft {
     /// Records the source path of a specification field.
     pub(super) fn map_path(&mut self, spec_path: String, source_path: String) {
         self.source_paths.push((spec_path, source_path));
+    }
+
+    /// Like [`Self::map_path`], for a field that usually comes from another path.
+    pub(super) fn remap_path(&mut self, spec_path: &str, source_path: &str) {
+        self.source_paths.retain(|(other, _)| other != spec_path);
+        self.map_path(spec_path.to_owned(), source_path.to_owned());
     }
 
     /// Starts reading the object at `path`.
@@ -244,8 +265,8 @@ fn convert(fields: &mut FieldReader, id: &str, draft: &mut Draft) {
     convert_scalars(fields, draft);
     draft.spec.env = read_string_map(fields, "env", draft);
     draft.spec.labels = read_string_map(fields, "labels", draft);
-    ports::convert(fields, draft);
     ports::network(fields, draft);
+    ports::convert(fields, draft);
     container::convert(fields, draft);
     artifacts::convert(fields, draft);
     checks::convert(fields, draft);
@@ -380,8 +401,7 @@ fn roles_and_residency(fields: &mut FieldReader, draft: &mut Draft) {
 fn check_default_only_fields(fields: &mut FieldReader, draft: &mut Draft) {
     let allowed = || vec![json!([]), json!({})];
     roles_and_residency(fields, draft);
-    let default_only: [(&'static str, Vec<Value>); 12] = [
-        ("dependencies", allowed()),
+    let default_only: [(&'static str, Vec<Value>); 10] = [
         ("storeUrls", allowed()),
         ("secrets", allowed()),
         ("volumes", allowed()),
@@ -392,7 +412,6 @@ fn check_default_only_fields(fields: &mut FieldReader, draft: &mut Draft) {
         // The highest indices are killed first, and they are usually the youngest.
         ("killSelection", vec![json!("YOUNGEST_FIRST")]),
         ("ipAddress", Vec::new()),
-        ("check", Vec::new()),
         ("resourceLimits", vec![json!({})]),
         ("taskRateLimit", Vec::new()),
     ];

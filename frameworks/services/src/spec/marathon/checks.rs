@@ -1,4 +1,4 @@
-//! Conversion of Marathon's health and readiness checks.
+//! Conversion of Marathon's health checks, readiness checks and `check`.
 
 use proffer_proto::Rejection;
 use serde_json::{Value, json};
@@ -29,6 +29,76 @@ pub(super) fn convert(fields: &mut FieldReader, draft: &mut Draft) {
             draft.close(&path, fields);
         }
     }
+    if let Some(value) = fields.nullable::<Value>("check", "a map") {
+        if draft.spec.readiness.is_some() {
+            draft.add_unsupported("check", "is an additional check", "`check` or `readinessChecks`");
+        } else if let Some(mut fields) = draft.open("check", value) {
+            draft.spec.readiness = convert_check(&mut fields, draft);
+            draft.close("check", fields);
+        }
+    }
+}
+
+/// Converts `check` to a readiness check, which also never restarts an instance.
+fn convert_check(fields: &mut FieldReader, draft: &mut Draft) -> Option<ReadinessCheck> {
+    for (spec_path, source_path) in [
+        ("readiness.http.port", "check.http.portIndex"),
+        ("readiness.http.path", "check.http.path"),
+        ("readiness.tcp.port", "check.tcp.portIndex"),
+        ("readiness.command", "check.exec.command.shell"),
+        ("readiness.delay_seconds", "check.delaySeconds"),
+        ("readiness.interval_seconds", "check.intervalSeconds"),
+        ("readiness.timeout_seconds", "check.timeoutSeconds"),
+    ] {
+        draft.remap_path(spec_path, source_path);
+    }
+    let delay_seconds = fields.nullable("delaySeconds", SECONDS).unwrap_or(15.0);
+    let interval_seconds = fields.nullable("intervalSeconds", SECONDS).unwrap_or(60.0);
+    let timeout_seconds = fields.nullable("timeoutSeconds", SECONDS).unwrap_or(20.0);
+    let mut probes = ["http", "tcp", "exec"]
+        .map(|kind| Some((kind, fields.nullable::<Value>(kind, "a map")?)))
+        .into_iter()
+        .flatten();
+    let (Some((kind, value)), None) = (probes.next(), probes.next()) else {
+        let accepted = "one of `http`, `tcp` and `exec`";
+        draft
+            .invalid
+            .push(Rejection::new("check", "has no probe, or several", accepted));
+        return None;
+    };
+    Some(ReadinessCheck {
+        probe: convert_probe(kind, value, draft)?,
+        delay_seconds,
+        interval_seconds,
+        timeout_seconds,
+    })
+}
+
+/// Converts `check.http`, `check.tcp` or `check.exec`.
+fn convert_probe(kind: &str, value: Value, draft: &mut Draft) -> Option<Probe> {
+    let path = format!("check.{kind}");
+    let mut fields = draft.open(&path, value)?;
+    let probe = if kind == "exec" {
+        let command: Option<Value> = fields.nullable("command", "a map with `shell`");
+        let line = command.as_ref().and_then(|command| command["shell"].as_str());
+        if line.is_none() {
+            fields.reject(Rejection::new("command.shell", "is missing", "a shell command"));
+        }
+        Probe::Command(escape_placeholders(line.unwrap_or_default()))
+    } else {
+        let index = fields.integer("portIndex", "the index of a port");
+        let number = fields.integer("port", "a port");
+        let port = probed_port(&mut fields, index, number, draft);
+        if kind == "tcp" {
+            Probe::Tcp { port }
+        } else {
+            draft.require_default(&mut fields, &path, "scheme", &json!("HTTP"));
+            let path = absolute_path(fields.nullable("path", "a path"));
+            Probe::Http { port, path }
+        }
+    };
+    draft.close(&path, fields);
+    Some(probe)
 }
 
 fn convert_health_check(fields: &mut FieldReader, path: &str, draft: &mut Draft) -> Option<HealthCheck> {

@@ -21,6 +21,8 @@ pub(super) fn convert(fields: &mut FieldReader, draft: &mut Draft) {
     if let Some(docker) = container.nullable("docker", "a map with `image`") {
         read_image(docker, draft);
     }
+    // Marathon's own example has the field at this level.
+    ignore_force_pull(&mut container);
     for (index, value) in container.values("volumes").into_iter().enumerate() {
         convert_volume(&format!("container.volumes[{index}]"), value, draft);
     }
@@ -52,15 +54,20 @@ fn read_image(value: Value, draft: &mut Draft) {
     let _: Option<Value> = docker.nullable("portMappings", "a list");
     // Only marks the field as read; the `ports` module converts it.
     let _: Option<Value> = docker.nullable("network", "HOST or BRIDGE");
+    ignore_force_pull(&mut docker);
     for (name, default) in [
         ("privileged", json!(false)),
-        ("forcePullImage", json!(false)),
         ("parameters", json!([])),
         ("pullConfig", json!(null)),
     ] {
         draft.require_default(&mut docker, PATH, name, &default);
     }
     draft.close(PATH, docker);
+}
+
+/// Accepts `forcePullImage`. Every new version and every restart of a service resolves the image's tag anyway.
+fn ignore_force_pull(fields: &mut FieldReader) {
+    let _: Option<bool> = fields.nullable("forcePullImage", "true or false");
 }
 
 fn convert_volume(path: &str, value: Value, draft: &mut Draft) {

@@ -6,7 +6,7 @@ use serde_json::Value;
 use super::super::ServiceSpec;
 use super::super::fields::FieldReader;
 use super::super::problems::Problems;
-use super::{Application, ids, is_application};
+use super::{Application, dependencies, ids, is_application};
 
 /// The maximum number of application ids in an error message.
 const SHOWN_MAX: usize = 20;
@@ -66,6 +66,18 @@ impl Applications {
         }
         result.reject_duplicate_ids();
         Ok(result)
+    }
+
+    /// Returns the stage of each application. One is deployed after all applications of earlier stages are ready.
+    ///
+    /// # Errors
+    /// The dependencies form a cycle.
+    pub fn stages(&self) -> Result<Vec<usize>, Rejection> {
+        let applications = self.applications.iter();
+        let applications: Vec<_> = applications
+            .map(|one| (one.id.as_str(), &one.dependencies[..]))
+            .collect();
+        dependencies::stages(&applications)
     }
 
     /// Returns the specification if the document has exactly one, fully supported application.
@@ -130,6 +142,7 @@ impl Applications {
         let id = ids::absolute(&id.unwrap_or_default(), parent);
         let apps: Option<Vec<Value>> = fields.nullable("apps", "a list of applications");
         let groups: Option<Vec<Value>> = fields.nullable("groups", "a list of groups");
+        let dependencies = dependencies::read(&mut fields, &id);
         // Ignore a status field, and Marathon's own role enforcement.
         for ignored in ["version", "enforceRole"] {
             let _: Option<Value> = fields.nullable(ignored, "");
@@ -147,16 +160,19 @@ impl Applications {
             let empty = value.is_null() || value.as_array().is_some_and(Vec::is_empty);
             let accepted = match name.as_str() {
                 "pods" => "applications; use a service with `sidecars` instead of a pod",
-                "dependencies" => "omitting the field; all services start at the same time",
                 _ => "omitting the field",
             };
             if !empty {
                 report(Rejection::new(name, "is not supported", accepted));
             }
         }
+        let first = self.applications.len();
         self.add_applications(&with_prefix("apps"), apps.unwrap_or_default(), &id);
         for (index, group) in groups.unwrap_or_default().into_iter().enumerate() {
             self.add_group(&with_prefix(&format!("groups[{index}]")), group, &id);
+        }
+        for application in &mut self.applications[first..] {
+            application.dependencies.extend(dependencies.clone());
         }
     }
 

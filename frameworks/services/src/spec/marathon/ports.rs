@@ -16,6 +16,10 @@ pub(super) fn convert(fields: &mut FieldReader, draft: &mut Draft) {
     let required = fields.nullable("requirePorts", "true or false").unwrap_or(false);
     let numbers: Option<Vec<Value>> = fields.nullable("ports", "a list of ports from 0 to 65535");
     let definitions: Option<Vec<Value>> = fields.nullable("portDefinitions", "a list of ports");
+    // In a container network the mappings count. Marathon's exports repeat their service ports in the other two fields.
+    if draft.spec.network.is_some() && convert_mappings(fields, draft) {
+        return;
+    }
     let mut requested = Vec::new();
     if let Some(definitions) = definitions {
         for (index, value) in definitions.into_iter().enumerate() {
@@ -127,8 +131,8 @@ fn convert_mapping(path: &str, value: Value, names: &[String], draft: &mut Draft
                 continue;
             }
         };
-        // Without a container port, the host port's number is used.
-        if let Some(container_port) = container.filter(|port| *port != 0) {
+        // Without a container port, the host port's number is used. Marathon ignores mappings in the host network.
+        if let Some(container_port) = container.filter(|port| *port != 0 && draft.spec.network.is_some()) {
             let spec_path = format!("port_mappings[{}]", draft.spec.port_mappings.len());
             draft.map_path(spec_path, path.to_owned());
             draft.spec.port_mappings.push(PortMapping {
@@ -179,10 +183,6 @@ pub(super) fn network(fields: &mut FieldReader, draft: &mut Draft) {
             }
         };
         draft.close(&path, fields);
-    }
-    if draft.spec.network.is_none() && !draft.spec.port_mappings.is_empty() {
-        // Marathon ignores mappings in the host network.
-        draft.spec.port_mappings.clear();
     }
 }
 

@@ -166,7 +166,11 @@ fn unsupported_fields_are_reported_by_path() {
             "container.volumes[0]",
         ),
         (r#""tty": true"#, "tty"),
-        (r#""dependencies": ["/db"]"#, "dependencies"),
+        (r#""check": {"http": {"scheme": "HTTPS"}}"#, "check.http.scheme"),
+        (
+            r#""check": {"tcp": {}}, "readinessChecks": [{"portName": "default"}]"#,
+            "check",
+        ),
         (
             r#""networks": [{"mode": "container", "name": "n"}, {"mode": "host"}]"#,
             "networks[1]",
@@ -227,7 +231,23 @@ fn invalid_fields_are_rejected_by_path() {
         (r#"{"cmd": "x"}"#, "id"),
         (r#"{"id": "a", "fetch": []}"#, "cmd"),
         (r#"{"id": "a", "cmd": "x", "args": ["y"]}"#, "args"),
-        (r#"{"id": "a", "cmd": "x", "instances": "3"}"#, "instances"),
+        (r#"{"id": "a", "cmd": "x", "instances": "three"}"#, "instances"),
+        (r#"{"id": "a", "cmd": "x", "cpus": "NaN"}"#, "cpus"),
+        (r#"{"id": "a", "cmd": "x", "dependencies": "/db"}"#, "dependencies"),
+        (r#"{"id": "a", "cmd": "x", "check": {}}"#, "check"),
+        (r#"{"id": "a", "cmd": "x", "check": {"tcp": {}, "http": {}}}"#, "check"),
+        (
+            r#"{"id": "a", "cmd": "x", "check": {"tcp": {"portIndex": 1}}}"#,
+            "check.tcp.portIndex",
+        ),
+        (
+            r#"{"id": "a", "cmd": "x", "check": {"tcp": {}, "intervalSeconds": 0}}"#,
+            "check.intervalSeconds",
+        ),
+        (
+            r#"{"id": "a", "cmd": "x", "check": {"exec": {}}}"#,
+            "check.exec.command.shell",
+        ),
         (r#"{"id": "a", "cmd": "x", "fetch": [{}]}"#, "fetch[0].uri"),
         (
             r#"{"id": "a", "cmd": "x", "constraints": [["rack", "BEST"]]}"#,
@@ -502,9 +522,7 @@ fn single_application_documents_are_accepted_and_others_identified() {
     let text = refusal(group);
     for part in [
         "a Marathon group with 2 applications (/shop/web, /shop/db/kv)",
-        "`apps[0].dependencies`",
         "`apps[0].tty`",
-        "`groups[0].dependencies`",
     ] {
         assert!(text.contains(part), "{part}: {text}");
     }
@@ -578,6 +596,89 @@ fn ports_are_mapped_into_the_container_network() {
     );
     let host = mapped(r#"{"mode": "host"}"#);
     assert_eq!((host.network, host.port_mappings.len()), (None, 0));
+}
+
+#[test]
+fn mappings_override_the_port_definitions_of_an_export() {
+    let docker =
+        r#"{"image": "web", "network": "BRIDGE", "portMappings": [{"containerPort": 80, "servicePort": 10000}]}"#;
+    let spec = |more: &str| application(&format!(r#"{{"id": "a", "container": {{"docker": {docker}}}{more}}}"#)).spec;
+    assert_eq!(spec("").port_mappings[0].container_port, 80);
+    for more in [r#", "ports": [10000]"#, r#", "portDefinitions": [{"port": 10000}]"#] {
+        assert_eq!(spec(more), spec(""), "{more}");
+    }
+}
+
+#[test]
+fn strings_for_numbers_and_nulls_mean_the_same_as_strict_json() {
+    let loose = r#"{"id": "a", "args": ["sleep", "9"], "instances": "2", "cpus": "0.5", "mem": " 64 ", "ports": ["80"],
+        "constraints": null, "env": {"port": "080", "UNSET": null}, "labels": {"size": "1.10"}, "future": null,
+        "healthChecks": [{"portIndex": "0", "timeoutSeconds": "3", "command": null}],
+        "container": {"docker": {"image": "web", "forcePullImage": true, "credential": null}}}"#;
+    let strict = r#"{"id": "a", "args": ["sleep", "9"], "instances": 2, "cpus": 0.5, "mem": 64, "ports": [80],
+        "env": {"port": "080"}, "labels": {"size": "1.10"}, "healthChecks": [{"timeoutSeconds": 3}],
+        "container": {"docker": {"image": "web"}}}"#;
+    let spec = ServiceSpec::from_yaml(loose).unwrap();
+    assert_eq!(spec, ServiceSpec::from_yaml(strict).unwrap());
+    assert_eq!(
+        (spec.env["port"].as_str(), spec.labels["size"].as_str()),
+        ("080", "1.10")
+    );
+}
+
+#[test]
+fn check_becomes_a_readiness_check() {
+    let port = || "default".to_owned();
+    for (check, probe) in [
+        (
+            r#""http": {"portIndex": 0, "path": "/up"}"#,
+            Probe::Http {
+                port: port(),
+                path: "/up".to_owned(),
+            },
+        ),
+        (r#""tcp": {}"#, Probe::Tcp { port: port() }),
+        (
+            r#""exec": {"command": {"shell": "test -e up"}}"#,
+            Probe::Command("test -e up".to_owned()),
+        ),
+    ] {
+        let text = format!(r#"{{"id": "a", "cmd": "x", "check": {{{check}, "intervalSeconds": 5}}}}"#);
+        let spec = ServiceSpec::from_yaml(&text).unwrap();
+        let readiness = spec.readiness.unwrap();
+        let timings = (
+            readiness.delay_seconds,
+            readiness.interval_seconds,
+            readiness.timeout_seconds,
+        );
+        assert_eq!(
+            (readiness.probe, timings, spec.health),
+            (probe, (15.0, 5.0, 20.0), None)
+        );
+    }
+}
+
+#[test]
+fn dependencies_order_the_applications_of_a_document() {
+    let stages = |web: &str, front: &str| {
+        let group = format!(
+            "{{id: /shop, groups: [{{id: front, dependencies: [{front}], apps: [{{id: web, cmd: x, dependencies: [{web}]}}, \
+             {{id: cache, cmd: x}}]}}, {{id: db, apps: [{{id: kv, cmd: x}}]}}]}}"
+        );
+        read(&group).unwrap().stages().map_err(|rejection| rejection.field)
+    };
+    for (web, front, expected) in [
+        ("", "", [0, 0, 0]),
+        ("/shop/db/kv", "", [1, 0, 0]),
+        ("../../db", "", [1, 0, 0]),
+        ("cache", "", [1, 0, 0]),
+        ("", "../db", [1, 1, 0]),
+        ("../cache", "/shop/db", [2, 1, 0]),
+        ("/elsewhere, /shop/d", "", [0, 0, 0]),
+    ] {
+        assert_eq!(stages(web, front), Ok(expected.to_vec()), "{web} {front}");
+    }
+    assert_eq!(stages("/shop", ""), Err("dependencies".to_owned()));
 }
 
 #[test]
