@@ -14,6 +14,7 @@ use tonic::Status;
 
 use super::authorization::CallerPermissions;
 use super::{Api, blocking, error_response, health, rejection_response, streams};
+use crate::api::sessions::TerminalEof;
 use crate::core::{Core, Executor};
 use crate::logging;
 use crate::storage::sandbox::files;
@@ -47,7 +48,8 @@ impl AgentOperator for Api {
     ) -> Result<tonic::Response<Response>, Status> {
         let permissions = CallerPermissions::from_extensions(request.extensions())?;
         self.authorize(&permissions, &streams::input_call()).await?;
-        self.forward_input(&permissions, request.into_inner()).await?;
+        self.forward_input(&permissions, request.into_inner(), TerminalEof::Type)
+            .await?;
         Ok(tonic::Response::new(Response::default()))
     }
 }

@@ -15,7 +15,7 @@ use tonic::Status;
 
 use super::authorization::CallerPermissions;
 use super::{Api, error_response, rejection_response};
-use crate::api::sessions::{Input, OutputStream, split_container_id};
+use crate::api::sessions::{Input, OutputStream, TerminalEof, split_container_id};
 
 const RECORDIO: &str = "application/recordio";
 const RECORD_BYTES_MAX: usize = 1 << 20;
@@ -101,7 +101,10 @@ pub(super) async fn handle_http_input(
         let call = encoding.decode::<Call>(record?);
         call.map_err(|rejection| Status::invalid_argument(rejection.text))
     });
-    match api.forward_input(permissions, Box::pin(calls)).await {
+    match api
+        .forward_input(permissions, Box::pin(calls), TerminalEof::Ignore)
+        .await
+    {
         Ok(()) => StatusCode::OK.into_response(),
         Err(status) => error_response(status),
     }
@@ -137,6 +140,7 @@ impl Api {
         &self,
         permissions: &CallerPermissions,
         mut calls: impl Stream<Item = Result<Call, Status>> + Send + Unpin,
+        eof: TerminalEof,
     ) -> Result<(), Status> {
         let mut input: Option<Input> = None;
         while let Some(call) = calls.next().await {
@@ -148,7 +152,7 @@ impl Api {
                 (attach_container_input::Type::ProcessIo, Some(input)) => {
                     let message = call.process_io;
                     let missing = || Status::invalid_argument("attach_container_input.process_io: must be set");
-                    input.forward(message.ok_or_else(missing)?).await?;
+                    input.forward(message.ok_or_else(missing)?, eof).await?;
                 }
                 (_, None) => {
                     let text = "attach_container_input.type: must be CONTAINER_ID in the first call";

@@ -17,6 +17,15 @@ use crate::spec::WindowSize;
 /// Ctrl-D, which a terminal treats as EOF at the start of a line.
 const END_OF_TRANSMISSION: &[u8] = &[4];
 
+/// The meaning of an empty data message, which closes a pipe, for a terminal.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum TerminalEof {
+    /// It types Ctrl-D.
+    Type,
+    /// It has no effect, as in Mesos. Mesos clients send one when they detach, and Ctrl-D would stop the task's shell.
+    Ignore,
+}
+
 /// Exclusive access to the input of a session or a task.
 #[derive(Debug)]
 pub(crate) struct Input {
@@ -80,15 +89,15 @@ impl Input {
 
     /// Forwards one message to the program. Blocks while the program's input pipe is full. Data for a program that has
     /// closed its input is discarded without an error.
-    pub(crate) async fn forward(&mut self, message: ProcessIo) -> Result<(), Status> {
+    pub(crate) async fn forward(&mut self, message: ProcessIo, eof: TerminalEof) -> Result<(), Status> {
         match message.r#type() {
-            process_io::Type::Data => self.data(message.data.unwrap_or_default()).await,
+            process_io::Type::Data => self.data(message.data.unwrap_or_default(), eof).await,
             process_io::Type::Control => self.control(message.control.unwrap_or_default()),
             process_io::Type::Unknown => Err(Status::invalid_argument("process_io.type: must be DATA or CONTROL")),
         }
     }
 
-    async fn data(&mut self, data: process_io::Data) -> Result<(), Status> {
+    async fn data(&mut self, data: process_io::Data, eof: TerminalEof) -> Result<(), Status> {
         if data.r#type() != data::Type::Stdin {
             return Err(Status::invalid_argument("process_io.data.type: must be STDIN"));
         }
@@ -98,7 +107,10 @@ impl Input {
         };
         let (bytes, is_eof) = match (bytes.is_empty(), self.reader.is_terminal()) {
             (false, _) => (&bytes[..], false),
-            (true, true) => (END_OF_TRANSMISSION, false),
+            (true, true) => match eof {
+                TerminalEof::Type => (END_OF_TRANSMISSION, false),
+                TerminalEof::Ignore => return Ok(()),
+            },
             (true, false) => (&bytes[..], true),
         };
         let written = tokio::select! {

@@ -31,7 +31,7 @@ use crate::launch::launcher::{Launcher, SpecRequest};
 use crate::spec::{ContainerId, ContainerSpec, Exit};
 
 pub(crate) use follow::follow;
-pub(crate) use input::Input;
+pub(crate) use input::{Input, TerminalEof};
 pub(crate) use task_input::TaskInputs;
 pub(crate) use wire::{SessionId, split_container_id};
 
