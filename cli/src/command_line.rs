@@ -100,6 +100,11 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Parsed {
             }
             GLOBAL_CONTEXT.get_or_init(|| context.clone());
         }
+        if let Some((name, settings)) = matches.subcommand().filter(|(name, _)| PROGRAMS.contains(name))
+            && let Some(program) = command.find_subcommand(name)
+        {
+            origins.record(program, settings);
+        }
         suggestion::remember(&matches, self::command);
         Ok((Cli::from_arg_matches(&matches)?, watch(&matches)))
     });
