@@ -10,6 +10,7 @@
 
   <modules>
     <module>../sdk/java</module>
+    <module>spark</module>
   </modules>
 
   <properties>
