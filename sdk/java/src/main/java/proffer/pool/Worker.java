@@ -99,6 +99,16 @@ public final class Worker {
         return this;
     }
 
+    /** Mounts a directory of the agent, which must be below one of its {@code --host-volumes}. */
+    public Worker volume(String hostPath, String path, boolean writable) {
+        var volume = new JsonObject();
+        volume.addProperty("host", hostPath);
+        volume.addProperty("path", path);
+        volume.addProperty("mode", writable ? "rw" : "ro");
+        array("volumes").add(volume);
+        return this;
+    }
+
     /** Restricts the worker to agents with these attributes. */
     public Worker attributes(Map<String, String> attributes) {
         attributes.forEach(object("attributes")::addProperty);
