@@ -60,6 +60,16 @@ fn assert_fails<T: std::fmt::Debug>(result: Result<T, String>, expected: &str) {
     assert!(message.contains(expected), "{message}");
 }
 
+/// A value for a required option of a built-in package.
+fn example(option: &str) -> &'static str {
+    match option {
+        "credential" => "web/token",
+        "masters" => "n1:5050,n2:5050",
+        "storage" => "/srv/flink",
+        other => panic!("add an example for the required option `{other}`"),
+    }
+}
+
 #[test]
 fn built_in_packages_render_with_their_defaults_and_with_home() {
     for name in Package::built_in_names() {
@@ -72,7 +82,7 @@ fn built_in_packages_render_with_their_defaults_and_with_home() {
         }
         let required = package.options.iter().filter(|(_, option)| option.default.is_none());
         let required: Overrides = required
-            .map(|(option, _)| (option.clone(), "/a/b".to_owned()))
+            .map(|(option, _)| (option.clone(), example(option).to_owned()))
             .collect();
         for home in [None, Some("/opt/a b")] {
             let mut overrides = required.clone();
@@ -284,7 +294,7 @@ fn a_directory_is_read_up_to_the_limit() {
 const EVERY_CONTEXT: &str = r#"
 id: app
 command: |
-  {% filter indent(2) %}{% include "start.sh" %}{% endfilter %}
+{% filter indent(2, true) %}{% include "start.sh" %}{% endfilter +%}
 env: {FLOW: ${{ text }}, SINGLE: '${{ text }}', DOUBLE: "${{ text }}", JSON: ${{ text | json }}}
 labels:
   plain: ${{ text }}

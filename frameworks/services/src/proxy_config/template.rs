@@ -136,9 +136,13 @@ impl Template {
             _ => (usize::MAX, "off"),
         };
         let ports = param("listen_ports").unwrap_or("1-65535");
+        let https = param("https").filter(|_| self.name == "haproxy");
         let rules = ProxyLimits {
             host_bytes_max,
-            shared: listener::shared(param("http").unwrap_or(shared)),
+            shared: [param("http").unwrap_or(shared), https.unwrap_or_default()]
+                .into_iter()
+                .flat_map(listener::shared)
+                .collect(),
             has_catch_all: self.name != "haproxy",
             ports: port_range(ports).ok_or_else(|| TemplateError::Ports(ports.to_owned()))?,
             probe,
