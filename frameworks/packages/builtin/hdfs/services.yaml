@@ -1,0 +1,61 @@
+{% if namenode_volume_size < 256 %}
+${{ fail("namenode_volume_size must be at least 256MiB: the NameNode is read-only with less than 100 MiB free") }}
+{% endif %}
+{% if volume_size < 256 %}
+${{ fail("volume_size must be at least 256MiB: a DataNode accepts writes only with room for a block of 128 MiB") }}
+{% endif %}
+{% set server = "namenode" %}
+id: ${{ name }}-namenode
+cpus: ${{ namenode_cpus }}
+mem: ${{ namenode_mem }}
+ports: [{name: rpc}, {name: http}]
+volumes: [{persistent: {size: ${{ namenode_volume_size }}}, path: data}]
+{% include "common.inc" %}
+  - path: namenode.sh
+    content: |
+      {% filter indent(6, true) %}{% include "namenode.sh" %}{% endfilter +%}
+init:
+  - {name: format, once: volume, command: sh "$MESOS_SANDBOX/namenode.sh" format}
+command: exec sh "$MESOS_SANDBOX/namenode.sh" start
+# Safe mode must not count: it ends only when the DataNodes report, and they start only once the NameNode is ready.
+readiness: {command: sh "$MESOS_SANDBOX/namenode.sh" ready, interval_seconds: 3}
+after_ready:
+  - {name: directories, command: sh "$MESOS_SANDBOX/namenode.sh" create_directories}
+kill_grace_seconds: 60
+---
+{% set server = "datanode" %}
+id: ${{ name }}-datanode
+instances: ${{ datanodes }}
+cpus: ${{ cpus }}
+mem: ${{ mem }}
+ports: [{name: data}, {name: ipc}, {name: http}]
+volumes: [{persistent: {size: ${{ volume_size }}}, path: data}]
+constraints: [[hostname, UNIQUE]]
+{% include "common.inc" %}
+  - path: datanode.sh
+    content: |
+      {% filter indent(6, true) %}{% include "datanode.sh" %}{% endfilter +%}
+  - path: BoundSocketFactory.java
+    content: |
+      {% filter indent(6, true) %}{% include "BoundSocketFactory.java" %}{% endfilter +%}
+command: exec sh "$MESOS_SANDBOX/datanode.sh" start
+readiness: {command: sh "$MESOS_SANDBOX/datanode.sh" ready, interval_seconds: 3}
+members:
+  gate: sh "$MESOS_SANDBOX/datanode.sh" gate ${{ datanodes }}
+before_stop: '[ "$STOP_REASON" != remove ] || sh "$MESOS_SANDBOX/datanode.sh" decommission'
+# before_stop may use four fifths of this.
+kill_grace_seconds: ${{ decommission_timeout_seconds * 5 // 4 }}
+{% if secondary %}
+---
+{% set server = "secondary" %}
+id: ${{ name }}-secondary
+cpus: 0.1
+limits: {cpus: ${{ namenode_cpus }}}
+mem: ${{ namenode_mem }}
+ports: [{name: http}]
+volumes: [{persistent: {size: ${{ namenode_volume_size }}}, path: data}]
+affinity: [{service: ${{ name }}-namenode, weight: -100}]
+{% include "common.inc" %}
+command: exec "$MESOS_SANDBOX/hdfs" secondarynamenode
+readiness: {http: {port: http, path: "/jmx?qry=java.lang:type=Runtime"}, interval_seconds: 10}
+{% endif %}
