@@ -7,12 +7,13 @@
 //! |---|---|
 //! | `request`, `spec`, `event` | the protocol |
 //! | `pool` | the state machine; no I/O |
-//! | `scheduler` | its connection to the SDK's driver |
+//! | `scheduler`, `held_offers` | its connection to the SDK's driver |
 //! | `monitor`, `recovery` | queries of the operator API: drains, reasons for waiting, the previous process's workers |
 //! | `stdio`, `run` | the pipes and the main loop |
 
 mod config;
 mod event;
+mod held_offers;
 mod monitor;
 mod pool;
 mod recovery;

@@ -144,7 +144,7 @@ mod tests {
         ) {
             if let Ok(spec) = start(json!({name: value})) {
                 prop_assert_eq!(spec.task("w").shape().ports.len(), spec.port_names().len());
-                prop_assert!(proffer_sdk::offer_constraints::demand(&spec.resources(), 1).is_ok());
+                prop_assert!(proffer_sdk::offer_constraints::demand(&spec.resources().join(";"), 1).is_ok());
             }
         }
     }

@@ -11,6 +11,7 @@ use proffer_sdk::{CallError, Driver, Options, RunError, Sender};
 
 use crate::config::Config;
 use crate::event::Event;
+use crate::held_offers::HeldOffers;
 use crate::pool::{Effect, Input, Millis, Pool, Settings};
 use crate::recovery;
 use crate::scheduler::{Message, PoolScheduler};
@@ -91,6 +92,7 @@ async fn serve(config: &Config, output: &Output, interrupt: impl Future<Output =
         config: config.clone(),
         role: framework.roles.concat(),
         constraints: None,
+        held: HeldOffers::default(),
     };
     let mut options = Options::new(config.masters.clone(), framework).tick(TICK);
     options.suppressed_roles = options.framework.roles.clone();
@@ -114,10 +116,13 @@ async fn serve(config: &Config, output: &Output, interrupt: impl Future<Output =
 fn framework(config: &Config) -> FrameworkInfo {
     let framework = config.framework.clone().capability(capability::Type::GpuResources);
     let framework = framework.failover_timeout(config.recover.unwrap_or(FAILOVER_TIMEOUT));
-    match config.revocable {
-        true => framework.revocable().build(),
-        false => framework.build(),
+    if !config.revocable {
+        return framework.build();
     }
+    // Ports may be all the regular resources that a worker needs, which is less than the masters' minimum offer.
+    let role = framework.clone().build().roles.concat();
+    let framework = framework.revocable().minimum(role, &[]);
+    framework.expect("an empty list has no invalid amount").build()
 }
 
 fn classify(error: RunError) -> Error {

@@ -10,6 +10,7 @@ use proffer_sdk::{Context, Offers, Scheduler};
 use proffer_units::unix_time;
 
 use crate::config::Config;
+use crate::held_offers::HeldOffers;
 use crate::pool::{Demand, Effect, Input, Launched, Millis, Pool};
 use crate::stdio::Output;
 use crate::{monitor, recovery};
@@ -30,6 +31,7 @@ pub(crate) struct PoolScheduler {
     pub(crate) output: Output,
     pub(crate) config: Config,
     pub(crate) role: String,
+    pub(crate) held: HeldOffers,
     pub(crate) constraints: Option<OfferConstraints>,
 }
 
@@ -40,7 +42,10 @@ impl PoolScheduler {
         for effect in effects {
             match effect {
                 Effect::Emit(event) => self.output.send(&event),
-                Effect::Launch(placement, task) => drop(context.launch(placement, *task)),
+                Effect::Launch(placement, task) => {
+                    self.held.remove(&placement.offer_ids);
+                    context.launch(placement, *task);
+                }
                 Effect::Kill(task_id) => context.kill(&task_id),
                 Effect::Declare(demand) => self.declare(context, &demand),
                 Effect::AcceptInverseOffer(id) => context.submit(accept_inverse_offer(id)),
@@ -49,6 +54,7 @@ impl PoolScheduler {
                 Effect::Teardown => context.teardown(),
             }
         }
+        self.held.release(context, self.pool.lock().has_waiting());
     }
 
     fn declare(&mut self, context: &mut Context<Message>, demand: &Demand) {
@@ -123,8 +129,21 @@ impl Scheduler for PoolScheduler {
         self.step(context, Input::Resubscribed);
     }
 
-    async fn offers(&mut self, context: &mut Context<Message>, offers: Offers) {
-        self.step(context, Input::Offers(offers.to_vec()));
+    async fn disconnected(&mut self, _: &mut Context<Message>) {
+        self.held = HeldOffers::default();
+    }
+
+    async fn offers(&mut self, context: &mut Context<Message>, mut offers: Offers) {
+        let has_revocable = self.held.take_revocable(&mut offers);
+        let all = offers.iter().chain(self.held.iter()).cloned().collect();
+        self.step(context, Input::Offers(all));
+        if has_revocable && self.pool.lock().has_waiting() {
+            context.revive();
+        }
+    }
+
+    async fn rescinded(&mut self, _: &mut Context<Message>, offer_id: OfferId) {
+        self.held.remove(&[offer_id]);
     }
 
     async fn inverse_offers(&mut self, context: &mut Context<Message>, offers: Vec<InverseOffer>) {

@@ -108,11 +108,11 @@ impl Spec {
             .map_or(DEFAULT_KILL_GRACE, Duration::from_secs_f64)
     }
 
-    /// Returns the resources as `cpus:1;mem:256;ports:[1-2]`. In a demand only the number of ports matters.
-    pub(crate) fn resources(&self) -> String {
+    /// Returns each resource as text, such as `cpus:1` and `ports:[1-2]`. In a demand only the number of ports matters.
+    pub(crate) fn resources(&self) -> Vec<String> {
         let scalars = self.scalars().map(|(name, amount)| format!("{name}:{amount}"));
         let ports = (!self.ports.is_empty()).then(|| format!("ports:[1-{}]", self.ports.len()));
-        scalars.chain(ports).collect::<Vec<_>>().join(";")
+        scalars.chain(ports).collect()
     }
 
     pub(crate) fn shape(&self) -> TaskShape {

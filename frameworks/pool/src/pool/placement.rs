@@ -33,9 +33,16 @@ impl Pool {
         let mut demand = Demand::default();
         for id in self.select(|worker| worker.task.is_none()) {
             let spec = &self.workers[&id].spec;
-            let resources = spec.resources();
-            if demand.counts.len() < SHAPES_MAX || demand.counts.contains_key(&resources) {
-                *demand.counts.entry(resources).or_default() += 1;
+            // The master matches a shape against revocable and regular resources separately, but a worker can mix them.
+            let shapes = match self.settings.revocable {
+                true => spec.resources(),
+                false => vec![spec.resources().join(";")],
+            };
+            let new = shapes.iter().filter(|shape| !demand.counts.contains_key(*shape));
+            if demand.counts.len() + new.count() <= SHAPES_MAX {
+                for shape in shapes {
+                    *demand.counts.entry(shape).or_default() += 1;
+                }
                 demand.attributes.insert(spec.attributes().clone());
             }
         }
