@@ -11,6 +11,8 @@
   <modules>
     <module>../sdk/java</module>
     <module>spark</module>
+    <module>../examples/kafka-streams</module>
+    <module>../examples/pekko-streams</module>
   </modules>
 
   <properties>
