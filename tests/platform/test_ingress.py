@@ -69,7 +69,7 @@ def run_web(cluster, version):
 
 def test_ingress_fails_no_request_in_updates(start_cluster, tmp_path):
     cluster = start_cluster(agents=2)
-    token = cluster.operator("access", "add", "ingress", "--grant", f"list={ROLE}").strip()
+    token = cluster.operator("access", "add", "ingress", "--grant", f"list={ROLE}")
     cluster.run("secret", "put", f"{ROLE}/token", stdin=token)
     tls = store_certificate(cluster, tmp_path)
     secrets = {"credential": f"{ROLE}/token", "certificate": f"{ROLE}/certificate"}

@@ -83,13 +83,18 @@ def test_life_cycle_of_a_package(start_cluster, tmp_path):
     assert (cluster.instances("pair")[0], cluster.instances("pair-helper")) == (first, [helper])
     assert len(cluster.json("package", "show", "pair")["addresses"]["pair"]["a"]) == 2
 
+    cluster.run("service", "scale", "pair", 3)
+    fails("scaled to 3 instances outside the package", "upgrade", "pair")
     (tmp_path / "pair.yaml").write_text(SERVICES.replace("env: {", "env: {NEW: added, "))
+    cluster.upgrade("pair", count=3)
+    assert cluster.instances("pair")[0] == first
+
     cluster.upgrade("pair", "--from", tmp_path, "--unset", "count", helper=False)
     wait_for("the helper to stop", lambda: services() == ["pair"])
     assert len(cluster.instances("pair")) == 1
     assert execute("printenv TEXT NEW") == text + "\nadded\n"
 
-    cluster.run("package", "remove", "pair", "--wait", TIMEOUT)
+    assert "--set 'helper=false'" in cluster.run("package", "remove", "pair", "--wait", TIMEOUT)
     assert services() == []
     fails("install it again", "remove", "pair", "--destroy-data")
     fails("stays installed", "install", tmp_path, "--set=command=touch broken; exec sleep 10000", "--wait=2")

@@ -20,8 +20,7 @@ pub const RECORD_ANNOTATION: &str = "proffer/installation";
 pub struct Record {
     /// Increases with each change. If an upgrade reached only some services, the highest revision is the intended one.
     pub revision: u64,
-    /// True if an upgrade uses the built-in package of this name, rather than `files`.
-    pub built_in: bool,
+    /// The package. An upgrade uses these files, so its result does not depend on the release of the command.
     pub files: Files,
     pub overrides: Overrides,
     /// The ids of all services.
@@ -30,16 +29,9 @@ pub struct Record {
 
 impl Record {
     /// Creates the record that follows `previous`. It keeps the revision if nothing has changed.
-    pub fn new(
-        previous: Option<&Self>,
-        package: &Package,
-        built_in: bool,
-        overrides: Overrides,
-        specs: &[ServiceSpec],
-    ) -> Self {
+    pub fn new(previous: Option<&Self>, package: &Package, overrides: Overrides, specs: &[ServiceSpec]) -> Self {
         let mut record = Self {
             revision: previous.map_or(0, |previous| previous.revision),
-            built_in,
             files: package.files.clone(),
             overrides,
             services: specs.iter().map(|spec| spec.id.clone()).collect(),

@@ -29,7 +29,7 @@ pub struct Package {
     /// The options by name, in the order of the file.
     pub options: Vec<(String, OptionSpec)>,
     pub(crate) connect: String,
-    pub(crate) files: Files,
+    pub files: Files,
 }
 
 #[derive(Deserialize)]

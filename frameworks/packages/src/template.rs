@@ -40,7 +40,7 @@ pub(crate) fn environment(files: &Files) -> Environment<'static> {
     let files = files.clone();
     environment.set_loader(move |name: &str| Ok(files.get(name).cloned()));
     environment.add_filter("json", |value: Value| json(&value).map(Value::from_safe_string));
-    environment.add_filter("shell", |value: Value| Ok::<_, Error>(shell(&text(&value)?)));
+    environment.add_filter("shell", |value: Value| Ok::<_, Error>(shell_word(&text(&value)?)));
     environment.add_filter("digest", |value: Value| {
         Ok::<_, Error>(hex(&Sha256::digest(text(&value)?)[..6]))
     });
@@ -129,7 +129,8 @@ fn text(value: &Value) -> Result<String, Error> {
     value.as_str().map_or_else(|| json(value), |text| Ok(decode(text)))
 }
 
-fn shell(word: &str) -> String {
+/// Quotes one word for a POSIX shell.
+pub fn shell_word(word: &str) -> String {
     format!("'{}'", word.replace('\'', r"'\''"))
 }
 

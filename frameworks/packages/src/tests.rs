@@ -98,7 +98,7 @@ fn built_in_packages_render_with_their_defaults_and_with_home() {
                 specs,
                 "{name}"
             );
-            let record = Record::new(None, &package, true, overrides, &specs);
+            let record = Record::new(None, &package, overrides, &specs);
             let mut addresses = BTreeMap::new();
             for mut spec in specs {
                 assert_eq!(spec.image.is_some(), home.is_none(), "{}", spec.id);
@@ -254,7 +254,7 @@ fn a_changed_count_restarts_nothing() {
     let package = package(MANIFEST, template).unwrap();
     let install = |previous: Option<&Record>, count| {
         let mut specs = render(template, &[("count", count)]).unwrap();
-        let record = Record::new(previous, &package, false, overrides(&[("count", count)]), &specs);
+        let record = Record::new(previous, &package, overrides(&[("count", count)]), &specs);
         record.attach(&mut specs[0], "app", "app");
         (specs.remove(0), record)
     };

@@ -1,13 +1,11 @@
 //! `proffer package install` and `upgrade`.
 
-use std::path::PathBuf;
-
 use proffer_packages::installation::Record;
 use proffer_packages::{Overrides, Package};
 use proffer_services::ServiceSpec;
 
 use super::installation::Installation;
-use super::{is_path, load, remove, with_line};
+use super::{load, remove, with_line};
 use crate::commands::service::manifests::{Manifests, combined};
 use crate::commands::service::{ChangeArgs, apply, listing, run};
 use crate::commands::workload::SchedulerArgs;
@@ -35,9 +33,9 @@ pub(crate) struct InstallArgs {
 pub(crate) struct UpgradeArgs {
     /// Name of the installation.
     name: String,
-    /// Directory with a new version of the package, or the name of a built-in one.
-    #[arg(long, value_name = "DIRECTORY")]
-    from: Option<PathBuf>,
+    /// Take the templates and defaults from this built-in package or directory; by default the installed ones stay.
+    #[arg(long, value_name = "NAME|DIRECTORY")]
+    from: Option<String>,
     /// Return an option, or an entry of a map, to its default; can be repeated.
     #[arg(long, value_name = "OPTION")]
     unset: Vec<String>,
@@ -65,7 +63,6 @@ struct DeployArgs {
 struct Deployment {
     name: String,
     package: Package,
-    is_built_in: bool,
     overrides: Overrides,
     specs: Vec<ServiceSpec>,
 }
@@ -74,7 +71,7 @@ pub(super) async fn install(scheduler: &SchedulerArgs, args: &InstallArgs) -> Re
     let package = load(&args.package)?;
     let name = args.name.clone().unwrap_or_else(|| package.name.clone());
     let overrides = args.deploy.set.iter().cloned().collect();
-    let mut deployment = Deployment::render(name, package, !is_path(&args.package), overrides, None)?;
+    let mut deployment = Deployment::render(name, package, overrides, None)?;
     deployment.set_role(args.role.as_deref());
     if args.deploy.print {
         return deployment.print();
@@ -92,17 +89,16 @@ pub(super) async fn install(scheduler: &SchedulerArgs, args: &InstallArgs) -> Re
         if !existing.is_incomplete() && deployment.record(Some(&previous)) != previous {
             return Err(Failure::rejected(format!(
                 "`{name}` is already installed, with other options or templates; change it with \
-                 `proffer package upgrade {name}`, or choose another --name"
+                 `proffer package upgrade {name}` and --set or --from, or choose another --name"
             )));
         }
         let Deployment {
             name,
             package,
-            is_built_in,
             overrides,
             ..
         } = deployment;
-        deployment = Deployment::render(name, package, is_built_in, overrides, Some(&previous))?;
+        deployment = Deployment::render(name, package, overrides, Some(&previous))?;
         deployment.set_role(Some(role));
     }
     deployment.apply(&client, existing.as_ref(), &args.deploy).await
@@ -112,10 +108,9 @@ pub(super) async fn upgrade(scheduler: &SchedulerArgs, args: &UpgradeArgs) -> Re
     let client = SchedulerClient::find(scheduler).await?;
     let existing = Installation::get(&client, &args.name).await?;
     let previous = existing.record()?;
-    let (package, is_built_in) = match args.from.as_ref().map(|from| from.to_string_lossy()) {
-        Some(from) => (load(&from)?, !is_path(&from)),
-        None if previous.built_in => (load(existing.package())?, true),
-        None => (previous.package()?, false),
+    let package = match &args.from {
+        Some(from) => load(from)?,
+        None => previous.package()?,
     };
     if package.name != existing.package() {
         let (name, installed) = (&args.name, existing.package());
@@ -123,7 +118,7 @@ pub(super) async fn upgrade(scheduler: &SchedulerArgs, args: &UpgradeArgs) -> Re
         return Err(Failure::rejected(text));
     }
     let overrides = args.overrides(previous.overrides.clone(), &package)?;
-    let mut deployment = Deployment::render(args.name.clone(), package, is_built_in, overrides, Some(&previous))?;
+    let mut deployment = Deployment::render(args.name.clone(), package, overrides, Some(&previous))?;
     deployment.set_role(Some(existing.role()));
     match args.deploy.print {
         true => deployment.print(),
@@ -164,7 +159,6 @@ impl Deployment {
     fn render(
         name: String,
         package: Package,
-        is_built_in: bool,
         overrides: Overrides,
         previous: Option<&Record>,
     ) -> Result<Self, Failure> {
@@ -179,7 +173,6 @@ impl Deployment {
         Ok(Self {
             name,
             package,
-            is_built_in,
             overrides,
             specs,
         })
@@ -192,13 +185,7 @@ impl Deployment {
     }
 
     fn record(&self, previous: Option<&Record>) -> Record {
-        Record::new(
-            previous,
-            &self.package,
-            self.is_built_in,
-            self.overrides.clone(),
-            &self.specs,
-        )
+        Record::new(previous, &self.package, self.overrides.clone(), &self.specs)
     }
 
     fn print(&self) -> Result<(), Failure> {
@@ -214,6 +201,9 @@ impl Deployment {
         args: &DeployArgs,
     ) -> Result<(), Failure> {
         let previous = existing.map(Installation::record).transpose()?;
+        if let Some(existing) = existing {
+            self.specs.iter().try_for_each(|spec| existing.check_scale(spec))?;
+        }
         let (name, record) = (&self.name, self.record(previous.as_ref()));
         for spec in &mut self.specs {
             record.attach(spec, &self.package.name, name);

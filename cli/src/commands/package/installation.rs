@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use proffer_packages::installation::{INSTALLATION_LABEL, PACKAGE_LABEL, RECORD_ANNOTATION, Record};
 use proffer_packages::suggestion;
+use proffer_services::ServiceSpec;
 use serde_json::Value;
 
 use crate::commands::workload::client::SchedulerClient;
@@ -89,8 +90,7 @@ impl Installation {
     }
 
     fn records(&self) -> impl Iterator<Item = Option<Record>> {
-        let record = |service: &Value| Record::parse(service["spec"]["annotations"][RECORD_ANNOTATION].as_str()?);
-        self.services().map(move |(_, service)| record(service))
+        self.services().map(|(_, service)| record_of(service))
     }
 
     /// The latest record of any service.
@@ -115,6 +115,32 @@ impl Installation {
             ids.sort();
             !self.services().map(|(id, _)| id).eq(&ids) || self.records().any(|record| record.as_ref() != Some(&latest))
         })
+    }
+
+    /// Rejects a specification that would undo a `proffer service scale`, which could remove members with their data.
+    pub(super) fn check_scale(&self, desired: &ServiceSpec) -> Result<(), Failure> {
+        let id = &desired.id;
+        let counts = || {
+            let (_, service) = self.services().find(|(other, _)| *other == id)?;
+            let record = record_of(service)?;
+            let package = record.package().ok()?;
+            let specs = package
+                .render(&self.name, &package.values(&record.overrides).ok()?, None)
+                .ok()?;
+            let installed = specs
+                .into_iter()
+                .find(|spec| spec.id == *id && spec.autoscale.is_none())?;
+            Some((u64::from(installed.instances), service["spec"]["instances"].as_u64()?))
+        };
+        match counts() {
+            Some((installed, current)) if current != installed && current != u64::from(desired.instances) => {
+                Err(Failure::rejected(format!(
+                    "`{id}` was scaled to {current} instances outside the package; set the package's option to match, \
+                     or first run `proffer service scale {id} {installed}`"
+                )))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Sums a counter of the services, such as `ready`.
@@ -176,6 +202,10 @@ impl Installation {
             addresses,
         )?))
     }
+}
+
+fn record_of(service: &Value) -> Option<Record> {
+    Record::parse(service["spec"]["annotations"][RECORD_ANNOTATION].as_str()?)
 }
 
 fn address(location: &Value, port: &str) -> Option<String> {

@@ -162,6 +162,12 @@ fn show_installed(format: Format, installation: &Installation) -> Result<(), Fai
         ));
         lines.extend(wait_reasons(service));
     }
+    if Package::built_in(&package.name)?.is_some_and(|built_in| built_in.files != package.files) {
+        let from = &package.name;
+        lines.push(format!(
+            "the built-in package differs; `proffer package upgrade {name} --from {from} --dry-run` shows how"
+        ));
+    }
     if installation.is_incomplete() {
         lines.push(format!(
             "not all services have these options; `proffer package upgrade {name}` applies them"

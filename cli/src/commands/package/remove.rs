@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use proffer_packages::shell_word;
 use serde_json::Value;
 use tokio::time::Instant;
 
@@ -44,6 +45,7 @@ pub(super) async fn run(scheduler: &SchedulerArgs, args: &RemoveArgs) -> Result<
         };
         return Err(Failure::rejected(text));
     }
+    let keeps_data = !args.destroy_data && installation.services().any(|(_, status)| has_data(status));
     for (id, status) in installation.services() {
         let removed = service(&client, id, status, args.destroy_data).await;
         removed.map_err(|failure| with_line(failure, &format!("`{id}` was not removed; repeat the command")))?;
@@ -55,6 +57,16 @@ pub(super) async fn run(scheduler: &SchedulerArgs, args: &RemoveArgs) -> Result<
             }
         };
         output::lines([format!("{id}: removed{data}")])?;
+    }
+    if keeps_data && let Ok(record) = installation.record() {
+        let options = record
+            .overrides
+            .iter()
+            .map(|(key, value)| format!(" --set {}", shell_word(&format!("{key}={value}"))));
+        let (role, options) = (shell_word(installation.role()), options.collect::<String>());
+        output::lines([format!(
+            "to use the data again, install with: --name {name} --role {role}{options}"
+        )])?;
     }
     let Some(timeout) = args.wait else { return Ok(()) };
     let started = Instant::now();
@@ -90,7 +102,16 @@ pub(super) async fn service(
         let path = format!("{}?version={}", path(id), stored["version"]);
         client.request("PUT", &path, Some(spec)).await?;
     }
-    client.request("DELETE", &path(id), None).await.map(drop)
+    let deleted = client.request("DELETE", &path(id), None).await;
+    deleted
+        .map(drop)
+        .map_err(|failure| match needs_policy(status, destroy_data) {
+            true => with_line(
+                failure,
+                &format!("`{id}` now has persistence.scale_down: {}", policy(destroy_data)),
+            ),
+            false => failure,
+        })
 }
 
 fn policy(destroy_data: bool) -> &'static str {

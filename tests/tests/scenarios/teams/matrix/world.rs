@@ -133,6 +133,11 @@ impl World {
             "service.yaml",
             "{id: apple-from-file, role: a, command: 'true', instances: 0}",
         )?;
+        std::fs::create_dir_all(self.teams.data.join("package"))?;
+        let manifest = "{name: p, description: d, options: {word: {type: string, default: public}}}";
+        self.teams.file("package/package.yaml", manifest)?;
+        let template = "{id: ${{ name }}, command: 'echo ${{ word }}', instances: 0}";
+        self.teams.file("package/service.yaml", template)?;
         self.teams.file("access.yaml", "{}")?;
         Ok(())
     }
@@ -211,6 +216,16 @@ impl World {
                 self.published("/ui/services", &name).await?;
             }
         }
+        if has("$new-package") {
+            let (directory, word) = (
+                format!("{}/package", self.teams.data.display()),
+                format!("word={CONTENT}"),
+            );
+            self.teams
+                .a
+                .succeed(&["package", "install", &directory, "--name", &name, "--set", &word])
+                .await?;
+        }
         if has("$new-job") {
             self.put_job(&name, UNPLACEABLE_CPUS).await?;
             if has("/ui/") {
@@ -220,7 +235,7 @@ impl World {
         if has("$subscribed") {
             self.subscribe(&name).await?;
         }
-        let names = ["$new-task", "$new-service", "$new-job", "$unused"];
+        let names = ["$new-task", "$new-service", "$new-package", "$new-job", "$unused"];
         self.values.extend(names.map(|placeholder| (placeholder, name.clone())));
         Ok(())
     }
