@@ -31,9 +31,14 @@ pub(crate) async fn poll(
             (pool.has_tasks(), pool.has_waiting())
         };
         let mut drains = Vec::new();
-        if has_tasks && let Ok(list) = operator.get_agents().await {
-            steps = (1 + list.agents.len() / AGENTS_PER_STEP).min(STEPS_MAX);
-            drains.extend(list.agents.iter().filter_map(drain));
+        if has_tasks {
+            match operator.get_agents().await {
+                Ok(list) => {
+                    steps = (1 + list.agents.len() / AGENTS_PER_STEP).min(STEPS_MAX);
+                    drains.extend(list.agents.iter().filter_map(drain));
+                }
+                Err(error) => tracing::warn!(%error, "failed to check for drains; retrying"),
+            }
         }
         if !send(Input::Drains(drains)) {
             return;

@@ -4,26 +4,36 @@
 
 use std::time::Duration;
 
+use proffer_proto::permissions::ADMINISTRATOR;
 use proffer_proto::v1::{FrameworkId, FrameworkInfo, Label, Task};
 use proffer_sdk::CallError;
-use proffer_sdk::operator::OperatorClient;
+use proffer_sdk::operator::{AccessClient, OperatorClient};
 
-/// The label of a framework that the next pool of its name and role takes over.
+use crate::config::Config;
+
+/// The label of a framework that the next pool of its principal, name and role takes over.
 const RECOVER_LABEL: &str = "proffer/pool-recover";
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Marks the framework as recoverable, and gives it the id of its predecessor if there is one.
-pub(crate) async fn resume(operator: &mut OperatorClient, framework: &mut FrameworkInfo) -> Result<(), CallError> {
+pub(crate) async fn resume(config: &Config, framework: &mut FrameworkInfo) -> Result<(), CallError> {
+    let caller = AccessClient::new(config.masters.clone())
+        .timeout(config.timeout)
+        .whoami()
+        .await?;
+    // The frameworks of the administrator, and those of unauthenticated callers, have no principal.
+    let principal = caller.name.filter(|name| name != ADMINISTRATOR).unwrap_or_default();
     let label = Label {
         key: RECOVER_LABEL.to_owned(),
         value: Some("true".to_owned()),
     };
     let is_predecessor = |other: &FrameworkInfo| {
         other.name == framework.name
+            && other.principal() == principal
             && other.roles == framework.roles
             && other.labels.iter().any(|labels| labels.labels.contains(&label))
     };
-    let frameworks = operator.get_frameworks().await?.frameworks.into_iter();
+    let frameworks = config.operator().get_frameworks().await?.frameworks.into_iter();
     let latest = frameworks
         .filter(|other| is_predecessor(&other.framework_info))
         .max_by_key(|other| other.registered_time.map(|time| time.nanoseconds));

@@ -71,12 +71,11 @@ fn fatal(error: &impl ToString) -> Event {
 }
 
 async fn serve(config: &Config, output: &Output, interrupt: impl Future<Output = ()>) -> Result<(), Error> {
-    let mut operator = config.operator();
     let mut framework = framework(config);
     match config.recover {
-        Some(_) => recovery::resume(&mut operator, &mut framework).await?,
+        Some(_) => recovery::resume(config, &mut framework).await?,
         // The driver would search for a leader forever.
-        None => drop(operator.get_master().await?),
+        None => drop(config.operator().get_master().await?),
     }
     let pool = Arc::new(Mutex::new(Pool::new(Settings {
         name: framework.name.clone(),

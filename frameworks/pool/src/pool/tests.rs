@@ -245,7 +245,7 @@ fn maintenance_is_declined_until_it_is_near() {
 
     pool.start("b", 1.0);
     let mut planned = offer("a1");
-    planned.unavailability = Some(window(70_000).into());
+    planned.unavailability = Some(window(70_000));
     assert_eq!(pool.step(Input::Offers(vec![planned.clone()])), "");
     pool.tick(170_000);
     assert_eq!(pool.step(Input::Offers(vec![planned])), "launch b, demand {}");
