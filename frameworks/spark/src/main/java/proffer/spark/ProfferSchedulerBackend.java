@@ -78,7 +78,7 @@ final class ProfferSchedulerBackend extends CoarseGrainedSchedulerBackend {
         var options = new PoolOptions(scheduler.sc().appName())
                 .program(settings.program())
                 .revocable(conf().getBoolean(Settings.PREFIX + "revocable", false))
-                .connectTimeout(Duration.ofSeconds(conf().getTimeAsSeconds(Settings.PREFIX + "connectTimeout", "120s")));
+                .connectTimeout(Duration.ofSeconds(conf().getTimeAsSeconds(Settings.PREFIX + "connectTimeout", "30s")));
         settings.masters().ifPresent(options::masters);
         settings.get("role").ifPresent(options::role);
         settings.get("user").ifPresent(options::user);
@@ -290,7 +290,7 @@ final class ProfferSchedulerBackend extends CoarseGrainedSchedulerBackend {
                 LOG.info("Executor {} stopped: {}", id, status);
                 return;
             }
-            LOG.warn("Executor {} failed: {}{}", id, status, taskId == null ? "" : "; see `proffer logs " + taskId + "`");
+            LOG.warn("Executor {} stopped unexpectedly: {}{}", id, status, taskId == null ? "" : "; see `proffer logs " + taskId + "`");
             failures.registerExecutorFailure();
             if (outcome == Allocator.Outcome.FATAL) {
                 fail("Proffer cannot start executors. Executor " + id + ": " + status + errorOutput(taskId));

@@ -23,10 +23,9 @@ public record Ended(String id, Reason reason, OptionalInt exitCode, String messa
         UNKNOWN
     }
 
-    /** Returns the reason, the exit code and the message as one line. */
+    /** Returns the reason and the message as one line. */
     public String describe() {
-        return reason.name().toLowerCase(Locale.ROOT).replace('_', ' ')
-                + (exitCode.isPresent() ? " with exit code " + exitCode.getAsInt() : "")
-                + (message.isEmpty() ? "" : ": " + message);
+        var detail = message.isEmpty() && exitCode.isPresent() ? "exit code " + exitCode.getAsInt() : message;
+        return reason.name().toLowerCase(Locale.ROOT).replace('_', ' ') + (detail.isEmpty() ? "" : ": " + detail);
     }
 }

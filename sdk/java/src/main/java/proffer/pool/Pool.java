@@ -21,6 +21,7 @@ import java.util.concurrent.TimeoutException;
  * {@link #end} never block. The pool's log is copied to {@code System.err}.
  */
 public final class Pool implements AutoCloseable {
+    private static final long SUBSCRIBE_TIMEOUT_SECONDS = 60;
     private static final long EXIT_TIMEOUT_SECONDS = 60;
     private static final int LOG_TAIL_LINES = 5;
 
@@ -54,7 +55,7 @@ public final class Pool implements AutoCloseable {
         var log = daemon("log", pool::copyLog);
         daemon("requests", pool::writeRequests);
         daemon("events", () -> pool.readEvents(log));
-        long timeout = options.connectTimeout().toSeconds();
+        long timeout = options.connectTimeout().toSeconds() + SUBSCRIBE_TIMEOUT_SECONDS;
         try {
             pool.ready.get(timeout, TimeUnit.SECONDS);
             return pool;

@@ -13,7 +13,7 @@ public final class PoolOptions {
     private final Map<String, String> env = new HashMap<>();
     private String program;
     private boolean revocable;
-    private Duration connectTimeout = Duration.ofMinutes(2);
+    private Duration connectTimeout = Duration.ofSeconds(30);
 
     /** Names the framework. */
     public PoolOptions(String name) {
@@ -65,7 +65,7 @@ public final class PoolOptions {
         return this;
     }
 
-    /** Limits the wait of {@link Pool#open}. The default is two minutes. */
+    /** Sets how long {@link Pool#open} waits for a leading master, in whole seconds. The default is 30. */
     public PoolOptions connectTimeout(Duration timeout) {
         connectTimeout = timeout;
         return this;
@@ -76,7 +76,7 @@ public final class PoolOptions {
     }
 
     ProcessBuilder process() {
-        var command = new ArrayList<>(List.of(findProgram(program), "pool"));
+        var command = new ArrayList<>(List.of(findProgram(program), "pool", "--timeout=" + connectTimeout.toSeconds()));
         flags.forEach((name, value) -> command.add("--" + name + "=" + value));
         if (revocable) {
             command.add("--revocable");
