@@ -5,15 +5,6 @@
 set -euo pipefail
 nodes=$1
 
-require_ring_up() {
-  local status
-  status=$(timeout 120 ./nodetool status)
-  if grep -E '^(D[NLJM]|U[LJM]) ' <<<"$status"; then
-    echo "these nodes are down, joining or leaving; if one is gone for good, run nodetool removenode"
-    exit 1
-  fi
-}
-
 decommission() {
   # A node that is killed while it leaves must not return as a seed, because it would not bootstrap.
   rm -f data/node/seed
@@ -33,7 +24,7 @@ decommission() {
 if ((nodes == 0)); then
   exit 0
 elif ((INSTANCE_INDEX < nodes)); then
-  require_ring_up
+  bash check-ring.sh
 else
   decommission
 fi

@@ -15,13 +15,18 @@
 {% for key in managed if key in settings %}
 ${{ fail("settings." ~ key ~ " is set by the package") }}
 {% endfor %}
+{% for key in ["cluster_name", "partitioner", "num_tokens"] if previous %}
+{% if settings[key] | default(defaults[key]) != previous.settings[key] | default(defaults[key]) %}
+${{ fail("settings." ~ key ~ " cannot change, because the nodes store it with their data") }}
+{% endif %}
+{% endfor %}
 {% if mem < 768 %}
 ${{ fail("mem must be at least 768 MiB") }}
 {% endif %}
-id: ${{ name | json }}
+id: ${{ name }}
 instances: ${{ nodes }}
 {% if not home %}
-image: ${{ image | json }}
+image: ${{ image }}
 user: cassandra
 {% endif %}
 cpus: ${{ cpus }}
@@ -33,11 +38,12 @@ partition: keep
 generated: {jmx-password: password}
 
 env:
-  CASSANDRA_HOME: ${{ (home or "/opt/cassandra") | json }}
-  JAVA_OPTIONS: ${{ ("-Xms" ~ mem // 2 ~ "m -Xmx" ~ mem // 2 ~ "m " ~ java_options) | json }}
+  CASSANDRA_HOME: ${{ home or "/opt/cassandra" }}
+  JAVA_OPTIONS: -Xms${{ mem // 2 }}m -Xmx${{ mem // 2 }}m ${{ java_options }}
   # Unlike the list of members, the list of peers does not restart the nodes when it changes.
   STORAGE_PEERS: "{{peers.storage}}"
   CQL_PEERS: "{{peers.cql}}"
+  JMX_PEERS: "{{peers.jmx}}"
 argv: [bash, start.sh]
 # Cassandra drains itself on SIGTERM.
 kill_grace_seconds: 300
@@ -67,14 +73,12 @@ files:
       ${{ key }}: ${{ value }}
 {% endfor %}
 {% for key, value in settings | items %}
-      ${{ (key ~ ": " ~ value) | indent(6) }}
+      ${{ key }}: ${{ value }}
 {% endfor %}
   - {path: jmx.password, content: "admin {{generated.jmx-password}}\n", mode: "0400"}
-{% for file in ["start.sh", "gate.sh", "nodetool", "modules.options", "logback.xml"] %}
-  - path: ${{ file }}
-{% if file == "nodetool" %}
-    mode: "0555"
-{% endif %}
-    content: |
-      {%+ filter indent(6) %}{% include file %}{% endfilter +%}
-{% endfor %}
+  - {path: start.sh, source: start.sh, template: false}
+  - {path: gate.sh, source: gate.sh, template: false}
+  - {path: check-ring.sh, source: check-ring.sh, template: false}
+  - {path: nodetool, source: nodetool, template: false, mode: "0555"}
+  - {path: modules.options, source: modules.options, template: false}
+  - {path: logback.xml, source: logback.xml, template: false}

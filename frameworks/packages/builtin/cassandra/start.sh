@@ -6,6 +6,7 @@ set -euo pipefail
 
 IFS=, read -ra storage_peers <<<"${STORAGE_PEERS?}"
 IFS=, read -ra cql_peers <<<"${CQL_PEERS?}"
+IFS=, read -ra jmx_peers <<<"${JMX_PEERS?}"
 
 # Succeeds if any of the given HOST:PORT accepts a connection.
 accepts() {
@@ -13,6 +14,19 @@ accepts() {
   for address; do
     timeout 5 bash -c ": <>/dev/tcp/${address%:*}/${address##*:}" 2>/dev/null && return
   done
+  return 1
+}
+
+# Succeeds if the first peer that serves clients reports a complete ring.
+ring_is_up() {
+  local i
+  for i in "${!cql_peers[@]}"; do
+    if accepts "${cql_peers[i]}"; then
+      JMX_ADDRESS=${jmx_peers[i]} bash check-ring.sh
+      return
+    fi
+  done
+  echo "no other node is up"
   return 1
 }
 
@@ -38,6 +52,13 @@ else
     accepts "$peer" || echo "waiting for $peer before joining the ring"
     until accepts "$peer"; do sleep 2; done
   done
+  # While a node is down, such as the one that this node replaces, a bootstrap fails and makes QUORUM writes fail.
+  if [ ! -e data/node/data ] && ! ring_is_up; then
+    until sleep 10 && ring_is_up; do echo "waiting for the ring before joining it"; done
+    # The peers ignore the address of a removed node for a minute, and would not forward writes to it.
+    echo "joining the ring in 60 s"
+    sleep 60
+  fi
   {
     until accepts "$HOST:$PORT_CQL"; do sleep 1; done
     touch data/node/seed
