@@ -3,6 +3,7 @@
 #
 # usage: gate.sh DESIRED_NUMBER_OF_NODES
 set -euo pipefail
+cd "$(dirname "$0")"
 nodes=$1
 
 decommission() {

@@ -13,4 +13,4 @@ options:
 connect: |
   contact points: ${{ address(name, "cql") }}
   local datacenter: datacenter1
-  nodetool: proffer service exec ${{ name }}.0 -- ./nodetool status
+  nodetool: proffer service exec ${{ name }}.0 -- ${{ "." if home else "/mnt/mesos/sandbox" }}/nodetool status

@@ -44,7 +44,8 @@ env:
   STORAGE_PEERS: "{{peers.storage}}"
   CQL_PEERS: "{{peers.cql}}"
   JMX_PEERS: "{{peers.jmx}}"
-argv: [bash, start.sh]
+# In an image, commands do not start in the sandbox.
+command: exec bash "$MESOS_SANDBOX/start.sh"
 # Cassandra drains itself on SIGTERM.
 kill_grace_seconds: 300
 
@@ -53,12 +54,18 @@ readiness:
   tcp: {port: cql}
 # Restarts a node whose scale-down was cancelled too late, so that it joins again.
 health:
-  command: test ! -e data/node/decommissioned
+  command: test ! -e "$MESOS_SANDBOX/data/node/decommissioned"
 members:
   start: serial
   # The gate decommissions: unlike before_stop it keeps the node if it fails, and stopping the service skips it.
-  gate: bash gate.sh {{instances}}
+  gate: bash "$MESOS_SANDBOX/gate.sh" {{instances}}
   gate_timeout_seconds: 3600
+{% if previous and nodes < previous.nodes %}
+# A node that is down is removed without its gate. The upgrade must not report success while the ring still has it.
+after_ready:
+  - name: shrink-from-${{ previous.nodes }}-to-${{ nodes }}
+    command: bash "$MESOS_SANDBOX/check-ring.sh" {{instances}}
+{% endif %}
 # Streaming can take hours, and an older Cassandra may be unable to read the files of a newer one.
 update: {progress_deadline_seconds: 86400, on_failure: pause}
 

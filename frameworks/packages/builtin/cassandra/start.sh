@@ -3,6 +3,7 @@
 #   seed            The node is part of the ring, and may start without its peers. A seed never bootstraps.
 #   decommissioned  The node has handed its data over and left the ring.
 set -euo pipefail
+cd "$(dirname "$0")"
 
 IFS=, read -ra storage_peers <<<"${STORAGE_PEERS?}"
 IFS=, read -ra cql_peers <<<"${CQL_PEERS?}"
