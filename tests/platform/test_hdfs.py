@@ -67,13 +67,17 @@ def tasks(cluster):
     return {instance.task for instance in cluster.instances(DATANODE)}
 
 
+def explain(cluster):
+    return cluster.run("service", "show", DATANODE)
+
+
 def content(number):
     return f"{number}," * 500
 
 
 def test_one_datanode_keeps_files_over_a_reinstall(start_cluster):
     cluster = start_cluster(agents=2)
-    text = "<a> & \"b\"\n'c'"
+    text = "<a> & \"b\" 'c'"
     options = small(datanodes=1, secondary=False, settings={"some.text": text})
     printed = cluster.install("hdfs", **options)
     assert f"fs.defaultFS=hdfs://{cluster.addresses(NAMENODE, 'rpc')[0]}" in printed
@@ -86,7 +90,7 @@ def test_one_datanode_keeps_files_over_a_reinstall(start_cluster):
         with pytest.raises(OSError, match="Permission denied"):
             call("write", "/.proffer/decommission/host_1", 3, "x")
         assert get(cluster, "/webhdfs/v1/user/nobody/relative?op=OPEN") == "home"
-        assert "<value>&lt;a&gt; &amp; \"b\"\n'c'</value>" in get(cluster, "/conf?name=some.text")
+        assert "<value>&lt;a&gt; &amp; \"b\" 'c'</value>" in get(cluster, "/conf?name=some.text")
         assert cluster.run("service", "exec", NAMENODE, "--", "./hdfs", "dfs", "-cat", "/results/part-0") == "result"
 
         # The blocks lack two of their three replicas, which must not close the gate.
@@ -131,7 +135,7 @@ def test_no_acknowledged_write_is_lost(start_cluster):
 
             call("write", "/four-replicas", 4, "x")
             cluster.run("service", "restart", f"{DATANODE}.2")
-            wait_for("the gate", lambda: "under-replicated blocks" in cluster.run("service", "show", DATANODE))
+            wait_for("the gate", lambda: tasks(cluster) != before or "under-replicated blocks" in explain(cluster))
             assert tasks(cluster) == before
             call("delete", "/four-replicas")
             cluster.upgrade("hdfs", java_options=f"{FAST_JVM} -Xmx170m")

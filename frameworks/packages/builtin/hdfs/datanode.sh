@@ -35,10 +35,11 @@ gate() {
     silent=$(echo "$nodes" | tr '}' '\n' | grep -v adminState:Decommissioned | grep -cE 'lastContact:[0-9]{2}') || true
     [ "$silent" = 0 ] || fail "DataNodes without a recent heartbeat: $silent"
     # Clients ask for three replicas, however many DataNodes there are.
+    # The NameNode refreshes the first counter every 10 s, and the others every 3 s.
     case $1 in
     1) return ;;
-    2) low=$(namenode FSNamesystem HighestPriorityLowRedundancyReplicatedBlocks) ;;
-    *) low=$(namenode FSNamesystemState LowRedundancyBlocks) ;;
+    2) low=$(sleep 11 && namenode FSNamesystem HighestPriorityLowRedundancyReplicatedBlocks) ;;
+    *) low=$(sleep 4 && namenode FSNamesystemState LowRedundancyBlocks) ;;
     esac
     pending=$(namenode FSNamesystemState PendingReconstructionBlocks)
     [ $((low + pending)) = 0 ] || fail "under-replicated blocks: $((low + pending))"

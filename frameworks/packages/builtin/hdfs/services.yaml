@@ -1,9 +1,10 @@
-{% if namenode_volume_size < 256 %}
-${{ fail("namenode_volume_size must be at least 256MiB: the NameNode is read-only with less than 100 MiB free") }}
-{% endif %}
-{% if volume_size < 256 %}
-${{ fail("volume_size must be at least 256MiB: a DataNode accepts writes only with room for a block of 128 MiB") }}
-{% endif %}
+{% for key in settings if key in [
+  "fs.defaultFS", "dfs.hosts.exclude", "dfs.namenode.name.dir", "dfs.namenode.edits.dir", "dfs.namenode.checkpoint.dir",
+  "dfs.namenode.rpc-address", "dfs.namenode.http-address", "dfs.namenode.secondary.http-address",
+  "dfs.datanode.data.dir", "dfs.datanode.hostname", "dfs.datanode.address", "dfs.datanode.ipc.address", "dfs.datanode.http.address",
+] %}
+${{ fail("settings." ~ key ~ " is managed by the package") }}
+{% endfor %}
 {% set server = "namenode" %}
 id: ${{ name }}-namenode
 cpus: ${{ namenode_cpus }}
