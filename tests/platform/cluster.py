@@ -28,15 +28,15 @@ FAST_JVM = "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:-UsePerfData"
 T = TypeVar("T")
 
 
-def wait_for(what: str, condition: Callable[[], T | None], timeout: float = TIMEOUT) -> T:
-    """Polls until `condition` returns a true value, and returns that."""
+def wait_for(what: str, condition: Callable[[], T | None], timeout: float = TIMEOUT, interval: float = 1) -> T:
+    """Polls until `condition` returns a true value, and returns that. The delay doubles up to `interval`."""
     deadline = time.monotonic() + timeout
-    interval = 0.05
+    delay = 0.05
     while not (value := condition()):
         if time.monotonic() > deadline:
             raise TimeoutError(f"waited {timeout} s for {what}")
-        time.sleep(interval)
-        interval = min(interval * 2, 1)
+        time.sleep(delay)
+        delay = min(delay * 2, interval)
     return value
 
 
