@@ -144,7 +144,9 @@ def plan(assignment, brokers, mode, isr=None, suffix=""):
         ids = ",".join(map(str, replicas))
         lines.append(f"\tTopic: {topic}\tPartition: {number}\tLeader: 0\tReplicas: {ids}\tIsr: {isr or ids}{suffix}")
     command = ["awk", "-v", f"brokers={brokers}", "-v", f"mode={mode}", "-f", PACKAGES / "kafka/plan.awk"]
-    return subprocess.run(command, input="\n".join(lines), capture_output=True, text=True, check=False, timeout=TIMEOUT)
+    # Like the script's here-string, the input ends with a newline even if there are no topics.
+    text = "\n".join(lines) + "\n"
+    return subprocess.run(command, input=text, capture_output=True, text=True, check=False, timeout=TIMEOUT)
 
 
 def test_planner_holds_unsafe_stops():

@@ -74,7 +74,10 @@ function replicas(p,    i, first, list) {
 
 BEGIN { FS = "\t" }
 
-{ announced += field("PartitionCount") }
+NF {
+    lines++
+    announced += field("PartitionCount")
+}
 
 field("Partition") != "" {
     topic[++n] = field("Topic")
@@ -89,7 +92,7 @@ field("Partition") != "" {
 }
 
 END {
-    if (n != announced || (NR && !n))
+    if (n != announced || (lines && !n))
         stop(1, "failed to parse the description of the topics")
     if (moving)
         stop(75, "partitions that are being reassigned: " moving)
