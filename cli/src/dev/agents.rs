@@ -11,8 +11,8 @@ use crate::local::{AgentOptions, LocalCluster};
 
 /// A directory that tasks may write to besides their sandboxes, because streaming jobs often write their results there.
 const WRITABLE: &str = "/var/tmp";
-/// The ports that every agent offers, for tasks that request a port by number.
-const FIXED_PORTS: &str = "80-80,443-443,1024-30999";
+/// The ports that every agent offers, for tasks that request a port by number. The last range is for the `ingress` package.
+const FIXED_PORTS: &str = "80-80,443-443,1024-30999,31980-31999";
 /// The first and the number of the ports that the agents divide among themselves.
 const DYNAMIC_PORTS: (u16, u16) = (31_000, 1000);
 const DNS_PORT: u16 = 53;
