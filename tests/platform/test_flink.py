@@ -168,7 +168,7 @@ def test_native_taskmanagers_follow_the_job(cluster, tmp_path):
         plugin=plugin,
         masters=cluster.masters,
         credential=f"{ROLE}/flink",
-        program=cluster.program,
+        proffer=cluster.program,
         slots=2,
         # The failover timeout is longer than any wait, so that only the plug-in can remove the framework.
         settings={"resourcemanager.taskmanager-timeout": "10s", "proffer.failover-timeout": "1h"},

@@ -27,7 +27,7 @@ env:
   PROFFER_CREDENTIAL: ${{ ("{{secret." ~ credential ~ "}}") | json }}
 artifacts:
   - {uri: ${{ plugin | json }}, path: proffer-flink.jar}
-  - {uri: ${{ program | json }}, path: proffer, executable: true}
+  - {uri: ${{ proffer | json }}, path: proffer, executable: true}
 before_stop: '[ "$STOP_REASON" != remove ] || touch "$MESOS_SANDBOX/removed"'
 {% else %}
 ---

@@ -22,7 +22,7 @@ options:
     description: URL or agent path of proffer-flink.jar, with which the JobManager starts TaskManagers on demand
   masters: {type: string, default: "", description: "with plugin: addresses of Proffer's masters"}
   credential: {type: string, default: "", description: "with plugin: ROLE/NAME of the secret with the JobManager's token"}
-  program: {type: string, default: /usr/bin/proffer, description: "with plugin: URL or agent path of the proffer program"}
+  proffer: {type: string, default: /usr/bin/proffer, description: "with plugin: URL or agent path of the proffer program"}
 connect: |
   Web UI and REST API, without authentication: http://${{ address(name, "rest") }}
   flink run --detached --jobmanager ${{ address(name, "rest") }} -Dexecution.checkpointing.interval=1min JOB.jar

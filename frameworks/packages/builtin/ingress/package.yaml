@@ -13,7 +13,7 @@ options:
   max_connections: {type: integer, default: 2000, min: 1, description: concurrent connections of each instance}
   hosts: {type: string, default: "", description: regular expression for the host names of the agents; by default all}
   scheduler: {type: string, default: services, description: framework name of the services scheduler}
-  proffer: {type: path, default: /usr/local/bin/proffer, description: the proffer program on the agents}
+  proffer: {type: path, default: /usr/bin/proffer, description: the proffer program on the agents}
   image: {type: string, default: "haproxy:3.2", description: "image with haproxy, bash and glibc"}
   home: {type: path, default: "", description: "directory with sbin/haproxy on the agents, instead of an image; /usr for Debian's"}
   cpus: {type: number, default: 0.2, min: 0.1, description: "CPUs reserved on each agent; an instance may use twice as many, and at least 2"}
