@@ -11,6 +11,7 @@
   <modules>
     <module>../sdk/java</module>
     <module>spark</module>
+    <module>flink</module>
     <module>../examples/kafka-streams</module>
     <module>../examples/pekko-streams</module>
   </modules>
