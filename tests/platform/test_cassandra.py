@@ -227,8 +227,9 @@ def test_a_single_copy_moves_with_the_ring(start_cluster):
         # A node that is down cannot hand its data over.
         with cluster.drained(cluster.instances("cassandra")[1].host):
             wait_for("the node to stop", lambda: not cluster.instances("cassandra")[1].ports)
-            with pytest.raises(RuntimeError, match="shrink-from-2-to-1"):
-                cluster.run("package", "upgrade", "cassandra", "--set=nodes=1", "--wait", 15)
+            for _ in ["the first attempt", "its repetition"]:
+                with pytest.raises(RuntimeError, match="check-ring"):
+                    cluster.run("package", "upgrade", "cassandra", "--set=nodes=1", "--wait", 15)
             wait_for("the advice", lambda: "removenode" in cluster.run("service", "show", "cassandra"))
         cluster.upgrade("cassandra", nodes=2)
         assert stored(session) == set(range(400))

@@ -78,6 +78,13 @@ def test_life_cycle_of_a_package(start_cluster, tmp_path):
     cluster.install(tmp_path, text=text)
     assert state() == "ready"
 
+    # Another team's service claims to be part of the installation.
+    foreign = "{id: pair-x, role: web, command: exec sleep 10000, labels: {proffer/installation: pair}}"
+    cluster.run("service", "run", "-", stdin=foreign, env=cluster.operator_env)
+    with pytest.raises(RuntimeError, match="pair-x in web"):
+        cluster.operator("package", "upgrade", "pair")
+    cluster.operator("service", "stop", "pair-x")
+
     [helper] = cluster.instances("pair-helper")
     cluster.upgrade("pair", count=2)
     assert (cluster.instances("pair")[0], cluster.instances("pair-helper")) == (first, [helper])

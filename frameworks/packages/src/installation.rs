@@ -30,16 +30,18 @@ pub struct Record {
 impl Record {
     /// Creates the record that follows `previous`. It keeps the revision if nothing has changed.
     pub fn new(previous: Option<&Self>, package: &Package, overrides: Overrides, specs: &[ServiceSpec]) -> Self {
-        let mut record = Self {
-            revision: previous.map_or(0, |previous| previous.revision),
+        Self {
+            revision: previous.map_or(1, |previous| previous.next_revision(package, &overrides)),
             files: package.files.clone(),
             overrides,
             services: specs.iter().map(|spec| spec.id.clone()).collect(),
-        };
-        if previous != Some(&record) {
-            record.revision = record.revision.saturating_add(1);
         }
-        record
+    }
+
+    /// The revision after an upgrade to these inputs.
+    pub fn next_revision(&self, package: &Package, overrides: &Overrides) -> u64 {
+        let has_changed = self.files != package.files || self.overrides != *overrides;
+        self.revision.saturating_add(has_changed.into())
     }
 
     /// Parses the value of [`RECORD_ANNOTATION`]. Returns `None` if it is redacted or damaged.

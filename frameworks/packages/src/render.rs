@@ -14,7 +14,7 @@ use crate::{Error, Package, Values, check_name, template};
 
 impl Package {
     /// Renders the services of the installation `name`, in the order of their files. There is at least one.
-    /// `previous` has the installed values in an upgrade.
+    /// `previous` has the installed values in an upgrade, and `values` then also has the `revision`.
     pub fn render(&self, name: &str, values: &Values, previous: Option<&Values>) -> Result<Vec<ServiceSpec>, Error> {
         check_name(name)?;
         let environment = template::environment(&self.files);
@@ -90,6 +90,7 @@ impl Package {
 
 fn context(name: &str, values: &Values, previous: Option<&Values>) -> minijinja::Value {
     let mut variables = values.clone();
+    variables.entry("revision").or_insert(1.into());
     variables.insert("name".to_owned(), name.into());
     variables.insert("previous".to_owned(), previous.cloned().into());
     Serde(variables).into()

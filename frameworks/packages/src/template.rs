@@ -12,7 +12,7 @@ use sha2::{Digest as _, Sha256};
 use crate::Files;
 
 /// Variables and functions of templates, which options cannot be named after.
-pub(crate) const RESERVED_NAMES: [&str; 4] = ["name", "previous", "fail", "address"];
+pub(crate) const RESERVED_NAMES: [&str; 5] = ["name", "previous", "revision", "fail", "address"];
 
 const TOKEN_START: char = '\u{e000}';
 const TOKEN_END: char = '\u{e001}';

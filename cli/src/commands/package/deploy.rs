@@ -162,7 +162,11 @@ impl Deployment {
         overrides: Overrides,
         previous: Option<&Record>,
     ) -> Result<Self, Failure> {
-        let values = package.values(&overrides)?;
+        let mut values = package.values(&overrides)?;
+        if let Some(previous) = previous {
+            let revision = previous.next_revision(&package, &overrides);
+            values.insert("revision".to_owned(), revision.into());
+        }
         let before = previous
             .map(|record| record.package()?.values(&record.overrides))
             .transpose()?;

@@ -1,6 +1,6 @@
 //! Installed packages, as the labels and annotations of the scheduler's services describe them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use proffer_packages::installation::{INSTALLATION_LABEL, PACKAGE_LABEL, RECORD_ANNOTATION, Record};
 use proffer_packages::suggestion;
@@ -38,19 +38,38 @@ impl Installation {
 
     /// Returns the installation with this name, unless all its services are being removed.
     pub(super) async fn find(client: &SchedulerClient, name: &str) -> Result<Option<Self>, Failure> {
-        Ok(Self::all(client)
-            .await?
-            .remove(name)
-            .filter(|found| !found.is_removed()))
+        let found = Self::all(client).await?.remove(name);
+        found
+            .filter(|found| !found.is_removed())
+            .map(Self::in_one_role)
+            .transpose()
     }
 
     /// Returns the installation with this name, also if it is being removed.
     pub(super) async fn get(client: &SchedulerClient, name: &str) -> Result<Self, Failure> {
         let mut all = Self::all(client).await?;
-        all.remove(name).ok_or_else(|| {
+        let found = all.remove(name).ok_or_else(|| {
             let hint = suggestion(name, all.keys().map(String::as_str));
             Failure::not_found(format!("`{name}` is not installed{hint}; see `proffer package ls`"))
-        })
+        });
+        found?.in_one_role()
+    }
+
+    /// Anybody can label a service. Its record must not supply the templates of another role's services.
+    fn in_one_role(self) -> Result<Self, Failure> {
+        let roles = || {
+            let services = self.services.iter();
+            services.map(|(id, service)| (id, service["role"].as_str().unwrap_or_default()))
+        };
+        if roles().map(|(_, role)| role).collect::<BTreeSet<_>>().len() == 1 {
+            return Ok(self);
+        }
+        let services: Vec<_> = roles().map(|(id, role)| format!("{id} in {role}")).collect();
+        Err(Failure::rejected(format!(
+            "services of several roles claim to be part of `{}`: {}; stop the foreign ones, or use a token for one role",
+            self.name,
+            services.join(", ")
+        )))
     }
 
     /// The services that are not being removed, by id.

@@ -60,10 +60,10 @@ members:
   # The gate decommissions: unlike before_stop it keeps the node if it fails, and stopping the service skips it.
   gate: bash "$MESOS_SANDBOX/gate.sh" {{instances}}
   gate_timeout_seconds: 3600
-{% if previous and nodes < previous.nodes %}
+{% if revision > 1 %}
 # A node that is down is removed without its gate. The upgrade must not report success while the ring still has it.
 after_ready:
-  - name: shrink-from-${{ previous.nodes }}-to-${{ nodes }}
+  - name: check-ring-${{ revision }}
     command: bash "$MESOS_SANDBOX/check-ring.sh" {{instances}}
 {% endif %}
 # Streaming can take hours, and an older Cassandra may be unable to read the files of a newer one.
