@@ -32,7 +32,7 @@ gate() {
     [ "$state" = Operational ] || fail "the NameNode is in safe mode"
     # The NameNode counts the replicas of a silent DataNode until it declares it dead, after ten minutes.
     nodes=$(namenode NameNodeInfo LiveNodes)
-    silent=$(echo "$nodes" | tr '}' '\n' | grep -v adminState:Decommissioned | grep -cE 'lastContact:[0-9]{2}') || true
+    silent=$(echo "$nodes" | tr '}' '\n' | grep -v adminState:Decommission | grep -cE 'lastContact:[0-9]{2}') || true
     [ "$silent" = 0 ] || fail "DataNodes without a recent heartbeat: $silent"
     # Clients ask for three replicas, however many DataNodes there are.
     # The NameNode refreshes the first counter every 10 s, and the others every 3 s.
@@ -49,7 +49,7 @@ gate() {
 decommission() {
     webhdfs PUT "$own_request" MKDIRS
     # Until the decommission begins, an absent NameNode most likely means that the whole package is being removed.
-    retries=0
+    retries=10
     while sleep 2; do
         if ! entry=$(own_entry LiveNodes) || ! nodes=$(namenode NameNodeInfo LiveNodes); then
             [ $((retries -= 1)) -ge 0 ] || fail "the NameNode does not answer"

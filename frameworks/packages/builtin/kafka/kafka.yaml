@@ -57,8 +57,8 @@ kill_grace_seconds: 120
 members:
   gate: bash "$MESOS_SANDBOX/kafka.sh" gate {{instances}} ${{ "move" if rebalance else "wait" }}
   gate_timeout_seconds: 120
-# Replicas may need long to catch up.
-update: {progress_deadline_seconds: 3600}
+# Replicas may need long to catch up, and a rollback would not cancel their reassignment.
+update: {progress_deadline_seconds: 86400, on_failure: pause}
 {% if topics or (rebalance and brokers > 1) %}
 after_ready:
 {% endif %}
