@@ -26,7 +26,7 @@ from .pool import Pool, PoolError, PoolOptions, WorkerOptions
 
 logger = logging.getLogger(__name__)
 
-# The cluster closes after this many failures of workers, if no worker connects in between.
+# The cluster closes after this many failures of workers, if no worker is connected or connects in between.
 _START_FAILURES_MAX = 5
 _RETIRE_RETRY_SECONDS = 1
 
@@ -166,7 +166,7 @@ class ProfferCluster(SpecCluster):
             logger.warning("%s has ended (%s): %s", event.id, event.reason, event.message)
         if event.reason in ("failed", "rejected", "out_of_memory") and not has_connected:
             self._start_failures += 1
-            if self._start_failures >= _START_FAILURES_MAX:
+            if self._start_failures >= _START_FAILURES_MAX and not self._connected:
                 self._fail(f"{self._start_failures} workers failed to start, the last with: {event.message}")
         # An adaptive cluster retires a worker before it removes it from the specification, and replaces lost ones.
         is_adaptive = self._adaptive is not None and self._adaptive.state == "running"

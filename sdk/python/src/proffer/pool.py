@@ -74,6 +74,7 @@ class Pool:
     def __init__(self, name: str, **options: Unpack[PoolOptions]) -> None:
         """Starts the pool, and waits until it has subscribed. Raises `PoolError` if it cannot."""
         command = _command(name, options)
+        self._recovers = options.get("recover") is not None
         try:
             # In its own session the pool gets no signals from the terminal. It exits when its input closes.
             self._process = subprocess.Popen(
@@ -162,7 +163,9 @@ class Pool:
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
         try:
-            self.detach()
+            # A forked child may keep the pool's input open, so closing it is not enough.
+            leave = self.detach if self._recovers else self.close
+            leave()
         except PoolError:
             if kind is None:
                 raise
