@@ -65,8 +65,13 @@ def credential():
 
 def task(offer, command):
     resources = [{"name": name, "type": "SCALAR", "scalar": {"value": value}} for name, value in NEEDS.items()]
-    return {"name": "command", "task_id": {"value": "command"}, "agent_id": offer["agent_id"],
-            "command": {"value": command}, "resources": resources}
+    return {
+        "name": "command",
+        "task_id": {"value": "command"},
+        "agent_id": offer["agent_id"],
+        "command": {"value": command},
+        "resources": resources,
+    }
 
 
 def fits(offer):
@@ -94,7 +99,9 @@ def main(master, command):
             status = event["status"]
             print(status["state"], status.get("message", ""), flush=True)
             if "uuid" in status:
-                scheduler.call("ACKNOWLEDGE", agent_id=status["agent_id"], task_id=status["task_id"], uuid=status["uuid"])
+                scheduler.call(
+                    "ACKNOWLEDGE", agent_id=status["agent_id"], task_id=status["task_id"], uuid=status["uuid"]
+                )
             if status["state"] in TERMINAL:
                 scheduler.call("TEARDOWN")
                 return status["state"] != "TASK_FINISHED"

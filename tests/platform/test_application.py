@@ -14,7 +14,7 @@ import pytest
 import test_cassandra
 import test_hdfs
 import test_spark
-from cluster import FAST_JVM, ROOT, TIMEOUT, wait_for
+from cluster import FAST_JVM, ROLE, ROOT, TIMEOUT, wait_for
 from homes import home
 from kafka_clients import read, small_brokers
 from load import Writer
@@ -31,6 +31,7 @@ def page(number):
 class Application:
     def __init__(self, cluster, brokers):
         self.cluster = cluster
+        cluster.operator("access", "grant", ROLE, "list", "all")
         self.clients = str(home("python-clients"))
         self.web = self.team("web", "--grant", "list=data")
         self.analytics = test_spark.install(cluster) | {
