@@ -1,8 +1,8 @@
-"""A Spark job that copies the totals from Kafka to Parquet files and to Cassandra, until its standard input ends."""
+"""A Spark job that copies the totals from Kafka to Parquet files and to Cassandra."""
 
 import argparse
-import sys
 from collections.abc import Iterable
+from pathlib import Path
 
 from pyspark.sql import DataFrame, Row, SparkSession
 from pyspark.sql import functions as sql
@@ -11,6 +11,7 @@ parser = argparse.ArgumentParser(description=__doc__)
 parser.add_argument("--brokers", required=True)
 parser.add_argument("--directory", required=True, help="such as hdfs://HOST:PORT/user/nobody/totals")
 parser.add_argument("--cassandra", help="HOST:PORT of a node that has the table shop.totals")
+parser.add_argument("--stop-file", type=Path, required=True, help="the job catches up and exits once this exists")
 arguments = parser.parse_args()
 
 
@@ -51,8 +52,9 @@ query = (
     .trigger(processingTime="5 seconds")
     .start()
 )
-sys.stdin.read()
-# Raises the error of a query that has failed.
+while not arguments.stop_file.exists():
+    # Raises the error of a query that has failed.
+    query.awaitTermination(1)
 query.processAllAvailable()
 query.stop()
 spark.stop()

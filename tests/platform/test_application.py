@@ -96,7 +96,7 @@ class Application:
         output, log = (self.cluster.directory / f"{name}.{kind}" for kind in ("out", "log"))
         environment = self.analytics | {"HADOOP_USER_NAME": "nobody"}
         with output.open("w") as stdout, log.open("w") as stderr:
-            process = subprocess.Popen(command, env=environment, stdin=subprocess.PIPE, stdout=stdout, stderr=stderr)
+            process = subprocess.Popen(command, env=environment, stdin=subprocess.DEVNULL, stdout=stdout, stderr=stderr)
         try:
             yield process, output
         except BaseException:
@@ -104,7 +104,6 @@ class Application:
             print(*output.read_text().splitlines()[-40:], *lines[-60:], sep="\n")
             raise
         finally:
-            process.stdin.close()
             process.terminate()
             process.wait(TIMEOUT)
 
@@ -147,6 +146,8 @@ class Application:
     @contextmanager
     def archiving(self, directory, *arguments):
         """Runs archive.py during the block. Yields a function that waits for its next batch."""
+        stop_file = self.cluster.directory / "stop"
+        arguments += (f"--stop-file={stop_file}",)
         options = [f"--packages={CONNECTOR}", "--num-executors=2"]
         command = self.submit(
             EXAMPLE / "archive.py", f"--brokers={self.brokers}", f"--directory={directory}", *arguments, options=options
@@ -162,7 +163,7 @@ class Application:
                 wait_for("a batch of Spark", lambda: batches() > before)
 
             yield next_batch
-            process.stdin.close()
+            stop_file.touch()
             assert process.wait(TIMEOUT) == 0
 
     def result(self, script, *arguments, **keywords):
