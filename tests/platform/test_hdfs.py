@@ -144,6 +144,8 @@ def test_no_acknowledged_write_is_lost(start_cluster):
 
             removed = cluster.instances(DATANODE)[2].address("data")
             assert removed in get(cluster, "/fsck?ugi=hdfs&path=/single&files=1&blocks=1&locations=1")
+            with pytest.raises(RuntimeError, match="3 DataNodes in service, not 2"):
+                cluster.run("service", "exec", f"{DATANODE}.0", "--", "sh", "datanode.sh", "check", 2)
             cluster.upgrade("hdfs", datanodes=2)
             wait_for("the DataNode to stop", lambda: len(cluster.instances(DATANODE)) == 2)
             writer.progress("one DataNode fewer", 10)

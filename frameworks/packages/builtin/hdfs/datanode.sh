@@ -68,6 +68,17 @@ decommission() {
     done
 }
 
+# Fails if a removed DataNode may have the only replica of a block. usage: check DATANODES
+check() {
+    nodes=$(namenode NameNodeInfo LiveNodes)
+    count=$(echo "$nodes" | tr '}' '\n' | grep -c 'adminState:In Service') || true
+    [ "$count" = "$1" ] || fail "the NameNode counts $count DataNodes in service, not $1"
+    leaving=$(namenode NameNodeInfo DecomNodes)
+    case $leaving in *decommissionOnlyReplicas:[1-9]*) fail "a removed DataNode has the only replica of a block" ;; esac
+    missing=$(namenode FSNamesystem MissingBlocks)
+    [ "$missing" = 0 ] || fail "missing blocks: $missing"
+}
+
 # Prints this DataNode's entry in one of the NameNode's lists.
 own_entry() {
     namenode NameNodeInfo "$1" | tr '}' '\n' | cut -c 2- | awk -v key="$HOST:$PORT_DATA:" 'index($0, key) == 1' | grep .

@@ -44,6 +44,11 @@ readiness: {command: sh "$MESOS_SANDBOX/datanode.sh" ready, interval_seconds: 3}
 members:
   gate: sh "$MESOS_SANDBOX/datanode.sh" gate ${{ datanodes }}
 before_stop: '[ "$STOP_REASON" != remove ] || sh "$MESOS_SANDBOX/datanode.sh" decommission'
+{% if revision > 1 %}
+# A DataNode is removed even if its decommission fails. The upgrade must not report success then.
+after_ready:
+  - {name: check-${{ revision }}, command: sh "$MESOS_SANDBOX/datanode.sh" check ${{ datanodes }}}
+{% endif %}
 # before_stop may use four fifths of this.
 kill_grace_seconds: ${{ decommission_timeout_seconds * 5 // 4 }}
 {% if secondary %}

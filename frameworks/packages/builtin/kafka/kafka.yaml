@@ -59,13 +59,18 @@ members:
   gate_timeout_seconds: 120
 # Replicas may need long to catch up, and a rollback would not cancel their reassignment.
 update: {progress_deadline_seconds: 86400, on_failure: pause}
-{% if topics or (rebalance and brokers > 1) %}
+{% if topics or (rebalance and brokers > 1) or revision > 1 %}
 after_ready:
 {% endif %}
 {% if rebalance and brokers > 1 %}
   - name: rebalance-${{ brokers }}
     command: bash "$MESOS_SANDBOX/kafka.sh" rebalance {{instances}}
     timeout_seconds: 3600
+{% endif %}
+{% if revision > 1 %}
+  # A broker that is down is removed without its gate. The upgrade must not report success while it has replicas.
+  - name: check-${{ revision }}
+    command: bash "$MESOS_SANDBOX/kafka.sh" gate {{instances}} ${{ "move" if rebalance else "wait" }}
 {% endif %}
 {% if topics %}
   - name: topics-${{ topics | digest }}
