@@ -114,9 +114,10 @@ final class Allocator {
         executors.clear();
     }
 
-    private static Outcome classify(Ended.Reason reason) {
+    private Outcome classify(Ended.Reason reason) {
         return switch (reason) {
-            case REJECTED -> Outcome.FATAL;
+            // While other executors work, the cause may be limited to one agent.
+            case REJECTED -> executors.containsValue(Phase.REGISTERED) ? Outcome.FAILURE : Outcome.FATAL;
             // An executor that gives up exits with 0.
             case FINISHED, FAILED, OUT_OF_MEMORY, UNKNOWN -> Outcome.FAILURE;
             case REQUESTED, PREEMPTED, DRAINED, KILLED, LOST -> Outcome.EXPECTED;
