@@ -17,7 +17,7 @@ arguments = parser.parse_args()
 
 def upsert(rows: Iterable[Row]) -> None:
     # Only the executors need the driver.
-    from cassandra.cluster import Cluster
+    from cassandra.cluster import Cluster  # type: ignore[import-untyped]
 
     host, port = arguments.cassandra.rsplit(":", 1)
     with Cluster([host], port=int(port)) as cluster:

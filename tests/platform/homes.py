@@ -5,6 +5,7 @@ import functools
 import hashlib
 import shutil
 import subprocess
+import sys
 from pathlib import Path
 
 from cluster import ROOT
@@ -25,7 +26,7 @@ def home(name: str) -> Path:
         if not complete.exists():
             shutil.rmtree(directory, ignore_errors=True)
             directory.mkdir()
-            subprocess.run([script, directory], check=True, umask=0o022)
+            subprocess.run([script, directory], stdout=sys.stderr, check=True, umask=0o022)
             complete.touch()
     return directory
 
@@ -36,3 +37,8 @@ def build(module: str) -> Path:
     command = ["mvn", "--batch-mode", "--quiet", "--also-make", f"--projects=../{module}", "package"]
     subprocess.run(command, cwd=ROOT / "frameworks", check=True)
     return ROOT / module / "target"
+
+
+if __name__ == "__main__":
+    for program in sys.argv[1:]:
+        print(home(program))

@@ -194,7 +194,7 @@ class ProfferCluster(SpecCluster):
     async def _retire(self, name: str) -> None:
         """Moves a worker's results to other workers, and stops it."""
         try:
-            while self.status == Status.running:
+            while self.status == Status.running and self.scheduler is not None:
                 await self.scheduler.retire_workers(names=[name], close_workers=True)
                 # Retirement fails while no other worker can take the results, such as before the replacement connects.
                 if name not in self._leaving or name not in self.scheduler.aliases:
