@@ -1,10 +1,13 @@
 """Dask on a pool."""
 
 import operator
+import subprocess
+import sys
 import time
+from pathlib import Path
 
 import pytest
-from cluster import wait_for
+from cluster import ROOT, wait_for
 from distributed import Client, wait
 from homes import home
 from proffer.dask import ProfferCluster
@@ -82,3 +85,13 @@ def test_a_cluster_whose_workers_cannot_start_fails(start_cluster):
         with pytest.raises(Exception, match="cancelled"):
             future.result(TIMEOUT)
         assert "workers failed to start" in dask.failure
+
+
+def test_pip_installs_the_package_from_the_clone(tmp_path):
+    subprocess.run([sys.executable, "-m", "venv", tmp_path], check=True)
+    python = tmp_path / "bin/python"
+    subprocess.run([python, "-m", "pip", "install", "--quiet", f"{ROOT}/sdk/python[dask]"], check=True)
+    code = "import proffer.dask, distributed; distributed.Security.temporary(); print(proffer.__path__[0])"
+    directory = Path(subprocess.check_output([python, "-I", "-c", code], text=True).strip())
+    assert directory.is_relative_to(tmp_path)
+    assert (directory / "py.typed").exists()
