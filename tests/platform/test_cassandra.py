@@ -167,7 +167,7 @@ def test_a_single_copy_moves_with_the_ring(start_cluster):
     install(cluster, nodes=1)
     with pytest.raises(RuntimeError, match="num_tokens cannot change"):
         cluster.upgrade("cassandra", settings={"num_tokens": 4})
-    with pytest.raises(RuntimeError, match="Authentication failed"):
+    with pytest.raises(RuntimeError, match="Invalid username or password"):
         cluster.run("service", "exec", "cassandra.0", "--", "sh", "-c", WRONG_PASSWORD)
     with connect(cluster) as session:
         create_table(session, 1)

@@ -14,6 +14,10 @@
   <property><name>dfs.namenode.avoid.write.stale.datanode</name><value>true</value></property>
   <property><name>dfs.namenode.safemode.extension</name><value>5000</value></property>
   <property><name>dfs.namenode.decommission.interval</name><value>5s</value></property>
+  <!-- The NameNode scans under-replicated blocks in a cycle. By default, new blocks that cannot get a third replica
+       keep it from returning to those of a leaving DataNode for two hours. -->
+  <property><name>dfs.namenode.replication.work.multiplier.per.iteration</name><value>100</value></property>
+  <property><name>dfs.namenode.redundancy.queue.restart.iterations</name><value>100</value></property>
 {% elif server == "datanode" %}
   <property><name>dfs.datanode.hostname</name><value>{{host}}</value></property>
   <property><name>dfs.datanode.address</name><value>{{bind_address}}:{{port.data}}</value></property>
