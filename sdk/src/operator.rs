@@ -363,6 +363,14 @@ fn bearer(token: &str) -> Result<MetadataValue<Ascii>, CallError> {
     value.map_err(|_| CallError::Rejected("the token is not visible ASCII text".into()))
 }
 
+/// Returns the address that an agent registered with, for [`AgentClient::connect_with`].
+pub fn agent_address(agent: &master::response::get_agents::Agent) -> String {
+    match agent.pid().rsplit_once('@') {
+        Some((_, address)) => address.to_owned(),
+        None => format!("{}:{}", agent.agent_info.hostname, agent.agent_info.port()),
+    }
+}
+
 /// Returns true if the address matches the agent's port, and its host name or the IP that it registered from.
 fn has_address(info: &AgentInfo, pid: Option<&str>, address: &str) -> bool {
     let Some((host, port)) = address.rsplit_once(':') else {

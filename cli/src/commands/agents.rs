@@ -6,6 +6,7 @@ use std::time::Duration;
 use proffer_proto::v1::master::response::GetAgents;
 use proffer_proto::v1::master::response::get_agents::Agent;
 use proffer_proto::v1::{AgentId, AgentInfo, Attribute, DrainState, TimeInfo};
+pub(crate) use proffer_sdk::operator::agent_address as address;
 use proffer_sdk::operator::OperatorClient;
 use serde::Serialize;
 
@@ -84,14 +85,6 @@ columns!(row: AgentRow {
     "OFFERED" => row.offered,
     "ATTRIBUTES" => Vec::from_iter(row.attributes.iter().map(|(name, value)| format!("{name}:{value}"))).join(";"),
 });
-
-/// Returns the address that an agent registered with.
-pub(crate) fn address(agent: &Agent) -> String {
-    match agent.pid().rsplit_once('@') {
-        Some((_, address)) => address.to_owned(),
-        None => format!("{}:{}", agent.agent_info.hostname, agent.agent_info.port()),
-    }
-}
 
 pub(crate) async fn run(command: AgentsCommand) -> Result<(), Failure> {
     let (cluster, agent) = match &command {

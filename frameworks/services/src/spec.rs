@@ -3,22 +3,21 @@
 //! A parsed [`ServiceSpec`] is valid: all parsing goes through [`ServiceSpec::from_value`], which rejects unknown
 //! fields and invalid values by their paths. Every accepted field takes effect, and known but unsupported fields are
 //! rejected by name. Each part of a specification has its own file, with its type, parser and validation.
+//! The parts that batch jobs also have are in [`proffer_task_spec`].
 
 use std::collections::BTreeMap;
 
 use proffer_proto::{Rejection, roles};
+pub(crate) use proffer_task_spec::constraints;
+use proffer_task_spec::resources::read_size;
+use proffer_task_spec::{artifacts, document, fields, files, problems, run, values, volumes};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
-use serde_json::{Map, Value};
+use serde_json::Value;
 
-mod artifacts;
 mod backoff;
 mod checks;
-pub(crate) mod constraints;
-mod document;
 pub(crate) mod env;
 mod expansion;
-mod fields;
-mod files;
 mod generated;
 mod image;
 mod init;
@@ -31,20 +30,16 @@ mod partition;
 mod persistence;
 mod ports;
 mod preferences;
-mod problems;
 mod redaction;
 mod resources;
-mod run;
 mod scaling;
 mod sidecars;
 mod update;
-mod values;
-mod volumes;
+mod watched_secrets;
 
 use document::Document;
 use fields::FieldReader;
 use problems::Problems;
-use resources::read_size;
 use values::{check_range, check_text};
 
 use crate::placeholders;
@@ -62,7 +57,7 @@ pub use partition::Partition;
 pub use persistence::{Persistence, ScaleDown};
 pub use ports::{PORTS_MAX, PortSpec};
 pub use preferences::{Affinity, AffinityTo, PREFERENCES_MAX, Spread};
-pub use resources::{Limits, RESOURCES_MAX};
+pub use proffer_task_spec::resources::{Limits, RESOURCES_MAX};
 pub use run::Run;
 pub(crate) use scaling::TOLERANCE;
 pub use scaling::{Autoscale, AutoscaleTarget, MetricTarget, PER_AGENT};

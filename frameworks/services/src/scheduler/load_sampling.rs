@@ -260,12 +260,8 @@ async fn list_containers(
 
 /// The id of an agent, and the address of its API.
 fn agent_address(agent: &Agent) -> Option<(String, String)> {
-    let info = &agent.agent_info;
-    let address = match agent.pid().rsplit_once('@') {
-        Some((_, address)) => address.to_owned(),
-        None => format!("{}:{}", info.hostname, info.port()),
-    };
-    Some((info.id.clone()?.value, address))
+    let address = proffer_sdk::operator::agent_address(agent);
+    Some((agent.agent_info.id.clone()?.value, address))
 }
 
 impl CpuReading {

@@ -1,24 +1,26 @@
 //! Builds the task or pod of an instance from its specification and placement.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
-use proffer_proto::lifecycle::{BEFORE_STOP_VARIABLE, FILE_MODE_LABEL_PREFIX, ORDERED_DRAIN_LABEL, STOP_SIGNAL_LABEL};
+use proffer_proto::lifecycle::{BEFORE_STOP_VARIABLE, ORDERED_DRAIN_LABEL, STOP_SIGNAL_LABEL};
 use proffer_proto::secrets;
 use proffer_proto::v1::{
-    CheckInfo, CommandInfo, ContainerInfo, DurationInfo, Environment, HealthCheck, Image, KillPolicy, Label, Labels,
-    NetworkInfo, Secret, TaskInfo, Volume, check_info, command_info, container_info, environment, health_check, image,
-    volume,
+    CheckInfo, CommandInfo, ContainerInfo, Environment, HealthCheck, Label, Labels, NetworkInfo, TaskInfo, check_info,
+    container_info, environment, health_check,
 };
 use proffer_sdk::offers::{Placement, TaskShape};
 use proffer_sdk::{Context, Pod, Task, operations, pod};
+pub(crate) use proffer_task_spec::task_info::kill_policy;
+use proffer_task_spec::task_info::{
+    self, container_with, exec_command, file_mode_labels, mounts, plain_variable, secret_variable, uris,
+};
 use prost::Message as _;
 
 use super::Message;
 use crate::placeholders::{InstanceContext, fill, generated_names};
 use crate::plan::{InstanceId, LaunchedSidecar, PortAssignment};
 use crate::spec::env::secret_of;
-use crate::spec::{self, Artifact, Mode, Probe, Run, SHARED, ServiceSpec, Sidecar, VolumeSource};
+use crate::spec::{self, Probe, Run, SHARED, ServiceSpec, Sidecar};
 
 /// The task or pod of an instance.
 #[derive(Debug)]
@@ -174,24 +176,7 @@ fn displayed_command(run: &Run) -> environment::Variable {
 }
 
 fn run_command(run: &Run, context: &InstanceContext<'_>) -> CommandInfo {
-    let exec = |words: &[String]| exec_command(words.iter().map(|word| fill(word, context)).collect());
-    match run {
-        Run::Command(line) => shell_command(line, context),
-        Run::Argv(argv) => exec(argv),
-        Run::Arguments(arguments) => CommandInfo {
-            value: None,
-            ..exec(arguments)
-        },
-    }
-}
-
-fn exec_command(argv: Vec<String>) -> CommandInfo {
-    CommandInfo {
-        shell: Some(false),
-        value: argv.first().cloned(),
-        arguments: argv,
-        ..CommandInfo::default()
-    }
+    task_info::command(run, |text| fill(text, context))
 }
 
 fn with_resources(task: Task, cpus: f64, mem: f64, disk: Option<f64>) -> Task {
@@ -202,31 +187,17 @@ fn with_resources(task: Task, cpus: f64, mem: f64, disk: Option<f64>) -> Task {
     }
 }
 
-/// A kill policy with this grace period.
-pub(crate) fn kill_policy(seconds: f64) -> KillPolicy {
-    let grace = Duration::from_secs_f64(seconds);
-    let nanoseconds = i64::try_from(grace.as_nanos()).unwrap_or(i64::MAX);
-    KillPolicy {
-        grace_period: Some(DurationInfo { nanoseconds }),
-    }
-}
-
 /// The specified variables, plus `SERVICE`, `INSTANCE` and `INSTANCE_INDEX`.
 fn environment(specified: &BTreeMap<String, String>, context: &InstanceContext<'_>) -> Environment {
-    let plain = |name: &str, value: String| environment::Variable {
-        name: name.to_owned(),
-        value: Some(value),
-        ..Default::default()
-    };
     let specified = specified.iter().map(|(name, value)| match secret_of(value) {
         Some(secret) => secret_variable(name, secrets::reference(secret)),
         None if has_generated(value) => secret_variable(name, secrets::of(fill(value, context).as_bytes())),
-        None => plain(name, fill(value, context)),
+        None => plain_variable(name, fill(value, context)),
     });
     let standard = [
-        plain("SERVICE", context.service.to_owned()),
-        plain("INSTANCE", format!("{}.{}", context.service, context.instance)),
-        plain("INSTANCE_INDEX", context.instance.to_string()),
+        plain_variable("SERVICE", context.service.to_owned()),
+        plain_variable("INSTANCE", format!("{}.{}", context.service, context.instance)),
+        plain_variable("INSTANCE_INDEX", context.instance.to_string()),
     ];
     Environment {
         variables: specified.chain(standard).collect(),
@@ -237,27 +208,6 @@ fn has_generated(template: &str) -> bool {
     generated_names(template).next().is_some()
 }
 
-fn secret_variable(name: &str, secret: Secret) -> environment::Variable {
-    environment::Variable {
-        name: name.to_owned(),
-        r#type: Some(environment::variable::Type::Secret.into()),
-        secret: Some(secret),
-        value: None,
-    }
-}
-
-fn uris(artifacts: &[Artifact]) -> Vec<command_info::Uri> {
-    let uris = artifacts.iter().map(|artifact| command_info::Uri {
-        value: artifact.uri.clone(),
-        executable: Some(artifact.executable),
-        extract: Some(artifact.extract && !artifact.executable),
-        cache: Some(artifact.cache),
-        output_file: artifact.path.clone(),
-        checksum: artifact.checksum.clone(),
-    });
-    uris.collect()
-}
-
 fn networks(spec: &ServiceSpec, context: &InstanceContext<'_>) -> Vec<NetworkInfo> {
     spec::network::infos(spec.network.as_deref(), &spec.port_mappings, context.ports)
 }
@@ -265,45 +215,9 @@ fn networks(spec: &ServiceSpec, context: &InstanceContext<'_>) -> Vec<NetworkInf
 /// The main task's container. It mounts the volume shared with sidecars, host paths, and inline files, which are sent
 /// as secret values. It has the network only without sidecars, because otherwise the pod has it.
 fn container(spec: &ServiceSpec, context: &InstanceContext<'_>) -> Option<ContainerInfo> {
-    let host_volume = spec.volumes.iter().filter_map(|volume| match &volume.source {
-        VolumeSource::Host(host) => Some((volume, host)),
-        // Persistent volumes are among the task's resources.
-        VolumeSource::Persistent(_) => None,
-    });
-    let host_volume = host_volume.map(|(host_volume, host)| Volume {
-        container_path: host_volume.path.clone(),
-        mode: match host_volume.mode {
-            Mode::Ro => volume::Mode::Ro.into(),
-            Mode::Rw => volume::Mode::Rw.into(),
-        },
-        source: Some(volume::Source {
-            r#type: Some(volume::source::Type::HostPath.into()),
-            host_path: Some(volume::source::HostPath {
-                path: host.clone(),
-                ..Default::default()
-            }),
-            ..Default::default()
-        }),
-        ..Default::default()
-    });
-    let files = spec.files.iter().map(|file| Volume {
-        container_path: file.path.clone(),
-        mode: volume::Mode::Ro.into(),
-        source: Some(volume::Source {
-            r#type: Some(volume::source::Type::Secret.into()),
-            secret: Some(match &file.secret {
-                Some(name) => secrets::reference(name),
-                None => secrets::of(fill(&file.content, context).as_bytes()),
-            }),
-            ..Default::default()
-        }),
-        ..Default::default()
-    });
+    let mounts = mounts(&spec.volumes, &spec.files, |text| fill(text, context));
     let shared = (!spec.sidecars.is_empty()).then(|| pod::shared(SHARED, SHARED));
-    let container = container_with(
-        spec.image.as_deref(),
-        shared.into_iter().chain(host_volume).chain(files).collect(),
-    );
+    let container = container_with(spec.image.as_deref(), shared.into_iter().chain(mounts).collect());
     let networks = networks(spec, context);
     match networks.is_empty() || !spec.sidecars.is_empty() {
         true => container,
@@ -313,27 +227,6 @@ fn container(spec: &ServiceSpec, context: &InstanceContext<'_>) -> Option<Contai
             ..container.unwrap_or_default()
         }),
     }
-}
-
-fn container_with(image: Option<&str>, volumes: Vec<Volume>) -> Option<ContainerInfo> {
-    let mesos = image.map(|name| container_info::MesosInfo {
-        image: Some(Image {
-            r#type: image::Type::Docker.into(),
-            // A tag is resolved again at each launch until the version is pinned to a digest.
-            cached: Some(name.contains('@')),
-            docker: Some(image::Docker {
-                name: name.to_owned(),
-                ..Default::default()
-            }),
-            ..Default::default()
-        }),
-    });
-    (mesos.is_some() || !volumes.is_empty()).then(|| ContainerInfo {
-        r#type: container_info::Type::Mesos.into(),
-        volumes,
-        mesos,
-        ..Default::default()
-    })
 }
 
 fn labels(spec: &ServiceSpec, index: u32, sidecar: Option<&str>) -> Labels {
@@ -348,10 +241,7 @@ fn labels(spec: &ServiceSpec, index: u32, sidecar: Option<&str>) -> Labels {
     }
     if sidecar.is_none() {
         labels.extend(spec.stop_signal.iter().map(|name| label(STOP_SIGNAL_LABEL, name)));
-        labels.extend(spec.files.iter().filter_map(|file| {
-            let key = format!("{FILE_MODE_LABEL_PREFIX}{}", file.path);
-            Some(label(&key, &file.mode?.to_string()))
-        }));
+        labels.extend(file_mode_labels(&spec.files));
     }
     labels.extend(spec.labels.iter().map(|(key, value)| label(key, value)));
     Labels { labels }

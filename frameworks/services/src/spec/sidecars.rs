@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::fields::FieldReader;
 use super::problems::Problems;
-use super::resources::read_size;
+use super::read_size;
 use super::values::{check_count, check_label, check_range};
 use super::{Artifact, HealthCheck, MOUNTS_MAX, PortSpec, Run, ServiceSpec, artifacts, env, image};
 

@@ -11,16 +11,22 @@ const ACCEPTED: &str = "one service in YAML or JSON";
 
 /// A parsed document.
 #[derive(Clone, Debug)]
-pub(super) struct Document<'a> {
-    pub(super) value: Value,
+pub struct Document<'a> {
+    pub value: Value,
     /// The source text, if it is YAML.
     yaml: Option<&'a str>,
 }
 
 impl<'a> Document<'a> {
-    pub(super) fn parse(text: &'a str) -> Result<Self, Rejection> {
+    /// Parses the specification of a service.
+    pub fn parse(text: &'a str) -> Result<Self, Rejection> {
+        Self::parse_expecting(text, ACCEPTED)
+    }
+
+    /// Parses one document. A rejection names `accepted` as the expected content.
+    pub fn parse_expecting(text: &'a str, accepted: &str) -> Result<Self, Rejection> {
         let json = |text| serde_json::from_str(text).map(|value| Self { value, yaml: None });
-        parse_as(text, ACCEPTED, json, |text| {
+        parse_as(text, accepted, json, |text| {
             yaml::from_str(text).map(|value| Self {
                 value,
                 yaml: Some(text),
@@ -28,9 +34,9 @@ impl<'a> Document<'a> {
         })
     }
 
-    /// Converts numbers and booleans in `env` and `labels` to their source text, such as `1.10` rather than 1.1. This
+    /// Converts numbers and booleans in `env`, `labels` and `array` to their source text, such as `1.10` rather than 1.1. This
     /// works only for YAML.
-    pub(super) fn with_source_text(mut self) -> Value {
+    pub fn with_source_text(mut self) -> Value {
         if let Some(text) = self.yaml {
             restore_source_text(&mut self.value, YamlDeserializer::from_str(text));
         }
@@ -40,7 +46,7 @@ impl<'a> Document<'a> {
 
 /// Parses a stream of YAML documents or JSON values. Those that `needs_source_text` selects are converted as by
 /// [`Document::with_source_text`].
-pub(super) fn parse_all(text: &str, needs_source_text: impl Fn(&Value) -> bool) -> Result<Vec<Value>, Rejection> {
+pub fn parse_all(text: &str, needs_source_text: impl Fn(&Value) -> bool) -> Result<Vec<Value>, Rejection> {
     // In concatenated files, each document can have a byte order mark.
     let text = text.replace("\n\u{feff}", "\n");
     let json = |text| serde_json::Deserializer::from_str(text).into_iter().collect();
@@ -134,10 +140,10 @@ fn is_comment(text: &str, error: &serde_json::Error) -> bool {
 }
 
 /// Deserializes the YAML source a second time while walking the already parsed value, and replaces the numbers and
-/// booleans in `env` and `labels` by their source text.
+/// booleans in `env`, `labels` and `array` by their source text.
 struct SourceTextRestorer<'v> {
     value: &'v mut Value,
-    /// True inside `env` or `labels`.
+    /// True inside one of these fields.
     is_text: bool,
 }
 
@@ -166,7 +172,7 @@ impl<'de> Visitor<'de> for SourceTextRestorer<'_> {
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
         while let Some(name) = map.next_key::<String>()? {
-            let is_text = self.is_text || name == "env" || name == "labels";
+            let is_text = self.is_text || matches!(name.as_str(), "env" | "labels" | "array");
             let value = self.value.get_mut(&name);
             let value = value.ok_or_else(|| de::Error::custom("a key that the first pass did not see"))?;
             map.next_value_seed(SourceTextRestorer { value, is_text })?;

@@ -1,6 +1,5 @@
-//! The `files` and `on_secret_change` fields: files with inline content or from a secret.
+//! The `files` field: files with inline content or from a secret.
 
-use std::collections::BTreeSet;
 use std::fmt;
 
 use proffer_proto::lifecycle::parse_file_mode;
@@ -9,18 +8,14 @@ use serde::ser::SerializeMap as _;
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::Value;
 
-use super::fields::{FieldReader, describe_value};
-use super::problems::Problems;
-use super::values::{check_file_path, check_text};
-use super::{ServiceSpec, env};
+use crate::fields::{FieldReader, describe_value};
+use crate::problems::Problems;
+use crate::values::{check_file_path, check_text};
 
-/// The total size limit of a service's inline files.
+/// The total size limit of a task's inline files.
 pub const FILES_BYTES_MAX: usize = 512 * 1024;
 
-/// The maximum number of secrets whose change restarts one service.
-const WATCHED_SECRETS_MAX: usize = 64;
-
-/// A read-only file in the main task's container.
+/// A read-only file in a task's container.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FileSpec {
     /// A path in the sandbox, or an absolute path in the image.
@@ -50,9 +45,9 @@ pub enum OnChange {
 }
 
 impl OnChange {
-    pub(super) const ACCEPTED: &str = "restart or ignore";
+    pub const ACCEPTED: &str = "restart or ignore";
 
-    pub(super) fn is_ignore(&self) -> bool {
+    pub fn is_ignore(&self) -> bool {
         *self == Self::Ignore
     }
 }
@@ -77,7 +72,7 @@ impl fmt::Display for FileMode {
 }
 
 impl FileSpec {
-    pub(super) fn read(value: Value) -> Result<Self, Problems> {
+    pub fn read(value: Value) -> Result<Self, Problems> {
         let mut fields = FieldReader::new(value)?;
         let instead = "`content` or `secret`. The scheduler cannot read your files: `proffer service run FILE` \
                        replaces `source` by `content`";
@@ -98,7 +93,7 @@ impl FileSpec {
         fields.finish(file)
     }
 
-    pub(super) fn validate(&self, has_image: bool) -> Problems {
+    pub fn validate(&self, has_image: bool) -> Problems {
         let mut problems = Problems::from(check_file_path("path", &self.path, has_image));
         if let Some(secret) = &self.secret {
             problems.push(check_text("secret", secret, 0, 1024).and_then(|()| {
@@ -111,7 +106,7 @@ impl FileSpec {
     }
 
     /// The file without the parts whose change needs no restart.
-    pub(super) fn restart_relevant(&self) -> Self {
+    pub fn restart_relevant(&self) -> Self {
         let mut file = self.clone();
         if self.secret.is_none() && self.on_change == Some(OnChange::Ignore) {
             file.content.clear();
@@ -137,31 +132,5 @@ impl Serialize for FileSpec {
             map.serialize_entry("on_change", &on_change)?;
         }
         map.end()
-    }
-}
-
-impl ServiceSpec {
-    pub(super) fn validate_watched_secrets(&self) -> Result<(), Rejection> {
-        let count = self.watched_secrets().len();
-        if count <= WATCHED_SECRETS_MAX {
-            return Ok(());
-        }
-        let (problem, accepted) = (
-            format!("applies to {count} secrets"),
-            format!("up to {WATCHED_SECRETS_MAX}"),
-        );
-        Err(Rejection::new("on_secret_change", problem, accepted))
-    }
-
-    /// The names of the secrets whose change restarts the instances.
-    pub fn watched_secrets(&self) -> BTreeSet<&str> {
-        let environments = self.sidecars.iter().map(|sidecar| &sidecar.env).chain([&self.env]);
-        let variables = environments.flat_map(|env| env.values().filter_map(|value| env::secret_of(value)));
-        let variables = variables.filter(|_| self.on_secret_change == OnChange::Restart);
-        let restarts = |file: &&FileSpec| file.on_change.unwrap_or(self.on_secret_change) == OnChange::Restart;
-        let files = self.files.iter().filter(restarts);
-        variables
-            .chain(files.filter_map(|file| file.secret.as_deref()))
-            .collect()
     }
 }

@@ -1,15 +1,15 @@
-//! Artifacts: files that the agent fetches into an instance's sandbox before it starts.
+//! Artifacts: files that the agent fetches into a task's sandbox before it starts.
 
 use percent_encoding::percent_decode_str;
 use proffer_proto::Rejection;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::fields::FieldReader;
-use super::problems::Problems;
-use super::values::{check_count, check_sandbox_path, check_text};
+use crate::fields::FieldReader;
+use crate::problems::Problems;
+use crate::values::{check_count, check_sandbox_path, check_text};
 
-/// The maximum number of artifacts of one service.
+/// The maximum number of artifacts of one task.
 pub const ARTIFACTS_MAX: usize = 64;
 
 /// A file to fetch.
@@ -24,7 +24,7 @@ pub struct Artifact {
     pub extract: bool,
     /// True to make the file executable.
     pub executable: bool,
-    /// True to let the agent cache it for other instances.
+    /// True to let the agent cache it for other tasks.
     pub cache: bool,
     /// The path in the sandbox; by default the last segment of the URI.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -44,7 +44,7 @@ impl Artifact {
         }
     }
 
-    pub(super) fn read(value: Value) -> Result<Self, Problems> {
+    pub fn read(value: Value) -> Result<Self, Problems> {
         let mut fields = FieldReader::new(value)?;
         let artifact = Self {
             uri: fields.required("uri", "a URI"),
@@ -78,7 +78,7 @@ impl Artifact {
     }
 }
 
-pub(super) fn validate(artifacts: &[Artifact]) -> Problems {
+pub fn validate(artifacts: &[Artifact]) -> Problems {
     let mut problems = Problems::from(check_count("artifacts", artifacts.len(), ARTIFACTS_MAX));
     problems.push_each("artifacts", artifacts, Artifact::validate);
     problems
@@ -98,7 +98,7 @@ const ARCHIVES: &[&str] = &[
 /// Finds artifacts that would make every launch fail.
 ///
 /// This check is separate from [`validate`], so that stored services with such artifacts can still be loaded.
-pub(super) fn check_fetchable(artifacts: &[Artifact]) -> Problems {
+pub fn check_fetchable(artifacts: &[Artifact]) -> Problems {
     let mut problems = Problems::default();
     let mut destinations: Vec<(String, usize)> = Vec::new();
     for (index, artifact) in artifacts.iter().enumerate() {

@@ -2,20 +2,21 @@
 //!
 //! Problems are collected until the end, so that all are reported at once.
 
+use proffer_proto::Rejection;
 use serde::de::DeserializeOwned;
+use serde_json::{Map, Value};
 
-use super::problems::Problems;
-use super::{Map, Rejection, Value};
+use crate::problems::Problems;
 
 /// The unread fields of an object, the names requested so far, and the problems found.
-pub(super) struct FieldReader {
+pub struct FieldReader {
     unread: Map<String, Value>,
     known_fields: Vec<&'static str>,
     problems: Problems,
 }
 
 impl FieldReader {
-    pub(super) fn new(value: Value) -> Result<Self, Rejection> {
+    pub fn new(value: Value) -> Result<Self, Rejection> {
         match value {
             Value::Object(unread) => Ok(Self {
                 unread,
@@ -26,22 +27,22 @@ impl FieldReader {
         }
     }
 
-    pub(super) fn has(&self, name: &str) -> bool {
+    pub fn has(&self, name: &str) -> bool {
         self.unread.contains_key(name)
     }
 
     /// Returns true if this exact field has a problem.
-    pub(super) fn has_problem(&self, name: &str) -> bool {
+    pub fn has_problem(&self, name: &str) -> bool {
         self.problems.0.iter().any(|problem| problem.field == name)
     }
 
-    pub(super) fn reject(&mut self, problems: impl Into<Problems>) {
+    pub fn reject(&mut self, problems: impl Into<Problems>) {
         self.problems.0.extend(problems.into().0);
     }
 
     /// Removes and rejects an unsupported field. `instead` names the alternative for the error message. Returns true if
     /// the field was present.
-    pub(super) fn reject_unsupported(&mut self, name: &str, instead: &str) -> bool {
+    pub fn reject_unsupported(&mut self, name: &str, instead: &str) -> bool {
         let is_present = self.unread.remove(name).is_some();
         if is_present {
             self.reject(Rejection::new(name, "is not supported", instead));
@@ -49,7 +50,7 @@ impl FieldReader {
         is_present
     }
 
-    pub(super) fn optional<T: DeserializeOwned>(&mut self, name: &'static str, accepted: &str) -> Option<T> {
+    pub fn optional<T: DeserializeOwned>(&mut self, name: &'static str, accepted: &str) -> Option<T> {
         let value = self.take(name)?;
         let found = describe_value(&value);
         let parsed = if value.is_null() {
@@ -64,12 +65,12 @@ impl FieldReader {
     }
 
     /// Takes a number of seconds.
-    pub(super) fn seconds(&mut self, name: &'static str, default: f64) -> f64 {
+    pub fn seconds(&mut self, name: &'static str, default: f64) -> f64 {
         self.optional(name, "a number of seconds").unwrap_or(default)
     }
 
     /// Like [`Self::optional`], but treats null as absent.
-    pub(super) fn nullable<T: DeserializeOwned>(&mut self, name: &'static str, accepted: &str) -> Option<T> {
+    pub fn nullable<T: DeserializeOwned>(&mut self, name: &'static str, accepted: &str) -> Option<T> {
         if self.unread.get(name).is_some_and(Value::is_null) {
             self.take(name);
         }
@@ -77,7 +78,7 @@ impl FieldReader {
     }
 
     /// Like [`Self::nullable`], for integers that may be written as `2.0`.
-    pub(super) fn integer<T: TryFrom<u64>>(&mut self, name: &'static str, accepted: &str) -> Option<T> {
+    pub fn integer<T: TryFrom<u64>>(&mut self, name: &'static str, accepted: &str) -> Option<T> {
         let value: Value = self.nullable(name, accepted)?;
         let parsed = whole_number(&value);
         if parsed.is_none() {
@@ -87,24 +88,24 @@ impl FieldReader {
     }
 
     /// Takes a list without parsing its elements.
-    pub(super) fn values(&mut self, name: &'static str) -> Vec<Value> {
+    pub fn values(&mut self, name: &'static str) -> Vec<Value> {
         self.nullable(name, "a list").unwrap_or_default()
     }
 
     /// Looks at a field without taking it.
-    pub(super) fn peek(&self, name: &str) -> Option<&Value> {
+    pub fn peek(&self, name: &str) -> Option<&Value> {
         self.unread.get(name)
     }
 
     /// Takes a required field. If it is missing or invalid, records that and returns the default.
-    pub(super) fn required<T: DeserializeOwned + Default>(&mut self, name: &'static str, accepted: &str) -> T {
+    pub fn required<T: DeserializeOwned + Default>(&mut self, name: &'static str, accepted: &str) -> T {
         if !self.has(name) {
             self.reject(Rejection::new(name, "is missing", accepted));
         }
         self.optional(name, accepted).unwrap_or_default()
     }
 
-    pub(super) fn nested<T, E: Into<Problems>>(
+    pub fn nested<T, E: Into<Problems>>(
         &mut self,
         name: &'static str,
         read: impl FnOnce(Value) -> Result<T, E>,
@@ -120,11 +121,7 @@ impl FieldReader {
     }
 
     /// Takes a list, and returns its valid elements.
-    pub(super) fn list<T, E: Into<Problems>>(
-        &mut self,
-        name: &'static str,
-        read: impl Fn(Value) -> Result<T, E>,
-    ) -> Vec<T> {
+    pub fn list<T, E: Into<Problems>>(&mut self, name: &'static str, read: impl Fn(Value) -> Result<T, E>) -> Vec<T> {
         let values = match self.take(name) {
             None => return Vec::new(),
             Some(Value::Array(values)) => values,
@@ -144,12 +141,12 @@ impl FieldReader {
     }
 
     /// Returns the unread fields and the problems.
-    pub(super) fn rest(self) -> (Map<String, Value>, Problems) {
+    pub fn rest(self) -> (Map<String, Value>, Problems) {
         (self.unread, self.problems)
     }
 
     /// Returns `read` if there are no problems and no unread fields.
-    pub(super) fn finish<T>(mut self, read: T) -> Result<T, Problems> {
+    pub fn finish<T>(mut self, read: T) -> Result<T, Problems> {
         for name in std::mem::take(&mut self.unread).into_iter().map(|(name, _)| name) {
             let accepted = format!("the fields {}", self.known_fields.join(", "));
             self.reject(Rejection::new(name, "is an unknown field", accepted));
@@ -179,14 +176,14 @@ fn kind(value: &Value) -> &'static str {
 }
 
 /// Parses a non-negative integer, which may be written as `2.0`.
-pub(super) fn whole_number<T: TryFrom<u64>>(value: &Value) -> Option<T> {
+pub fn whole_number<T: TryFrom<u64>>(value: &Value) -> Option<T> {
     let whole = |number: &f64| number.fract() == 0.0 && (0.0..=u32::MAX.into()).contains(number);
     let from_float = || value.as_f64().filter(whole).map(|number| number as u64);
     T::try_from(value.as_u64().or_else(from_float)?).ok()
 }
 
 /// Describes a value for an error message: the value itself if short, else its type.
-pub(super) fn describe_value(value: &Value) -> String {
+pub fn describe_value(value: &Value) -> String {
     let text = value.to_string();
     if text.len() <= 40 { text } else { kind(value).to_owned() }
 }

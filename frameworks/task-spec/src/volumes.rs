@@ -4,11 +4,11 @@ use proffer_proto::Rejection;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::fields::FieldReader;
-use super::problems::Problems;
-use super::resources::{SIZE_ACCEPTED, read_size};
-use super::values::{check_count, check_range, check_sandbox_path, check_text};
-use super::{FILES_BYTES_MAX, FileSpec};
+use crate::fields::FieldReader;
+use crate::files::{FILES_BYTES_MAX, FileSpec};
+use crate::problems::Problems;
+use crate::resources::{SIZE_ACCEPTED, read_size};
+use crate::values::{check_count, check_range, check_sandbox_path, check_text};
 
 /// The limit on volumes and files together, which is the agent's mount limit.
 pub const MOUNTS_MAX: usize = 32;
@@ -49,7 +49,7 @@ pub enum Mode {
 }
 
 impl VolumeSpec {
-    pub(super) fn read(value: Value) -> Result<Self, Problems> {
+    pub fn read(value: Value) -> Result<Self, Problems> {
         let mut fields = FieldReader::new(value)?;
         let instead = "`host` or `persistent`; to run from an image, set `image` on the service";
         let has_image = fields.reject_unsupported("image", instead);
@@ -114,7 +114,7 @@ impl VolumeSpec {
     }
 }
 
-pub(super) fn validate(volumes: &[VolumeSpec], files: &[FileSpec], has_image: bool) -> Problems {
+pub fn validate(volumes: &[VolumeSpec], files: &[FileSpec], has_image: bool) -> Problems {
     let mut problems = Problems::from(check_count("volumes", volumes.len(), MOUNTS_MAX));
     problems.push(check_count("files", files.len(), MOUNTS_MAX));
     if volumes.len() + files.len() > MOUNTS_MAX {

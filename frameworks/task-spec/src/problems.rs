@@ -6,16 +6,16 @@ use proffer_proto::Rejection;
 
 /// The problems of a specification, each with its field path.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Problems(pub(super) Vec<Rejection>);
+pub struct Problems(pub Vec<Rejection>);
 
 impl Problems {
     /// Adds the result of a check.
-    pub(super) fn push(&mut self, result: impl Into<Self>) {
+    pub fn push(&mut self, result: impl Into<Self>) {
         self.0.extend(result.into().0);
     }
 
     /// Validates each element of the list field `name`.
-    pub(super) fn push_each<T, R: Into<Self>>(&mut self, name: &str, list: &[T], mut validate: impl FnMut(&T) -> R) {
+    pub fn push_each<T, R: Into<Self>>(&mut self, name: &str, list: &[T], mut validate: impl FnMut(&T) -> R) {
         for (index, element) in list.iter().enumerate() {
             self.push(validate(element).into().at(index).within(name));
         }
@@ -23,19 +23,19 @@ impl Problems {
 
     /// Prefixes the paths with an enclosing field.
     #[must_use]
-    pub(super) fn within(self, outer: impl Display) -> Self {
+    pub fn within(self, outer: impl Display) -> Self {
         Self(self.0.into_iter().map(|problem| problem.within(&outer)).collect())
     }
 
     /// Prefixes the paths with a list index.
     #[must_use]
-    pub(super) fn at(self, index: usize) -> Self {
+    pub fn at(self, index: usize) -> Self {
         self.within(format_args!("[{index}]"))
     }
 
     /// Merges the problems into one rejection with one line for each. The rejection's field is that of the first
     /// problem.
-    pub(super) fn into_result(self) -> Result<(), Rejection> {
+    pub fn into_result(self) -> Result<(), Rejection> {
         let mut all = self.0.into_iter();
         let Some(mut first) = all.next() else { return Ok(()) };
         for another in all {

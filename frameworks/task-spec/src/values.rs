@@ -2,16 +2,16 @@
 
 use proffer_proto::Rejection;
 
-/// The size limit of a DNS label, which applies to service ids and port names.
+/// The size limit of a DNS label, which applies to the names of services, jobs and ports.
 const LABEL_BYTES_MAX: usize = 63;
 
 const LABEL_ACCEPTED: &str = "1 to 63 of a-z, 0-9 and -, neither beginning nor ending with -";
 
 /// The size limit of a command, an argument or a variable.
-pub(super) const TEXT_BYTES_MAX: usize = 128 * 1024;
+pub const TEXT_BYTES_MAX: usize = 128 * 1024;
 
-/// Checks that a service id or port name is a DNS label.
-pub(crate) fn check_label(field: &str, label: &str) -> Result<(), Rejection> {
+/// Checks that a name is a DNS label.
+pub fn check_label(field: &str, label: &str) -> Result<(), Rejection> {
     let has_valid_characters = label
         .bytes()
         .all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'));
@@ -23,7 +23,7 @@ pub(crate) fn check_label(field: &str, label: &str) -> Result<(), Rejection> {
 }
 
 /// Checks the length of a string, and rejects NUL bytes.
-pub(super) fn check_text(field: &str, text: &str, bytes_min: usize, bytes_max: usize) -> Result<(), Rejection> {
+pub fn check_text(field: &str, text: &str, bytes_min: usize, bytes_max: usize) -> Result<(), Rejection> {
     if text.contains('\0') {
         return Err(Rejection::new(
             field,
@@ -42,14 +42,14 @@ pub(super) fn check_text(field: &str, text: &str, bytes_min: usize, bytes_max: u
     Ok(())
 }
 
-pub(super) fn check_range(field: &str, value: f64, min: f64, max: f64) -> Result<(), Rejection> {
+pub fn check_range(field: &str, value: f64, min: f64, max: f64) -> Result<(), Rejection> {
     if (min..=max).contains(&value) {
         return Ok(());
     }
     Err(Rejection::new(field, format!("is {value}"), format!("{min} to {max}")))
 }
 
-pub(super) fn check_count(field: &str, len: usize, max: usize) -> Result<(), Rejection> {
+pub fn check_count(field: &str, len: usize, max: usize) -> Result<(), Rejection> {
     if len <= max {
         return Ok(());
     }
@@ -61,7 +61,7 @@ pub(super) fn check_count(field: &str, len: usize, max: usize) -> Result<(), Rej
 }
 
 /// Checks a path within the sandbox.
-pub(super) fn check_sandbox_path(field: &str, path: &str) -> Result<(), Rejection> {
+pub fn check_sandbox_path(field: &str, path: &str) -> Result<(), Rejection> {
     check_text(field, path, 1, 4096)?;
     if is_normalized(path) {
         return Ok(());
@@ -71,7 +71,7 @@ pub(super) fn check_sandbox_path(field: &str, path: &str) -> Result<(), Rejectio
 }
 
 /// Checks the path of a file: within the sandbox, or absolute in an image.
-pub(super) fn check_file_path(field: &str, path: &str, has_image: bool) -> Result<(), Rejection> {
+pub fn check_file_path(field: &str, path: &str, has_image: bool) -> Result<(), Rejection> {
     let Some(relative) = path.strip_prefix('/') else {
         return check_sandbox_path(field, path);
     };

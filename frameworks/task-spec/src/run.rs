@@ -3,9 +3,9 @@
 use proffer_proto::Rejection;
 use serde::Serialize;
 
-use super::fields::FieldReader;
-use super::problems::Problems;
-use super::values::{TEXT_BYTES_MAX, check_text};
+use crate::fields::FieldReader;
+use crate::problems::Problems;
+use crate::values::{TEXT_BYTES_MAX, check_text};
 
 /// The command of a task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -22,7 +22,7 @@ pub enum Run {
 impl Run {
     /// Parses the command fields. If there is neither a command nor an image, records the problem and returns an empty
     /// command.
-    pub(super) fn read(fields: &mut FieldReader, image: Option<&String>) -> Self {
+    pub fn read(fields: &mut FieldReader, image: Option<&String>) -> Self {
         let missing = !fields.has("command") && !fields.has("argv");
         let command = fields.optional("command", "a shell command");
         let argv = fields.optional("argv", "a list of a program and its arguments");
@@ -54,7 +54,7 @@ impl Run {
         }
     }
 
-    pub(super) fn validate(&self) -> Problems {
+    pub fn validate(&self) -> Problems {
         let (field, words) = match self {
             Run::Command(command) => return check_text("command", command, 1, TEXT_BYTES_MAX).into(),
             Run::Argv(argv) if argv.first().is_none_or(String::is_empty) => {

@@ -9,12 +9,12 @@ use regex::Regex;
 use serde::ser::{Serialize, SerializeSeq as _, Serializer};
 use serde_json::Value;
 
-use super::fields::describe_value;
-use super::problems::Problems;
-use super::values::{check_count, check_text};
 use crate::agent_metadata::AgentMetadata;
+use crate::fields::describe_value;
+use crate::problems::Problems;
+use crate::values::{check_count, check_text};
 
-/// The maximum number of constraints of one service.
+/// The maximum number of constraints of one specification.
 pub const CONSTRAINTS_MAX: usize = 32;
 
 /// A condition on an agent attribute.
@@ -51,7 +51,7 @@ impl Constraint {
         Self { attribute, operator }
     }
 
-    pub(super) fn read(value: Value) -> Result<Self, Rejection> {
+    pub fn read(value: Value) -> Result<Self, Rejection> {
         let Value::Array(parts) = &value else {
             return Err(Rejection::new("", format!("is {}", describe_value(&value)), ACCEPTED));
         };
@@ -141,14 +141,14 @@ impl Serialize for Constraint {
     }
 }
 
-pub(super) fn validate(constraints: &[Constraint]) -> Problems {
+pub fn validate(constraints: &[Constraint]) -> Problems {
     let mut problems = Problems::from(check_count("constraints", constraints.len(), CONSTRAINTS_MAX));
     problems.push_each("constraints", constraints, Constraint::validate);
     problems
 }
 
 /// Checks the name of an attribute.
-pub(super) fn check_attribute(field: &str, name: &str) -> Result<(), Rejection> {
+pub fn check_attribute(field: &str, name: &str) -> Result<(), Rejection> {
     check_text(field, name, 1, 256)?;
     if name.starts_with('@') && !matches!(name, "@agent" | "@hostname" | "@region" | "@zone") {
         let accepted = "the name of an attribute, or hostname, @agent, @region, @zone";
@@ -158,7 +158,7 @@ pub(super) fn check_attribute(field: &str, name: &str) -> Result<(), Rejection> 
 }
 
 /// Compiles a regular expression that must match a whole value.
-pub(crate) fn regex(field: &str, pattern: &str) -> Result<Regex, Rejection> {
+pub fn regex(field: &str, pattern: &str) -> Result<Regex, Rejection> {
     check_text(field, pattern, 1, 1024)?;
     let compiled = Regex::new(&format!("^(?:{pattern})$"));
     compiled.map_err(|_| {
@@ -169,7 +169,7 @@ pub(crate) fn regex(field: &str, pattern: &str) -> Result<Regex, Rejection> {
 
 /// Compiles the part of a constraint that does not depend on other instances. An agent without the attribute passes
 /// only `UNLIKE`.
-pub(crate) fn agent_filter(constraint: &Constraint) -> impl Fn(&AgentMetadata) -> bool {
+pub fn agent_filter(constraint: &Constraint) -> impl Fn(&AgentMetadata) -> bool {
     let pattern = match &constraint.operator {
         Operator::Like(pattern) | Operator::Unlike(pattern) => regex("", pattern).ok(),
         _ => None,

@@ -1,0 +1,40 @@
+//! Validation of the `env` field, and secret references.
+
+use std::collections::BTreeMap;
+
+use proffer_proto::{Rejection, secrets};
+
+use crate::problems::Problems;
+use crate::values::{TEXT_BYTES_MAX, check_text};
+
+/// Validates the variables. `unreserved` describes the names that `is_reserved` allows.
+pub fn validate(env: &BTreeMap<String, String>, is_reserved: impl Fn(&str) -> bool, unreserved: &str) -> Problems {
+    let mut problems = Problems::default();
+    for (name, value) in env {
+        let field = format!("env.{name}");
+        if name.is_empty() || name.contains(['=', '\0']) {
+            let accepted = "a non-empty name without `=` or NUL";
+            problems.push(Rejection::new(field, "has an invalid name", accepted));
+        } else if is_reserved(name) {
+            problems.push(Rejection::new(field, "is set by Proffer", unreserved));
+        } else if let Some(secret) = secret_of(value) {
+            if secrets::role_of(secret).is_none() {
+                let accepted = "{{secret.ROLE/NAME}}, as `proffer secret ls` lists them";
+                problems.push(Rejection::new(
+                    field,
+                    format!("refers to the malformed secret name `{secret}`"),
+                    accepted,
+                ));
+            }
+        } else {
+            problems.push(check_text(&field, value, 0, TEXT_BYTES_MAX));
+        }
+    }
+    problems
+}
+
+/// The secret name, if the value is exactly `{{secret.ROLE/NAME}}`.
+pub fn secret_of(value: &str) -> Option<&str> {
+    let inside = value.trim().strip_prefix("{{")?.strip_suffix("}}")?;
+    inside.trim().strip_prefix("secret.")
+}

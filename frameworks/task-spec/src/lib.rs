@@ -1,0 +1,22 @@
+//! The fields that describe a task, which the specifications of services and of batch jobs share.
+//!
+//! Each field has a module with its type, parser and validation. [`document`] parses a file, [`fields`] reads its maps
+//! and collects the [`problems`], and [`task_info`] converts the result to the protocol's messages.
+
+pub mod agent_metadata;
+pub mod artifacts;
+pub mod constraints;
+pub mod document;
+pub mod env;
+pub mod fields;
+pub mod files;
+pub mod image;
+#[cfg(test)]
+#[path = "../../../tests/imports.rs"]
+mod imports;
+pub mod problems;
+pub mod resources;
+pub mod run;
+pub mod task_info;
+pub mod values;
+pub mod volumes;
