@@ -4,7 +4,7 @@ use clap::Command;
 
 const GROUPS: [(&str, &str); 6] = [
     ("Log in", "login logout whoami context"),
-    ("Run workloads", "run service package stream pool"),
+    ("Run workloads", "run service package job stream pool"),
     (
         "Inspect a cluster",
         "status open top events agents frameworks tasks offers roles why revocable",
@@ -16,7 +16,7 @@ const GROUPS: [(&str, &str); 6] = [
     ),
     (
         "Start programs",
-        "dev demo master agent services streaming config completions",
+        "dev demo master agent services jobs streaming config completions",
     ),
 ];
 

@@ -1,7 +1,7 @@
 //! The `proffer` command: the cluster's command-line client, local clusters, and the demo.
 //!
 //! It is also a multi-call binary that contains the master, the agent and the bundled schedulers, so a machine needs
-//! only one file. The cargo features `services`, `streaming` and `demo` add the parts beyond the resource manager.
+//! only one file. The cargo features `services`, `jobs`, `streaming` and `demo` add the parts beyond the resource manager.
 
 /// Shadows the standard macro, so that no message passes untrusted control characters to a terminal.
 macro_rules! eprintln {
@@ -167,6 +167,10 @@ enum Command {
     #[command(subcommand)]
     #[cfg(feature = "services")]
     Package(commands::package::PackageCommand),
+    /// Run and manage batch and scheduled jobs.
+    #[command(subcommand)]
+    #[cfg(feature = "jobs")]
+    Job(commands::job::JobCommand),
     /// Run and manage streaming jobs.
     #[command(subcommand)]
     #[cfg(feature = "streaming")]
@@ -184,6 +188,9 @@ enum Command {
     /// Run the services scheduler.
     #[cfg(feature = "services")]
     Services(proffer_services::Args),
+    /// Run the scheduler of batch jobs.
+    #[cfg(feature = "jobs")]
+    Jobs(proffer_jobs::Args),
     /// Run the streaming scheduler.
     #[cfg(feature = "streaming")]
     Streaming(proffer_streaming::scheduler::Args),
@@ -244,6 +251,8 @@ pub fn main() -> ExitCode {
         Command::ExampleWeb(args) => program(proffer_examples::web::main_with(args)),
         #[cfg(feature = "demo")]
         Command::ExamplePrimes(args) => program(proffer_examples::primes::main_with(args)),
+        #[cfg(feature = "jobs")]
+        Command::Jobs(args) => program(proffer_jobs::main_with(args)),
         Command::Config(command) => exit(commands::config::run(command)),
         command => run_async(command).unwrap_or_else(|failure| failure.report()),
     }
@@ -330,6 +339,8 @@ fn run_async(command: Command) -> Result<ExitCode, Failure> {
             Command::Stream(command) => commands::stream::run(command).await,
             #[cfg(feature = "pool")]
             Command::Pool(OnCluster { cluster, args }) => commands::pool::run(&cluster, &args).await,
+            #[cfg(feature = "jobs")]
+            Command::Job(command) => commands::job::run(command).await,
             Command::Completions(args) => completions::run(command_line::command(), &args).await,
             _ => unreachable!("`main` handles the other commands"),
         };
@@ -364,14 +375,15 @@ mod tests {
          access rm, access grant, access revoke, access require-auth, access allow-anonymous, \
          access rotate-key, secret put, secret rm, state put, state rm, service run, service update, service scale, \
          service restart, service replace, service rollback, service stop, stream run, stream rescale, stream restart, stream update, \
-         stream drain, stream stop, stream cancel, package install, package upgrade, package remove, config check",
+         stream drain, stream stop, stream cancel, package install, package upgrade, package remove, config check, job wait, \
+         job cancel, job retry",
         // The output of a program or script, or a screen.
-        "run, logs, exec, attach, service logs, service exec, stream logs, stream try, top",
+        "run, logs, exec, attach, service logs, service exec, job logs, stream logs, stream try, top",
         // One token, address, or text in a format of its own.
         "open, access add, access renew, access key, access ca, service render, service template, stream plan, stream peek, \
-         completions, pool",
+         completions, pool, job run",
         // Logs.
-        "dev, master, agent, services, streaming",
+        "dev, master, agent, services, jobs, streaming",
     ];
 
     fn check_formats(path: &str, command: &clap::Command) {

@@ -11,6 +11,8 @@ pub(crate) const PROGRAMS: &[&str] = &[
     "services",
     #[cfg(feature = "streaming")]
     "streaming",
+    #[cfg(feature = "jobs")]
+    "jobs",
 ];
 
 /// Inserts the subcommand that the executable's name implies into the arguments.

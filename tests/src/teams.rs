@@ -72,6 +72,11 @@ impl Teams {
         self.start_shared("services", "service", &[]).await
     }
 
+    /// Starts such a scheduler of batch jobs. Returns the address of its control port.
+    pub async fn start_jobs(&mut self) -> anyhow::Result<String> {
+        self.start_shared("jobs", "job", &[]).await
+    }
+
     /// Starts such a streaming scheduler, with its store in `data/store`. Returns the address of its control port.
     pub async fn start_streaming(&mut self) -> anyhow::Result<String> {
         let store = self.data.join("store");

@@ -6,8 +6,8 @@ use std::time::Duration;
 use proffer_proto::v1::master::response::GetAgents;
 use proffer_proto::v1::master::response::get_agents::Agent;
 use proffer_proto::v1::{AgentId, AgentInfo, Attribute, DrainState, TimeInfo};
-pub(crate) use proffer_sdk::operator::agent_address as address;
 use proffer_sdk::operator::OperatorClient;
+pub(crate) use proffer_sdk::operator::agent_address as address;
 use serde::Serialize;
 
 use super::maintenance_guard::{is_ordered, names};

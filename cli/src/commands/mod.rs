@@ -8,6 +8,8 @@ pub(crate) mod context;
 pub(crate) mod events;
 pub(crate) mod exec;
 pub(crate) mod frameworks;
+#[cfg(feature = "jobs")]
+pub(crate) mod job;
 pub(crate) mod kill;
 pub(crate) mod login;
 pub(crate) mod logs;
@@ -42,7 +44,8 @@ pub(crate) mod top;
 pub(crate) mod volumes;
 pub(crate) mod weights;
 pub(crate) mod why;
-#[cfg(any(feature = "services", feature = "streaming"))]
+#[cfg(any(feature = "services", feature = "jobs", feature = "streaming"))]
+#[cfg_attr(not(any(feature = "services", feature = "streaming")), allow(dead_code))]
 pub(crate) mod workload;
 
 use std::io;
@@ -173,7 +176,10 @@ impl ClusterArgs {
     }
 
     /// Returns true if the current context, rather than a flag, selected masters on other machines.
-    #[cfg_attr(not(any(feature = "services", feature = "streaming")), allow(dead_code))]
+    #[cfg_attr(
+        not(any(feature = "services", feature = "jobs", feature = "streaming")),
+        allow(dead_code)
+    )]
     pub(crate) fn is_implicitly_remote(&self) -> bool {
         let is_local = self.master.addresses().iter().any(|address| address == DEFAULT_MASTER);
         self.context.is_some() && !self.is_explicit && !is_local

@@ -25,6 +25,8 @@ const NAMES: &[&str] = &[
     "services",
     #[cfg(feature = "streaming")]
     "streaming",
+    #[cfg(feature = "jobs")]
+    "jobs",
 ];
 
 /// The default role of services. The role `*` cannot have persistent volumes.

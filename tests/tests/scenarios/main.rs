@@ -24,6 +24,7 @@ mod gangs;
 mod gpus;
 mod images;
 mod isolation;
+mod jobs;
 mod kill;
 mod launch;
 mod limits;

@@ -15,6 +15,9 @@ echo 'join_token = "@/etc/proffer/join-token"' >> /etc/proffer/agent.toml
 for scheduler in services streaming; do
     echo "PROFFER_CREDENTIAL=$(proffer access add $scheduler --role all --user nobody)" > /etc/proffer/$scheduler.env
 done"#;
+const START_JOBS: &str = r#"umask 077
+echo "PROFFER_CREDENTIAL=$(proffer access add jobs --scheduler)" > /etc/proffer/jobs.env
+systemctl enable --now proffer-jobs"#;
 /// The last release has no unit for tasks. Without `blkio`, systemd would delete the agent's empty cgroup on a hybrid host.
 const AS_RELEASED: &str =
     "sed -i '/^Requires=/d; /^Delegate=/a Delegate=blkio' /lib/systemd/system/proffer-agent.service
@@ -44,6 +47,10 @@ fn the_package_makes_a_cluster_and_leaves_nothing_when_purged() -> anyhow::Resul
         start_as_released(systems)?;
         upgrade(systems, &install)?;
         run(&system::script("check-tasks-unit")?)?;
+
+        run(START_JOBS)?;
+        systems.until(HOST, "proffer job ls")?;
+        run("proffer job run --cpus 0.1 --wait -- true; pgrep --uid proffer-jobs proffer")?;
 
         run("proffer service scale web 1")?;
         systems.until(HOST, TASK)?;

@@ -13,7 +13,7 @@ use proffer_tests::cluster::built;
 const BINARY: &str = "/usr/local/bin/proffer";
 
 /// The programs that have a unit and a file of settings.
-const PROGRAMS: [&str; 4] = ["agent", "master", "services", "streaming"];
+const PROGRAMS: [&str; 5] = ["agent", "master", "services", "jobs", "streaming"];
 
 /// Reads a file under `docs`.
 fn doc(path: &str) -> anyhow::Result<String> {

@@ -66,7 +66,7 @@ impl AddArgs {
         });
         let mut namespaces = self.namespaces.clone();
         if namespaces.is_empty() && self.runs_workloads() {
-            namespaces = ["services/", "streaming/"]
+            namespaces = ["services/", "streaming/", "jobs/"]
                 .map(|prefix| proffer_sdk::program::namespace(prefix, &self.name))
                 .into();
         }

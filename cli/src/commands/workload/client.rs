@@ -1,4 +1,4 @@
-//! A client of the HTTP control API of the services or the streaming scheduler. Requests go through the masters, or
+//! A client of the HTTP control API of a bundled scheduler. Requests go through the masters, or
 //! directly to the scheduler's control port.
 
 use std::net::SocketAddr;

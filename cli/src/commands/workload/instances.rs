@@ -67,6 +67,12 @@ pub(super) async fn task_history(
     selector: &InstanceSelector,
     sidecar_args: &SidecarArgs,
 ) -> Result<Vec<(u32, Task)>, Failure> {
+    let tasks = framework_tasks(scheduler).await?;
+    Ok(select(selector, sidecar_args, tasks.into_iter()))
+}
+
+/// Returns the tasks that the masters list for a scheduler.
+pub(crate) async fn framework_tasks(scheduler: &SchedulerArgs) -> Result<Vec<Task>, Failure> {
     let cluster = &scheduler.cluster;
     let mut operator = cluster.operator();
     let mut frameworks = operator.get_frameworks().await.or_fail(cluster)?.frameworks;
@@ -80,7 +86,7 @@ pub(super) async fn task_history(
     let id = choice.and_then(|choice| choice.framework.framework_info.id.as_ref());
     let existing = all_tasks(operator.get_tasks().await.or_fail(cluster)?);
     let existing = existing.into_iter().filter(|task| id == Some(&task.framework_id));
-    Ok(select(selector, sidecar_args, existing))
+    Ok(existing.collect())
 }
 
 pub(super) fn no_task_failure(
@@ -118,7 +124,7 @@ fn select(
 }
 
 /// Picks the active or else the most recent task of each index.
-pub(super) fn latest(tasks: Vec<(u32, Task)>) -> BTreeMap<u32, Task> {
+pub(crate) fn latest(tasks: Vec<(u32, Task)>) -> BTreeMap<u32, Task> {
     let mut found: BTreeMap<u32, Task> = BTreeMap::new();
     let rank = |task: &Task| {
         let last = task
@@ -137,7 +143,7 @@ pub(super) fn latest(tasks: Vec<(u32, Task)>) -> BTreeMap<u32, Task> {
     found
 }
 
-/// Splits a task id of the form `NAME.INDEX.UNIQUE[.SIDECAR]`, which both schedulers use, into name, index and sidecar.
+/// Splits a task id of the form `NAME.INDEX.UNIQUE[.SIDECAR]`, which services and streaming jobs use, into name, index and sidecar.
 fn parse_task_id(id: &str) -> Option<(&str, u32, Option<&str>)> {
     let mut parts = id.split('.');
     let (name, index, _unique, sidecar) = (parts.next()?, parts.next()?, parts.next()?, parts.next());

@@ -138,7 +138,8 @@ async fn join_all(copies: &mut JoinSet<Result<(), CopyError>>) -> Result<(), Fai
     last.map_or(Ok(()), Err)
 }
 
-async fn copy_task(
+/// Prints the output of one task, with `name` before each line. `active` has the ids of tasks that are known to be active.
+pub(crate) async fn copy_task(
     scheduler: SchedulerArgs,
     task: Task,
     options: LogOptions,

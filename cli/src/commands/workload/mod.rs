@@ -1,5 +1,5 @@
-//! Code that `proffer service` and `proffer stream` share: finding a scheduler, calling its control API, and reading the logs of its
-//! tasks.
+//! Code that `proffer service`, `proffer job` and `proffer stream` share: finding a scheduler, calling its control API, and
+//! reading the logs of its tasks.
 
 pub(crate) mod client;
 pub(crate) mod instances;
@@ -8,7 +8,7 @@ mod scheduler_choice;
 
 use super::ClusterArgs;
 
-/// Selects a scheduler. The flags are those of `proffer service`; `proffer stream` converts its own to this type.
+/// Selects a scheduler. The flags are those of `proffer service`; the other commands convert their own to this type.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct SchedulerArgs {
     #[command(flatten)]

@@ -319,7 +319,13 @@ fn valid(root: &Value, schema: &Value, value: &Value) -> bool {
         .all(|(keyword, wanted)| keyword_holds(root, keywords, keyword, wanted, value))
 }
 
-fn keyword_holds(root: &Value, schema: &Map<String, Value>, keyword: &str, wanted: &Value, value: &Value) -> bool {
+fn keyword_holds(
+    root: &Value,
+    schema: &serde_json::Map<String, Value>,
+    keyword: &str,
+    wanted: &Value,
+    value: &Value,
+) -> bool {
     let all = |schemas: &Value| {
         schemas
             .as_array()

@@ -41,6 +41,7 @@ pub(super) enum Port {
     Agent(Right),
     Services,
     Streaming,
+    Jobs,
 }
 
 impl Port {
@@ -50,6 +51,7 @@ impl Port {
             Self::Agent(_) => "agent",
             Self::Services => "services",
             Self::Streaming => "streaming",
+            Self::Jobs => "jobs",
         }
     }
 }
@@ -132,6 +134,7 @@ fn parse(line: usize, mut text: &str) -> anyhow::Result<Vec<Row>> {
         "master" => plain(Transport::Http(Port::Master)),
         "agent" => plain(Transport::Http(agent)),
         "services" => plain(Transport::Http(Port::Services)),
+        "jobs" => plain(Transport::Http(Port::Jobs)),
         "streaming" => plain(Transport::Http(Port::Streaming)),
         "grpc" => plain(Transport::Grpc(Port::Master)),
         "agent-grpc" => plain(Transport::Grpc(agent)),

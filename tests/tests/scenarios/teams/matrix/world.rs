@@ -46,6 +46,7 @@ pub(super) struct World {
     agent: String,
     services: String,
     streaming: String,
+    jobs: String,
     /// The value of each placeholder.
     values: BTreeMap<&'static str, String>,
     frameworks: Vec<TestFramework>,
@@ -64,6 +65,7 @@ impl World {
         let mut world = Self {
             services: teams.start_services().await?,
             streaming: teams.start_streaming().await?,
+            jobs: teams.start_jobs().await?,
             agent: teams.cluster.local().agent_addresses()[0].clone(),
             agent_id: agent.id.context("an agent has an id")?.value,
             teams,
@@ -85,6 +87,17 @@ impl World {
         self.task_of_b = self.launch(Column::Other, "banana-task").await?;
         self.put_service("apple-service", 1).await?;
         self.put_job("apple-job", 0.1).await?;
+        let batch = [
+            "job",
+            "run",
+            "--name=apple-batch",
+            "--cpus=0.1",
+            "--wait",
+            "--",
+            "echo",
+            CONTENT,
+        ];
+        a.succeed(&batch).await?;
         let state = State::of(a.masters(), "services/anna");
         state.put("apple-key", CONTENT).await?;
         let agent = self.agent_id.clone();
@@ -232,10 +245,25 @@ impl World {
                 self.published("/ui/streaming", &name).await?;
             }
         }
+        if has("$new-batch") {
+            let cpus = format!("--cpus={UNPLACEABLE_CPUS}");
+            self.teams
+                .a
+                .succeed(&["job", "run", "--name", &name, &cpus, "--", "echo", CONTENT])
+                .await?;
+            self.teams.a.succeed(&["job", "cancel", &name]).await?;
+        }
         if has("$subscribed") {
             self.subscribe(&name).await?;
         }
-        let names = ["$new-task", "$new-service", "$new-package", "$new-job", "$unused"];
+        let names = [
+            "$new-task",
+            "$new-service",
+            "$new-package",
+            "$new-job",
+            "$new-batch",
+            "$unused",
+        ];
         self.values.extend(names.map(|placeholder| (placeholder, name.clone())));
         Ok(())
     }
@@ -297,17 +325,19 @@ impl World {
             Port::Agent(_) => &self.agent,
             Port::Services => &self.services,
             Port::Streaming => &self.streaming,
+            Port::Jobs => &self.jobs,
         }
     }
 
     /// The log file of the process behind each port.
-    pub(super) fn logs(&mut self) -> [(&'static str, PathBuf); 4] {
+    pub(super) fn logs(&mut self) -> [(&'static str, PathBuf); 5] {
         let teams = &mut self.teams;
         [
             ("master", teams.cluster.master().log_file()),
             ("agent", teams.cluster.agent(0).log_file()),
             ("services", teams.schedulers[0].log_file()),
             ("streaming", teams.schedulers[1].log_file()),
+            ("jobs", teams.schedulers[2].log_file()),
         ]
     }
 

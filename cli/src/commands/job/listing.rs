@@ -1,0 +1,146 @@
+//! The output of `proffer job ls`, `show` and `plan`.
+
+use std::time::Duration;
+
+use proffer_jobs::Millis;
+use proffer_jobs::status::{FailureGroup, JobStatus, RunState, ScheduleStatus, StepStatus};
+use proffer_units::{format_duration, format_timestamp, unix_time};
+
+use crate::exit::Failure;
+use crate::output::{self, Format, columns, or_dash};
+
+columns!(job: JobStatus {
+    "ID" => job.id,
+    "ROLE" => job.role,
+    "STATE" => job.state,
+    "SUBMITTED" => time(job.submitted_ms),
+    "DURATION" => or_dash(duration(job)),
+    "TASKS" => match &job.schedule {
+        Some(schedule) => format!("next run at {}", or_dash(schedule.next_ms.first().copied().map(time))),
+        None => job.tasks.to_string(),
+    },
+});
+
+fn time(time: Millis) -> String {
+    format_timestamp(time.div_euclid(1000))
+}
+
+/// The time from the submission of a run until its end, or until now.
+pub(super) fn duration(job: &JobStatus) -> Option<String> {
+    let end = job
+        .finished_ms
+        .unwrap_or_else(|| unix_time::milliseconds(unix_time::now()));
+    let elapsed = Duration::from_millis((end - job.submitted_ms).try_into().unwrap_or(0));
+    job.run.map(|_| format_duration(elapsed))
+}
+
+pub(super) fn next_times(schedule: &ScheduleStatus) -> String {
+    schedule
+        .next_ms
+        .iter()
+        .copied()
+        .map(time)
+        .collect::<Vec<_>>()
+        .join(", ")
+}
+
+pub(super) fn show(format: Format, job: &JobStatus) -> Result<(), Failure> {
+    if format != Format::Table {
+        return Ok(output::document(format, job)?);
+    }
+    let by = job
+        .submitted_by
+        .as_ref()
+        .map(|name| format!(" by {name}"))
+        .unwrap_or_default();
+    let mut lines = vec![
+        format!("{}: {}", job.id, job.state),
+        field("role", format!("{}, priority {}", job.role, job.priority)),
+        field("submitted", format!("{}{by}", time(job.submitted_ms))),
+    ];
+    lines.extend(job.scheduled_ms.map(|scheduled| field("scheduled", time(scheduled))));
+    lines.extend(duration(job).map(|duration| field("duration", duration)));
+    lines.extend(job.schedule.iter().flat_map(schedule_lines));
+    for step in &job.steps {
+        lines.extend(step_lines(step, job.state != RunState::Scheduled));
+        lines.extend(step.failures.iter().flat_map(failure_lines));
+    }
+    Ok(output::lines(lines).map(drop)?)
+}
+
+pub(super) fn plan(format: Format, job: &JobStatus) -> Result<(), Failure> {
+    if format != Format::Table {
+        return Ok(output::document(format, job)?);
+    }
+    let verb = if job.schedule.is_some() { "schedule" } else { "run" };
+    let mut lines = vec![format!(
+        "would {verb} {} in the role {}: {}",
+        job.id,
+        job.role,
+        tasks(job.tasks.total)
+    )];
+    lines.extend(job.schedule.iter().flat_map(schedule_lines));
+    lines.extend(job.steps.iter().flat_map(|step| step_lines(step, false)));
+    Ok(output::lines(lines).map(drop)?)
+}
+
+fn field(name: &str, value: impl std::fmt::Display) -> String {
+    format!("  {name:<14}{value}")
+}
+
+fn tasks(count: u64) -> String {
+    format!("{count} task{}", if count == 1 { "" } else { "s" })
+}
+
+fn schedule_lines(schedule: &ScheduleStatus) -> Vec<String> {
+    let mut lines = vec![
+        field("schedule", format!("{} in {}", schedule.cron, schedule.time_zone)),
+        field("next runs", next_times(schedule)),
+    ];
+    lines.extend(schedule.skipped_ms.map(|skipped| field("last skipped", time(skipped))));
+    lines
+}
+
+fn step_lines(step: &StepStatus, has_state: bool) -> Vec<String> {
+    let title = match has_state {
+        true => format!("step {}: {} ({})", step.name, step.state, step.tasks),
+        false => format!("step {}: {}", step.name, tasks(step.tasks.total)),
+    };
+    let mut lines = vec![String::new(), title];
+    lines.extend(
+        step.dependencies
+            .iter()
+            .map(|(name, steps)| field(name, steps.join(", "))),
+    );
+    lines.extend(step.image.iter().map(|image| field("image", image)));
+    let names = std::iter::once("command").chain(std::iter::repeat(""));
+    lines.extend(names.zip(step.command.lines()).map(|(name, line)| field(name, line)));
+    let resources: Vec<String> = step
+        .resources
+        .iter()
+        .map(|(name, amount)| format!("{name}:{amount}"))
+        .collect();
+    lines.push(field("resources", resources.join(";")));
+    lines.extend(step.reason.iter().map(|reason| field("waiting", reason)));
+    lines
+}
+
+pub(super) fn failure_lines(group: &FailureGroup) -> Vec<String> {
+    let mut lines = vec![format!("  {}: {} ({})", group.cause, tasks(group.count), group.indices)];
+    if let Some(example) = &group.example {
+        let item = example
+            .item
+            .as_ref()
+            .map(|item| format!(" ({item})"))
+            .unwrap_or_default();
+        lines.push(format!("    task {}{item}: {}", example.index, example.message));
+        lines.extend(
+            example
+                .output
+                .iter()
+                .flat_map(|output| output.lines())
+                .map(|line| format!("    | {line}")),
+        );
+    }
+    lines
+}

@@ -1,0 +1,94 @@
+//! The HTTP API. `docs/jobs.md` lists its routes. Handlers only decode, and pass the request to the scheduler.
+
+use axum::body::Bytes;
+use axum::extract::{self, DefaultBodyLimit, Path, State};
+use axum::http::StatusCode;
+use axum::middleware::{Next, from_fn};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{get, post};
+use axum::{Json, Router};
+use proffer_http::guard::{Hosts, check_page};
+use proffer_sdk::{Caller, Sender};
+use serde_json::{Value, json};
+use tokio::sync::oneshot;
+
+use crate::request::{Action, Request, RequestError};
+use crate::spec::{BYTES_MAX, JobSpec, file};
+
+type Scheduler = State<Sender<Request>>;
+type Reply = Result<Json<Value>, RequestError>;
+
+pub(crate) fn router(scheduler: Sender<Request>) -> Router {
+    Router::new()
+        .route("/v1/jobs", get(list).post(submit))
+        .route("/v1/jobs/{id}", get(show))
+        .route("/v1/jobs/{id}/cancel", post(cancel))
+        .route("/v1/jobs/{id}/retry", post(retry))
+        .route("/v1/plan", post(plan))
+        .route("/health", get(async || Json(json!({ "active": true }))))
+        // A body slightly above the limit gets a rejection that names the limit.
+        .layer(DefaultBodyLimit::max(4 * BYTES_MAX))
+        .layer(from_fn(reject_cross_site))
+        .with_state(scheduler)
+}
+
+async fn list(scheduler: Scheduler, caller: Caller) -> Reply {
+    send(scheduler, caller, Action::List).await
+}
+
+async fn submit(scheduler: Scheduler, caller: Caller, body: Bytes) -> Reply {
+    send(scheduler, caller, Action::Submit(parse(&body)?)).await
+}
+
+async fn plan(scheduler: Scheduler, caller: Caller, body: Bytes) -> Reply {
+    send(scheduler, caller, Action::Plan(parse(&body)?)).await
+}
+
+async fn show(scheduler: Scheduler, caller: Caller, Path(id): Path<String>) -> Reply {
+    send(scheduler, caller, Action::Show(id)).await
+}
+
+async fn cancel(scheduler: Scheduler, caller: Caller, Path(id): Path<String>) -> Reply {
+    send(scheduler, caller, Action::Cancel(id)).await
+}
+
+async fn retry(scheduler: Scheduler, caller: Caller, Path(id): Path<String>) -> Reply {
+    send(scheduler, caller, Action::Retry(id)).await
+}
+
+fn parse(body: &[u8]) -> Result<Box<JobSpec>, RequestError> {
+    Ok(Box::new(JobSpec::from_value(file::parse(body.to_vec())?.into())?))
+}
+
+async fn send(State(scheduler): Scheduler, caller: Caller, action: Action) -> Reply {
+    let (reply, response) = oneshot::channel();
+    // If the scheduler has stopped, this drops `reply`.
+    let _ = scheduler.send(Request { caller, action, reply });
+    let stopped = |_| RequestError::Unavailable("the scheduler stopped before it responded".to_owned());
+    response.await.map_err(stopped)?.map(Json)
+}
+
+/// CSRF protection.
+async fn reject_cross_site(request: extract::Request, next: Next) -> Response {
+    match check_page(&request, &Hosts::default()) {
+        Ok(()) => next.run(request).await,
+        Err(rejection) => (rejection.status, Json(json!({ "error": rejection.text }))).into_response(),
+    }
+}
+
+impl IntoResponse for RequestError {
+    fn into_response(self) -> Response {
+        let mut body = json!({ "error": self.to_string() });
+        let status = match self {
+            Self::Rejected(rejection) => {
+                body["field"] = rejection.field.into();
+                StatusCode::BAD_REQUEST
+            }
+            Self::Forbidden(_) => StatusCode::FORBIDDEN,
+            Self::NotFound(_) => StatusCode::NOT_FOUND,
+            Self::Conflict(_) => StatusCode::CONFLICT,
+            Self::Unavailable(_) => StatusCode::SERVICE_UNAVAILABLE,
+        };
+        (status, Json(body)).into_response()
+    }
+}

@@ -1,0 +1,45 @@
+//! The bundled framework for batch jobs: arrays, steps with dependencies, gangs and schedules.
+//!
+//! A *job* is a named specification with one or more *steps*. A step has *tasks*, each with an index. A *run* is one
+//! execution of a job, such as `nightly.7`, and an *attempt* is one launch of a task.
+//!
+//! | module | contents |
+//! |---|---|
+//! | [`spec`] | the specification |
+//! | `cron` | pure: the times of a schedule |
+//! | `indices`, [`cause`] | pure: sets of task indices, and the causes of failures |
+//! | `progress` | pure: the tasks of one step, and their retries |
+//! | `run`, `schedule` | pure: the state of one run, and of one schedule |
+//! | `queue` | pure: all runs and schedules, their limits and their stored form |
+//! | [`status`] | the responses of the API |
+//! | `store` | writes to the masters' replicated state |
+//! | `scheduler` | the SDK event loop: offers, task updates and requests |
+//! | `request`, `http_api` | the HTTP API |
+//! | `program` | flags and start-up |
+//!
+//! An attempt is stored before it is launched, and its outcome before the update is acknowledged. So the next
+//! scheduler knows every task that may be running.
+
+pub mod cause;
+mod cron;
+mod http_api;
+#[cfg(test)]
+#[path = "../../../tests/imports.rs"]
+mod imports;
+mod indices;
+mod program;
+mod progress;
+mod queue;
+mod request;
+mod run;
+mod schedule;
+mod scheduler;
+pub mod spec;
+pub mod status;
+mod store;
+pub mod task_id;
+
+pub use program::{Args, main_with};
+
+/// Milliseconds since the Unix epoch.
+pub type Millis = i64;

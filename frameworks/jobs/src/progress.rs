@@ -1,0 +1,265 @@
+//! The tasks of one step, and their retries.
+//!
+//! Every task is in exactly one of five sets: unstarted, active, retrying, succeeded or failed. Only active and retrying
+//! tasks have entries of their own. The state is stored in *chunks* of 256 consecutive indices, so that the size of a
+//! write does not depend on the size of the step. A chunk is first stored when one of its tasks starts.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use proffer_sdk::restart_backoff::delay_ms;
+use serde::{Deserialize, Serialize};
+
+use crate::Millis;
+use crate::cause::{Cause, Outcome};
+use crate::indices::Indices;
+use crate::spec::{GANG_MAX, StepSpec};
+
+/// The number of indices in a chunk. It is part of the stored format.
+const CHUNK_TASKS: u32 = 256;
+
+// A gang changes its state in one write.
+const _: () = assert!(GANG_MAX <= CHUNK_TASKS);
+
+/// A launch that is dropped this often in a row has a permanent cause.
+const DROPS_MAX: u32 = 20;
+
+/// No unstarted task is launched while this many wait for a retry. This bounds the state of a step whose tasks all fail.
+const RETRYING_MAX: usize = 10_000;
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Progress {
+    #[serde(skip)]
+    unstarted: Indices,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) active: BTreeMap<u32, Attempt>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    retrying: BTreeMap<u32, Retry>,
+    #[serde(skip_serializing_if = "Indices::is_empty")]
+    pub(crate) succeeded: Indices,
+    /// Sorted by cause.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) failed: Vec<(Cause, Indices)>,
+}
+
+/// A launched task.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Attempt {
+    /// The last part of the task id.
+    pub(crate) suffix: String,
+    pub(crate) agent_id: String,
+    #[serde(flatten)]
+    pub(crate) used: Used,
+    /// True if this process has requested its kill.
+    #[serde(skip)]
+    pub(crate) is_killed: bool,
+}
+
+/// The counters of a task's earlier attempts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Used {
+    pub(crate) retries: u32,
+    /// Consecutive dropped launches.
+    drops: u32,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+struct Retry {
+    due_ms: Millis,
+    #[serde(flatten)]
+    used: Used,
+}
+
+pub(crate) fn chunk_of(index: u32) -> u32 {
+    index / CHUNK_TASKS
+}
+
+/// The chunks that contain any of the indices.
+pub(crate) fn chunks_of(indices: &Indices) -> BTreeSet<u32> {
+    indices
+        .ranges()
+        .flat_map(|range| chunk_of(*range.start())..=chunk_of(*range.end()))
+        .collect()
+}
+
+impl Progress {
+    /// Builds a step's state from its stored chunks.
+    pub(crate) fn new(spec: &StepSpec, chunks: Vec<Self>) -> Self {
+        let mut failed: BTreeMap<Cause, Vec<_>> = BTreeMap::new();
+        for (cause, indices) in chunks.iter().flat_map(|chunk| &chunk.failed) {
+            failed.entry(*cause).or_default().extend(indices.ranges());
+        }
+        let mut progress = Self {
+            unstarted: spec.indices(),
+            active: chunks.iter().flat_map(|chunk| chunk.active.clone()).collect(),
+            retrying: chunks.iter().flat_map(|chunk| chunk.retrying.clone()).collect(),
+            succeeded: chunks.iter().flat_map(|chunk| chunk.succeeded.ranges()).collect(),
+            failed: failed
+                .into_iter()
+                .map(|(cause, ranges)| (cause, ranges.into_iter().collect()))
+                .collect(),
+        };
+        let pending = progress
+            .active
+            .keys()
+            .chain(progress.retrying.keys())
+            .map(|index| *index..=*index);
+        let failed = progress.failed.iter().flat_map(|(_, indices)| indices.ranges());
+        let started = pending.chain(failed).chain(progress.succeeded.ranges()).collect();
+        progress.unstarted.remove(&started);
+        progress
+    }
+
+    /// The stored form of a chunk.
+    pub(crate) fn chunk(&self, chunk: u32) -> Self {
+        let range = || chunk * CHUNK_TASKS..=chunk * CHUNK_TASKS + (CHUNK_TASKS - 1);
+        let failed = self
+            .failed
+            .iter()
+            .map(|(cause, indices)| (*cause, indices.within(range())));
+        Self {
+            unstarted: Indices::default(),
+            active: self
+                .active
+                .range(range())
+                .map(|(index, attempt)| (*index, attempt.clone()))
+                .collect(),
+            retrying: self
+                .retrying
+                .range(range())
+                .map(|(index, retry)| (*index, *retry))
+                .collect(),
+            succeeded: self.succeeded.within(range()),
+            failed: failed.filter(|(_, indices)| !indices.is_empty()).collect(),
+        }
+    }
+
+    /// Returns true if every task has succeeded or finally failed.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.unstarted.is_empty() && self.active.is_empty() && self.retrying.is_empty()
+    }
+
+    /// The number of tasks that are unstarted or wait for a retry.
+    pub(crate) fn waiting(&self) -> u64 {
+        self.unstarted.len() + self.retrying.len() as u64
+    }
+
+    /// The number of tasks that may be launched now. For a gang, that is all or none.
+    pub(crate) fn launchable(&self, spec: &StepSpec, now: Millis) -> u64 {
+        let due = self.retrying.values().filter(|retry| retry.due_ms <= now).count() as u64;
+        let unstarted = if self.retrying.len() < RETRYING_MAX {
+            self.unstarted.len()
+        } else {
+            0
+        };
+        let slots = spec.parallel.map_or(u64::MAX, u64::from);
+        (due + unstarted).min(slots.saturating_sub(self.active.len() as u64))
+    }
+
+    /// Starts the next launchable task, retries first. Returns its index.
+    pub(crate) fn start(&mut self, now: Millis, suffix: String, agent_id: String) -> u32 {
+        let due = self.retrying.iter().find(|(_, retry)| retry.due_ms <= now);
+        let next = due.map(|(index, _)| *index).or_else(|| self.unstarted.iter().next());
+        let index = next.expect("the caller has checked `launchable`");
+        let used = self.retrying.remove(&index).map(|retry| retry.used).unwrap_or_default();
+        self.unstarted.remove(&Indices::one(index));
+        self.active.insert(
+            index,
+            Attempt {
+                suffix,
+                agent_id,
+                used,
+                is_killed: false,
+            },
+        );
+        index
+    }
+
+    /// Records the outcome of an active task, and schedules a retry if the step allows one and `may_retry` is true.
+    ///
+    /// The members of a gang count as failed until the last one has stopped. Then all are retried, or none.
+    pub(crate) fn finish(&mut self, spec: &StepSpec, now: Millis, index: u32, outcome: Outcome, may_retry: bool) {
+        let Some(Attempt { used, .. }) = self.active.remove(&index) else {
+            return;
+        };
+        let next = |causes: &[Cause]| retry(spec, now, used, causes).filter(|_| may_retry);
+        match outcome {
+            Ok(()) => self.succeeded.add(&Indices::one(index)),
+            Err(cause) => match next(&[cause]).filter(|_| spec.gang.is_none()) {
+                Some(retry) => drop(self.retrying.insert(index, retry)),
+                None => self.fail(index, cause),
+            },
+        }
+        if spec.gang.is_some() && self.active.is_empty() {
+            let causes: Vec<Cause> = self.failed.iter().map(|(cause, _)| *cause).collect();
+            if let Some(retry) = next(&causes) {
+                let retrying = spec.indices().iter().map(|index| (index, retry)).collect();
+                *self = Self {
+                    retrying,
+                    ..Self::default()
+                };
+            }
+        }
+    }
+
+    fn fail(&mut self, index: u32, cause: Cause) {
+        match self.failed.binary_search_by_key(&cause, |(cause, _)| *cause) {
+            Ok(position) => self.failed[position].1.add(&Indices::one(index)),
+            Err(position) => self.failed.insert(position, (cause, Indices::one(index))),
+        }
+    }
+
+    pub(crate) fn has_failed_with(&self, cause: Cause) -> bool {
+        self.failed.iter().any(|(failed, _)| *failed == cause)
+    }
+
+    /// Makes the failed tasks unstarted, except those that `at_most_once` forbids. Returns the changed indices.
+    pub(crate) fn reset_failed(&mut self, spec: &StepSpec) -> Indices {
+        let mut reset = Indices::default();
+        if spec.gang.is_some() && !self.failed.is_empty() {
+            reset = std::mem::take(&mut self.succeeded);
+        }
+        let may_rerun = |(cause, _): &mut (Cause, Indices)| !spec.at_most_once || cause.never_ran();
+        for (_, indices) in self.failed.extract_if(.., may_rerun) {
+            reset.add(&indices);
+        }
+        reset.add(
+            &std::mem::take(&mut self.retrying)
+                .into_keys()
+                .map(|index| index..=index)
+                .collect(),
+        );
+        self.unstarted.add(&reset);
+        reset
+    }
+}
+
+/// The next attempt after a task, or the members of a gang, failed with these causes.
+fn retry(spec: &StepSpec, now: Millis, used: Used, causes: &[Cause]) -> Option<Retry> {
+    let after = |delay_ms: u64, retries, drops| Retry {
+        due_ms: now + delay_ms as Millis,
+        used: Used { retries, drops },
+    };
+    if causes.contains(&Cause::Dropped) {
+        let drops = used.drops + 1;
+        return (drops < DROPS_MAX).then(|| after(delay_ms(used.drops, 50, 2.0, 1000), used.retries, drops));
+    }
+    if spec.at_most_once {
+        return None;
+    }
+    if causes.contains(&Cause::Preempted) || causes.contains(&Cause::Unknown) {
+        return Some(after(0, used.retries, 0));
+    }
+    let is_retried = |cause: &Cause| match cause {
+        Cause::Rejected | Cause::GangFailed => false,
+        _ if spec.retry_on.is_empty() => true,
+        _ => spec
+            .retry_on
+            .iter()
+            .any(|code| *cause == Cause::ExitCode((*code).into())),
+    };
+    let millis = |seconds: f64| (seconds * 1000.0) as u64;
+    let retries = used.retries + 1;
+    let delay = delay_ms(retries, millis(spec.retry_delay), 2.0, millis(spec.retry_delay_max));
+    (retries <= spec.retries && causes.iter().any(is_retried)).then(|| after(delay, retries, 0))
+}

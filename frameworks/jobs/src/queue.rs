@@ -1,0 +1,240 @@
+//! All runs and schedules of a scheduler. There is no I/O here, and time is an argument.
+//!
+//! Each change marks the stored keys that it affects as dirty. The scheduler writes them before it acts on the change.
+
+mod describe;
+mod history;
+mod requests;
+mod schedules;
+mod stored;
+#[cfg(test)]
+mod tests;
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+pub(crate) use requests::Target;
+pub(crate) use stored::{Key, MUTABLE_PREFIXES, SPEC_PREFIX};
+
+use crate::Millis;
+use crate::cause::Outcome;
+use crate::progress::chunk_of;
+use crate::run::{Example, Run, RunRecord};
+use crate::schedule::Schedule;
+use crate::spec::{JobSpec, Overlap};
+use crate::status::StepState;
+use crate::task_id::AttemptId;
+
+/// The number of a run among all runs of the scheduler, in order of submission.
+pub(crate) type RunKey = u64;
+
+#[derive(Debug, Default)]
+pub(crate) struct Queue {
+    runs: BTreeMap<RunKey, Run>,
+    /// The runs of each job, by number.
+    by_name: BTreeMap<String, BTreeMap<u64, RunKey>>,
+    unfinished: BTreeSet<RunKey>,
+    schedules: BTreeMap<String, Schedule>,
+    last_key: RunKey,
+    /// The time of the next check for expired history.
+    prune_at: Millis,
+    pub(crate) dirty: BTreeSet<Key>,
+}
+
+/// A step with tasks that may be launched now.
+#[derive(Clone, Debug)]
+pub(crate) struct Launchable {
+    pub(crate) key: RunKey,
+    pub(crate) step: usize,
+    pub(crate) count: u64,
+    pub(crate) spec: Arc<JobSpec>,
+}
+
+impl Queue {
+    pub(crate) fn run(&self, key: RunKey) -> &Run {
+        &self.runs[&key]
+    }
+
+    fn run_mut(&mut self, key: RunKey) -> &mut Run {
+        self.runs.get_mut(&key).expect("keys refer to runs")
+    }
+
+    fn unfinished(&self) -> impl Iterator<Item = (RunKey, &Run)> {
+        self.unfinished.iter().map(|key| (*key, &self.runs[key]))
+    }
+
+    /// The runs of a job, oldest first.
+    fn runs_of(&self, name: &str) -> impl DoubleEndedIterator<Item = RunKey> {
+        self.by_name
+            .get(name)
+            .into_iter()
+            .flat_map(|runs| runs.values().copied())
+    }
+
+    fn unfinished_of(&self, name: &str) -> Vec<RunKey> {
+        self.runs_of(name).filter(|key| self.unfinished.contains(key)).collect()
+    }
+
+    fn next_number(&self, name: &str) -> u64 {
+        let stored = self.runs_of(name).next_back().map(|key| self.runs[&key].record.number);
+        let scheduled = self.schedules.get(name).map(|schedule| schedule.record.last_run);
+        stored.max(scheduled).unwrap_or(0) + 1
+    }
+
+    fn insert(&mut self, key: RunKey, run: Run) {
+        self.by_name
+            .entry(run.spec.name.clone())
+            .or_default()
+            .insert(run.record.number, key);
+        self.unfinished.extend((!run.is_finished()).then_some(key));
+        self.runs.insert(key, run);
+    }
+
+    fn create_run(&mut self, spec: Arc<JobSpec>, record: RunRecord) -> RunKey {
+        self.last_key += 1;
+        let key = self.last_key;
+        self.insert(key, Run::new(spec, record, |_| Vec::new()));
+        self.dirty.extend([Key::Spec(key), Key::Run(key)]);
+        key
+    }
+
+    /// The roles of unfinished runs and of schedules.
+    pub(crate) fn roles(&self) -> BTreeSet<&str> {
+        let runs = self.unfinished().map(|(_, run)| run.spec.role());
+        runs.chain(self.schedules.values().map(|schedule| schedule.spec.role()))
+            .collect()
+    }
+
+    /// The earlier run that a run must wait for, because its schedule allows no overlap.
+    fn blocker(&self, key: RunKey) -> Option<RunKey> {
+        let spec = &self.runs[&key].spec;
+        spec.schedule
+            .as_ref()
+            .filter(|schedule| schedule.overlap != Overlap::Allow)?;
+        let mut earlier = self.runs_of(&spec.name).take_while(|other| *other != key);
+        earlier.find(|other| self.unfinished.contains(other))
+    }
+
+    /// The steps that need resources: by priority, and then in order of submission.
+    pub(crate) fn launchable(&self, now: Millis) -> Vec<Launchable> {
+        let mut all = Vec::new();
+        for (key, run) in self.unfinished() {
+            if run.record.is_cancelled || self.blocker(key).is_some() {
+                continue;
+            }
+            for (step, state) in run.step_states().into_iter().enumerate() {
+                if matches!(state, StepState::Waiting | StepState::Running) {
+                    let count = run.steps[step].launchable(&run.spec.steps[step], now);
+                    all.extend((count > 0).then(|| Launchable {
+                        key,
+                        step,
+                        count,
+                        spec: run.spec.clone(),
+                    }));
+                }
+            }
+        }
+        all.sort_by_key(|launchable| Reverse(launchable.spec.priority));
+        all
+    }
+
+    /// Records the launch of the next task of a launchable step. Returns its index.
+    pub(crate) fn start(&mut self, now: Millis, step: &Launchable, suffix: String, agent_id: String) -> u32 {
+        let index = self.run_mut(step.key).steps[step.step].start(now, suffix, agent_id);
+        self.dirty.insert(Key::Tasks(step.key, step.step, chunk_of(index)));
+        index
+    }
+
+    /// The run, step and index of an active attempt.
+    fn find_attempt(&self, task_id: &str) -> Option<(RunKey, usize, u32)> {
+        let id = AttemptId::parse(task_id)?;
+        let key = *self.by_name.get(id.job)?.get(&id.run)?;
+        let run = &self.runs[&key];
+        let step = run.spec.steps.iter().position(|step| step.name == id.step)?;
+        (run.steps[step].active.get(&id.index)?.suffix == id.suffix).then_some((key, step, id.index))
+    }
+
+    pub(crate) fn is_active(&self, task_id: &str) -> bool {
+        self.find_attempt(task_id).is_some()
+    }
+
+    /// The task ids and agent ids of all active attempts.
+    pub(crate) fn attempts(&self) -> Vec<(String, &str)> {
+        let mut all = Vec::new();
+        for (_, run) in self.unfinished() {
+            for (step, progress) in run.steps.iter().enumerate() {
+                let active = progress.active.iter();
+                all.extend(active.map(|(index, attempt)| (run.task_id(step, *index), attempt.agent_id.as_str())));
+            }
+        }
+        all
+    }
+
+    /// Records the outcome of an attempt, unless it is not active. If the attempt has become the example of a failure,
+    /// the caller may add its output.
+    pub(crate) fn finish(
+        &mut self,
+        now: Millis,
+        task_id: &str,
+        outcome: Outcome,
+        message: &str,
+    ) -> Option<&mut Example> {
+        let (key, step, index) = self.find_attempt(task_id)?;
+        self.dirty.insert(Key::Tasks(key, step, chunk_of(index)));
+        let has_changed_examples = self.run_mut(key).finish_task(now, step, index, outcome, message);
+        self.settle(now, key);
+        if !has_changed_examples {
+            return None;
+        }
+        self.dirty.insert(Key::Run(key));
+        let last = self.run_mut(key).record.examples.last_mut();
+        last.filter(|example| (example.step, example.index) == (step, index))
+    }
+
+    /// Finishes a run if it has nothing left to do.
+    fn settle(&mut self, now: Millis, key: RunKey) {
+        let run = self.run_mut(key);
+        if let Some(result) = run.result() {
+            run.record.finished = Some((result, now));
+            self.unfinished.remove(&key);
+            self.dirty.insert(Key::Run(key));
+            self.prune_at = now;
+        }
+    }
+
+    fn cancel_run(&mut self, now: Millis, key: RunKey) {
+        if self.unfinished.contains(&key) {
+            self.run_mut(key).record.is_cancelled = true;
+            self.dirty.insert(Key::Run(key));
+            self.settle(now, key);
+        }
+    }
+
+    /// The ids of the attempts that must be killed. Each is returned once.
+    pub(crate) fn take_kills(&mut self) -> Vec<String> {
+        let mut task_ids = Vec::new();
+        for key in &self.unfinished {
+            let Some(run) = self.runs.get_mut(key) else { continue };
+            for step in 0..run.steps.len() {
+                if run.is_stopping(step) {
+                    let active = run.steps[step].active.iter_mut();
+                    let new = active.filter_map(|(index, attempt)| {
+                        (!std::mem::replace(&mut attempt.is_killed, true)).then_some(*index)
+                    });
+                    let new: Vec<u32> = new.collect();
+                    task_ids.extend(new.into_iter().map(|index| run.task_id(step, index)));
+                }
+            }
+        }
+        task_ids
+    }
+
+    /// Starts the scheduled runs that are due, and deletes expired history.
+    pub(crate) fn tick(&mut self, now: Millis) {
+        self.start_due_runs(now);
+        if now >= self.prune_at {
+            self.prune(now);
+        }
+    }
+}

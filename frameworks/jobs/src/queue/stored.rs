@@ -1,0 +1,176 @@
+//! The stored form of the queue: JSON values in the masters' replicated state.
+//!
+//! | key | value |
+//! |---|---|
+//! | `spec/KEY` | the specification of a run; never changed |
+//! | `tasks/KEY/STEP/CHUNK` | the state of up to 256 tasks |
+//! | `run/KEY` | the rest of a run. The run exists if this key does |
+//! | `schedule/NAME` | a schedule with its specification |
+//!
+//! There are no transactions, so keys are written in this order, and `run/` is deleted first. Loading repairs what a
+//! crash between two writes leaves: it deletes keys without a run, finishes runs whose tasks have finished, and moves a
+//! schedule past the runs that it has started.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::{Queue, RunKey};
+use crate::Millis;
+use crate::progress::Progress;
+use crate::run::{Run, RunRecord};
+use crate::schedule::{Schedule, ScheduleRecord};
+use crate::spec::JobSpec;
+
+pub(crate) const SPEC_PREFIX: &str = "spec/";
+pub(crate) const MUTABLE_PREFIXES: [&str; 3] = ["schedule/", "run/", "tasks/"];
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Key {
+    Spec(RunKey),
+    /// A run, the position of a step, and a chunk.
+    Tasks(RunKey, usize, u32),
+    Run(RunKey),
+    Schedule(String),
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("failed to read the stored key `{key}`: {problem}")]
+pub(crate) struct Unreadable {
+    key: String,
+    problem: String,
+}
+
+#[derive(Serialize, Deserialize)]
+struct StoredSchedule<S> {
+    spec: S,
+    state: ScheduleRecord,
+}
+
+impl Key {
+    /// The number of phases of a commit.
+    pub(crate) const PHASES: usize = 6;
+
+    /// The phase in which the key is written or deleted. A phase starts when the earlier ones are durable.
+    pub(crate) fn phase(&self, is_deleted: bool) -> usize {
+        match (self, is_deleted) {
+            (Self::Spec(_), false) => 0,
+            (Self::Tasks(..), false) => 1,
+            (Self::Run(_), false) => 2,
+            (Self::Schedule(_), _) => 3,
+            (Self::Run(_), true) => 4,
+            (Self::Spec(_) | Self::Tasks(..), true) => 5,
+        }
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        Some(match text.split('/').collect::<Vec<_>>()[..] {
+            ["spec", key] => Self::Spec(key.parse().ok()?),
+            ["tasks", key, step, chunk] => Self::Tasks(key.parse().ok()?, step.parse().ok()?, chunk.parse().ok()?),
+            ["run", key] => Self::Run(key.parse().ok()?),
+            ["schedule", name] => Self::Schedule(name.to_owned()),
+            _ => return None,
+        })
+    }
+}
+
+impl fmt::Display for Key {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Spec(key) => write!(f, "spec/{key}"),
+            Self::Tasks(key, step, chunk) => write!(f, "tasks/{key}/{step}/{chunk}"),
+            Self::Run(key) => write!(f, "run/{key}"),
+            Self::Schedule(name) => write!(f, "schedule/{name}"),
+        }
+    }
+}
+
+impl Queue {
+    /// The current value of a key; `None` if it must not exist.
+    pub(crate) fn value(&self, key: &Key) -> Option<Vec<u8>> {
+        Some(match key {
+            Key::Spec(key) => self.runs.get(key)?.spec.encode(),
+            Key::Tasks(key, step, chunk) => encode(&self.runs.get(key)?.steps[*step].chunk(*chunk)),
+            Key::Run(key) => encode(&self.runs.get(key)?.record),
+            Key::Schedule(name) => {
+                let Schedule { spec, record, .. } = self.schedules.get(name)?;
+                encode(&StoredSchedule {
+                    spec: &**spec,
+                    state: record.clone(),
+                })
+            }
+        })
+    }
+
+    pub(crate) fn load<'a>(
+        now: Millis,
+        entries: impl Iterator<Item = (&'a str, &'a [u8])>,
+    ) -> Result<Self, Unreadable> {
+        let entries =
+            entries.map(|(key, value)| Ok((Key::parse(key).ok_or_else(|| unreadable(key, "unknown key"))?, value)));
+        let entries: BTreeMap<Key, &[u8]> = entries.collect::<Result<_, _>>()?;
+        let mut queue = Self::default();
+        let mut specs: BTreeMap<RunKey, JobSpec> = BTreeMap::new();
+        let mut chunks: BTreeMap<(RunKey, usize), Vec<Progress>> = BTreeMap::new();
+        for (key, value) in &entries {
+            if let Key::Spec(run) | Key::Tasks(run, ..) | Key::Run(run) = key {
+                queue.last_key = queue.last_key.max(*run);
+                if !entries.contains_key(&Key::Run(*run)) {
+                    queue.dirty.insert(key.clone());
+                    continue;
+                }
+            }
+            match key {
+                Key::Spec(run) => drop(specs.insert(*run, decode(key, value)?)),
+                Key::Tasks(run, step, _) => chunks.entry((*run, *step)).or_default().push(decode(key, value)?),
+                Key::Run(run) => {
+                    let spec = specs
+                        .remove(run)
+                        .ok_or_else(|| unreadable(key, "its specification is missing"))?;
+                    let record: RunRecord = decode(key, value)?;
+                    let chunks = |step| chunks.remove(&(*run, step)).unwrap_or_default();
+                    queue.insert(*run, Run::new(Arc::new(spec), record, chunks));
+                }
+                Key::Schedule(_) => {
+                    let StoredSchedule { spec, state } = decode(key, value)?;
+                    let schedule =
+                        Schedule::new(Arc::new(spec), state).ok_or_else(|| unreadable(key, "it has no times"))?;
+                    queue.load_schedule(schedule);
+                }
+            }
+        }
+        for key in queue.unfinished.clone() {
+            queue.settle(now, key);
+        }
+        Ok(queue)
+    }
+
+    fn load_schedule(&mut self, mut schedule: Schedule) {
+        let name = schedule.spec.name.clone();
+        let latest = self.runs_of(&name).next_back().map(|key| &self.runs[&key].record);
+        if let Some(run) = latest.filter(|run| run.number > schedule.record.last_run) {
+            schedule.record.last_run = run.number;
+            schedule.handle_until(run.scheduled_ms.unwrap_or(0));
+            self.dirty.insert(Key::Schedule(name.clone()));
+        }
+        self.schedules.insert(name, schedule);
+    }
+}
+
+fn encode(value: &impl Serialize) -> Vec<u8> {
+    serde_json::to_vec(value).expect("the keys of all maps are strings or numbers")
+}
+
+fn decode<T: DeserializeOwned>(key: &Key, value: &[u8]) -> Result<T, Unreadable> {
+    serde_json::from_slice(value).map_err(|error| unreadable(key, error))
+}
+
+fn unreadable(key: impl fmt::Display, problem: impl fmt::Display) -> Unreadable {
+    Unreadable {
+        key: key.to_string(),
+        problem: problem.to_string(),
+    }
+}

@@ -1,0 +1,47 @@
+//! Requests from the HTTP API to the scheduler, and their errors.
+
+use proffer_proto::Rejection;
+use proffer_sdk::{Caller, Forbidden};
+use serde_json::Value;
+use tokio::sync::oneshot;
+
+use crate::spec::JobSpec;
+
+#[derive(Debug)]
+pub(crate) struct Request {
+    pub(crate) caller: Caller,
+    pub(crate) action: Action,
+    pub(crate) reply: oneshot::Sender<Result<Value, RequestError>>,
+}
+
+/// An id is `NAME` or `NAME.RUN`.
+#[derive(Debug)]
+pub(crate) enum Action {
+    List,
+    Show(String),
+    Plan(Box<JobSpec>),
+    Submit(Box<JobSpec>),
+    Cancel(String),
+    Retry(String),
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RequestError {
+    #[error(transparent)]
+    Rejected(#[from] Rejection),
+    #[error("{0}")]
+    Forbidden(String),
+    #[error("no job or run is named `{0}`; `proffer job ls` lists them")]
+    NotFound(String),
+    /// The request does not fit the state of the job.
+    #[error("{0}")]
+    Conflict(String),
+    #[error("{0}")]
+    Unavailable(String),
+}
+
+impl From<Forbidden> for RequestError {
+    fn from(forbidden: Forbidden) -> Self {
+        Self::Forbidden(forbidden.to_string())
+    }
+}

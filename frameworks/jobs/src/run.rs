@@ -1,0 +1,217 @@
+//! One run of a job: the states of its steps, its cancellation and its result.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::Millis;
+use crate::cause::{Cause, Outcome};
+use crate::progress::Progress;
+use crate::spec::{Condition, JobSpec};
+use crate::status::{RunState, StepState};
+use crate::task_id::AttemptId;
+
+/// The maximum number of examples of failures in one run.
+const EXAMPLES_MAX: usize = 32;
+
+const MESSAGE_BYTES_MAX: usize = 512;
+
+/// The approximate stored size of an example.
+const EXAMPLE_BYTES: u64 = 2048;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Run {
+    pub(crate) spec: Arc<JobSpec>,
+    pub(crate) record: RunRecord,
+    /// In the order of the specification.
+    pub(crate) steps: Vec<Progress>,
+    /// The size of the specification, plus one byte for each task.
+    base_size: u64,
+}
+
+/// The stored state of a run, apart from its specification and its tasks.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct RunRecord {
+    pub(crate) number: u64,
+    pub(crate) submitted_by: Option<String>,
+    pub(crate) submitted_ms: Millis,
+    /// The time of the schedule that started it.
+    pub(crate) scheduled_ms: Option<Millis>,
+    pub(crate) is_cancelled: bool,
+    /// The final state and its time. A finished run launches nothing, whatever the state of its tasks.
+    pub(crate) finished: Option<(RunState, Millis)>,
+    pub(crate) examples: Vec<Example>,
+}
+
+/// The first task of a step that failed with a cause.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Example {
+    pub(crate) step: usize,
+    pub(crate) cause: Cause,
+    pub(crate) index: u32,
+    pub(crate) message: String,
+    /// The last lines of its output.
+    pub(crate) output: Option<String>,
+}
+
+impl Run {
+    /// `chunks` returns the stored chunks of a step.
+    pub(crate) fn new(spec: Arc<JobSpec>, record: RunRecord, mut chunks: impl FnMut(usize) -> Vec<Progress>) -> Self {
+        let steps = spec.steps.iter().enumerate();
+        Self {
+            steps: steps
+                .map(|(position, step)| Progress::new(step, chunks(position)))
+                .collect(),
+            base_size: size_of_spec(&spec),
+            spec,
+            record,
+        }
+    }
+
+    pub(crate) fn id(&self) -> String {
+        format!("{}.{}", self.spec.name, self.record.number)
+    }
+
+    pub(crate) fn task_id(&self, step: usize, index: u32) -> String {
+        let id = AttemptId {
+            job: &self.spec.name,
+            run: self.record.number,
+            step: &self.spec.steps[step].name,
+            index,
+            suffix: &self.steps[step].active[&index].suffix,
+        };
+        id.to_string()
+    }
+
+    /// The estimate of its stored size that limits apply to.
+    pub(crate) fn size(&self) -> u64 {
+        self.base_size + self.record.examples.len() as u64 * EXAMPLE_BYTES
+    }
+
+    pub(crate) fn is_finished(&self) -> bool {
+        self.record.finished.is_some()
+    }
+
+    fn has_active_tasks(&self) -> bool {
+        self.steps.iter().any(|step| !step.active.is_empty())
+    }
+
+    pub(crate) fn state(&self) -> RunState {
+        match self.record.finished {
+            Some((state, _)) => state,
+            None if self.record.is_cancelled => RunState::Cancelling,
+            None if self.has_active_tasks() => RunState::Running,
+            None => RunState::Waiting,
+        }
+    }
+
+    pub(crate) fn step_states(&self) -> Vec<StepState> {
+        let mut states: Vec<StepState> = Vec::with_capacity(self.steps.len());
+        for (spec, progress) in self.spec.steps.iter().zip(&self.steps) {
+            let state = if !progress.active.is_empty() {
+                StepState::Running
+            } else if progress.is_complete() && progress.failed.is_empty() {
+                StepState::Succeeded
+            } else if progress.is_complete() && !progress.has_failed_with(Cause::Cancelled) {
+                StepState::Failed
+            } else if self.record.is_cancelled {
+                StepState::Cancelled
+            } else if progress.is_complete() {
+                StepState::Failed
+            } else {
+                state_by_dependencies(&spec.dependencies.resolved, &states)
+            };
+            states.push(state);
+        }
+        states
+    }
+
+    /// The final state, if no task is active and none will be launched.
+    pub(crate) fn result(&self) -> Option<RunState> {
+        let states = self.step_states();
+        states
+            .iter()
+            .all(|state| state.is_final())
+            .then(|| match self.record.is_cancelled {
+                true if states.contains(&StepState::Cancelled) => RunState::Cancelled,
+                // A step may have been skipped after some of its tasks had failed.
+                _ if self.steps.iter().any(|step| !step.failed.is_empty()) => RunState::Failed,
+                _ => RunState::Succeeded,
+            })
+    }
+
+    /// Returns true if the active tasks of a step must be killed.
+    pub(crate) fn is_stopping(&self, step: usize) -> bool {
+        self.record.is_cancelled || self.spec.steps[step].gang.is_some() && !self.steps[step].failed.is_empty()
+    }
+
+    /// Records the outcome of an active task. Returns true if the examples changed.
+    pub(crate) fn finish_task(
+        &mut self,
+        now: Millis,
+        step: usize,
+        index: u32,
+        outcome: Outcome,
+        message: &str,
+    ) -> bool {
+        let outcome = outcome.map_err(|cause| match cause {
+            Cause::Killed if self.record.is_cancelled => Cause::Cancelled,
+            Cause::Killed if self.is_stopping(step) => Cause::GangFailed,
+            cause => cause,
+        });
+        let progress = &mut self.steps[step];
+        let had_cause = outcome.is_err_and(|cause| progress.has_failed_with(cause));
+        progress.finish(&self.spec.steps[step], now, index, outcome, !self.record.is_cancelled);
+        let is_changed = self.remove_stale_examples();
+        match outcome {
+            Err(Cause::Cancelled | Cause::GangFailed) => is_changed,
+            Err(cause)
+                if !had_cause
+                    && self.steps[step].has_failed_with(cause)
+                    && self.record.examples.len() < EXAMPLES_MAX =>
+            {
+                let message = message[..message.floor_char_boundary(MESSAGE_BYTES_MAX)].to_owned();
+                self.record.examples.push(Example {
+                    step,
+                    cause,
+                    index,
+                    message,
+                    output: None,
+                });
+                true
+            }
+            _ => is_changed,
+        }
+    }
+
+    /// Removes the examples of failures that were retried. Returns true if there were any.
+    pub(crate) fn remove_stale_examples(&mut self) -> bool {
+        let examples = &mut self.record.examples;
+        let before = examples.len();
+        examples.retain(|example| self.steps[example.step].has_failed_with(example.cause));
+        examples.len() < before
+    }
+}
+
+/// The size of a run that has no failures.
+pub(crate) fn size_of_spec(spec: &JobSpec) -> u64 {
+    spec.encode().len() as u64 + spec.task_count()
+}
+
+fn state_by_dependencies(dependencies: &[(Condition, usize)], states: &[StepState]) -> StepState {
+    let of = |wanted| {
+        let named = dependencies.iter().filter(move |(condition, _)| *condition == wanted);
+        named.map(|(_, step)| states[*step])
+    };
+    if dependencies.iter().any(|(_, step)| !states[*step].is_final()) {
+        return StepState::Blocked;
+    }
+    let has_successes = of(Condition::Success).all(|state| state == StepState::Succeeded);
+    let has_failure =
+        of(Condition::Failure).next().is_none() || of(Condition::Failure).any(|state| state == StepState::Failed);
+    if has_successes && has_failure {
+        StepState::Waiting
+    } else {
+        StepState::Skipped
+    }
+}

@@ -1,0 +1,79 @@
+//! The state of one schedule: which of its times have been handled.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::Millis;
+use crate::run::size_of_spec;
+use crate::spec::{JobSpec, Missed, ScheduleSpec};
+
+/// A run that would start later than this is *missed*. A failover takes less time.
+const LATE_MS: Millis = 60_000;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Schedule {
+    pub(crate) spec: Arc<JobSpec>,
+    pub(crate) record: ScheduleRecord,
+    /// The first time after `record.handled_ms`.
+    pub(crate) next_ms: Option<Millis>,
+    /// The size of each run.
+    pub(crate) size: u64,
+}
+
+/// The stored state of a schedule, apart from its specification.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct ScheduleRecord {
+    pub(crate) submitted_by: Option<String>,
+    pub(crate) submitted_ms: Millis,
+    /// All times up to this one have been started or skipped.
+    pub(crate) handled_ms: Millis,
+    /// The number of the latest run, which may have left the history.
+    pub(crate) last_run: u64,
+    /// The latest time that was skipped because of `overlap` or `missed`.
+    pub(crate) skipped_ms: Option<Millis>,
+}
+
+impl Schedule {
+    /// Returns `None` if the job has no schedule.
+    pub(crate) fn new(spec: Arc<JobSpec>, record: ScheduleRecord) -> Option<Self> {
+        Some(Self {
+            next_ms: spec.schedule.as_ref()?.times.after(record.handled_ms),
+            size: size_of_spec(&spec),
+            spec,
+            record,
+        })
+    }
+
+    pub(crate) fn rules(&self) -> &ScheduleSpec {
+        self.spec.schedule.as_ref().expect("the constructor has checked it")
+    }
+
+    pub(crate) fn is_due(&self, now: Millis) -> bool {
+        self.next_ms.is_some_and(|next| next <= now)
+    }
+
+    /// Handles the next due time. Returns the time of the run to start, or `None` if times were only skipped.
+    pub(crate) fn advance(&mut self, now: Millis) -> Option<Millis> {
+        let next = self.next_ms.filter(|next| *next <= now)?;
+        let last_before = |time| self.rules().times.at_or_before(time).unwrap_or(next).max(next);
+        let (time, is_started) = match self.rules().missed {
+            _ if now - next <= LATE_MS => (next, true),
+            Missed::All => (next, true),
+            Missed::Latest => (last_before(now), true),
+            Missed::Skip => (last_before(now - LATE_MS - 1), false),
+        };
+        if !is_started {
+            self.record.skipped_ms = Some(time);
+        } else if time > next {
+            self.record.skipped_ms = Some(last_before(time - 1));
+        }
+        self.handle_until(time);
+        is_started.then_some(time)
+    }
+
+    pub(crate) fn handle_until(&mut self, time: Millis) {
+        self.record.handled_ms = self.record.handled_ms.max(time);
+        self.next_ms = self.rules().times.after(self.record.handled_ms);
+    }
+}

@@ -1,0 +1,185 @@
+//! Authorization and execution of API requests.
+//!
+//! The masters see only the scheduler's credential when it launches a task. So the scheduler checks that the caller may
+//! use the job's role and Unix users.
+
+use std::sync::Arc;
+
+use proffer_proto::access::Right;
+use proffer_sdk::{Caller, Context};
+use serde_json::{Value, json};
+
+use super::{Jobs, now};
+use crate::queue::Target;
+use crate::request::{Action, Request, RequestError};
+use crate::spec::JobSpec;
+use crate::status::{JobStatus, StepState};
+
+impl Jobs {
+    pub(super) async fn handle(
+        &mut self,
+        context: &mut Context<Request>,
+        caller: &Caller,
+        action: Action,
+    ) -> Result<Value, RequestError> {
+        if !context.is_connected() && !matches!(action, Action::List | Action::Show(_)) {
+            return Err(no_master());
+        }
+        match action {
+            Action::List => Ok(json!(self.queue.list(|role| caller.lists_in(role)))),
+            Action::Show(id) => {
+                let target = self.find(caller, &id)?;
+                let mut status = self.queue.describe(now(), &target, caller.reads_in(target.spec.role()));
+                if context.is_connected() && target.run.is_some() {
+                    self.explain(&target.spec, &mut status, |state| state == StepState::Waiting)
+                        .await;
+                }
+                Ok(json!(status))
+            }
+            Action::Plan(mut spec) => {
+                self.admit(context, caller, &mut spec).await?;
+                self.queue.check(&spec)?;
+                let spec = Arc::from(spec);
+                let mut status = self.queue.preview(now(), &spec, caller.name());
+                self.explain(&spec, &mut status, |_| true).await;
+                Ok(json!(status))
+            }
+            Action::Submit(mut spec) => {
+                self.admit(context, caller, &mut spec).await?;
+                let status = self.queue.preview(now(), &Arc::new((*spec).clone()), caller.name());
+                let submission = self.queue.submit(now(), *spec, caller.name())?;
+                if let Err(error) = self.commit_request(context).await {
+                    self.queue.undo(submission);
+                    return Err(error);
+                }
+                tracing::info!(
+                    job = status.id,
+                    role = status.role,
+                    caller = caller.name(),
+                    "submitted a job"
+                );
+                Ok(json!(status))
+            }
+            Action::Cancel(id) => {
+                let target = self.find(caller, &id)?;
+                caller.require(Right::Run, target.spec.role())?;
+                let cancelled = self.queue.cancel(now(), &target);
+                self.commit_request(context).await?;
+                tracing::info!(?cancelled, caller = caller.name(), "cancelled a job");
+                Ok(json!({ "cancelled": cancelled }))
+            }
+            Action::Retry(id) => {
+                let target = self.find(caller, &id)?;
+                self.authorize_retry(context, caller, &target.spec).await?;
+                self.queue.retry(&target)?;
+                self.commit_request(context).await?;
+                Ok(json!(self.queue.describe(
+                    now(),
+                    &target,
+                    caller.reads_in(target.spec.role())
+                )))
+            }
+        }
+    }
+
+    /// A job that the caller may not list is reported as unknown.
+    fn find(&self, caller: &Caller, id: &str) -> Result<Target, RequestError> {
+        let target = self.queue.find(id).filter(|target| caller.lists_in(target.spec.role()));
+        target.ok_or_else(|| RequestError::NotFound(id.to_owned()))
+    }
+
+    async fn commit_request(&mut self, context: &mut Context<Request>) -> Result<(), RequestError> {
+        self.commit(context)
+            .await
+            .map_err(|error| RequestError::Unavailable(error.to_string()))?;
+        self.update_roles(context).await;
+        self.sync(context).await;
+        Ok(())
+    }
+
+    /// Fills in the role and the users, and checks them against the caller's permissions and the scheduler's.
+    async fn admit(
+        &mut self,
+        context: &mut Context<Request>,
+        caller: &Caller,
+        spec: &mut JobSpec,
+    ) -> Result<(), RequestError> {
+        let previous = self
+            .find(caller, &spec.name)
+            .ok()
+            .and_then(|target| target.spec.role.clone());
+        let role = spec
+            .role
+            .take()
+            .or(previous)
+            .unwrap_or_else(|| caller.default_role(self.roles.own()).to_owned());
+        caller.require(Right::Run, &role)?;
+        // The users of an image are not those of the host.
+        for step in spec.steps.iter_mut().filter(|step| step.task.image.is_none()) {
+            let default = self.roles.user(context).await.map_err(|_| no_master())?;
+            step.task.user = caller.run_as(&role, step.task.user.as_deref(), Some(&default))?.user;
+        }
+        spec.role = Some(role);
+        self.check_credential(spec).await
+    }
+
+    /// A retry keeps the users of the run, so the caller needs all of them.
+    async fn authorize_retry(
+        &mut self,
+        context: &mut Context<Request>,
+        caller: &Caller,
+        spec: &JobSpec,
+    ) -> Result<(), RequestError> {
+        caller.require(Right::Run, spec.role())?;
+        for step in spec.steps.iter().filter(|step| step.task.image.is_none()) {
+            let default = self.roles.user(context).await.map_err(|_| no_master())?;
+            caller.run_as(
+                spec.role(),
+                Some(step.task.user.as_deref().unwrap_or(&default)),
+                Some(&default),
+            )?;
+        }
+        self.check_credential(spec).await
+    }
+
+    async fn check_credential(&mut self, spec: &JobSpec) -> Result<(), RequestError> {
+        let users = spec
+            .steps
+            .iter()
+            .map(|step| step.task.user.as_deref().filter(|_| step.task.image.is_none()));
+        for user in users.collect::<std::collections::BTreeSet<_>>() {
+            let authorized = self.roles.authorize(spec.role(), user).await;
+            authorized.map_err(|forbidden| RequestError::Forbidden(lacking_permission(forbidden)))?;
+        }
+        Ok(())
+    }
+
+    /// Adds the reasons why the selected steps cannot launch a task.
+    async fn explain(
+        &mut self,
+        spec: &JobSpec,
+        status: &mut JobStatus,
+        is_selected: impl Fn(StepState) -> bool + Send,
+    ) {
+        let obstacle = self
+            .store_error
+            .clone()
+            .or(self.roles.check(spec.role()).err().map(lacking_permission));
+        for (step, spec) in status.steps.iter_mut().zip(&spec.steps) {
+            if is_selected(step.state) && step.reason.is_none() {
+                step.reason = match &obstacle {
+                    Some(obstacle) => Some(obstacle.clone()),
+                    None => self.cluster.shortage(&spec.task, spec.gang.unwrap_or(1)).await,
+                };
+            }
+        }
+    }
+}
+
+fn lacking_permission(forbidden: proffer_sdk::Forbidden) -> String {
+    format!("the scheduler's credential lacks a permission: {forbidden}")
+}
+
+fn no_master() -> RequestError {
+    RequestError::Unavailable("the scheduler is not connected to a leading master; try again".to_owned())
+}

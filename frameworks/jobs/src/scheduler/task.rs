@@ -1,0 +1,81 @@
+//! The `TaskInfo` of an attempt.
+
+use std::time::Duration;
+
+use proffer_proto::secrets;
+use proffer_proto::v1::{CommandInfo, Environment, Labels, TaskInfo};
+use proffer_sdk::Task;
+use proffer_task_spec::env::secret_of;
+use proffer_task_spec::task_info::{
+    command, container_with, file_mode_labels, kill_policy, mounts, plain_variable, secret_variable, uris,
+};
+use proffer_units::format_timestamp;
+
+use crate::run::Run;
+
+/// Builds the active attempt of a task. `peers` has the addresses of all members of a gang.
+pub(super) fn build(run: &Run, step: usize, index: u32, peers: Option<&str>) -> Task {
+    let (spec, task) = (&run.spec.steps[step], &run.spec.steps[step].task);
+    let literal = |text: &str| text.to_owned();
+    let labels: Vec<_> = file_mode_labels(&task.files).collect();
+    let info = TaskInfo {
+        name: run.spec.name.clone(),
+        task_id: run.task_id(step, index).into(),
+        command: Some(CommandInfo {
+            environment: Some(environment(run, step, index, peers)),
+            uris: uris(&task.artifacts),
+            user: task.user.clone(),
+            ..command(&task.run, literal)
+        }),
+        container: container_with(task.image.as_deref(), mounts(&task.volumes, &task.files, literal)).map(Box::new),
+        kill_policy: Some(kill_policy(task.kill_grace_seconds)),
+        labels: Some(Labels { labels }),
+        ..TaskInfo::default()
+    };
+    let built = Task::from(info).label("job", run.id()).label("step", &spec.name);
+    let built = task
+        .limits
+        .iter()
+        .fold(built, |built, (name, limit)| built.limit(name, limit));
+    match spec.time_limit {
+        Some(seconds) => built.max_completion_time(Duration::from_secs_f64(seconds)),
+        None => built,
+    }
+}
+
+fn environment(run: &Run, step: usize, index: u32, peers: Option<&str>) -> Environment {
+    let spec = &run.spec.steps[step];
+    let specified = spec.task.env.iter().map(|(name, value)| match secret_of(value) {
+        Some(secret) => secret_variable(name, secrets::reference(secret)),
+        None => plain_variable(name, value.clone()),
+    });
+    let standard = [
+        ("JOB_NAME", Some(run.spec.name.clone())),
+        ("JOB_RUN", Some(run.record.number.to_string())),
+        ("JOB_STEP", Some(spec.name.clone())),
+        ("JOB_INDEX", Some(index.to_string())),
+        (
+            "JOB_ITEM",
+            spec.array
+                .as_ref()
+                .and_then(|array| array.item(index))
+                .map(str::to_owned),
+        ),
+        (
+            "JOB_ATTEMPT",
+            Some((run.steps[step].active[&index].used.retries + 1).to_string()),
+        ),
+        (
+            "JOB_SCHEDULED_TIME",
+            run.record.scheduled_ms.map(|time| format_timestamp(time / 1000)),
+        ),
+        ("JOB_SIZE", spec.gang.map(|size| size.to_string())),
+        ("JOB_PEERS", peers.map(str::to_owned)),
+    ];
+    let standard = standard
+        .into_iter()
+        .filter_map(|(name, value)| Some(plain_variable(name, value?)));
+    Environment {
+        variables: specified.chain(standard).collect(),
+    }
+}

@@ -1,0 +1,134 @@
+//! The job specification, which users write in YAML or JSON.
+//!
+//! A parsed [`JobSpec`] is valid, and its steps are in an order in which each follows its dependencies. A job with one
+//! step may have that step's fields at the top level.
+
+mod array;
+mod dependencies;
+pub mod file;
+mod schedule;
+mod step;
+mod task;
+#[cfg(test)]
+mod tests;
+
+use proffer_proto::{Rejection, roles};
+use proffer_task_spec::fields::FieldReader;
+use proffer_task_spec::problems::Problems;
+use proffer_task_spec::values::{check_count, check_label, check_range};
+use serde::{Deserialize, Deserializer, Serialize, de};
+use serde_json::Value;
+
+pub(crate) use dependencies::Condition;
+pub(crate) use schedule::{Missed, Overlap, ScheduleSpec};
+pub(crate) use step::{GANG_MAX, StepSpec};
+pub(crate) use task::TaskSpec;
+
+/// The size limit of a specification as JSON. A stored value may have 1 MiB.
+pub const BYTES_MAX: usize = 1_000_000;
+
+/// The maximum number of tasks of one job.
+const TASKS_MAX: u64 = 1_000_000;
+
+const STEPS_MAX: usize = 100;
+
+/// The name of the step of a job without `steps`.
+const ONLY_STEP: &str = "main";
+
+/// The specification of a job.
+#[derive(Clone, Debug, Serialize)]
+pub struct JobSpec {
+    /// Its name, a DNS label.
+    pub(crate) name: String,
+    /// The role that owns it. Every stored job has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) role: Option<String>,
+    /// Within a role, the job with the higher priority gets resources first.
+    pub(crate) priority: i32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) schedule: Option<ScheduleSpec>,
+    pub(crate) steps: Vec<StepSpec>,
+}
+
+impl JobSpec {
+    /// Parses and validates a specification.
+    ///
+    /// # Errors
+    /// The rejection lists the problems, and has the path of the first.
+    pub fn from_value(value: Value) -> Result<Self, Rejection> {
+        let mut fields = FieldReader::new(value)?;
+        let has_steps = fields.has("steps");
+        if let Some(Value::Array(steps)) = fields.peek("steps") {
+            check_count("steps", steps.len(), STEPS_MAX)?;
+        }
+        let mut spec = Self {
+            name: fields.required("name", "a string"),
+            role: fields.optional("role", "the name of a role"),
+            priority: fields.optional("priority", "an integer").unwrap_or(0),
+            schedule: fields.nested("schedule", ScheduleSpec::read),
+            steps: fields.list("steps", StepSpec::read_named),
+        };
+        if !has_steps {
+            spec.steps.push(StepSpec::read(ONLY_STEP.to_owned(), &mut fields));
+        }
+        Problems::from(fields.finish(())).into_result()?;
+        spec.problems(has_steps).into_result()?;
+        spec.steps = dependencies::sort(spec.steps)?;
+        spec.check_size()?;
+        Ok(spec)
+    }
+
+    fn problems(&self, has_steps: bool) -> Problems {
+        let mut problems = Problems::from(check_label("name", &self.name));
+        if let Some(role) = &self.role {
+            problems.push(roles::check(role, "role"));
+        }
+        problems.push(check_range("priority", self.priority.into(), -1000.0, 1000.0));
+        match self.steps.first() {
+            None => problems.push(Rejection::new("steps", "is empty", "at least one step")),
+            Some(only) if !has_steps => problems.push(only.validate()),
+            Some(_) => problems.push_each("steps", &self.steps, StepSpec::validate),
+        }
+        let tasks = self.task_count();
+        if tasks > TASKS_MAX {
+            let field = if has_steps { "steps" } else { "array" };
+            let accepted = format!("up to {TASKS_MAX} tasks in one job");
+            problems.push(Rejection::new(field, format!("has {tasks} tasks"), accepted));
+        }
+        problems
+    }
+
+    fn check_size(&self) -> Result<(), Rejection> {
+        match self.encode().len() {
+            ..=BYTES_MAX => Ok(()),
+            bytes => Err(too_large(&format!("has {bytes} bytes as JSON"))),
+        }
+    }
+
+    pub(crate) fn has_schedule(&self) -> bool {
+        self.schedule.is_some()
+    }
+
+    pub(crate) fn role(&self) -> &str {
+        self.role.as_deref().unwrap_or("*")
+    }
+
+    pub(crate) fn task_count(&self) -> u64 {
+        self.steps.iter().map(|step| step.indices().len()).sum()
+    }
+
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        serde_json::to_vec(self).expect("the keys of all maps are strings")
+    }
+}
+
+pub(crate) fn too_large(problem: &str) -> Rejection {
+    let accepted = format!("up to {BYTES_MAX} bytes; for a long list of items, use a range and an artifact");
+    Rejection::new("", problem, accepted)
+}
+
+impl<'de> Deserialize<'de> for JobSpec {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Self::from_value(Value::deserialize(deserializer)?).map_err(de::Error::custom)
+    }
+}

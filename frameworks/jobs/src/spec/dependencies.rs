@@ -1,0 +1,143 @@
+//! The dependencies among steps, and their topological order.
+
+use proffer_proto::Rejection;
+use proffer_task_spec::fields::FieldReader;
+use proffer_task_spec::problems::Problems;
+use proffer_task_spec::values::check_count;
+use serde::Serialize;
+
+use super::{STEPS_MAX, StepSpec};
+
+/// The names of the steps that a step waits for.
+#[derive(Clone, Debug, Default, Serialize)]
+pub(crate) struct Dependencies {
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    after: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    after_failure: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    always_after: Vec<String>,
+    /// The same steps by their positions, which [`sort`] fills in.
+    #[serde(skip)]
+    pub(crate) resolved: Vec<(Condition, usize)>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Condition {
+    /// All of these steps succeeded.
+    Success,
+    /// At least one of these steps failed.
+    Failure,
+    Always,
+}
+
+impl Dependencies {
+    pub(super) fn read(fields: &mut FieldReader) -> Self {
+        let mut names = |field| {
+            let names: Vec<String> = fields.optional(field, "a list of step names").unwrap_or_default();
+            fields.reject(check_count(field, names.len(), STEPS_MAX));
+            names
+        };
+        Self {
+            after: names("after"),
+            after_failure: names("after_failure"),
+            always_after: names("always_after"),
+            resolved: Vec::new(),
+        }
+    }
+
+    /// Each dependency with its field.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&'static str, Condition, &str)> {
+        let fields = [
+            ("after", Condition::Success, &self.after),
+            ("after_failure", Condition::Failure, &self.after_failure),
+            ("always_after", Condition::Always, &self.always_after),
+        ];
+        { fields.into_iter() }
+            .flat_map(|(field, condition, names)| names.iter().map(move |name| (field, condition, name.as_str())))
+    }
+}
+
+/// Orders the steps so that each follows its dependencies. Steps that are already in such an order keep it.
+pub(super) fn sort(mut remaining: Vec<StepSpec>) -> Result<Vec<StepSpec>, Rejection> {
+    check_names(&remaining).into_result()?;
+    let mut sorted: Vec<StepSpec> = Vec::new();
+    while !remaining.is_empty() {
+        let resolve = |(index, step): (usize, &StepSpec)| {
+            let resolved = step
+                .dependencies
+                .iter()
+                .map(|(_, condition, name)| Some((condition, position(&sorted, name)?)));
+            Some((index, resolved.collect::<Option<Vec<_>>>()?))
+        };
+        let (index, resolved) = remaining
+            .iter()
+            .enumerate()
+            .find_map(resolve)
+            .ok_or_else(|| cycle(&remaining))?;
+        let mut step = remaining.remove(index);
+        step.dependencies.resolved = resolved;
+        sorted.push(step);
+    }
+    Ok(sorted)
+}
+
+fn position(steps: &[StepSpec], name: &str) -> Option<usize> {
+    steps.iter().position(|step| step.name == name)
+}
+
+fn check_names(steps: &[StepSpec]) -> Problems {
+    let mut problems = Problems::default();
+    let mut seen = Vec::new();
+    problems.push_each("steps", steps, |step| {
+        if seen.contains(&step.name) {
+            return Err(Rejection::new(
+                "name",
+                format!("repeats {:?}", step.name),
+                "a unique name for each step",
+            ));
+        }
+        seen.push(step.name.clone());
+        let mut named = Vec::new();
+        for (field, _, name) in step.dependencies.iter() {
+            if position(steps, name).is_none() {
+                return Err(Rejection::new(
+                    field,
+                    format!("has {name:?}"),
+                    "the names of steps of this job",
+                ));
+            }
+            if named.contains(&name) {
+                return Err(Rejection::new(
+                    field,
+                    format!("repeats {name:?}"),
+                    "one dependency on each step",
+                ));
+            }
+            named.push(name);
+        }
+        Ok(())
+    });
+    problems
+}
+
+/// Names a cycle among steps of which each waits for another.
+fn cycle(blocked: &[StepSpec]) -> Rejection {
+    let mut path = Vec::new();
+    let mut current = 0;
+    while !path.contains(&current) {
+        path.push(current);
+        let next = blocked[current]
+            .dependencies
+            .iter()
+            .find_map(|(.., name)| position(blocked, name));
+        current = next.expect("a blocked step waits for a blocked step");
+    }
+    let members = path.into_iter().skip_while(|step| *step != current).chain([current]);
+    let names: Vec<&str> = members.map(|step| blocked[step].name.as_str()).collect();
+    Rejection::new(
+        "steps",
+        format!("has the cycle {}", names.join(" after ")),
+        "dependencies without a cycle",
+    )
+}

@@ -1,0 +1,145 @@
+//! One step of a job: its tasks, their number, and the rules for retries.
+
+use proffer_proto::Rejection;
+use proffer_task_spec::fields::{FieldReader, describe_value};
+use proffer_task_spec::problems::Problems;
+use proffer_task_spec::values::{check_count, check_label, check_range};
+use serde::Serialize;
+use serde_json::Value;
+
+use super::array::Array;
+use super::dependencies::Dependencies;
+use super::task::TaskSpec;
+use crate::indices::Indices;
+
+/// The maximum number of members of a gang.
+pub(crate) const GANG_MAX: u32 = 256;
+
+const DAY_SECONDS: f64 = 86_400.0;
+
+/// Durations are in seconds.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct StepSpec {
+    pub(crate) name: String,
+    #[serde(flatten)]
+    pub(crate) dependencies: Dependencies,
+    #[serde(flatten)]
+    pub(crate) task: TaskSpec,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) array: Option<Array>,
+    /// The maximum number of tasks that run at once.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) parallel: Option<u32>,
+    /// The number of tasks that start, fail and are retried together.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) gang: Option<u32>,
+    pub(crate) retries: u32,
+    /// The exit codes that are retried. If empty, every failure is.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) retry_on: Vec<u8>,
+    /// The delay before the first retry. It doubles with each further one.
+    pub(crate) retry_delay: f64,
+    pub(crate) retry_delay_max: f64,
+    /// The time limit of one attempt.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) time_limit: Option<f64>,
+    pub(crate) at_most_once: bool,
+    /// True if the tasks may use resources that other roles lend.
+    pub(crate) revocable: bool,
+}
+
+impl StepSpec {
+    /// Reads an element of `steps`.
+    pub(super) fn read_named(value: Value) -> Result<Self, Problems> {
+        let mut fields = FieldReader::new(value)?;
+        let name = fields.required("name", "a string");
+        let dependencies = Dependencies::read(&mut fields);
+        let step = Self {
+            dependencies,
+            ..Self::read(name, &mut fields)
+        };
+        fields.finish(step)
+    }
+
+    pub(super) fn read(name: String, fields: &mut FieldReader) -> Self {
+        let retry_delay = fields.nested("retry_delay", read_seconds).unwrap_or(1.0);
+        Self {
+            name,
+            dependencies: Dependencies::default(),
+            task: TaskSpec::read(fields),
+            array: fields.nested("array", Array::read),
+            parallel: fields.optional("parallel", "a positive integer"),
+            gang: fields.optional("gang", "the number of members"),
+            retries: fields.optional("retries", "a non-negative integer").unwrap_or(0),
+            retry_on: fields
+                .optional("retry_on", "a list of exit codes, 1 to 255")
+                .unwrap_or_default(),
+            retry_delay,
+            retry_delay_max: fields
+                .nested("retry_delay_max", read_seconds)
+                .unwrap_or(retry_delay.max(300.0)),
+            time_limit: fields.nested("time_limit", read_seconds),
+            at_most_once: fields.optional("at_most_once", "true or false").unwrap_or(false),
+            revocable: fields.optional("revocable", "true or false").unwrap_or(false),
+        }
+    }
+
+    pub(super) fn validate(&self) -> Problems {
+        let mut problems = Problems::from(check_label("name", &self.name));
+        problems.push(self.task.validate());
+        for (field, value, min, max) in [
+            ("parallel", self.parallel.map(f64::from), 1.0, 1_000_000.0),
+            ("gang", self.gang.map(f64::from), 1.0, GANG_MAX.into()),
+            ("retries", Some(self.retries.into()), 0.0, 1000.0),
+            ("retry_delay", Some(self.retry_delay), 0.0, DAY_SECONDS),
+            (
+                "retry_delay_max",
+                Some(self.retry_delay_max),
+                self.retry_delay.min(DAY_SECONDS),
+                DAY_SECONDS,
+            ),
+            ("time_limit", self.time_limit, 0.001, 365.0 * DAY_SECONDS),
+        ] {
+            problems.push(value.map_or(Ok(()), |value| check_range(field, value, min, max)));
+        }
+        problems.push(check_count("retry_on", self.retry_on.len(), 255));
+        if self.retry_on.contains(&0) {
+            problems.push(Rejection::new("retry_on", "has 0, which is a success", "1 to 255"));
+        }
+        if !self.retry_on.is_empty() && self.retries == 0 {
+            problems.push(Rejection::new("retry_on", "has no effect", "`retries` of at least 1"));
+        }
+        let is_gang = self.gang.is_some();
+        for (field, other, is_conflict) in [
+            ("retries", "at_most_once", self.retries > 0 && self.at_most_once),
+            ("array", "gang", self.array.is_some() && is_gang),
+            ("parallel", "gang", self.parallel.is_some() && is_gang),
+            ("at_most_once", "gang", self.at_most_once && is_gang),
+            ("revocable", "gang", self.revocable && is_gang),
+        ] {
+            if is_conflict {
+                problems.push(Rejection::new(
+                    field,
+                    format!("cannot be combined with `{other}`"),
+                    "one of them",
+                ));
+            }
+        }
+        problems
+    }
+
+    /// The indices of all tasks.
+    pub(crate) fn indices(&self) -> Indices {
+        match &self.array {
+            Some(array) => array.indices(),
+            None => Indices::range(0..=self.gang.unwrap_or(1).saturating_sub(1)),
+        }
+    }
+}
+
+fn read_seconds(value: Value) -> Result<f64, Rejection> {
+    let parsed = value.as_str().and_then(|text| proffer_parsers::duration(text).ok());
+    let seconds = parsed.map(|duration| duration.as_secs_f64()).or(value.as_f64());
+    let accepted = "a duration such as 90s, 10min or 2h, or a number of seconds";
+    seconds.ok_or_else(|| Rejection::new("", format!("is {}", describe_value(&value)), accepted))
+}

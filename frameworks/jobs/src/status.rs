@@ -1,0 +1,178 @@
+//! The status of jobs, as the API returns it. Times are in milliseconds since the Unix epoch.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::Millis;
+use crate::cause::Cause;
+
+/// A run, or a schedule.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct JobStatus {
+    /// `NAME.RUN` for a run, and `NAME` for a schedule.
+    pub id: String,
+    pub name: String,
+    pub run: Option<u64>,
+    pub role: String,
+    pub state: RunState,
+    pub priority: i32,
+    pub submitted_by: Option<String>,
+    pub submitted_ms: Millis,
+    /// The time of the schedule that started the run.
+    pub scheduled_ms: Option<Millis>,
+    pub finished_ms: Option<Millis>,
+    pub tasks: TaskCounts,
+    /// The job's current schedule.
+    pub schedule: Option<ScheduleStatus>,
+    /// Omitted in lists.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub steps: Vec<StepStatus>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RunState {
+    /// The state of a schedule, which is not a run.
+    Scheduled,
+    /// No task is running at the moment.
+    Waiting,
+    Running,
+    Cancelling,
+    Succeeded,
+    Failed,
+    Cancelled,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum StepState {
+    /// A dependency has not finished.
+    Blocked,
+    /// It waits for resources or for a retry.
+    Waiting,
+    Running,
+    Succeeded,
+    Failed,
+    /// Its dependencies finished without meeting its conditions.
+    Skipped,
+    Cancelled,
+}
+
+/// Numbers of tasks. The others add up to `total`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TaskCounts {
+    pub total: u64,
+    pub waiting: u64,
+    pub running: u64,
+    pub succeeded: u64,
+    pub failed: u64,
+    /// Tasks whose outcome is unknown, and which are not run again.
+    pub unknown: u64,
+    pub skipped: u64,
+    pub cancelled: u64,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct StepStatus {
+    pub name: String,
+    pub state: StepState,
+    /// The names of other steps, by the field that has them, such as `after`.
+    pub dependencies: BTreeMap<String, Vec<String>>,
+    pub image: Option<String>,
+    /// `hidden` without the permission `read`.
+    pub command: String,
+    /// The resources of each task.
+    pub resources: BTreeMap<String, f64>,
+    pub tasks: TaskCounts,
+    /// Why no task is running.
+    pub reason: Option<String>,
+    /// The largest group first.
+    pub failures: Vec<FailureGroup>,
+}
+
+/// The tasks of a step that failed with one cause.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct FailureGroup {
+    pub cause: Cause,
+    pub count: u64,
+    /// Up to 100 ranges, such as `3,7-9`, followed by `,...` if there are more.
+    pub indices: String,
+    /// The first of them. It needs the permission `read`.
+    pub example: Option<FailureExample>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct FailureExample {
+    pub index: u32,
+    pub item: Option<String>,
+    pub message: String,
+    /// The last lines of standard error or, if that is empty, of standard output. `None` if they could not be read.
+    pub output: Option<String>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ScheduleStatus {
+    pub cron: String,
+    pub time_zone: String,
+    pub next_ms: Vec<Millis>,
+    /// The latest time that was skipped because of `overlap` or `missed`.
+    pub skipped_ms: Option<Millis>,
+}
+
+impl StepState {
+    pub(crate) fn is_final(self) -> bool {
+        !matches!(self, Self::Blocked | Self::Waiting | Self::Running)
+    }
+}
+
+impl TaskCounts {
+    /// The number of tasks that are neither waiting nor running.
+    pub fn done(&self) -> u64 {
+        self.total - self.waiting - self.running
+    }
+
+    pub(crate) fn plus(self, other: Self) -> Self {
+        Self {
+            total: self.total + other.total,
+            waiting: self.waiting + other.waiting,
+            running: self.running + other.running,
+            succeeded: self.succeeded + other.succeeded,
+            failed: self.failed + other.failed,
+            unknown: self.unknown + other.unknown,
+            skipped: self.skipped + other.skipped,
+            cancelled: self.cancelled + other.cancelled,
+        }
+    }
+}
+
+/// The counts that are not zero: `97 succeeded, 3 failed`.
+impl fmt::Display for TaskCounts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let counts = [
+            (self.succeeded, "succeeded"),
+            (self.failed, "failed"),
+            (self.unknown, "unknown"),
+            (self.skipped, "skipped"),
+            (self.cancelled, "cancelled"),
+            (self.running, "running"),
+            (self.waiting, "waiting"),
+        ];
+        let counts = counts.iter().filter(|(count, _)| *count > 0);
+        let parts: Vec<String> = counts.map(|(count, name)| format!("{count} {name}")).collect();
+        f.write_str(&parts.join(", "))
+    }
+}
+
+impl fmt::Display for RunState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(f)
+    }
+}
+
+impl fmt::Display for StepState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(f)
+    }
+}
