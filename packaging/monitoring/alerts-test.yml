@@ -349,3 +349,29 @@ tests:
             exp_annotations:
               summary: 'Job bids restarts frequently, or reports a problem'
               description: '`proffer stream show bids` shows the reason.'
+  - name: 'batch-failed'
+    interval: 1m
+    input_series:
+      - {series: 'proffer_jobs_failed{instance="n1:5054",job="proffer-schedulers",name="nightly"}', values: 0x20 1x20}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: batch-failed, exp_alerts: []}
+      - eval_time: 35m
+        alertname: batch-failed
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: 'n1:5054', job: proffer-schedulers, name: nightly}
+            exp_annotations:
+              summary: 'Batch job nightly has failed'
+              description: '`proffer status` names the run and the cause.'
+  - name: 'batch-waiting'
+    interval: 1m
+    input_series:
+      - {series: 'proffer_jobs_waiting{instance="n1:5054",job="proffer-schedulers",name="nightly"}', values: 0x20 1x20}
+    alert_rule_test:
+      - {eval_time: 29m, alertname: batch-waiting, exp_alerts: []}
+      - eval_time: 35m
+        alertname: batch-waiting
+        exp_alerts:
+          - exp_labels: {severity: info, instance: 'n1:5054', job: proffer-schedulers, name: nightly}
+            exp_annotations:
+              summary: 'Batch job nightly has no running task'
+              description: '`proffer why nightly` shows the reason.'

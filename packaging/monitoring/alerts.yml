@@ -185,3 +185,20 @@ groups:
         annotations:
           summary: Job {{ $labels.exported_job }} restarts frequently, or reports a problem
           description: '`proffer stream show {{ $labels.exported_job }}` shows the reason.'
+
+      - alert: batch-failed
+        expr: proffer_jobs_failed > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: Batch job {{ $labels.name }} has failed
+          description: '`proffer status` names the run and the cause.'
+
+      - alert: batch-waiting
+        expr: proffer_jobs_waiting > 0
+        for: 10m
+        labels:
+          severity: info
+        annotations:
+          summary: Batch job {{ $labels.name }} has no running task
+          description: '`proffer why {{ $labels.name }}` shows the reason.'

@@ -1,7 +1,9 @@
 //! A test cluster with authentication that spans several simulated [`Hosts`].
 //!
-//! The first letter of a process's name gives its kind: `m1` is a master, `a1` an agent, `s1` a services scheduler and `j1` a
-//! streaming scheduler. All listen on their default ports. The schedulers serve every role and every user but root.
+//! The first letter of a process's name gives its kind: `m1` is a master, `a1` an agent, `s1` a services scheduler, `b1` a
+//! batch scheduler and `j1` a streaming scheduler.
+//!
+//! All listen on their default ports. The schedulers serve every role and every user but root.
 
 use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
@@ -23,6 +25,8 @@ pub const ROLE: &str = "web";
 pub const MASTER_PORT: u16 = 5050;
 /// The control port of each services scheduler.
 pub const SERVICES_PORT: u16 = 8090;
+/// The control port of each batch scheduler.
+pub const JOBS_PORT: u16 = 5054;
 /// The control port of each streaming scheduler.
 pub const STREAMING_PORT: u16 = 5053;
 
@@ -168,6 +172,7 @@ impl Site {
         let store = format!("--store={}/store", self.data.display());
         for (letter, kind, command, port, flag) in [
             ('s', "services", "service", SERVICES_PORT, None),
+            ('b', "jobs", "job", JOBS_PORT, None),
             ('j', "streaming", "stream", STREAMING_PORT, Some(store)),
         ] {
             if self.layout.all(letter).next().is_none() {

@@ -14,14 +14,14 @@ use serde::Serialize;
 use super::resources::{self, ResourcesField};
 use super::{ClusterArgs, OrFail, OutputArgs, frameworks, warn_incomplete};
 use crate::exit::Failure;
-#[cfg(any(feature = "services", feature = "streaming"))]
+#[cfg(any(feature = "services", feature = "jobs", feature = "streaming"))]
 use crate::exit::FailureKind;
 use crate::output::{self, columns, dash_if_empty};
 
 /// Arguments of `proffer why`.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct WhyArgs {
-    /// Framework (id, unique prefix of the id, or name), role, service or streaming job.
+    /// Framework (id, unique prefix of the id, or name), role, service, streaming job or batch job.
     #[arg(value_name = "FRAMEWORK|ROLE|SERVICE|JOB")]
     target: String,
     /// Explain only this role of the framework.
@@ -87,19 +87,23 @@ pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs, args: &WhyAr
     Ok(())
 }
 
-/// Explains the service with this name, or else the streaming job.
-#[cfg_attr(not(any(feature = "services", feature = "streaming")), expect(unused_variables))]
+/// Explains the service with this name, or else the streaming job, or else the batch job or run.
+#[cfg_attr(
+    not(any(feature = "services", feature = "jobs", feature = "streaming")),
+    expect(unused_variables)
+)]
 async fn workload(cluster: &ClusterArgs, output: &OutputArgs, name: &str) -> Result<(), Failure> {
     let text = format!(
-        "no framework, role, service or job is named `{name}`; see `proffer frameworks`, `proffer roles`, `proffer service ls` and \
-         `proffer stream ls`"
+        "no framework, role, service or job is named `{name}`; see `proffer frameworks`, `proffer roles`, `proffer service ls`, \
+         `proffer stream ls` and `proffer job ls`"
     );
     let unknown = Failure::not_found(text);
     // No service or job has such a name, and it would not be safe in the path of a URL.
-    if name.is_empty() || !name.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c)) {
+    let is_word = |word: &str| !word.is_empty() && word.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c));
+    if !name.split('.').all(is_word) {
         return Err(unknown);
     }
-    // If the services scheduler could not be asked, and there is no job with this name either, report that error
+    // If one scheduler could not be asked, and no other knows the name, report that error
     // instead of "not found".
     #[cfg(feature = "services")]
     let unknown = match super::service::why(cluster, output, name).await {
@@ -108,7 +112,13 @@ async fn workload(cluster: &ClusterArgs, output: &OutputArgs, name: &str) -> Res
         explained => return explained,
     };
     #[cfg(feature = "streaming")]
-    match super::stream::why(cluster, output, name).await {
+    let unknown = match super::stream::why(cluster, output, name).await {
+        Err(failure) if failure.kind == FailureKind::NotFound => unknown,
+        Err(failure) if failure.kind != FailureKind::Failed => failure,
+        explained => return explained,
+    };
+    #[cfg(feature = "jobs")]
+    match super::job::why(cluster, output, name).await {
         Err(failure) if failure.kind == FailureKind::NotFound => {}
         explained => return explained,
     }

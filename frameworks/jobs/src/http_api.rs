@@ -2,12 +2,13 @@
 
 use axum::body::Bytes;
 use axum::extract::{self, DefaultBodyLimit, Path, State};
-use axum::http::StatusCode;
+use axum::http::{StatusCode, header};
 use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use proffer_http::guard::{Hosts, check_page};
+use proffer_http::metrics::CONTENT_TYPE;
 use proffer_sdk::{Caller, Sender};
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
@@ -22,9 +23,11 @@ pub(crate) fn router(scheduler: Sender<Request>) -> Router {
     Router::new()
         .route("/v1/jobs", get(list).post(submit))
         .route("/v1/jobs/{id}", get(show))
+        .route("/v1/jobs/{id}/runs", get(runs))
         .route("/v1/jobs/{id}/cancel", post(cancel))
         .route("/v1/jobs/{id}/retry", post(retry))
         .route("/v1/plan", post(plan))
+        .route("/metrics", get(metrics))
         .route("/health", get(async || Json(json!({ "active": true }))))
         // A body slightly above the limit gets a rejection that names the limit.
         .layer(DefaultBodyLimit::max(4 * BYTES_MAX))
@@ -46,6 +49,16 @@ async fn plan(scheduler: Scheduler, caller: Caller, body: Bytes) -> Reply {
 
 async fn show(scheduler: Scheduler, caller: Caller, Path(id): Path<String>) -> Reply {
     send(scheduler, caller, Action::Show(id)).await
+}
+
+async fn runs(scheduler: Scheduler, caller: Caller, Path(id): Path<String>) -> Reply {
+    send(scheduler, caller, Action::Runs(id)).await
+}
+
+async fn metrics(scheduler: Scheduler, caller: Caller) -> Result<Response, RequestError> {
+    let Json(page) = send(scheduler, caller, Action::Metrics).await?;
+    let page = page.as_str().unwrap_or_default().to_owned();
+    Ok(([(header::CONTENT_TYPE, CONTENT_TYPE)], page).into_response())
 }
 
 async fn cancel(scheduler: Scheduler, caller: Caller, Path(id): Path<String>) -> Reply {

@@ -15,6 +15,7 @@
 //! | `store` | writes to the masters' replicated state |
 //! | `scheduler` | the SDK event loop: offers, task updates and requests |
 //! | `request`, `http_api` | the HTTP API |
+//! | `metrics`, `web_ui` | Prometheus metrics, and the summaries for the web UI and `proffer status` |
 //! | `program` | flags and start-up |
 //!
 //! An attempt is stored before it is launched, and its outcome before the update is acknowledged. So the next
@@ -27,6 +28,7 @@ mod http_api;
 #[path = "../../../tests/imports.rs"]
 mod imports;
 mod indices;
+mod metrics;
 mod program;
 mod progress;
 mod queue;
@@ -38,6 +40,7 @@ pub mod spec;
 pub mod status;
 mod store;
 pub mod task_id;
+mod web_ui;
 
 pub use program::{Args, main_with};
 

@@ -4,6 +4,7 @@
 
 mod describe;
 mod history;
+mod overview;
 mod requests;
 mod schedules;
 mod stored;
@@ -14,6 +15,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+pub(crate) use overview::{Failure, Overview};
 pub(crate) use requests::Target;
 pub(crate) use stored::{Key, MUTABLE_PREFIXES, SPEC_PREFIX};
 

@@ -19,6 +19,9 @@ pub(crate) struct Request {
 pub(crate) enum Action {
     List,
     Show(String),
+    Runs(String),
+    /// The response is a string in the format of Prometheus.
+    Metrics,
     Plan(Box<JobSpec>),
     Submit(Box<JobSpec>),
     Cancel(String),

@@ -14,10 +14,11 @@ use proffer_sdk::{Context, Driver, KnownTask, Offers, Options, Roles, Scheduler}
 use proffer_units::unix_time;
 
 use crate::Millis;
-use crate::cause;
+use crate::cause::{self, Cause};
 use crate::queue::Queue;
 use crate::request::Request;
 use crate::store::{CommitError, Store};
+use crate::web_ui::WebUi;
 use cluster::ClusterView;
 use demand::Demand;
 
@@ -31,6 +32,7 @@ pub(crate) struct Jobs {
     roles: Roles,
     cluster: ClusterView,
     demand: Demand,
+    web_ui: WebUi,
     /// Why the last commit failed. Nothing is launched until one succeeds.
     store_error: Option<String>,
 }
@@ -54,6 +56,7 @@ impl Jobs {
             roles,
             cluster,
             demand: Demand::default(),
+            web_ui: WebUi::default(),
             store_error: None,
         };
         Driver::new(jobs, options)
@@ -61,6 +64,7 @@ impl Jobs {
 
     /// Stores the changes of the queue. Steps down if another scheduler has taken over.
     async fn commit(&mut self, context: &mut Context<Request>) -> Result<(), CommitError> {
+        self.web_ui.is_stale |= !self.queue.dirty.is_empty();
         let result = self.store.commit(&mut self.queue).await;
         match &result {
             Err(CommitError::Replaced) => context.step_down(),
@@ -139,6 +143,10 @@ impl Scheduler for Jobs {
         }
         let status = self.cluster.original_status(context.framework_id(), status).await;
         let Some(outcome) = cause::outcome(&status) else { return };
+        if outcome == Err(Cause::Unknown) {
+            let (state, reason) = (status.state().as_str_name(), status.reason().as_str_name());
+            tracing::warn!(task_id = task_id.value, state, reason, "an attempt was lost");
+        }
         if let Some(example) = self.queue.finish(now(), &task_id.value, outcome, status.message())
             && example.cause.has_output()
         {
@@ -159,6 +167,7 @@ impl Scheduler for Jobs {
             self.queue.tick(now());
             self.update_roles(context).await;
             self.sync(context).await;
+            self.web_ui.publish(now(), &self.queue, context.publisher());
         }
     }
 

@@ -96,6 +96,8 @@ pub struct StepStatus {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct FailureGroup {
     pub cause: Cause,
+    /// The cause as text, such as `exit code 3`.
+    pub description: String,
     pub count: u64,
     /// Up to 100 ranges, such as `3,7-9`, followed by `,...` if there are more.
     pub indices: String,
@@ -133,6 +135,18 @@ impl TaskCounts {
         self.total - self.waiting - self.running
     }
 
+    pub(crate) fn by_state(&self) -> [(u64, &'static str); 7] {
+        [
+            (self.succeeded, "succeeded"),
+            (self.failed, "failed"),
+            (self.unknown, "unknown"),
+            (self.skipped, "skipped"),
+            (self.cancelled, "cancelled"),
+            (self.running, "running"),
+            (self.waiting, "waiting"),
+        ]
+    }
+
     pub(crate) fn plus(self, other: Self) -> Self {
         Self {
             total: self.total + other.total,
@@ -150,16 +164,7 @@ impl TaskCounts {
 /// The counts that are not zero: `97 succeeded, 3 failed`.
 impl fmt::Display for TaskCounts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let counts = [
-            (self.succeeded, "succeeded"),
-            (self.failed, "failed"),
-            (self.unknown, "unknown"),
-            (self.skipped, "skipped"),
-            (self.cancelled, "cancelled"),
-            (self.running, "running"),
-            (self.waiting, "waiting"),
-        ];
-        let counts = counts.iter().filter(|(count, _)| *count > 0);
+        let counts = self.by_state().into_iter().filter(|(count, _)| *count > 0);
         let parts: Vec<String> = counts.map(|(count, name)| format!("{count} {name}")).collect();
         f.write_str(&parts.join(", "))
     }

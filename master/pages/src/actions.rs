@@ -17,7 +17,7 @@ pub use workloads::WorkloadAction;
 
 use crate::components::{Confirmation, Field};
 use crate::links;
-use crate::model::{Agent, Model, SERVICE, Workload};
+use crate::model::{Agent, BATCH, Model, SERVICE, Workload};
 use crate::query::Query;
 use crate::text::{count, encoded, name, pluralize, quoted};
 
@@ -145,6 +145,7 @@ impl Action {
                 workload,
             } => match action.kind() {
                 SERVICE => links::service(framework, workload),
+                BATCH => links::batch_job(framework, workload),
                 _ => links::job(framework, workload),
             },
         }

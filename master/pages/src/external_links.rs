@@ -95,7 +95,9 @@ pub(crate) fn for_page(links: &[PageLink], model: &Model, now: Millis, route: &P
             ids.into_iter().chain(agent.into_iter().flatten()).collect()
         }
         PageRoute::Service { framework, name } => vec![("framework", framework.clone()), ("service", name.clone())],
-        PageRoute::Job { framework, name } => vec![("framework", framework.clone()), ("job", name.clone())],
+        PageRoute::Job { framework, name } | PageRoute::BatchJob { framework, name } => {
+            vec![("framework", framework.clone()), ("job", name.clone())]
+        }
         _ => return Vec::new(),
     };
     // Skip links with only time placeholders, which would match every page.

@@ -30,7 +30,7 @@ pub enum Severity {
 }
 
 /// Every kind of finding, with its severity. The Prometheus alert rules have the same names.
-pub const KINDS: [(&str, Severity); 19] = [
+pub const KINDS: [(&str, Severity); 21] = [
     ("no-leader", Severity::Bad),
     ("no-spare-master", Severity::Bad),
     ("master-away", Severity::Warn),
@@ -50,6 +50,8 @@ pub const KINDS: [(&str, Severity); 19] = [
     ("job-failed", Severity::Bad),
     ("job-behind", Severity::Bad),
     ("job-restarts", Severity::Warn),
+    ("batch-failed", Severity::Warn),
+    ("batch-waiting", Severity::Note),
 ];
 
 /// A detected problem.

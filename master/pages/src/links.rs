@@ -1,6 +1,6 @@
 //! URL builders for the pages.
 
-use crate::model::{JOB, SERVICE, Workload};
+use crate::model::{BATCH, JOB, SERVICE, Workload};
 use crate::text::encoded;
 
 /// Returns the URL of an agent.
@@ -39,11 +39,17 @@ pub fn job(framework_id: &str, name: &str) -> String {
     format!("/ui/streaming/{}/{}", encoded(framework_id, ""), encoded(name, ""))
 }
 
+/// Returns the URL of a batch job.
+pub fn batch_job(framework_id: &str, name: &str) -> String {
+    format!("/ui/jobs/{}/{}", encoded(framework_id, ""), encoded(name, ""))
+}
+
 /// Returns the URL of a workload, or of its framework if its kind has no page.
 pub fn workload(workload: &Workload) -> String {
     match workload.kind.as_str() {
         SERVICE => service(&workload.framework_id, &workload.name),
         JOB => job(&workload.framework_id, &workload.name),
+        BATCH => batch_job(&workload.framework_id, &workload.name),
         _ => framework(&workload.framework_id),
     }
 }

@@ -11,7 +11,7 @@ use proffer_proto::v1::TaskState;
 
 pub use statuses::Statuses;
 pub use task_list::TaskList;
-pub use workload::{Instance, JOB, SERVICE, Workload, WorkloadMetric};
+pub use workload::{BATCH, Instance, JOB, SERVICE, Workload, WorkloadMetric};
 
 /// Milliseconds since the Unix epoch, or a duration in milliseconds.
 pub type Millis = i64;
@@ -325,12 +325,21 @@ impl Task {
     /// Returns the kind and name of its workload, from the labels that the bundled schedulers set.
     pub fn workload(&self) -> Option<(&'static str, &str)> {
         let service = self.label("service").map(|name| (SERVICE, name));
-        service.or_else(|| Some((JOB, self.label("streaming.job")?)))
+        let batch = || {
+            let run = self.label("job").filter(|run| self.id.starts_with(run))?;
+            Some((BATCH, run.split_once('.')?.0))
+        };
+        let streaming = || Some((JOB, self.label("streaming.job")?));
+        service.or_else(streaming).or_else(batch)
     }
 
-    /// Returns its instance or worker, such as `web.2` for the task `web.2.1f3a`.
+    /// Returns its instance or worker, such as `web.2` for the task `web.2.1f3a`. For a batch job, that is the task
+    /// of which it is an attempt.
     pub fn instance(&self) -> Option<&str> {
-        let (_, name) = self.workload()?;
+        let (kind, name) = self.workload()?;
+        if kind == BATCH {
+            return Some(self.id.rsplit_once('.')?.0);
+        }
         let (index, _) = self.id.strip_prefix(name)?.strip_prefix('.')?.split_once('.')?;
         index.parse::<u32>().ok()?;
         Some(&self.id[..name.len() + 1 + index.len()])

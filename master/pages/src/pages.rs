@@ -2,6 +2,7 @@
 //! which is a snapshot of the cluster.
 
 mod agents;
+mod batch;
 mod confirm;
 mod events;
 mod files;
@@ -48,6 +49,10 @@ pub struct Extras {
     pub service: Option<Value>,
     /// A service's version history.
     pub versions: Option<Result<Value, String>>,
+    /// The status of a run of a batch job, or of its schedule if it has no run.
+    pub run: Option<Result<Value, String>>,
+    /// A batch job's runs, newest first.
+    pub runs: Option<Value>,
     /// An agent's resource usage over the last 30 minutes.
     pub usage: Option<Result<Usage, String>>,
     /// The result of a dry run.
@@ -127,6 +132,8 @@ pub(crate) fn show(view: &View<'_>, route: &PageRoute) -> PageResult {
         PageRoute::Framework(id) => frameworks::detail(view, id),
         PageRoute::Services => services::list(view).into(),
         PageRoute::Service { framework, name } => services::detail(view, framework, name),
+        PageRoute::BatchJobs => batch::list(view).into(),
+        PageRoute::BatchJob { framework, name } => batch::detail(view, framework, name),
         PageRoute::Streaming => streaming::list(view).into(),
         PageRoute::Job { framework, name } => streaming::detail(view, framework, name),
         PageRoute::Roles => roles::list(view).into(),

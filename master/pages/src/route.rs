@@ -33,6 +33,12 @@ pub enum PageRoute {
         framework: String,
         name: String,
     },
+    BatchJobs,
+    BatchJob {
+        /// Its framework's id.
+        framework: String,
+        name: String,
+    },
     Streaming,
     Job {
         /// Its framework's id.
@@ -67,6 +73,7 @@ impl PageRoute {
                 | Self::Roles
                 | Self::Role(_)
                 | Self::Services
+                | Self::BatchJobs
                 | Self::Streaming
                 | Self::Offers
                 | Self::Masters
@@ -99,6 +106,10 @@ impl PageRoute {
             ("services", _) => {
                 workload_path(rest).map_or(Self::NotFound, |(framework, name)| Self::Service { framework, name })
             }
+            ("jobs", "") => Self::BatchJobs,
+            ("jobs", _) => {
+                workload_path(rest).map_or(Self::NotFound, |(framework, name)| Self::BatchJob { framework, name })
+            }
             ("streaming", "") => Self::Streaming,
             ("streaming", _) => {
                 workload_path(rest).map_or(Self::NotFound, |(framework, name)| Self::Job { framework, name })
@@ -123,6 +134,7 @@ impl PageRoute {
             Self::Frameworks | Self::Framework(_) => "/ui/frameworks",
             Self::Roles | Self::Role(_) => "/ui/roles",
             Self::Services | Self::Service { .. } => "/ui/services",
+            Self::BatchJobs | Self::BatchJob { .. } => "/ui/jobs",
             Self::Streaming | Self::Job { .. } => "/ui/streaming",
             Self::Offers => "/ui/offers",
             Self::Masters => "/ui/masters",

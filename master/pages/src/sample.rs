@@ -11,8 +11,8 @@ pub use variants::{full, named, with_every_finding};
 
 use crate::components::Log;
 use crate::model::{
-    Agent, AgentState, Amounts, Event, Framework, FrameworkState, Instance, JOB, Machine, Master, Millis, Model, Offer,
-    Role, SERVICE, Status, Task, Workload, WorkloadMetric,
+    Agent, AgentState, Amounts, BATCH, Event, Framework, FrameworkState, Instance, JOB, Machine, Master, Millis, Model,
+    Offer, Role, SERVICE, Status, Task, Workload, WorkloadMetric,
 };
 use crate::output::{Decoder, Span};
 use crate::pages::Extras;
@@ -101,7 +101,7 @@ pub fn healthy(agents: usize, tasks: usize) -> Model {
     model
 }
 
-/// Returns two services and a job.
+/// Returns two services, a streaming job and a batch job.
 fn workloads(model: &Model) -> Vec<Workload> {
     let framework = &model.frameworks[0];
     let metric = |(name, value, unit): (&str, f64, &str)| WorkloadMetric {
@@ -161,6 +161,15 @@ fn workloads(model: &Model) -> Vec<Workload> {
         ("snapshot-age", 1.0, "s"),
         ("snapshot-took", 340.0, "ms"),
     ];
+    let batch = [
+        ("tasks", 1000.0),
+        ("done", 612.0),
+        ("running", 40.0),
+        ("failed", 2.0),
+        ("run", 7.0),
+        ("scheduled", 1.0),
+        ("next-run-ms", (NOW + 900 * MINUTE) as f64),
+    ];
     // Its lag started to grow ten minutes ago.
     let points = |value: fn(i64) -> i64| (0..60).map(value).collect::<Vec<i64>>();
     let history = json!({
@@ -188,6 +197,11 @@ fn workloads(model: &Model) -> Vec<Workload> {
                 "sql": "INSERT INTO report\nSELECT city, COUNT(*) FROM won GROUP BY city;",
             }),
             ..workload(JOB, "clicks", "clicks keeps up.")
+        },
+        Workload {
+            metrics: batch.map(|(name, value)| metric((name, value, ""))).into(),
+            instances: Vec::new(),
+            ..workload(BATCH, "nightly", "nightly.7 is running.")
         },
     ]
 }
@@ -272,6 +286,21 @@ pub fn extras(model: &Model, address: &str) -> Extras {
                 "yaml": format!("id: {name}\ninstances: 4\nmem: 512\n"),
                 "history": [{"version": 40, "at_ms": NOW - 90 * MINUTE}],
             })));
+        }
+        PageRoute::BatchJob { name, .. } => {
+            let tasks = json!({"total": 1000, "succeeded": 610, "failed": 2, "running": 40, "waiting": 348});
+            let example = json!({"index": 3, "item": name, "message": name, "output": name});
+            let failure = json!({"description": "exit code 3", "count": 2, "indices": "3,17", "example": example});
+            let step = json!({
+                "name": name, "state": "running", "command": format!("./resize {name}"), "tasks": tasks,
+                "dependencies": {"after": [name]}, "failures": [failure],
+            });
+            let run = json!({
+                "id": format!("{name}.7"), "run": 7, "state": "running", "submitted_by": name, "tasks": tasks,
+                "submitted_ms": NOW - 9 * MINUTE, "steps": [step],
+                "schedule": {"cron": "30 2 * * *", "time_zone": name, "next_ms": [NOW + 900 * MINUTE]},
+            });
+            (extras.runs, extras.run) = (Some(json!([run])), Some(Ok(run)));
         }
         PageRoute::File { path, .. } if path.is_empty() => {
             extras.files = Some(Ok(["stdout", "stderr", "report.html"].map(file).into()));

@@ -5,7 +5,7 @@ import { tail } from "./log.js";
 import { enable_arrow_keys } from "./map.js";
 
 const find = document.getElementById("find");
-const destinations = { c: "/ui/", a: "/ui/agents", t: "/ui/tasks", s: "/ui/services", j: "/ui/streaming", f: "/ui/frameworks", r: "/ui/roles", o: "/ui/offers" };
+const destinations = { c: "/ui/", a: "/ui/agents", t: "/ui/tasks", s: "/ui/services", b: "/ui/jobs", j: "/ui/streaming", f: "/ui/frameworks", r: "/ui/roles", o: "/ui/offers" };
 let prefix = false;
 
 const is_typing = (target) => target instanceof HTMLElement && (target.isContentEditable || /^(INPUT|TEXTAREA|SELECT)$/.test(target.tagName));

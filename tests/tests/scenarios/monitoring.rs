@@ -17,8 +17,8 @@ const NODES: [&str; 3] = ["n1", "n2", "n3"];
 const LAYOUT: Layout = Layout {
     name: "monitoring",
     hosts: &[
-        ("n1", &["m1", "a1", "s1", "j1"]),
-        ("n2", &["m2", "a2", "s2", "j2"]),
+        ("n1", &["m1", "a1", "s1", "b1", "j1"]),
+        ("n2", &["m2", "a2", "s2", "b2", "j2"]),
         ("n3", &["m3", "a3"]),
     ],
     master_flags: &[],
@@ -63,12 +63,17 @@ fn prometheus_scrapes_a_closed_cluster_and_its_alerts_fire() -> anyhow::Result<(
 async fn check(site: &mut Site) -> anyhow::Result<()> {
     start_workloads(site).await?;
     start_prometheus(site).await?;
-    until_series("up == 1", 10).await?;
+    until_series("up == 1", 12).await?;
     until_series(r#"proffer_stream_job_up{exported_job="numbers"} == 1"#, 1).await?;
 
     // Two schedulers are scraped, and the alert fires once.
     until_series(
         r#"ALERTS{alertname="service-failing",service="broken",alertstate="firing"}"#,
+        1,
+    )
+    .await?;
+    until_series(
+        r#"ALERTS{alertname="batch-failed",name="wrong",alertstate="firing"}"#,
         1,
     )
     .await?;
@@ -132,7 +137,7 @@ fn documented(language: &str) -> anyhow::Result<&'static str> {
     Ok(rest.split_once("```").context("the end of the block")?.0)
 }
 
-/// A quota, a service that crashes, and a streaming job with event time.
+/// A quota, a service that crashes, a batch job that fails, and a streaming job with event time.
 async fn start_workloads(site: &Site) -> anyhow::Result<()> {
     let root = site.directory.display();
     let (service, script) = (format!("{root}/broken.yaml"), format!("{root}/numbers.sql"));
@@ -153,6 +158,9 @@ async fn start_workloads(site: &Site) -> anyhow::Result<()> {
         ])
         .await?;
     site.user.succeed(&["service", "run", &service]).await?;
+    site.user
+        .succeed(&["job", "run", "--name=wrong", "--", "false"])
+        .await?;
     site.user.succeed(&["stream", "run", "--detach", &script]).await?;
     Ok(())
 }

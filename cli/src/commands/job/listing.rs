@@ -88,7 +88,7 @@ fn field(name: &str, value: impl std::fmt::Display) -> String {
     format!("  {name:<14}{value}")
 }
 
-fn tasks(count: u64) -> String {
+pub(super) fn tasks(count: u64) -> String {
     format!("{count} task{}", if count == 1 { "" } else { "s" })
 }
 

@@ -4,6 +4,7 @@ mod listing;
 mod logs;
 mod spec;
 mod wait;
+mod why;
 
 use proffer_jobs::status::{JobStatus, RunState};
 use serde::de::DeserializeOwned;
@@ -15,6 +16,7 @@ use super::{ClusterArgs, FormatArgs, OutputArgs};
 use crate::exit::Failure;
 use crate::output;
 use spec::SpecArgs;
+pub(crate) use why::why;
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum JobCommand {

@@ -113,7 +113,7 @@ fn times(schedule: &Schedule) -> ScheduleStatus {
     }
 }
 
-fn summary(run: &Run) -> JobStatus {
+pub(super) fn summary(run: &Run) -> JobStatus {
     let steps = run.step_states().into_iter().enumerate();
     JobStatus {
         id: run.id(),
@@ -209,6 +209,7 @@ fn failure_group(run: &Run, step: usize, cause: Cause, indices: &Indices, reads:
         .find(|example| (example.step, example.cause) == (step, cause));
     FailureGroup {
         cause,
+        description: cause.to_string(),
         count: indices.len(),
         indices: indices.abridged(RANGES_MAX),
         example: example.filter(|_| reads).map(|example| FailureExample {

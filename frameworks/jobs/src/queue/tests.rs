@@ -399,3 +399,50 @@ fn the_first_stored_format_is_read() {
     assert_eq!(world.summary("hourly.4"), "succeeded: 1 succeeded, 1 skipped");
     assert_eq!(world.status("hourly").schedule.unwrap().next_ms[0], 60 * MINUTE);
 }
+
+/// The finding that the scheduler publishes for its only job.
+fn finding(world: &World) -> Option<String> {
+    crate::web_ui::workload(&world.queue.overviews(world.now).next().unwrap()).finding
+}
+
+#[test]
+fn a_failure_is_a_finding_for_an_hour_or_until_a_scheduled_run_succeeds() {
+    let mut world = World::with("{name: once, command: x}");
+    assert_eq!(finding(&world).as_deref(), Some("batch-waiting"));
+    world.round(|_| FAILED);
+    world.tick_at(59 * MINUTE);
+    assert_eq!(finding(&world).as_deref(), Some("batch-failed"));
+    world.tick_at(60 * MINUTE);
+    assert_eq!(finding(&world), None);
+
+    let mut world = World::with("{name: daily, command: x, schedule: {cron: '@daily'}}");
+    assert_eq!(finding(&world), None);
+    world.tick_at(1440 * MINUTE);
+    world.round(|_| FAILED);
+    world.tick_at(2880 * MINUTE);
+    assert_eq!(finding(&world).as_deref(), Some("batch-failed"));
+    world.round(|_| Ok(()));
+    assert_eq!(finding(&world), None);
+}
+
+#[test]
+fn all_metrics_are_documented() {
+    let mut world = World::with("{name: daily, command: x, array: 1-3, schedule: {cron: '@daily'}}");
+    world.tick_at(1440 * MINUTE);
+    world.round(|_| Ok(()));
+    let page = String::from(crate::metrics::page(true, world.queue.overviews(world.now)));
+    for line in [
+        r#"proffer_jobs_tasks{name="daily",state="succeeded"} 3"#,
+        r#"proffer_jobs_last_success_timestamp_seconds{name="daily"} 86400"#,
+        r#"proffer_jobs_next_run_timestamp_seconds{name="daily"} 172800"#,
+    ] {
+        assert!(page.lines().any(|known| known == line), "{line}: {page}");
+    }
+    let table = proffer_http::metrics::table(&page);
+    let rows = table
+        .split_inclusive('\n')
+        .filter(|row| !row.starts_with("| `process_"));
+    let expected = format!("|---|---|---|\n{}<!-- end -->", rows.collect::<String>());
+    let documented = include_str!("../../../../docs/metrics.md");
+    assert!(documented.contains(&expected), "docs/metrics.md lacks:\n{expected}");
+}

@@ -10,6 +10,7 @@ use proffer_sdk::{Caller, Context};
 use serde_json::{Value, json};
 
 use super::{Jobs, now};
+use crate::metrics;
 use crate::queue::Target;
 use crate::request::{Action, Request, RequestError};
 use crate::spec::JobSpec;
@@ -22,7 +23,11 @@ impl Jobs {
         caller: &Caller,
         action: Action,
     ) -> Result<Value, RequestError> {
-        if !context.is_connected() && !matches!(action, Action::List | Action::Show(_)) {
+        let is_read = matches!(
+            action,
+            Action::List | Action::Show(_) | Action::Runs(_) | Action::Metrics
+        );
+        if !context.is_connected() && !is_read {
             return Err(no_master());
         }
         match action {
@@ -35,6 +40,11 @@ impl Jobs {
                         .await;
                 }
                 Ok(json!(status))
+            }
+            Action::Runs(id) => Ok(json!(self.queue.history(&self.find(caller, &id)?.spec.name))),
+            Action::Metrics => {
+                let jobs = self.queue.overviews(now()).filter(|job| caller.lists_in(job.role));
+                Ok(String::from(metrics::page(context.is_connected(), jobs)).into())
             }
             Action::Plan(mut spec) => {
                 self.admit(context, caller, &mut spec).await?;

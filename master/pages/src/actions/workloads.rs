@@ -1,4 +1,4 @@
-//! Actions on services and streaming jobs, which the master proxies to their schedulers.
+//! Actions on services and jobs, which the master proxies to their schedulers.
 //!
 //! An `Ask` call is such a proxied HTTP request.
 
@@ -8,9 +8,9 @@ use serde_json::{Value, json};
 
 use super::parse_number;
 use crate::components::{Confirmation, Field};
-use crate::model::{JOB, SERVICE, Workload};
+use crate::model::{BATCH, JOB, SERVICE, Workload};
 use crate::query::Query;
-use crate::text::{count, name, pluralize};
+use crate::text::{count, name, pluralize, quoted};
 
 /// An action on a service or a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,10 +31,16 @@ pub enum WorkloadAction {
     StopJob,
     /// Stop a job immediately.
     CancelJob,
+    /// Cancel a run of a batch job.
+    CancelRun,
+    /// Resume a finished run of a batch job.
+    RetryRun,
+    /// Delete a batch job's schedule, and cancel its runs.
+    DeleteSchedule,
 }
 
 /// The URL verb of each action.
-const VERBS: [(WorkloadAction, &str); 8] = [
+const VERBS: [(WorkloadAction, &str); 11] = [
     (WorkloadAction::Scale, "scale"),
     (WorkloadAction::Restart, "restart"),
     (WorkloadAction::RollBack, "roll-back"),
@@ -43,6 +49,9 @@ const VERBS: [(WorkloadAction, &str); 8] = [
     (WorkloadAction::RestartJob, "restart-job"),
     (WorkloadAction::StopJob, "stop-job"),
     (WorkloadAction::CancelJob, "cancel-job"),
+    (WorkloadAction::CancelRun, "cancel-run"),
+    (WorkloadAction::RetryRun, "retry-run"),
+    (WorkloadAction::DeleteSchedule, "delete-schedule"),
 ];
 
 impl WorkloadAction {
@@ -62,14 +71,14 @@ impl WorkloadAction {
         match self {
             Self::Scale | Self::Restart | Self::RollBack | Self::Remove => SERVICE,
             Self::Rescale | Self::RestartJob | Self::StopJob | Self::CancelJob => JOB,
+            Self::CancelRun | Self::RetryRun | Self::DeleteSchedule => BATCH,
         }
     }
 
     /// Builds the proxied request from the submitted form.
     pub(super) fn call(self, workload: &Workload, form: &Query) -> Result<Call, String> {
         let required_number = |field: &str| {
-            parse_number(form, field)?
-                .ok_or_else(|| "nothing was changed: the field `{field}` needs a number".to_owned())
+            parse_number(form, field)?.ok_or_else(|| format!("nothing was changed: the field `{field}` needs a number"))
         };
         let (method, suffix, body) = match self {
             Self::Scale => ("POST", "/scale", json!({ "instances": required_number("instances")? })),
@@ -82,7 +91,12 @@ impl WorkloadAction {
             Self::Rescale => ("POST", "/rescale", json!({ "workers": required_number("workers")? })),
             Self::RestartJob => ("POST", "/restart", Value::Null),
             Self::StopJob => ("POST", "/stop", Value::Null),
-            Self::CancelJob => ("POST", "/cancel", Value::Null),
+            Self::CancelJob | Self::CancelRun | Self::DeleteSchedule => ("POST", "/cancel", Value::Null),
+            Self::RetryRun => ("POST", "/retry", Value::Null),
+        };
+        let run = match self {
+            Self::CancelRun | Self::RetryRun => format!(".{}", required_number("run")?),
+            _ => String::new(),
         };
         // The scheduler rejects the request if the version has changed since the form was shown.
         let version = form
@@ -94,7 +108,7 @@ impl WorkloadAction {
         let ask = call::Ask {
             framework_id: workload.framework_id.as_str().into(),
             method: method.to_owned(),
-            path: format!("{}{suffix}{version}", workload.path),
+            path: format!("{}{run}{suffix}{version}", workload.path),
             body: (!body.is_null()).then(|| body.to_string().into_bytes()),
             ..call::Ask::default()
         };
@@ -117,6 +131,8 @@ impl WorkloadAction {
         };
         let desired = workload.number("wanted");
         let instances = pluralize(desired, "instance");
+        let run_field = || vec![field("run", "Run", workload.number("run").to_string(), "")];
+        let run_id = format!("{}.RUN{}", quoted(&workload.name), workload.framework_flag());
         let (title, verb, consequences, undo, command, fields) = match self {
             Self::Scale => (
                 format!("Scale {display_name}?"),
@@ -213,6 +229,30 @@ impl WorkloadAction {
                 format!("proffer stream cancel {id}"),
                 Vec::new(),
             ),
+            Self::CancelRun => (
+                format!("Cancel a run of {display_name}?"),
+                "Cancel",
+                vec!["Its tasks are killed, and no further step starts. A schedule is kept.".to_owned()],
+                "Retry it: tasks that succeeded do not run again.".to_owned(),
+                format!("proffer job cancel {run_id}"),
+                run_field(),
+            ),
+            Self::RetryRun => (
+                format!("Retry a run of {display_name}?"),
+                "Retry",
+                vec!["Its failed, cancelled and skipped tasks run, as far as `at_most_once` allows.".to_owned()],
+                "Cancel it.".to_owned(),
+                format!("proffer job retry {run_id}"),
+                run_field(),
+            ),
+            Self::DeleteSchedule => (
+                format!("Delete the schedule of {display_name}?"),
+                "Unschedule",
+                vec!["No further run starts, and unfinished runs are cancelled.".to_owned()],
+                "Submit the job again from its file.".to_owned(),
+                format!("proffer job cancel {id}"),
+                Vec::new(),
+            ),
         };
         let mut hidden_fields = confirmation.hidden_fields.clone();
         if self.kind() == SERVICE {
@@ -225,7 +265,7 @@ impl WorkloadAction {
             command,
             fields,
             button: format!("{verb} {display_name}"),
-            is_irreversible: self == Self::Remove,
+            is_irreversible: matches!(self, Self::Remove | Self::DeleteSchedule),
             ..confirmation
         };
         (title, confirmation)

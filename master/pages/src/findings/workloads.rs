@@ -4,18 +4,24 @@
 
 use super::{Finding, IgnoreFilter, Severity, has_lasted};
 use crate::links;
-use crate::model::{JOB, Millis, Model, Workload};
-use crate::text::{count, name};
+use crate::model::{BATCH, JOB, Millis, Model, Workload};
+use crate::text::{count, name, quoted};
 
 /// The findings that schedulers may report: the kind, how many milliseconds it must last before it is reported, and the
 /// text of a finding that combines several workloads.
-const WORKLOAD_FINDINGS: [(&str, Millis, &str); 6] = [
+const WORKLOAD_FINDINGS: [(&str, Millis, &str); 8] = [
     ("service-failing", 0, "services are failing, or their rollouts failed"),
     ("service-short", 60_000, "services have too few instances"),
     ("service-restarts", 0, "services restart frequently"),
     ("job-failed", 0, "jobs have failed"),
     ("job-behind", 60_000, "jobs are lagging or not running"),
     ("job-restarts", 30_000, "jobs report problems or restart frequently"),
+    ("batch-failed", 0, "batch jobs have failed"),
+    (
+        "batch-waiting",
+        600_000,
+        "batch jobs have had no running task for 10 minutes",
+    ),
 ];
 
 /// The grace period of a job in the state `waits`. Such a job is not running at all, so it is reported sooner than a
@@ -44,27 +50,40 @@ pub(super) fn check(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>, f
     }
 }
 
+/// Returns the list page and the CLI command of a workload's kind.
+fn page_and_command(workload: &Workload) -> (&'static str, &'static str) {
+    match workload.kind.as_str() {
+        JOB => ("/ui/streaming", "stream"),
+        BATCH => ("/ui/jobs", "job"),
+        _ => ("/ui/services", "service"),
+    }
+}
+
 fn single_finding(kind: &'static str, workload: &Workload) -> Finding {
-    let command = if workload.kind == JOB { "stream" } else { "service" };
+    let (_, command) = page_and_command(workload);
+    // A later run of a scheduled job may have started since the failure.
+    let (page, arguments) = match workload.metric("failed-run") {
+        Some(run) => (
+            format!("{}?run={run}", links::workload(workload)),
+            quoted(&format!("{}.{run}", workload.name)) + &workload.framework_flag(),
+        ),
+        None => (links::workload(workload), workload.arguments()),
+    };
     let finding = Finding::new(kind, workload.text.clone());
     Finding {
         severity: severity(finding.severity, workload),
         reason: workload.reason.clone(),
         names: vec![workload.name.clone()],
         since: workload.since,
-        page: links::workload(workload),
+        page,
         link: "Show it",
-        command: format!("proffer {command} show {}", workload.arguments()),
+        command: format!("proffer {command} show {arguments}"),
         ..finding
     }
 }
 
 fn combined_finding(kind: &'static str, plural_text: &str, affected: &[&Workload]) -> Finding {
-    let is_job = affected.iter().any(|workload| workload.kind == JOB);
-    let (page, command) = match is_job {
-        true => ("/ui/streaming", "proffer stream ls"),
-        false => ("/ui/services", "proffer service ls"),
-    };
+    let (page, command) = page_and_command(affected[0]);
     let first_names: Vec<String> = affected
         .iter()
         .take(LISTED_MAX)
@@ -86,13 +105,7 @@ fn combined_finding(kind: &'static str, plural_text: &str, affected: &[&Workload
         since: affected.iter().filter_map(|workload| workload.since).min(),
         page: page.to_owned(),
         link: "Show them",
-        command: format!(
-            "{command}{}",
-            affected
-                .first()
-                .map(|first_names| first_names.framework_flag())
-                .unwrap_or_default()
-        ),
+        command: format!("proffer {command} ls{}", affected[0].framework_flag()),
         ..finding
     }
 }

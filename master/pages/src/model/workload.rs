@@ -1,4 +1,4 @@
-//! Workloads that schedulers publish: services, streaming jobs and other kinds. The API calls them subjects.
+//! Workloads that schedulers publish: services, streaming jobs, batch jobs and other kinds. The API calls them subjects.
 
 use proffer_proto::v1::scheduler::subject::Condition;
 use serde_json::Value;
@@ -10,6 +10,9 @@ use crate::text::quoted;
 pub const SERVICE: &str = "service";
 /// The kind of streaming jobs.
 pub const JOB: &str = "job";
+
+/// The kind of batch jobs.
+pub const BATCH: &str = "batch";
 
 /// A workload that a framework has published.
 #[derive(Debug, Clone, Default)]
@@ -72,7 +75,7 @@ impl Workload {
     /// Returns the flag that selects its scheduler, with a leading space; empty for the default scheduler name.
     pub(crate) fn framework_flag(&self) -> String {
         match (self.kind.as_str(), self.framework.as_str()) {
-            (SERVICE, "services") | (JOB, "streaming") => String::new(),
+            (SERVICE, "services") | (JOB, "streaming") | (BATCH, "jobs") => String::new(),
             _ => format!(" --framework {}", quoted(&self.framework_id)),
         }
     }

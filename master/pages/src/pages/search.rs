@@ -10,13 +10,15 @@ use crate::text::{count, name, plain};
 const RESULTS_PER_KIND: usize = 8;
 
 /// The searchable commands and pages, with their URLs.
-static COMMANDS: [(&str, &str); 14] = [
+static COMMANDS: [(&str, &str); 16] = [
     ("Drain an agent", "/ui/agents"),
     ("Deactivate an agent", "/ui/agents"),
     ("Kill a task", "/ui/tasks?state=running"),
     ("Scale a service", "/ui/services"),
     ("Restart a service", "/ui/services"),
     ("Roll back a service", "/ui/services"),
+    ("Cancel a batch job", "/ui/jobs"),
+    ("Retry a batch job", "/ui/jobs"),
     ("Stop a streaming job", "/ui/streaming"),
     ("Rescale a streaming job", "/ui/streaming"),
     ("Tear down a framework", "/ui/frameworks"),
@@ -208,8 +210,8 @@ pub(super) fn keys() -> PageContent {
         ("?", "this list"),
         ("Esc", "close a dialog or leave a field"),
         (
-            "g then c, a, t, s, j, f, r, o",
-            "go to the cluster, agents, tasks, services, streaming jobs, frameworks, roles, offers",
+            "g then c, a, t, s, b, j, f, r, o",
+            "go to the cluster, agents, tasks, services, batch jobs, streaming jobs, frameworks, roles, offers",
         ),
     ];
     let pair = |(key, description): (&str, &str)| (key.to_owned(), Cell::Text(description.to_owned()));

@@ -1,10 +1,10 @@
-//! Helpers shared by the pages of workloads. A workload is a service, a streaming job or another object whose status a
+//! Helpers shared by the pages of workloads. A workload is a service, a job or another object whose status a
 //! scheduler publishes to the master.
 
 use super::{PageResult, View, not_found};
 use crate::components::{Body, Cell, Filter, Heading, Link, Section, Table};
 use crate::links;
-use crate::model::{FrameworkState, JOB, Task, Workload, WorkloadMetric};
+use crate::model::{FrameworkState, SERVICE, Task, Workload, WorkloadMetric};
 use crate::pagination::{Column, Key, List};
 use crate::query::Query;
 use crate::state_labels::{self, Icon};
@@ -121,7 +121,7 @@ pub(super) fn find<'a>(
         Some(workload) if workload.framework_id == framework => Ok(workload),
         Some(workload) => Err(Box::new(PageResult::Redirect(links::workload(workload)))),
         None => {
-            let noun = if kind == JOB { "job" } else { "service" };
+            let noun = if kind == SERVICE { "service" } else { "job" };
             Err(Box::new(
                 not_found(format!("There is no {noun} {}", name(id)), Vec::new()).into(),
             ))

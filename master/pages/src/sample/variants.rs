@@ -42,9 +42,15 @@ pub fn with_every_finding() -> Vec<Model> {
         "job-failed",
         "job-behind",
         "job-restarts",
+        "batch-failed",
+        "batch-waiting",
     ] {
         let mut model = healthy(40, 400);
-        let workload = if kind.starts_with("job") { 2 } else { 0 };
+        let workload = match kind.split('-').next() {
+            Some("job") => 2,
+            Some("batch") => 3,
+            _ => 0,
+        };
         let workload = &mut model.workloads[workload];
         (workload.finding, workload.since) = (kind.to_owned(), Some(NOW - HOUR));
         clusters.push(model);

@@ -55,6 +55,8 @@ fn addresses(model: &Model) -> Vec<(&'static str, String)> {
         ("service", links::workload(&model.workloads[0])),
         ("streaming", "/ui/streaming".to_owned()),
         ("job", links::workload(&model.workloads[2])),
+        ("jobs", "/ui/jobs".to_owned()),
+        ("batch-job", links::workload(&model.workloads[3])),
         ("offers", "/ui/offers".to_owned()),
         ("masters", "/ui/masters".to_owned()),
         ("maintenance", "/ui/maintenance".to_owned()),
@@ -84,7 +86,7 @@ fn pages_without_tasks_read_none() {
         };
         let whole = pages(&model);
         model.tasks = TaskList::lazy(model.running(), || panic!("the tasks are read"));
-        assert_eq!((addresses.len(), pages(&model)), (10, whole));
+        assert_eq!((addresses.len(), pages(&model)), (11, whole));
     }
 }
 
@@ -142,6 +144,7 @@ fn pages_of_an_empty_or_leaderless_cluster_say_what_to_do() {
         "/ui/frameworks",
         "/ui/roles",
         "/ui/services",
+        "/ui/jobs",
         "/ui/streaming",
         "/ui/offers",
         "/ui/masters",
@@ -193,6 +196,8 @@ fn addresses_of(model: &Model) -> Vec<(&'static str, String)> {
         ("services", "/ui/services".to_owned()),
         ("service", links::workload(&model.workloads[0])),
         ("job", links::workload(&model.workloads[2])),
+        ("jobs", "/ui/jobs".to_owned()),
+        ("batch-job", links::workload(&model.workloads[3])),
         ("events", "/ui/events".to_owned()),
     ]
 }

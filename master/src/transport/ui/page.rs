@@ -7,7 +7,7 @@ use axum::response::{IntoResponse as _, Redirect, Response};
 use http::{HeaderMap, StatusCode, header};
 use proffer_http::Refusal;
 use proffer_pages::actions::Action;
-use proffer_pages::model::{SERVICE, Workload};
+use proffer_pages::model::{BATCH, SERVICE, Workload};
 use proffer_pages::query::Query;
 use proffer_pages::route::PageRoute;
 use proffer_pages::site::{self, RenderRequest, Reply, Theme};
@@ -147,6 +147,20 @@ pub(super) async fn extras(site: &Site, model: &Model, route: &PageRoute, query:
                 let (versions, status) =
                     tokio::join!(site.get_from_scheduler(service, &versions), status_of(site, service));
                 (extras.versions, extras.service) = (Some(versions), status);
+            }
+        }
+        PageRoute::BatchJob { framework, name } => {
+            if let Some(job) = model.workload(BATCH, framework, name) {
+                let requested = Query::read("", query).get("run").and_then(|run| run.parse().ok());
+                let suffix = match requested.unwrap_or(job.number("run")) {
+                    0 => String::new(),
+                    run => format!(".{run}"),
+                };
+                let (run, runs) = tokio::join!(
+                    site.get_from_scheduler(job, &suffix),
+                    site.get_from_scheduler(job, "/runs")
+                );
+                (extras.run, extras.runs) = (Some(run), runs.ok());
             }
         }
         PageRoute::Agent(id) => {

@@ -43,6 +43,7 @@ async fn names_stay_text_in_pages_and_in_their_streams() -> anyhow::Result<()> {
             links::framework(&model.frameworks[0].id),
             links::workload(&model.workloads[0]),
             links::workload(&model.workloads[2]),
+            links::workload(&model.workloads[3]),
         ];
         for page in lists.map(|list| format!("/ui/{list}")).into_iter().chain(single) {
             browser.open(&format!("{}{page}", served.address)).await?;

@@ -4,6 +4,7 @@
 
 mod accessibility;
 mod axe;
+mod batch;
 mod confirmations;
 mod injection;
 mod jobs;

@@ -27,6 +27,8 @@ pub(super) fn addresses(model: &Model) -> Vec<(&'static str, String)> {
         ("service", links::workload(&model.workloads[0])),
         ("streaming", "/ui/streaming".to_owned()),
         ("job", links::workload(&model.workloads[2])),
+        ("jobs", "/ui/jobs".to_owned()),
+        ("batch-job", links::workload(&model.workloads[3])),
         ("offers", "/ui/offers".to_owned()),
         ("masters", "/ui/masters".to_owned()),
         ("maintenance", "/ui/maintenance".to_owned()),

@@ -97,7 +97,15 @@ async fn crawl_pages(caller: &Caller, targets: &mut Targets, found: &mut Finding
         }
         found.search(format!("page {page}"), &text);
         if status == 200
-            && ["/ui/", "/ui/tasks", "/ui/events", "/ui/services", "/ui/streaming"].contains(&page.as_str())
+            && [
+                "/ui/",
+                "/ui/tasks",
+                "/ui/events",
+                "/ui/services",
+                "/ui/jobs",
+                "/ui/streaming",
+            ]
+            .contains(&page.as_str())
         {
             let live = format!("/ui/live?page={page}");
             let mut stream = caller.request("GET", &targets.master, &live).open().await?;

@@ -116,7 +116,7 @@ impl World {
 
         for framework in admin.operator().get_frameworks().await?.frameworks {
             let info = framework.framework_info;
-            let placeholders = ["$services", "$streaming"].into_iter();
+            let placeholders = ["$services", "$jobs", "$streaming"].into_iter();
             let own = placeholders.filter(|placeholder| placeholder[1..] == info.name);
             self.values.extend(own.zip(info.id.map(|id| id.value)));
         }
@@ -252,6 +252,9 @@ impl World {
                 .succeed(&["job", "run", "--name", &name, &cpus, "--", "echo", CONTENT])
                 .await?;
             self.teams.a.succeed(&["job", "cancel", &name]).await?;
+            if has("/ui/") {
+                self.published("/ui/jobs", &name).await?;
+            }
         }
         if has("$subscribed") {
             self.subscribe(&name).await?;

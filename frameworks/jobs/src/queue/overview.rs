@@ -1,0 +1,91 @@
+//! The health of each job, for metrics and the web UI.
+
+use super::Queue;
+use super::describe::summary;
+use crate::Millis;
+use crate::cause::Cause;
+use crate::run::Run;
+use crate::status::{JobStatus, RunState};
+
+/// How long a job without a schedule counts as recent after its run has finished.
+const RECENT_MS: Millis = 3_600_000;
+
+#[derive(Debug)]
+pub(crate) struct Overview<'a> {
+    pub(crate) name: &'a str,
+    pub(crate) role: &'a str,
+    /// The oldest unfinished run, or else the latest.
+    pub(crate) run: Option<JobStatus>,
+    pub(crate) unfinished_runs: usize,
+    pub(crate) has_schedule: bool,
+    pub(crate) next_ms: Option<Millis>,
+    pub(crate) last_success_ms: Option<Millis>,
+    /// True if the job has a schedule, or a run that is unfinished or has finished recently.
+    pub(crate) is_current: bool,
+    /// For a schedule, a failure lasts until a later run succeeds. Otherwise it lasts while its run is the latest, and recent.
+    pub(crate) failure: Option<Failure<'a>>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Failure<'a> {
+    pub(crate) run: JobStatus,
+    /// The step, the cause and the size of the largest group of failed tasks.
+    pub(crate) largest_group: Option<(&'a str, Cause, u64)>,
+}
+
+impl Overview<'_> {
+    pub(crate) fn is_waiting(&self) -> bool {
+        self.run.as_ref().is_some_and(|run| run.state == RunState::Waiting)
+    }
+}
+
+impl Queue {
+    pub(crate) fn overviews(&self, now: Millis) -> impl Iterator<Item = Overview<'_>> {
+        let without_runs = self.schedules.keys().filter(|name| !self.by_name.contains_key(*name));
+        let names = self.by_name.keys().chain(without_runs);
+        names.filter_map(move |name| self.overview(now, name))
+    }
+
+    /// The runs of a job, newest first and without their steps.
+    pub(crate) fn history(&self, name: &str) -> Vec<JobStatus> {
+        self.runs_of(name).rev().map(|key| summary(self.run(key))).collect()
+    }
+
+    fn overview<'a>(&'a self, now: Millis, name: &'a str) -> Option<Overview<'a>> {
+        let schedule = self.schedules.get(name);
+        let newest_first = || self.runs_of(name).rev().map(|key| self.run(key));
+        let (latest, unfinished) = (newest_first().next(), self.unfinished_of(name));
+        let spec = latest
+            .map(|run| &run.spec)
+            .or(schedule.map(|schedule| &schedule.spec))?;
+        let is_recent = |run: &&Run| run.record.finished.is_some_and(|(_, time)| now - time < RECENT_MS);
+        let decisive = match schedule {
+            Some(_) => newest_first().find(|run| matches!(run.state(), RunState::Succeeded | RunState::Failed)),
+            None => latest.filter(is_recent),
+        };
+        let successes = newest_first().filter_map(|run| run.record.finished);
+        let successes = successes.filter(|(state, _)| *state == RunState::Succeeded);
+        Some(Overview {
+            name,
+            role: spec.role(),
+            run: unfinished.first().map(|key| self.run(*key)).or(latest).map(summary),
+            unfinished_runs: unfinished.len(),
+            has_schedule: schedule.is_some(),
+            next_ms: schedule.and_then(|schedule| schedule.next_ms),
+            last_success_ms: successes.map(|(_, time)| time).max(),
+            is_current: schedule.is_some() || !unfinished.is_empty() || decisive.is_some(),
+            failure: decisive.filter(|run| run.state() == RunState::Failed).map(failure),
+        })
+    }
+}
+
+fn failure(run: &Run) -> Failure<'_> {
+    let groups = run.spec.steps.iter().zip(&run.steps).flat_map(|(spec, progress)| {
+        let failed = progress.failed.iter();
+        failed.map(|(cause, indices)| (spec.name.as_str(), *cause, indices.len()))
+    });
+    Failure {
+        run: summary(run),
+        largest_group: groups.max_by_key(|(_, cause, count)| (*cause != Cause::GangFailed, *count)),
+    }
+}

@@ -1,0 +1,119 @@
+//! The workloads that the scheduler publishes to the masters, for the web UI and `proffer status`.
+//!
+//! A workload is a summary of one job, and has nothing that needs the permission `read`. A job's page requests the rest
+//! from the API.
+
+use std::time::{Duration, Instant};
+
+use proffer_proto::v1::TimeInfo;
+use proffer_proto::v1::scheduler::Subject;
+use proffer_proto::v1::scheduler::subject::{Condition, Figure};
+use proffer_sdk::Publisher;
+
+use crate::Millis;
+use crate::queue::{Failure, Overview, Queue};
+use crate::status::RunState;
+
+const KIND: &str = "batch";
+
+/// The minimum interval between publications.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// The interval if the queue has not changed. Failures expire with time alone.
+const IDLE_INTERVAL: Duration = Duration::from_secs(60);
+
+#[derive(Debug, Default)]
+pub(crate) struct WebUi {
+    published: Option<Instant>,
+    /// True if the queue has changed since the last publication.
+    pub(crate) is_stale: bool,
+}
+
+impl WebUi {
+    /// Publishes all jobs, if that is due.
+    pub(crate) fn publish(&mut self, now: Millis, queue: &Queue, publisher: &Publisher) {
+        let interval = if self.is_stale { INTERVAL } else { IDLE_INTERVAL };
+        if self.published.is_none_or(|at| at.elapsed() >= interval) {
+            publisher.publish_all(KIND, queue.overviews(now).map(|job| workload(&job)));
+            (self.published, self.is_stale) = (Some(Instant::now()), false);
+        }
+    }
+}
+
+pub(crate) fn workload(job: &Overview<'_>) -> Subject {
+    let (name, run) = (job.name, job.run.as_ref());
+    let state = run.map_or(RunState::Scheduled, |run| run.state);
+    let (condition, phrase) = match state {
+        RunState::Scheduled => (Condition::Good, "is scheduled"),
+        RunState::Waiting => (Condition::Changing, "is waiting"),
+        RunState::Running => (Condition::Changing, "is running"),
+        RunState::Cancelling => (Condition::Changing, "is being cancelled"),
+        RunState::Succeeded => (Condition::Good, "has succeeded"),
+        RunState::Failed => (Condition::Away, "has failed"),
+        RunState::Cancelled => (Condition::Away, "was cancelled"),
+    };
+    let summary = Subject {
+        kind: KIND.to_owned(),
+        name: name.to_owned(),
+        role: Some(job.role.to_owned()),
+        condition: Some(condition.into()),
+        state: Some(state.to_string()),
+        text: Some(format!("{} {phrase}.", run.map_or(name, |run| &run.id))),
+        since: run.and_then(|run| run.finished_ms).map(time),
+        figures: metrics(job),
+        path: Some(format!("/v1/jobs/{name}")),
+        ..Subject::default()
+    };
+    match &job.failure {
+        Some(failure) => Subject {
+            condition: Some(Condition::Troubled.into()),
+            text: Some(format!("{} has failed.", failure.run.id)),
+            since: failure.run.finished_ms.map(time),
+            finding: Some("batch-failed".to_owned()),
+            reason: reason(failure),
+            ..summary
+        },
+        None if job.is_waiting() => Subject {
+            finding: Some("batch-waiting".to_owned()),
+            reason: Some("None of its tasks is running.".to_owned()),
+            ..summary
+        },
+        None => summary,
+    }
+}
+
+fn reason(failure: &Failure<'_>) -> Option<String> {
+    let (step, cause, count) = failure.largest_group?;
+    let plural = if count == 1 { "" } else { "s" };
+    Some(format!("{count} task{plural} of the step {step}: {cause}."))
+}
+
+fn metrics(job: &Overview<'_>) -> Vec<Figure> {
+    let of_run = job.run.iter().flat_map(|run| {
+        [
+            ("tasks", run.tasks.total),
+            ("done", run.tasks.done()),
+            ("running", run.tasks.running),
+            ("failed", run.tasks.failed + run.tasks.unknown),
+            ("run", run.run.unwrap_or(0)),
+        ]
+    });
+    let of_schedule = [
+        ("scheduled", job.has_schedule.then_some(1)),
+        ("next-run-ms", job.next_ms.map(Millis::cast_unsigned)),
+        ("failed-run", job.failure.as_ref().and_then(|failure| failure.run.run)),
+    ];
+    let of_schedule = of_schedule.into_iter().filter_map(|(name, value)| Some((name, value?)));
+    let metric = |(name, value): (&str, u64)| Figure {
+        name: name.to_owned(),
+        value: value as f64,
+        unit: None,
+    };
+    of_run.chain(of_schedule).map(metric).collect()
+}
+
+fn time(time: Millis) -> TimeInfo {
+    TimeInfo {
+        nanoseconds: time.saturating_mul(1_000_000),
+    }
+}

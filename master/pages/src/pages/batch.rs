@@ -1,0 +1,301 @@
+//! The list of batch jobs, and the page of one job: the steps, failures and tasks of a run, and its other runs.
+//!
+//! The list shows what the scheduler publishes. A job's page also shows the responses of the scheduler's API.
+
+use serde_json::Value;
+
+use super::{PageContent, PageResult, View, with_empty_text, workloads};
+use crate::actions::{Action, WorkloadAction};
+use crate::components::{Bar, Body, Cell, Link, Row, Section, Stat, Table, table_cell};
+use crate::links;
+use crate::model::{BATCH, Task, Workload};
+use crate::output::Span;
+use crate::pagination::Key;
+use crate::state_labels::{self, Icon};
+use crate::text::{count, duration, encoded, name, plain, pluralize};
+
+/// The maximum number of tasks and of runs on a job's page.
+const ROWS_MAX: usize = 20;
+
+pub(super) fn list(view: &View<'_>) -> PageContent {
+    let jobs: Vec<&Workload> = view.model.workloads_of_kind(BATCH).collect();
+    let mut columns = workloads::first_columns("Job");
+    columns.extend([
+        workloads::metric("run", "Run"),
+        workloads::Col::text(
+            "progress",
+            "Progress",
+            |job| Key::Number(job.number("done") as i64),
+            |job| Cell::Bar(Bar::progress(job.number("done"), job.number("tasks"), "done")),
+        )
+        .class("bars"),
+        workloads::metric("tasks", "Tasks"),
+        workloads::metric("running", "Running"),
+        workloads::metric("failed", "Failed"),
+        workloads::Col::time("next", "Next run", view.now, |job| {
+            job.metric("next-run-ms").map(|time| time as i64)
+        }),
+    ]);
+    columns.extend(workloads::last_columns(view));
+    let (heading, number) = (workloads::headline(&jobs, "job"), jobs.len() as u64);
+    let table = workloads::table(columns, jobs, view.query);
+    let empty_text = "No batch jobs. `proffer jobs` starts the scheduler, and `proffer job run -- COMMAND` a job.";
+    PageContent::table(heading, with_empty_text(table, number, "jobs", empty_text, view.query))
+}
+
+pub(super) fn detail(view: &View<'_>, framework: &str, id: &str) -> PageResult {
+    let job = match workloads::find(view, BATCH, framework, id) {
+        Ok(job) => job,
+        Err(result) => return *result,
+    };
+    let mut heading = workloads::heading(view, job, Link::new("Jobs", "/ui/jobs"), Vec::new());
+    let mut sections = Vec::new();
+    match &view.extras.run {
+        Some(Ok(run)) => {
+            // The published summary may describe another run.
+            if view.query.has("run") {
+                let state = text(&run["state"]);
+                heading.title = format!("{}: {}", name(text(&run["id"])), name(state));
+                (heading.icon, heading.line) = (Some(icon(state)), String::new());
+            }
+            heading.actions = actions(view, job, run);
+            sections.push(Section::new("figures", "", Body::Stats(stats(view, run))));
+            sections.push(Section::new("steps", "Steps", Body::Table(steps(run))));
+            sections.extend(failures(run));
+            sections.extend(tasks(view, job, run));
+            sections.extend(schedule(view, &run["schedule"]));
+        }
+        Some(Err(error)) => sections.push(Section::new("steps", "Steps", Body::note(error))),
+        None => {}
+    }
+    sections.extend(runs(view, job));
+    sections.push(workloads::details(view, job));
+    PageContent::new(heading, sections).into()
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+fn number(value: &Value) -> u64 {
+    value.as_u64().unwrap_or_default()
+}
+
+fn items(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}
+
+/// Returns the symbol of the state of a run or a step.
+fn icon(state: &str) -> Icon {
+    match state {
+        "succeeded" | "scheduled" => Icon::Good,
+        "running" | "waiting" | "cancelling" => Icon::Busy,
+        "failed" => Icon::Warn,
+        _ => Icon::Away,
+    }
+}
+
+fn state_cell(state: &Value) -> Cell {
+    Cell::State(icon(text(state)), name(text(state)))
+}
+
+fn done(tasks: &Value) -> u64 {
+    let unfinished = number(&tasks["waiting"]).saturating_add(number(&tasks["running"]));
+    number(&tasks["total"]).saturating_sub(unfinished)
+}
+
+/// Formats the counts that are not zero: `97 succeeded, 3 failed`.
+fn counts(tasks: &Value) -> Cell {
+    let states = "succeeded failed unknown skipped cancelled running waiting".split(' ');
+    let states = states.filter(|state| number(&tasks[*state]) > 0);
+    let parts = states.map(|state| format!("{} {state}", count(number(&tasks[state]))));
+    Cell::Text(parts.collect::<Vec<_>>().join(", "))
+}
+
+fn elapsed(view: &View<'_>, run: &Value) -> String {
+    let end = run["finished_ms"].as_i64().unwrap_or(view.now);
+    duration(end.saturating_sub(run["submitted_ms"].as_i64().unwrap_or(end)))
+}
+
+fn actions(view: &View<'_>, job: &Workload, run: &Value) -> Vec<Link> {
+    let of_run = match text(&run["state"]) {
+        "waiting" | "running" => Some(("Cancel…", WorkloadAction::CancelRun)),
+        "failed" | "cancelled" => Some(("Retry…", WorkloadAction::RetryRun)),
+        _ => None,
+    };
+    let button = |(label, action): (&str, WorkloadAction)| view.button(label, &Action::on_workload(action, job));
+    let of_run = of_run.and_then(button).map(|link| Link {
+        href: format!("{}&run={}", link.href, number(&run["run"])),
+        ..link
+    });
+    let of_schedule = job
+        .metric("scheduled")
+        .map(|_| ("Delete schedule…", WorkloadAction::DeleteSchedule));
+    of_run.into_iter().chain(of_schedule.and_then(button)).collect()
+}
+
+fn stats(view: &View<'_>, run: &Value) -> Vec<Stat> {
+    let tasks = &run["tasks"];
+    let Some(run_number) = run["run"].as_u64() else {
+        return vec![Stat::new("Tasks", count(number(&tasks["total"])), "in each run")];
+    };
+    let unknown = match number(&tasks["unknown"]) {
+        0 => String::new(),
+        unknown => format!("and {} unknown", count(unknown)),
+    };
+    let submitter = run["submitted_by"].as_str().map(|by| format!("by {}", name(by)));
+    vec![
+        Stat::new("Run", count(run_number), submitter.unwrap_or_default()),
+        Stat::new(
+            "Done",
+            count(done(tasks)),
+            format!("of {}", count(number(&tasks["total"]))),
+        ),
+        Stat::new("Running", count(number(&tasks["running"])), ""),
+        Stat::new("Failed", count(number(&tasks["failed"])), unknown),
+        Stat::new("Duration", elapsed(view, run), ""),
+    ]
+}
+
+fn steps(run: &Value) -> Table {
+    let row = |step: &Value| {
+        let tasks = &step["tasks"];
+        let dependencies = step["dependencies"].as_object().into_iter().flatten();
+        let dependencies = dependencies.map(|(field, steps)| {
+            let steps: Vec<&str> = items(steps).iter().map(text).collect();
+            format!("{} {}", field.replace('_', " "), steps.join(", "))
+        });
+        let remarks: Vec<String> = dependencies.chain(step["reason"].as_str().map(str::to_owned)).collect();
+        let state = if run["run"].is_null() { run } else { step };
+        Row {
+            key: plain(text(&step["name"])),
+            cells: vec![
+                table_cell("", state_cell(&state["state"])),
+                table_cell("", Cell::Text(name(text(&step["name"])))),
+                table_cell(
+                    "bars",
+                    Cell::Bar(Bar::progress(done(tasks), number(&tasks["total"]), "done")),
+                ),
+                table_cell("", counts(tasks)),
+                table_cell("long", Cell::Mono(plain(text(&step["command"])))),
+                table_cell("message", Cell::Muted(plain(&remarks.join("; ")))),
+            ],
+        }
+    };
+    let headers = [
+        ("State", ""),
+        ("Step", ""),
+        ("Progress", "bars"),
+        ("Tasks", ""),
+        ("Command", "long"),
+        ("Conditions", "message"),
+    ];
+    Table::new(&headers, items(&run["steps"]).iter().map(row), "")
+}
+
+/// Builds the failures by cause, each with the last lines of one task's output.
+fn failures(run: &Value) -> Option<Section> {
+    let mut spans = Vec::new();
+    for step in items(&run["steps"]) {
+        for group in items(&step["failures"]) {
+            let (step, cause, indices) = (
+                text(&step["name"]),
+                text(&group["description"]),
+                text(&group["indices"]),
+            );
+            let tasks = pluralize(number(&group["count"]), "task");
+            let mut lines = vec![plain(&format!("{step}: {cause}: {tasks} ({indices})"))];
+            if let example @ Value::Object(_) = &group["example"] {
+                let item = example["item"].as_str().map(|item| format!(" ({item})"));
+                let (index, message) = (number(&example["index"]), text(&example["message"]));
+                lines.push(plain(&format!("  task {index}{}: {message}", item.unwrap_or_default())));
+                lines.extend(text(&example["output"]).lines().map(|line| format!("  | {line}")));
+            }
+            spans.push(Span::new("", &(lines.join("\n") + "\n")));
+        }
+    }
+    (!spans.is_empty()).then(|| Section::new("failures", "Failures", Body::Code(spans)))
+}
+
+/// Builds the table of the run's tasks that the masters still know: failed ones first, then unfinished ones.
+fn tasks(view: &View<'_>, job: &Workload, run: &Value) -> Option<Section> {
+    let id = text(&run["id"]);
+    let is_of_run = |task: &&Task| task.framework_id == job.framework_id && task.label("job") == Some(id);
+    let mut tasks: Vec<&Task> = view.model.tasks.iter().filter(is_of_run).collect();
+    tasks.sort_by_key(|task| {
+        (
+            state_labels::task(task.state).0,
+            task.state.is_terminal(),
+            task.start_time(),
+        )
+    });
+    let row = |task: &&Task| {
+        let (icon, state) = state_labels::task(task.state);
+        let agent = task.agent.map(|at| &view.model.agents[at]);
+        let agent = agent.map_or_else(Cell::none, |agent| Cell::named(&agent.host, links::agent(&agent.id)));
+        Row {
+            key: task.id.clone(),
+            cells: vec![
+                table_cell("", Cell::State(icon, state.to_owned())),
+                table_cell("", Cell::named(&task.id, links::task(&task.framework_id, &task.id))),
+                table_cell("", agent),
+                table_cell("num", Cell::time(task.start_time(), view.now)),
+            ],
+        }
+    };
+    let headers = [("State", ""), ("Task", ""), ("Agent", ""), ("Started", "num")];
+    let table = Table::new(&headers, tasks.iter().take(ROWS_MAX).map(row), "");
+    let all = format!(
+        "/ui/tasks?framework={}&q={}.",
+        encoded(&job.framework_id, ""),
+        encoded(id, "")
+    );
+    let section = Section::new("tasks", "Recent tasks", Body::Table(table)).more("All tasks", all);
+    (!tasks.is_empty()).then_some(section)
+}
+
+fn schedule(view: &View<'_>, schedule: &Value) -> Option<Section> {
+    let time = |time: &Value| Cell::time(time.as_i64(), view.now);
+    let pairs = [
+        ("Cron", Cell::Mono(plain(schedule["cron"].as_str()?))),
+        ("Time zone", Cell::Text(name(text(&schedule["time_zone"])))),
+        ("Next run", time(&schedule["next_ms"][0])),
+        ("Last skipped", time(&schedule["skipped_ms"])),
+    ];
+    let pairs = pairs.map(|(title, cell)| (title.to_owned(), cell));
+    Some(Section::new("schedule", "Schedule", Body::Pairs(pairs.into())))
+}
+
+fn runs(view: &View<'_>, job: &Workload) -> Option<Section> {
+    let runs = items(view.extras.runs.as_ref()?);
+    let row = |run: &Value| {
+        let link = format!("{}?run={}", links::workload(job), number(&run["run"]));
+        Row {
+            key: plain(text(&run["id"])),
+            cells: vec![
+                table_cell("", state_cell(&run["state"])),
+                table_cell("", Cell::named(text(&run["id"]), link)),
+                table_cell("", counts(&run["tasks"])),
+                table_cell("num", Cell::time(run["submitted_ms"].as_i64(), view.now)),
+                table_cell("num", Cell::Text(elapsed(view, run))),
+            ],
+        }
+    };
+    let headers = [
+        ("State", ""),
+        ("Run", ""),
+        ("Tasks", ""),
+        ("Submitted", "num"),
+        ("Duration", "num"),
+    ];
+    let table = Table::new(
+        &headers,
+        runs.iter().take(ROWS_MAX).map(row),
+        "The job has not run yet.",
+    );
+    let note = match runs.len() {
+        ..=ROWS_MAX => String::new(),
+        all => format!("the latest {ROWS_MAX} of {}", count(all as u64)),
+    };
+    Some(Section::new("runs", "Runs", Body::Table(table)).note(note))
+}
