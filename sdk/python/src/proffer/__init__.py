@@ -1,17 +1,25 @@
-"""A client of `proffer pool`, which starts and stops workers on a Proffer cluster. `proffer.dask` builds on it."""
+"""Batch jobs and pools of workers on a Proffer cluster. `proffer.dask` builds on pools."""
 
 from .events import Ended, Error, Event, Leave, Running, Waiting
+from .jobs import Failure, Job, JobError, JobFailed, JobOptions, JobStatus, TaskCounts
 from .pool import Pool, PoolError, PoolOptions, Volume, WorkerOptions
 
 __all__ = [
     "Ended",
     "Error",
     "Event",
+    "Failure",
+    "Job",
+    "JobError",
+    "JobFailed",
+    "JobOptions",
+    "JobStatus",
     "Leave",
     "Pool",
     "PoolError",
     "PoolOptions",
     "Running",
+    "TaskCounts",
     "Volume",
     "Waiting",
     "WorkerOptions",

@@ -1,0 +1,62 @@
+"""Tests of `proffer.jobs`. The scenario `jobs::python` runs them on a cluster, with an ordinary token."""
+
+import os
+import pickle
+import re
+import subprocess
+import sys
+import tempfile
+import unittest
+from pathlib import Path
+
+from proffer import Job, JobError, JobFailed
+
+MANUAL = Path(__file__).parents[3] / "docs/jobs.md"
+
+
+class JobsTest(unittest.TestCase):
+    def test_the_example_of_the_manual(self):
+        (example,) = re.findall(r"```python\n(.*?)```", MANUAL.read_text(), re.DOTALL)
+        self.assertEqual(subprocess.check_output([sys.executable, "-c", example], text=True), "8\n27\n")
+
+    def test_a_failure_is_raised_and_retried(self):
+        data = Path(os.environ["DATA"])
+        item = "$(ü) 😀 \x7f\x85"
+        spec = {
+            "name": "flaky",
+            "array": ["good", item],
+            "cpus": 0.1,
+            "volumes": [{"host": data, "path": "data"}],
+            "command": 'printf %s "$JOB_ITEM"; test "$JOB_ITEM" = good || test -e data/fixed || exit 3',
+        }
+        job = Job.submit(spec)
+        with self.assertRaisesRegex(JobFailed, r"flaky.1 failed; step main: exit code 3 \(1\)") as raised:
+            job.wait()
+        status = pickle.loads(pickle.dumps(raised.exception)).status
+        self.assertEqual((status.tasks.succeeded, status.failures[0].output), (1, item.rstrip()))
+        (data / "fixed").touch()
+        job.retry()
+        self.assertEqual(Job("flaky").wait().tasks.succeeded, 2)
+
+    def test_a_job_outlasts_a_timeout_until_it_is_cancelled(self):
+        with tempfile.NamedTemporaryFile("w") as file:
+            print("{name: huge, cpus: 512, command: 'true'}", file=file, flush=True)
+            job = Job.submit(file.name)
+        self.assertRaises(TimeoutError, job.wait, timeout=0.2)
+        self.assertEqual(job.status().state, "waiting")
+        job.cancel()
+        self.assertRaisesRegex(JobFailed, "huge.1 cancelled", job.wait)
+
+    def test_errors_have_their_messages_and_exit_codes(self):
+        for call, message, code in [
+            (lambda: Job.submit({"name": "bad", "command": "true", "retries": -1}), "retries", 5),
+            (lambda: Job("--help").wait(), "no job or run is named", 4),
+            (lambda: Job("any", program="/nonexistent").status(), "failed to run /nonexistent", None),
+        ]:
+            with self.assertRaisesRegex(JobError, message) as raised:
+                call()
+            self.assertEqual(raised.exception.exit_code, code)
+
+
+if __name__ == "__main__":
+    unittest.main()
