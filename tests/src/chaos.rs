@@ -266,7 +266,8 @@ impl ChaosRun {
 }
 
 /// A seeded random number generator (splitmix64).
-pub(crate) struct SplitMix(pub(crate) u64);
+#[derive(Debug)]
+pub struct SplitMix(pub u64);
 
 impl SplitMix {
     pub(crate) fn number(&mut self) -> u64 {
@@ -277,7 +278,7 @@ impl SplitMix {
         z ^ (z >> 31)
     }
 
-    pub(crate) fn below(&mut self, bound: u64) -> u64 {
+    pub fn below(&mut self, bound: u64) -> u64 {
         self.number() % bound
     }
 }

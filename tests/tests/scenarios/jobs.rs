@@ -1,6 +1,9 @@
 //! Batch jobs, as a colleague with an ordinary token uses them.
 
+mod chaos;
 mod failover;
+mod python;
+mod scale;
 
 use anyhow::{Context as _, ensure};
 use proffer_tests::cluster::Builder;

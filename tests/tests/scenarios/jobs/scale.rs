@@ -1,0 +1,38 @@
+//! The cost of a million waiting tasks.
+
+use std::time::Instant;
+
+use anyhow::{Context as _, ensure};
+use proffer_tests::{Cluster, bench, require_isolation};
+use serde_json::json;
+
+use super::{job, start, until_lines};
+
+#[tokio::test]
+async fn a_million_waiting_tasks_take_little_memory_and_state() -> anyhow::Result<()> {
+    require_isolation!();
+    let teams = start(Cluster::builder("jobs-million").cpus(2.0)).await?;
+    let fields = json!({ "command": "echo >> data/starts; exec sleep 1000", "cpus": 2, "array": "0-999999" });
+    let file = job(&teams, "million", fields)?;
+    let started = Instant::now();
+    teams.a.succeed(&["job", "run", &file]).await?;
+    let submission = started.elapsed().as_secs_f64();
+    until_lines(&teams, "starts", 1).await?;
+    assert_eq!(
+        teams.a.json(&["job", "show", "million"]).await?["tasks"]["waiting"],
+        999_999
+    );
+
+    let memory_mib = bench::peak_resident_mib(teams.schedulers[0].pid().context("the scheduler runs")?)?;
+    let (_, metrics) = teams.admin.http("GET", &teams.master, "/metrics", "").await?;
+    let state = metrics
+        .lines()
+        .find_map(|line| line.strip_prefix("proffer_master_state_bytes "));
+    let state_bytes: f64 = state.context("the size of the state")?.parse()?;
+    bench::print("jobs-million", "submission.s", submission, "s", 1);
+    bench::print("jobs-million", "scheduler.peak.mib", memory_mib, "MiB", 1);
+    bench::print("jobs-million", "state.bytes", state_bytes, "bytes", 1);
+    ensure!(memory_mib * 1_048_576.0 < 200e6, "{memory_mib} MiB");
+    ensure!(0.0 < state_bytes && state_bytes < 16e6, "{state_bytes} bytes");
+    teams.stop().await
+}
