@@ -18,7 +18,7 @@ pub(crate) struct PoolArgs {
     /// Role whose resources are used; by default your only role, or else `*`.
     #[arg(long)]
     role: Option<String>,
-    /// Unix user of the workers; by default your own, `nobody` if you are root, or the image's user.
+    /// Unix user of the workers; by default the image's, the token's first, or as for `proffer run`.
     #[arg(long, short)]
     user: Option<String>,
     /// Use revocable resources when no regular ones are offered. Workers on them can be preempted.

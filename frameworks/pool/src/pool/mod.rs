@@ -97,6 +97,8 @@ pub(crate) struct Pool {
     workers: BTreeMap<String, Worker>,
     /// The worker id of each task id.
     worker_ids: BTreeMap<String, String>,
+    /// When a worker last failed on each agent, by agent id.
+    last_failures: BTreeMap<String, Millis>,
     /// Numbers the starts and the launches.
     sequence: u64,
     is_demand_stale: bool,
@@ -110,6 +112,7 @@ impl Pool {
             phase: Phase::Subscribing { queued: Vec::new() },
             workers: BTreeMap::new(),
             worker_ids: BTreeMap::new(),
+            last_failures: BTreeMap::new(),
             sequence: 0,
             is_demand_stale: false,
             effects: Vec::new(),
@@ -251,7 +254,7 @@ impl Pool {
         if !matches!(self.phase, Phase::Open) {
             return;
         }
-        let grace = self.workers.values().map(|worker| worker.spec.kill_grace()).max();
+        let grace = self.tasks().map(|task| task.kill_grace).max();
         let timeout = grace.unwrap_or_default() + CLOSE_MARGIN;
         self.phase = Phase::Closing {
             deadline: now + timeout.as_millis() as Millis,

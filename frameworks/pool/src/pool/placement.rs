@@ -6,7 +6,7 @@ use proffer_proto::v1::Offer;
 use proffer_sdk::offers::{Matcher, Placement, TaskShape};
 
 use super::eviction::is_due;
-use super::worker::{Launched, WORKER_LABEL};
+use super::worker::{KILL_GRACE_LABEL, Launched, WORKER_LABEL};
 use super::{Effect, Millis, Pool};
 use crate::event::{Event, Location};
 use crate::spec::GROUP;
@@ -15,6 +15,8 @@ use crate::spec::GROUP;
 const SHAPES_MAX: usize = 64;
 /// The least time between two `waiting` events of a worker.
 const WAITING_INTERVAL: Millis = 5_000;
+/// The time for which other agents are preferred to one on which a worker has failed.
+const FAILURE_PENALTY: Millis = 300_000;
 /// Leaves room for a suffix within the masters' limit of 255 bytes.
 const TASK_ID_PREFIX_BYTES_MAX: usize = 200;
 
@@ -52,7 +54,16 @@ impl Pool {
     pub(super) fn place(&mut self, now: Millis, offers: &[Offer]) {
         let horizon = now.saturating_add(self.settings.drain_timeout);
         let is_available = |offer: &&Offer| !offer.unavailability.iter().any(|window| is_due(window, now, horizon));
-        let mut matcher = Matcher::new(offers.iter().filter(is_available));
+        self.last_failures.retain(|_, failed| now < *failed + FAILURE_PENALTY);
+        // A faulty agent has the fewest workers, so spreading alone would always choose it.
+        let (suspect, healthy): (Vec<_>, Vec<_>) = (offers.iter().filter(is_available))
+            .partition(|offer| self.last_failures.contains_key(&offer.agent_id.value));
+        for offers in [healthy, suspect].into_iter().filter(|offers| !offers.is_empty()) {
+            self.spread(Matcher::new(offers));
+        }
+    }
+
+    fn spread(&mut self, mut matcher: Matcher) {
         for task in self.tasks() {
             matcher.running(GROUP, &task.agent_id);
         }
@@ -106,6 +117,8 @@ impl Pool {
         if let Some(user) = &self.settings.user {
             task = task.user(user);
         }
+        let kill_grace = worker.spec.kill_grace();
+        let task = task.label(KILL_GRACE_LABEL, kill_grace.as_millis().to_string());
         let mut task = task.label(WORKER_LABEL, label).at(&placement);
         worker.spec.add_volumes(&mut task);
         self.worker_ids.insert(location.task_id.clone(), id);
@@ -113,6 +126,7 @@ impl Pool {
             location,
             placement.agent_id.clone(),
             &placement.resources,
+            kill_grace,
         ));
         self.is_demand_stale = true;
         self.effects.push(Effect::Launch(placement, Box::new(task)));

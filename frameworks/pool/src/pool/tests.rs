@@ -361,3 +361,36 @@ proptest! {
         prop_assert!(live.is_empty() && pool.pool.is_closed() && !pool.pool.has_tasks());
     }
 }
+
+#[test]
+fn an_agent_with_a_recent_failure_is_the_last_choice() {
+    let mut pool = Harness::new();
+    pool.run("failing");
+    pool.update("failing", TaskState::TaskFailed, None);
+    let place = |pool: &mut Harness, ids: &[&str]| -> Vec<String> {
+        ids.iter().for_each(|id| drop(pool.start(id, 1.0)));
+        pool.step(Input::Offers(vec![offer("a1"), offer("a2")]));
+        ids.iter().map(|id| pool.tasks[*id].agent_id.value.clone()).collect()
+    };
+    assert_eq!(place(&mut pool, &["x", "y", "z"]), ["a2", "a2", "a1"]);
+    pool.tick(300_000);
+    assert_eq!(place(&mut pool, &["later"]), ["a1"]);
+}
+
+#[test]
+fn a_closing_pool_waits_for_the_grace_period_of_a_recovered_worker() {
+    let mut first = Harness::new();
+    first.request(
+        json!({"type": "start", "id": "w", "command": "true", "cpus": 1, "mem": 32, "kill_grace_seconds": 60}),
+    );
+    first.offer();
+    let task = Task {
+        labels: first.tasks["w"].labels.clone(),
+        ..Default::default()
+    };
+    let mut second = Harness::subscribing(false, true);
+    second.ready(vec![Launched::recover(&task).unwrap()]);
+    assert_eq!(second.request(json!({"type": "close"})), "kill w");
+    assert_eq!(second.tick(69_999), "");
+    assert_eq!(second.tick(70_000), "ended w Lost, teardown");
+}

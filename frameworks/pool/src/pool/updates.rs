@@ -46,6 +46,9 @@ impl Pool {
         if state == TaskState::TaskUnreachable {
             self.effects.push(Effect::Kill(status.task_id.clone()));
         }
+        if matches!(reason, Reason::Failed | Reason::Rejected) {
+            self.last_failures.insert(task.agent_id.value.clone(), now);
+        }
         self.end(&id, reason, status.exit_status.and_then(exit_code), message(status));
     }
 

@@ -1,5 +1,7 @@
 //! The state of one worker.
 
+use std::time::Duration;
+
 use proffer_proto::resources::Resources;
 use proffer_proto::v1::{AgentId, Resource, Task, TaskId};
 
@@ -8,6 +10,8 @@ use crate::spec::Spec;
 
 /// The task label with the worker's [`Location`] as JSON.
 pub(super) const WORKER_LABEL: &str = "proffer/pool-worker";
+/// The task label with the grace period in milliseconds, which a recovered worker has no other record of.
+pub(super) const KILL_GRACE_LABEL: &str = "proffer/pool-kill-grace-ms";
 
 /// The delay of the first `waiting` event, because most workers are placed at once.
 const WAITING_DELAY_MS: u64 = 500;
@@ -35,6 +39,7 @@ pub(crate) struct Launched {
     /// The timestamp of its first status in seconds, or infinity. The master preempts the latest tasks first.
     pub(super) started: f64,
     pub(super) is_running: bool,
+    pub(super) kill_grace: Duration,
     pub(super) notice: Option<Notice>,
     /// Why the pool has killed the task.
     pub(super) stop_reason: Option<Reason>,
@@ -68,13 +73,14 @@ impl Worker {
 }
 
 impl Launched {
-    pub(super) fn new(location: Location, agent_id: AgentId, resources: &[Resource]) -> Self {
+    pub(super) fn new(location: Location, agent_id: AgentId, resources: &[Resource], kill_grace: Duration) -> Self {
         Launched {
             location,
             agent_id,
             revocable: revocable(resources),
             started: f64::INFINITY,
             is_running: false,
+            kill_grace,
             notice: None,
             stop_reason: None,
         }
@@ -82,13 +88,15 @@ impl Launched {
 
     /// Reads a running task of an earlier process. Returns `None` if it has no valid worker label.
     pub(crate) fn recover(task: &Task) -> Option<Self> {
-        let mut labels = task.labels.iter().flat_map(|labels| &labels.labels);
-        let label = labels.find(|label| label.key == WORKER_LABEL)?;
-        let location = serde_json::from_str(label.value()).ok()?;
+        let labels = || task.labels.iter().flat_map(|labels| &labels.labels);
+        let label = |key: &str| labels().find(|label| label.key == key).map(|label| label.value());
+        let location = serde_json::from_str(label(WORKER_LABEL)?).ok()?;
+        let kill_grace = label(KILL_GRACE_LABEL).and_then(|millis| millis.parse().ok());
+        let kill_grace = Duration::from_millis(kill_grace.unwrap_or_default());
         Some(Launched {
             started: task.statuses.first().and_then(|first| first.timestamp).unwrap_or(0.0),
             is_running: true,
-            ..Launched::new(location, task.agent_id.clone(), &task.resources)
+            ..Launched::new(location, task.agent_id.clone(), &task.resources, kill_grace)
         })
     }
 
