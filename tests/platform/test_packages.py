@@ -101,7 +101,7 @@ def test_life_cycle_of_a_package(start_cluster, tmp_path):
     assert len(cluster.instances("pair")) == 1
     assert execute("printenv TEXT NEW") == text + "\nadded\n"
 
-    assert "--set 'helper=false'" in cluster.run("package", "remove", "pair", "--wait", TIMEOUT)
+    assert "--set helper=false" in cluster.run("package", "remove", "pair", "--wait", TIMEOUT)
     assert services() == []
     fails("install it again", "remove", "pair", "--destroy-data")
     fails("stays installed", "install", tmp_path, "--set=command=touch broken; exec sleep 10000", "--wait=2")

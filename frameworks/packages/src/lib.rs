@@ -20,7 +20,6 @@ mod tests;
 
 pub use options::{OptionSpec, OptionType, Overrides, Values};
 pub use package::{Files, PACKAGE_BYTES_MAX, Package};
-pub use template::shell_word;
 
 /// A package or an option that cannot be used.
 #[derive(Debug, thiserror::Error)]

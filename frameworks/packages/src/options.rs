@@ -174,6 +174,13 @@ impl Package {
                 }
                 Some("") => return Err(Error::option(key, "lacks a key after the dot")),
                 Some(entry) if option.kind == OptionType::Map => {
+                    // Other characters are syntax in some configuration file, such as `#` for a comment.
+                    if !entry.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c)) {
+                        return Err(Error::option(
+                            key,
+                            "has an invalid key; accepted: letters, digits, `.`, `_` and `-`",
+                        ));
+                    }
                     values.entry(name).or_insert(Value::Null)[entry] = text.as_str().into();
                 }
                 Some(_) => return Err(Error::option(name, format!("is not a map; set it as {name}=VALUE"))),

@@ -129,8 +129,8 @@ fn text(value: &Value) -> Result<String, Error> {
     value.as_str().map_or_else(|| json(value), |text| Ok(decode(text)))
 }
 
-/// Quotes one word for a POSIX shell.
-pub fn shell_word(word: &str) -> String {
+/// Quotes one word for a POSIX shell. Even a plain word needs quotes, because YAML would read `1` as a number.
+fn shell_word(word: &str) -> String {
     format!("'{}'", word.replace('\'', r"'\''"))
 }
 

@@ -153,6 +153,8 @@ fn an_invalid_value_is_rejected_by_name() {
         ("mode", "c", "one of a, b"),
         ("settings", "a", "OPTION.KEY=VALUE"),
         ("settings.", "a", "lacks a key"),
+        ("settings.#a", "a", "has an invalid key"),
+        ("settings.node.id 1", "a", "has an invalid key"),
         ("text.a", "a", "is not a map"),
         ("text", "a\nb", "`text` contains '\\n'"),
         ("text", "{{host}}", "`text` contains `{{`"),
@@ -334,4 +336,18 @@ proptest! {
     fn arbitrary_text_causes_no_panic(text in r"([a-z0-9:{}%$\[\], |\n\x{e000}\x{e001}]|\$\{\{|\}\}|\{%|%\}){0,30}") {
         let _ = (render(&text, &[]), package(&text, ""), Record::parse(&text), values(&[(&text, &text)]));
     }
+}
+
+#[test]
+fn the_revision_is_one_unless_an_upgrade_sets_it() {
+    let template = "{id: app, command: echo ${{ revision }}}";
+    let upgraded = values(&[])
+        .unwrap()
+        .into_iter()
+        .chain([("revision".to_owned(), json!(3))]);
+    let upgraded = package(MANIFEST, template)
+        .unwrap()
+        .render("app", &upgraded.collect(), None);
+    assert_eq!(upgraded.unwrap(), render("{id: app, command: echo 3}", &[]).unwrap());
+    assert_eq!(render(template, &[]), render("{id: app, command: echo 1}", &[]));
 }

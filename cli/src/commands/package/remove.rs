@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use proffer_packages::shell_word;
+use proffer_proto::permissions::shell_word;
 use serde_json::Value;
 use tokio::time::Instant;
 
