@@ -16,6 +16,7 @@
 //! | [`restore`] | repairing that state after the masters are restored from a backup |
 //! | [`unschedulable`] | explaining why a task cannot be placed |
 //! | [`restart_backoff`] | delaying restarts of failed tasks |
+//! | [`upload`] | sending an archive to the agent of a task |
 //! | [`testing`] | testing a framework without a cluster |
 //! | `program` (feature `program`) | a complete scheduler binary: flags, logging, signals and standbys |
 //! | [`leadership`] | leader election among a framework's schedulers |
@@ -133,6 +134,7 @@ pub mod task;
 mod tasks;
 pub mod testing;
 pub mod unschedulable;
+pub mod upload;
 #[cfg(feature = "yaml")]
 pub mod yaml;
 

@@ -19,11 +19,11 @@ mod usage;
 
 use std::sync::Arc;
 
-use axum::extract::{ConnectInfo, Request, State};
+use axum::extract::{ConnectInfo, DefaultBodyLimit, Request, State};
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
+use axum::routing::{get, post, put};
 use proffer_http::Refusal;
 use proffer_http::guard::{self, Hosts, is_grpc};
 use proffer_proto::api::agent_operator_server::AgentOperatorServer;
@@ -87,6 +87,10 @@ pub(crate) fn router(api: Api, executor_api: axum::Router) -> axum::Router {
         .route("/files/download", get(files::download))
         .route("/files/follow", get(files::follow))
         .route("/files/acknowledge", post(files::acknowledge))
+        .route(
+            "/files/upload",
+            put(files::upload).layer(DefaultBodyLimit::max(files::UPLOAD_CHUNK_BYTES_MAX)),
+        )
         .route("/files/command", get(files::command))
         .route("/files/debug", get(files::debug))
         .with_state(api.clone());
@@ -145,7 +149,7 @@ async fn not_found(uri: Uri, headers: HeaderMap) -> Response {
     let text = format!(
         "there is nothing at {path}; accepted: /api/v1, /health, /livez, /readyz, /version, /state, /flags, /containers, \
          /monitor/statistics, /monitor/usage, /metrics, /metrics/snapshot, /files/browse, /files/read, /files/download, /files/follow, \
-         /files/acknowledge, /files/command, /files/debug"
+         /files/acknowledge, /files/upload, /files/command, /files/debug"
     );
     (StatusCode::NOT_FOUND, text).into_response()
 }

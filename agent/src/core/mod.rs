@@ -113,7 +113,7 @@ pub enum Input {
     Message(u64, MasterMessage),
     /// The result of a launch: the program's pid, or the failure.
     Launched(ContainerId, Result<u32, LaunchFailure>),
-    /// A progress message from an image pull.
+    /// A progress message from an image pull, or the request for an upload.
     Preparing(ContainerId, String),
     /// The container's image is available and has this digest.
     Prepared(ContainerId, String),

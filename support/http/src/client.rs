@@ -138,6 +138,12 @@ impl Request {
         self
     }
 
+    /// Sets a binary body, without a `Content-Type`.
+    pub fn bytes(mut self, body: impl Into<Bytes>) -> Self {
+        self.body = body.into();
+        self
+    }
+
     /// Sets the response timeout, and caps the connect timeout at the same value.
     pub fn within(mut self, limit: Duration) -> Self {
         self.connect_timeout = self.connect_timeout.min(limit);

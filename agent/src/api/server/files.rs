@@ -1,10 +1,10 @@
 //! The endpoints that serve files from task sandboxes. `/files/browse`, `/files/read`, `/files/download`,
-//! `/files/follow`, `/files/acknowledge` and `/files/command` take a virtual `path` of the form
+//! `/files/follow`, `/files/acknowledge`, `/files/upload` and `/files/command` take a virtual `path` of the form
 //! `/frameworks/<framework>/executors/<executor>/runs/<container>/<file>`. `/files/debug` lists the virtual paths of
 //! all sandboxes.
 //!
-//! All but `/files/follow`, `/files/acknowledge` and `/files/command` are as in Mesos. Downloads and followed files are
-//! streamed in bounded memory. A stream has no gaps: if bytes are removed before they are sent, the response is aborted.
+//! `browse`, `read`, `download` and `debug` are as in Mesos. Downloads and followed files are streamed in bounded
+//! memory. A stream has no gaps: if bytes are removed before they are sent, the response is aborted.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -26,11 +26,14 @@ use super::{Api, Reply, blocking, error_response};
 use crate::core::Core;
 use crate::spec::ContainerId;
 use crate::storage::checkpoint::layout::{InvalidId, Layout};
+use crate::storage::fetcher::Chunk;
 use crate::storage::sandbox::watch::Watch;
 use crate::storage::sandbox::{self, files};
 
 /// The size of one read.
 const CHUNK_BYTES: u64 = 256 << 10;
+/// The size limit of one chunk of an upload.
+pub(super) const UPLOAD_CHUNK_BYTES_MAX: usize = 4 << 20;
 /// The polling interval of a followed file, which is the fallback if inotify is unavailable.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The minimum interval between reads of a file that changes constantly.
@@ -167,6 +170,26 @@ pub(super) async fn acknowledge(State(api): State<Api>, Query(parameters): Query
     match containerizer.acknowledge_output(&container, name == "stderr", offset, Acknowledgement::LEASE) {
         Ok(()) => StatusCode::NO_CONTENT.into_response(),
         Err(error) => error_response(Status::internal(with_causes(&error))),
+    }
+}
+
+/// Passes the body to a task that waits for an upload, as the part at `offset` of a file of `length` bytes.
+pub(super) async fn upload(State(api): State<Api>, Query(parameters): Query<QueryParameters>, data: Bytes) -> Reply {
+    let (offset, length) = (parameters.offset().unwrap_or(0), parameters.length().unwrap_or(0));
+    if offset + data.len() as u64 > length {
+        let text = "length must be the size of the whole file, and at least offset plus the size of the body";
+        return Err((StatusCode::BAD_REQUEST, text).into_response());
+    }
+    let sandbox = with_sandbox(&api, parameters.path, files::sandbox).await?;
+    match api
+        .launcher
+        .fetcher
+        .uploads
+        .put(&sandbox, Chunk { offset, length, data })
+        .await
+    {
+        Some(received) => Ok(Json(json!({ "received": received })).into_response()),
+        None => Err((StatusCode::CONFLICT, "the task is not waiting for an upload").into_response()),
     }
 }
 

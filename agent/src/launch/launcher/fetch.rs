@@ -9,6 +9,7 @@ use proffer_proto::v1::command_info::Uri;
 use super::{Launch, Launcher, failed, invalid};
 use crate::container::images;
 use crate::core::{Input, LaunchFailure, LaunchRequest};
+use crate::launch::task_spec;
 use crate::spec::ContainerSpec;
 use crate::storage::{fetcher, sandbox};
 
@@ -83,6 +84,9 @@ impl Launcher {
         if uris.is_empty() {
             return Ok(());
         }
+        let request = &*launch.request;
+        let framework = request.framework.id.as_ref().map_or("", |id| id.value.as_str());
+        let report_progress = |text: &str| launch.report(Input::Preparing(request.container.clone(), text.to_owned()));
         let task = fetcher::FetchRequest {
             uris,
             sandbox: &spec.sandbox,
@@ -90,6 +94,8 @@ impl Launcher {
             disk_bytes: spec.resources.disk_bytes,
             cancelled: launch.cancelled.clone(),
             log,
+            owner: (framework, task_spec::role(&request.task.resources, &request.framework)),
+            report_progress: &report_progress,
         };
         self.fetcher.fetch(&task, &launch.runtime).map_err(failed)
     }

@@ -35,6 +35,8 @@ pub(crate) enum Source {
     /// A file of the agent's host.
     Local(PathBuf),
     Remote(http::Uri),
+    /// A file of this name that the task's scheduler sends.
+    Upload(String),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,6 +78,7 @@ impl Artifact {
         let file_name = match &source {
             Source::Local(path) => path.file_name().map(|name| name.to_string_lossy().into_owned()),
             Source::Remote(url) => url.path().rsplit('/').next().map(unescaped),
+            Source::Upload(name) => Some(name.clone()),
         };
         let file_name = file_name.filter(|name| !name.is_empty());
         let name = match (&uri.output_file, &file_name) {
@@ -96,6 +99,9 @@ impl Artifact {
         } else {
             None
         };
+        if matches!(source, Source::Upload(_)) && uri.checksum.is_none() {
+            return Err(failed("an upload needs a `checksum`".into()));
+        }
         let checksum = uri.checksum.as_deref().map(str::parse).transpose();
         Ok(Artifact {
             uri: uri.value.clone(),
@@ -123,7 +129,10 @@ fn source(value: &str) -> Result<Source, String> {
     if path.starts_with('/') {
         return Ok(Source::Local(PathBuf::from(path)));
     }
-    let accepted = "http://…, https://…, file:///… and absolute paths are accepted";
+    if let Some(name) = value.strip_prefix("upload:///") {
+        return Ok(Source::Upload(name.to_owned()));
+    }
+    let accepted = "http://…, https://…, file:///…, upload:///… and absolute paths are accepted";
     let Some((scheme, _)) = value.split_once("://") else {
         return Err(format!("the value is not an absolute path; {accepted}"));
     };
@@ -209,6 +218,7 @@ mod tests {
             ("hdfs://h/x", "http://…"),
             ("http://h/", "output_file"),
             ("http://", "URL"),
+            ("upload:///files.tar.gz", "checksum"),
             ("http://me:secret@h/x", "passwords"),
             ("ftp://me:secret@h/x?secret", "`ftp://h/x`"),
             ("http://h/%2e%2e", "without `..`"),

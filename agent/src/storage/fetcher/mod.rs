@@ -12,6 +12,7 @@ mod progress;
 #[cfg(test)]
 mod tests;
 mod unpack;
+mod upload;
 
 use std::fs::File;
 use std::io;
@@ -36,6 +37,7 @@ use crate::storage::confined_path::ConfinedDirectory;
 pub(crate) use self::artifact::Artifact;
 pub(crate) use self::cache::CacheUsage;
 pub(crate) use self::progress::{FILE as LOG_FILE, Progress};
+pub(crate) use self::upload::{Chunk, Uploads};
 
 #[derive(Debug, Clone)]
 pub(crate) struct Settings {
@@ -52,6 +54,7 @@ pub(crate) struct Settings {
 pub(crate) struct Fetcher {
     settings: Settings,
     cache: Cache,
+    pub(crate) uploads: Uploads,
     permits: Arc<Semaphore>,
     counters: Counters,
 }
@@ -84,6 +87,10 @@ pub(crate) struct FetchRequest<'a> {
     pub(crate) cancelled: watch::Receiver<bool>,
     /// The fetch log, if it is already open.
     pub(crate) log: Option<File>,
+    /// The task's framework and role. Only tasks with the same ones share a cached upload.
+    pub(crate) owner: (&'a str, &'a str),
+    /// Sends a `TASK_STARTING` update with this message.
+    pub(crate) report_progress: &'a dyn Fn(&str),
 }
 
 /// Creates the fetch log in a sandbox.
@@ -101,7 +108,7 @@ pub(crate) fn open_log(sandbox: &Path, user: &User) -> io::Result<File> {
 struct TaskFetch<'a> {
     fetcher: &'a Fetcher,
     runtime: &'a Handle,
-    user: &'a User,
+    task: &'a FetchRequest<'a>,
     destination: ConfinedDirectory,
     cancelled: watch::Receiver<bool>,
     progress: Progress,
@@ -111,6 +118,7 @@ impl Fetcher {
     pub(crate) fn open(settings: Settings) -> io::Result<Self> {
         Ok(Fetcher {
             cache: Cache::open(&settings.directory, settings.cache_bytes)?,
+            uploads: Uploads::default(),
             permits: Arc::new(Semaphore::new(settings.parallel)),
             counters: Counters::default(),
             settings,
@@ -157,7 +165,7 @@ impl Fetcher {
         let mut fetch = TaskFetch {
             fetcher: self,
             runtime,
-            user: task.user,
+            task,
             destination,
             cancelled: task.cancelled.clone(),
             progress: Progress::new(log.ok()),
@@ -181,13 +189,13 @@ impl TaskFetch<'_> {
     fn fetch_artifact(&mut self, artifact: &Artifact, budget: &mut Budget<'_>) -> Result<(), String> {
         self.progress.log("fetching");
         match &artifact.source {
-            Source::Remote(url) if artifact.cache => self.fetch_cached(artifact, url, budget),
+            Source::Remote(_) | Source::Upload(_) if artifact.cache => self.fetch_cached(artifact, budget),
             source => {
                 let (mut file, staged) = self.stage(artifact)?;
                 let actual = match source {
                     Source::Local(path) => self.copy_local(path, &mut file, budget)?,
-                    Source::Remote(url) => {
-                        let downloaded = self.download(artifact, url, &mut file, budget.remaining_bytes(), None)?;
+                    Source::Remote(_) | Source::Upload(_) => {
+                        let downloaded = self.download(artifact, &mut file, budget.remaining_bytes(), None)?;
                         let downloaded =
                             downloaded.ok_or("the server responded with 304 Not Modified, but nothing is cached")?;
                         budget.charge_bytes(downloaded.bytes).map_err(error_text)?;
@@ -236,7 +244,7 @@ impl TaskFetch<'_> {
     }
 
     fn copy_local(&mut self, path: &Path, to: &mut File, budget: &mut Budget<'_>) -> Result<Checksum, String> {
-        let mut from = local::open(path, self.user).map_err(error_text)?;
+        let mut from = local::open(path, self.task.user).map_err(error_text)?;
         let mut charged = 0;
         let copied = checksum::copy(&mut from, to, |total| {
             let new_bytes = total - std::mem::replace(&mut charged, total);
@@ -246,10 +254,10 @@ impl TaskFetch<'_> {
     }
 
     /// Fetches through the cache.
-    fn fetch_cached(&mut self, artifact: &Artifact, url: &http::Uri, budget: &mut Budget<'_>) -> Result<(), String> {
+    fn fetch_cached(&mut self, artifact: &Artifact, budget: &mut Budget<'_>) -> Result<(), String> {
         let mut last_problem = String::new();
         for _ in 0..2 {
-            let content = self.cached(artifact, url, budget.remaining_bytes())?;
+            let content = self.cached(artifact, budget.remaining_bytes())?;
             check(artifact, content.info.checksum.parse()?)?;
             match self.use_content(artifact, &content, budget)? {
                 Ok(()) => return Ok(()),
@@ -264,14 +272,19 @@ impl TaskFetch<'_> {
         Err(last_problem)
     }
 
-    fn cached(&mut self, artifact: &Artifact, url: &http::Uri, bytes_max: u64) -> Result<Arc<Content>, String> {
+    fn cached(&mut self, artifact: &Artifact, bytes_max: u64) -> Result<Arc<Content>, String> {
         let (fetcher, cancelled) = (self.fetcher, self.cancelled.clone());
         let is_wanted = || !*cancelled.borrow();
         let checksum = artifact.checksum.map(|checksum| checksum.to_string());
+        let key = match artifact.source {
+            // Knowing a checksum must not give access to another team's files.
+            Source::Upload(_) => format!("upload:///\n{}\n{}", self.task.owner.0, self.task.owner.1),
+            _ => artifact.uri.clone(),
+        };
         fetcher
             .cache
-            .get(&artifact.uri, checksum.as_deref(), &is_wanted, |file, cached| {
-                let downloaded = self.download(artifact, url, file, bytes_max, cached);
+            .get(&key, checksum.as_deref(), &is_wanted, |file, cached| {
+                let downloaded = self.download(artifact, file, bytes_max, cached);
                 let downloaded = match (downloaded, cached) {
                     (Err(problem), Some(_)) if is_wanted() => {
                         self.progress.log(&format!("{problem}; using the cached copy"));
@@ -319,30 +332,33 @@ impl TaskFetch<'_> {
         self.install(artifact, &mut file, &staged, budget).map(Ok)
     }
 
-    /// Downloads a file, unless the launch is cancelled first.
+    /// Downloads a file or receives an upload, unless the launch is cancelled first.
     fn download(
         &mut self,
         artifact: &Artifact,
-        url: &http::Uri,
         to: &mut File,
         bytes_max: u64,
         cached_version: Option<&Version>,
     ) -> Result<Option<Downloaded>, String> {
-        let request = DownloadRequest {
-            url,
-            file: to,
-            bytes_max,
-            cached_version,
-            allow_http_redirects: artifact.checksum.is_some(),
-        };
         let (fetcher, progress, cancelled) = (self.fetcher, &mut self.progress, &mut self.cancelled);
-        let downloaded = self.runtime.block_on(async {
-            tokio::select! {
-                downloaded = download::download(&fetcher.settings.connection, request, progress) => downloaded,
-                // A dropped sender also cancels.
-                _ = cancelled.wait_for(|cancelled| *cancelled) => Err("the download was cancelled".into()),
-            }
-        })?;
+        let downloaded = if let Source::Remote(url) = &artifact.source {
+            let request = DownloadRequest {
+                url,
+                file: to,
+                bytes_max,
+                cached_version,
+                allow_http_redirects: artifact.checksum.is_some(),
+            };
+            self.runtime.block_on(async {
+                tokio::select! {
+                    downloaded = download::download(&fetcher.settings.connection, request, progress) => downloaded,
+                    // A dropped sender also cancels.
+                    _ = cancelled.wait_for(|cancelled| *cancelled) => Err("the download was cancelled".into()),
+                }
+            })?
+        } else {
+            Some(fetcher.uploads.receive(self.task, self.runtime, to, bytes_max)?)
+        };
         if let Some(downloaded) = &downloaded {
             fetcher.counters.bytes.fetch_add(downloaded.bytes, Relaxed);
             progress.log(&format!("{}, {}", format_bytes(downloaded.bytes), downloaded.checksum));

@@ -172,6 +172,8 @@ impl Place {
             disk_bytes: None,
             cancelled,
             log: None,
+            owner: ("framework", "role"),
+            report_progress: &|_| {},
         };
         self.fetcher.fetch(&task, self.runtime.handle())
     }
@@ -577,4 +579,52 @@ fn https_is_trusted_only_with_a_certificate_that_is() {
         error.contains("name the certificate itself in --fetch-ca-file") || error.contains("trusted certificates"),
         "{error}"
     );
+}
+
+#[test]
+fn an_upload_is_verified_and_cached_for_its_role_only() {
+    let place = Place::with(|_| {});
+    let own = place.directory.path().metadata().unwrap();
+    let user = User {
+        uid: own.uid(),
+        gid: own.gid(),
+        groups: vec![],
+    };
+    let upload = Uri {
+        checksum: Some(checksum::of(b"abcd").to_string()),
+        cache: Some(true),
+        ..uri("upload:///data")
+    };
+    let cancel = watch::Sender::new(false);
+    // The chunks are sent only on request.
+    let fetch = |name: &str, role: &str, chunks: &[(u64, &'static str)]| {
+        let (sandbox, uploads, runtime) = (&place.path(name), &place.fetcher.uploads, place.runtime.handle());
+        fs::create_dir(sandbox).unwrap();
+        let (request, requested) = std::sync::mpsc::channel();
+        std::thread::scope(|scope| {
+            scope.spawn(move || {
+                let chunks = requested.recv().map_or(&[][..], |()| chunks);
+                for &(offset, data) in chunks {
+                    let (length, data) = (4, data.into());
+                    runtime.block_on(uploads.put(sandbox, Chunk { offset, length, data }));
+                }
+            });
+            let task = FetchRequest {
+                uris: std::slice::from_ref(&upload),
+                sandbox,
+                user: &user,
+                disk_bytes: None,
+                cancelled: cancel.subscribe(),
+                log: None,
+                owner: ("framework", role),
+                report_progress: &move |_| request.send(()).unwrap(),
+            };
+            place.fetcher.fetch(&task, runtime)
+        })
+    };
+    fetch("first", "a", &[(2, "cd"), (0, "ab"), (0, "ab"), (2, "cd")]).unwrap();
+    fetch("cached", "a", &[(0, "evil")]).unwrap();
+    assert_eq!([place.read("first/data"), place.read("cached/data")], ["abcd"; 2]);
+    let error = fetch("other", "b", &[(0, "evil")]).unwrap_err();
+    assert!(error.contains("was expected"), "{error}");
 }

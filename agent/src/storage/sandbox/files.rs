@@ -134,6 +134,11 @@ pub(crate) fn container(layout: &Layout, path: &str) -> Result<ContainerId, Erro
     Ok(ContainerId(name.to_string_lossy().into_owned()))
 }
 
+/// Returns the directory of the sandbox that contains the path.
+pub(crate) fn sandbox(layout: &Layout, path: &str) -> Result<PathBuf, Error> {
+    resolve(layout, path).map(|(sandbox, _)| sandbox)
+}
+
 /// Mounts the sandbox that contains the path, if necessary.
 pub(crate) fn mount_for_reading(layout: &Layout, disk: &Disk, path: &str) -> Result<(), Error> {
     let (sandbox, _) = resolve(layout, path)?;
