@@ -102,6 +102,7 @@ impl Teams {
         let masters = self.cluster.addresses();
         let args = [args, &["--control=127.0.0.1:0", "--master", &masters]].concat();
         let token = principal.token().context("a scheduler needs a token")?;
+        let directory = self.cluster.local().directory().join(&name);
         let mut process = LocalProcess::start(ProcessSpec {
             program: self.cluster.program(),
             args: args
@@ -109,8 +110,11 @@ impl Teams {
                 .map(str::to_owned)
                 .chain(self.scheduler_flags.clone())
                 .collect(),
-            environment: vec![(CREDENTIAL_VARIABLE.to_owned(), token.to_owned())],
-            directory: self.cluster.local().directory().join(&name),
+            environment: vec![
+                (CREDENTIAL_VARIABLE.to_owned(), token.to_owned()),
+                ("PROFFER_JOBS_WORK_DIR".to_owned(), directory.display().to_string()),
+            ],
+            directory,
             name,
         })?;
         let control = process.address(DEADLINE).await?;

@@ -2,6 +2,7 @@
 
 pub(crate) mod access;
 pub(crate) mod agents;
+mod archive;
 pub(crate) mod attach;
 pub(crate) mod config;
 pub(crate) mod context;

@@ -60,6 +60,9 @@ impl Schedulers {
             if name == "services" {
                 args.extend([format!("--role={SERVICES_ROLE}"), format!("--dns={dns}")]);
             }
+            if name == "jobs" {
+                args.push(format!("--work-dir={}", directory.join(name).display()));
+            }
             let process = LocalProcess::start_in_own_group(ProcessSpec {
                 name: name.to_owned(),
                 program: program.to_owned(),

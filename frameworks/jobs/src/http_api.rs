@@ -1,38 +1,54 @@
 //! The HTTP API. `docs/jobs.md` lists its routes. Handlers only decode, and pass the request to the scheduler.
 
+use std::sync::Arc;
+
 use axum::body::Bytes;
-use axum::extract::{self, DefaultBodyLimit, Path, State};
+use axum::extract::{self, DefaultBodyLimit, Path, Query, State};
 use axum::http::{StatusCode, header};
 use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use axum::{Json, Router};
+use axum::{Extension, Json, Router};
 use proffer_http::guard::{Hosts, check_page};
 use proffer_http::metrics::CONTENT_TYPE;
-use proffer_sdk::{Caller, Sender};
+use proffer_sdk::{Caller, Masters, Sender};
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
 
+use crate::outputs::{Sandbox, TaskOutputs};
 use crate::request::{Action, Request, RequestError};
 use crate::spec::{BYTES_MAX, JobSpec, file};
+use crate::uploads::{self, Uploads};
 
 type Scheduler = State<Sender<Request>>;
 type Reply = Result<Json<Value>, RequestError>;
 
-pub(crate) fn router(scheduler: Sender<Request>) -> Router {
+#[derive(serde::Deserialize)]
+struct FilePart {
+    path: String,
+    #[serde(default)]
+    offset: u64,
+}
+
+pub(crate) fn router(scheduler: Sender<Request>, uploads: Arc<Uploads>, masters: Masters) -> Router {
     Router::new()
         .route("/v1/jobs", get(list).post(submit))
         .route("/v1/jobs/{id}", get(show))
         .route("/v1/jobs/{id}/runs", get(runs))
         .route("/v1/jobs/{id}/cancel", post(cancel))
         .route("/v1/jobs/{id}/retry", post(retry))
+        .route("/v1/jobs/{id}/outputs", get(list_outputs))
+        .route("/v1/jobs/{id}/outputs/{step}/{index}", get(list_task_outputs))
+        .route("/v1/jobs/{id}/outputs/{step}/{index}/file", get(read_output))
         .route("/v1/plan", post(plan))
         .route("/metrics", get(metrics))
         .route("/health", get(async || Json(json!({ "active": true }))))
+        .with_state(scheduler)
+        .merge(uploads::http_api::router(uploads))
+        .layer(Extension(masters))
         // A body slightly above the limit gets a rejection that names the limit.
         .layer(DefaultBodyLimit::max(4 * BYTES_MAX))
         .layer(from_fn(reject_cross_site))
-        .with_state(scheduler)
 }
 
 async fn list(scheduler: Scheduler, caller: Caller) -> Reply {
@@ -67,6 +83,38 @@ async fn cancel(scheduler: Scheduler, caller: Caller, Path(id): Path<String>) ->
 
 async fn retry(scheduler: Scheduler, caller: Caller, Path(id): Path<String>) -> Reply {
     send(scheduler, caller, Action::Retry(id)).await
+}
+
+async fn list_outputs(scheduler: Scheduler, caller: Caller, Path(id): Path<String>) -> Reply {
+    send(scheduler, caller, Action::ListOutputs(id)).await
+}
+
+async fn list_task_outputs(
+    scheduler: Scheduler,
+    Extension(masters): Extension<Masters>,
+    caller: Caller,
+    Path(task): Path<(String, String, u32)>,
+) -> Result<Json<TaskOutputs>, RequestError> {
+    locate(scheduler, caller, task).await?.list(&masters).await.map(Json)
+}
+
+async fn read_output(
+    scheduler: Scheduler,
+    Extension(masters): Extension<Masters>,
+    caller: Caller,
+    Path(task): Path<(String, String, u32)>,
+    Query(FilePart { path, offset }): Query<FilePart>,
+) -> Result<Vec<u8>, RequestError> {
+    locate(scheduler, caller, task)
+        .await?
+        .read(&masters, &path, offset)
+        .await
+}
+
+/// Only this lookup runs in the scheduler's event loop, so a slow agent does not block it.
+async fn locate(scheduler: Scheduler, caller: Caller, task: (String, String, u32)) -> Result<Sandbox, RequestError> {
+    let Json(sandbox) = send(scheduler, caller, Action::LocateOutputs(task)).await?;
+    Ok(serde_json::from_value(sandbox).expect("the scheduler responds with a sandbox"))
 }
 
 fn parse(body: &[u8]) -> Result<Box<JobSpec>, RequestError> {

@@ -13,6 +13,7 @@
 //! | `queue` | pure: all runs and schedules, their limits and their stored form |
 //! | [`status`] | the responses of the API |
 //! | `store` | writes to the masters' replicated state |
+//! | `uploads`, [`outputs`] | archives on the scheduler's disk, and results in sandboxes |
 //! | `scheduler` | the SDK event loop: offers, task updates and requests |
 //! | `request`, `http_api` | the HTTP API |
 //! | `metrics`, `web_ui` | Prometheus metrics, and the summaries for the web UI and `proffer status` |
@@ -29,6 +30,7 @@ mod http_api;
 mod imports;
 mod indices;
 mod metrics;
+pub mod outputs;
 mod program;
 mod progress;
 mod queue;
@@ -40,6 +42,7 @@ pub mod spec;
 pub mod status;
 mod store;
 pub mod task_id;
+mod uploads;
 mod web_ui;
 
 pub use program::{Args, main_with};

@@ -1,16 +1,21 @@
 //! The flags and the start-up of the batch scheduler.
 
+use std::path::PathBuf;
+use std::sync::Arc;
+
 use anyhow::Context as _;
 use proffer_proto::v1::framework_info::capability;
 use proffer_sdk::program::{self, LeadershipTerm, Program};
 use proffer_sdk::restore::WriteCache;
 use proffer_sdk::{Driver, Roles};
 use proffer_units::unix_time;
+use tokio::sync::watch;
 
 use crate::http_api;
 use crate::queue::Queue;
 use crate::scheduler::Jobs;
 use crate::store::Store;
+use crate::uploads::{Uploads, replication};
 
 /// Run the scheduler of batch jobs
 #[derive(Clone, Debug, clap::Parser)]
@@ -19,12 +24,22 @@ pub struct Args {
     /// The flags that all schedulers share.
     #[command(flatten)]
     pub program: program::Args,
+    /// Directory for the uploads of jobs.
+    #[arg(
+        long,
+        env = "PROFFER_JOBS_WORK_DIR",
+        default_value = "/var/lib/proffer/jobs",
+        value_name = "DIR"
+    )]
+    pub work_dir: PathBuf,
 }
 
 struct JobsProgram {
     default_role: String,
     /// It outlives a term, because a restore of the masters can end one.
     cache: WriteCache,
+    uploads: Arc<Uploads>,
+    is_standby: watch::Sender<bool>,
 }
 
 /// Runs the scheduler until SIGTERM or SIGINT. Tasks keep running after it exits.
@@ -32,11 +47,26 @@ pub fn main_with(args: Args) -> anyhow::Result<()> {
     let mut config = args.program.config();
     config.is_shared = true;
     config.namespace = program::namespace("jobs/", &config.name);
+    let uploads = Arc::new(Uploads::new(
+        args.work_dir.join(program::namespace("uploads-", &config.name)),
+    ));
+    let (is_standby, standby) = watch::channel(false);
+    let replication = replication::run(
+        uploads.clone(),
+        config.masters.clone(),
+        config.namespace.clone(),
+        standby,
+    );
     let jobs = JobsProgram {
         default_role: config.role.clone(),
         cache: WriteCache::default(),
+        uploads,
+        is_standby,
     };
-    program::main(&args.program, async { Ok(program::listen(config, jobs).await?) })
+    program::main(&args.program, async {
+        tokio::spawn(replication);
+        Ok(program::listen(config, jobs).await?)
+    })
 }
 
 impl Program for JobsProgram {
@@ -45,6 +75,7 @@ impl Program for JobsProgram {
     type Error = anyhow::Error;
 
     async fn begin(&mut self, term: &mut LeadershipTerm) -> anyhow::Result<(Driver<Jobs>, ())> {
+        self.is_standby.send_replace(false);
         let opened = Store::open(term.state().clone(), term.fence().clone(), self.cache.clone()).await;
         let (store, entries) = opened.context("failed to load the stored jobs")?;
         let entries = entries.iter().map(|entry| (entry.key.as_str(), &entry.value[..]));
@@ -52,8 +83,16 @@ impl Program for JobsProgram {
         // Without the capability, agents that have GPUs are not offered at all.
         let framework = term.framework().capability(capability::Type::GpuResources).revocable();
         let roles = Roles::new(&self.default_role, framework, term.masters().clone());
-        let driver = Jobs::driver(queue, store, roles, term.options());
-        term.answer(http_api::router(driver.sender()));
+        let driver = Jobs::driver(queue, store, self.uploads.clone(), roles, term.options());
+        term.answer(http_api::router(
+            driver.sender(),
+            self.uploads.clone(),
+            term.masters().clone(),
+        ));
         Ok((driver, ()))
+    }
+
+    fn stand_by(&mut self, active: Option<&str>) {
+        self.is_standby.send_replace(active.is_some());
     }
 }

@@ -1,7 +1,9 @@
 //! The tasks of one step, and their retries.
 //!
 //! Every task is in exactly one of five sets: unstarted, active, retrying, succeeded or failed. Only active and retrying
-//! tasks have entries of their own. The state is stored in *chunks* of 256 consecutive indices, so that the size of a
+//! tasks, and those with outputs, have entries of their own.
+//!
+//! The state is stored in *chunks* of 256 consecutive indices, so that the size of a
 //! write does not depend on the size of the step. A chunk is first stored when one of its tasks starts.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,6 +39,9 @@ pub(crate) struct Progress {
     retrying: BTreeMap<u32, Retry>,
     #[serde(skip_serializing_if = "Indices::is_empty")]
     pub(crate) succeeded: Indices,
+    /// The suffix and the agent of the attempt that succeeded, if the step has outputs.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) sandboxes: BTreeMap<u32, (String, String)>,
     /// Sorted by cause.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) failed: Vec<(Cause, Indices)>,
@@ -94,6 +99,7 @@ impl Progress {
             active: chunks.iter().flat_map(|chunk| chunk.active.clone()).collect(),
             retrying: chunks.iter().flat_map(|chunk| chunk.retrying.clone()).collect(),
             succeeded: chunks.iter().flat_map(|chunk| chunk.succeeded.ranges()).collect(),
+            sandboxes: chunks.iter().flat_map(|chunk| chunk.sandboxes.clone()).collect(),
             failed: failed
                 .into_iter()
                 .map(|(cause, ranges)| (cause, ranges.into_iter().collect()))
@@ -130,6 +136,11 @@ impl Progress {
                 .map(|(index, retry)| (*index, *retry))
                 .collect(),
             succeeded: self.succeeded.within(range()),
+            sandboxes: self
+                .sandboxes
+                .range(range())
+                .map(|(index, sandbox)| (*index, sandbox.clone()))
+                .collect(),
             failed: failed.filter(|(_, indices)| !indices.is_empty()).collect(),
         }
     }
@@ -179,12 +190,19 @@ impl Progress {
     ///
     /// The members of a gang count as failed until the last one has stopped. Then all are retried, or none.
     pub(crate) fn finish(&mut self, spec: &StepSpec, now: Millis, index: u32, outcome: Outcome, may_retry: bool) {
-        let Some(Attempt { used, .. }) = self.active.remove(&index) else {
+        let Some(Attempt {
+            used, suffix, agent_id, ..
+        }) = self.active.remove(&index)
+        else {
             return;
         };
         let next = |causes: &[Cause]| retry(spec, now, used, causes).filter(|_| may_retry);
         match outcome {
-            Ok(()) => self.succeeded.add(&Indices::one(index)),
+            Ok(()) => {
+                self.succeeded.add(&Indices::one(index));
+                self.sandboxes
+                    .extend((!spec.outputs.is_empty()).then_some((index, (suffix, agent_id))));
+            }
             Err(cause) => match next(&[cause]).filter(|_| spec.gang.is_none()) {
                 Some(retry) => drop(self.retrying.insert(index, retry)),
                 None => self.fail(index, cause),
@@ -218,6 +236,7 @@ impl Progress {
         let mut reset = Indices::default();
         if spec.gang.is_some() && !self.failed.is_empty() {
             reset = std::mem::take(&mut self.succeeded);
+            self.sandboxes.clear();
         }
         let may_rerun = |(cause, _): &mut (Cause, Indices)| !spec.at_most_once || cause.never_ran();
         for (_, indices) in self.failed.extract_if(.., may_rerun) {

@@ -24,7 +24,7 @@ use crate::cause::Outcome;
 use crate::progress::chunk_of;
 use crate::run::{Example, Run, RunRecord};
 use crate::schedule::Schedule;
-use crate::spec::{JobSpec, Overlap};
+use crate::spec::{JobSpec, Overlap, UploadId};
 use crate::status::StepState;
 use crate::task_id::AttemptId;
 
@@ -106,6 +106,13 @@ impl Queue {
         let runs = self.unfinished().map(|(_, run)| run.spec.role());
         runs.chain(self.schedules.values().map(|schedule| schedule.spec.role()))
             .collect()
+    }
+
+    /// The uploads of unfinished runs and of schedules.
+    pub(crate) fn uploads(&self) -> BTreeSet<UploadId> {
+        let runs = self.unfinished().map(|(_, run)| &run.spec);
+        let specs = runs.chain(self.schedules.values().map(|schedule| &schedule.spec));
+        specs.filter_map(|spec| spec.upload_id()).collect()
     }
 
     /// The earlier run that a run must wait for, because its schedule allows no overlap.

@@ -26,6 +26,9 @@ pub(crate) enum Action {
     Submit(Box<JobSpec>),
     Cancel(String),
     Retry(String),
+    ListOutputs(String),
+    /// An id, a step and an index.
+    LocateOutputs((String, String, u32)),
 }
 
 #[derive(Debug, thiserror::Error)]

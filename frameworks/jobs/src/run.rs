@@ -19,13 +19,16 @@ const MESSAGE_BYTES_MAX: usize = 512;
 /// The approximate stored size of an example.
 const EXAMPLE_BYTES: u64 = 2048;
 
+/// The approximate stored size of the location of a task's outputs.
+const SANDBOX_BYTES: u64 = 64;
+
 #[derive(Clone, Debug)]
 pub(crate) struct Run {
     pub(crate) spec: Arc<JobSpec>,
     pub(crate) record: RunRecord,
     /// In the order of the specification.
     pub(crate) steps: Vec<Progress>,
-    /// The size of the specification, plus one byte for each task.
+    /// The size of the specification, plus one byte for each task and the locations of outputs.
     base_size: u64,
 }
 
@@ -195,7 +198,7 @@ impl Run {
 
 /// The size of a run that has no failures.
 pub(crate) fn size_of_spec(spec: &JobSpec) -> u64 {
-    spec.encode().len() as u64 + spec.task_count()
+    spec.encode().len() as u64 + spec.task_count() + spec.output_task_count() * SANDBOX_BYTES
 }
 
 fn state_by_dependencies(dependencies: &[(Condition, usize)], states: &[StepState]) -> StepState {

@@ -2,10 +2,12 @@
 
 mod cluster;
 mod demand;
+mod files;
 mod launching;
 mod requests;
 mod task;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use proffer_proto::v1::scheduler::{Call, call};
@@ -18,9 +20,11 @@ use crate::cause::{self, Cause};
 use crate::queue::Queue;
 use crate::request::Request;
 use crate::store::{CommitError, Store};
+use crate::uploads::Uploads;
 use crate::web_ui::WebUi;
 use cluster::ClusterView;
 use demand::Demand;
+use files::Deliveries;
 
 /// The resolution of retry delays and schedules.
 const TICK: Duration = Duration::from_millis(250);
@@ -32,6 +36,7 @@ pub(crate) struct Jobs {
     roles: Roles,
     cluster: ClusterView,
     demand: Demand,
+    deliveries: Deliveries,
     web_ui: WebUi,
     /// Why the last commit failed. Nothing is launched until one succeeds.
     store_error: Option<String>,
@@ -43,13 +48,20 @@ fn now() -> Millis {
 
 impl Jobs {
     /// Creates the driver of a scheduler with a loaded queue.
-    pub(crate) fn driver(queue: Queue, store: Store, mut roles: Roles, mut options: Options) -> Driver<Self> {
+    pub(crate) fn driver(
+        queue: Queue,
+        store: Store,
+        uploads: Arc<Uploads>,
+        mut roles: Roles,
+        mut options: Options,
+    ) -> Driver<Self> {
         let attempts = queue.attempts().into_iter();
         let known = attempts.map(|(task_id, agent_id)| KnownTask::new(task_id.into(), Some(agent_id.into())));
         options.framework = roles.reset(queue.roles()).into();
         // Attempts are stored before their launch, so offers need not wait for the reconciliation.
         let options = options.known_tasks(known).reconcile_timeout(Duration::ZERO).tick(TICK);
         let cluster = ClusterView::new(options.masters.clone());
+        uploads.set_in_use(queue.uploads());
         let jobs = Self {
             queue,
             store,
@@ -57,6 +69,7 @@ impl Jobs {
             cluster,
             demand: Demand::default(),
             web_ui: WebUi::default(),
+            deliveries: Deliveries::new(uploads),
             store_error: None,
         };
         Driver::new(jobs, options)
@@ -141,6 +154,9 @@ impl Scheduler for Jobs {
         if !is_active {
             return;
         }
+        if status.state() == TaskState::TaskStarting {
+            self.deliver_upload(context, &status).await;
+        }
         let status = self.cluster.original_status(context.framework_id(), status).await;
         let Some(outcome) = cause::outcome(&status) else { return };
         if outcome == Err(Cause::Unknown) {
@@ -165,6 +181,7 @@ impl Scheduler for Jobs {
         // A write while disconnected could reach masters that were restored from a backup, before the repair.
         if context.is_connected() {
             self.queue.tick(now());
+            self.check_uploads(context);
             self.update_roles(context).await;
             self.sync(context).await;
             self.web_ui.publish(now(), &self.queue, context.publisher());

@@ -11,6 +11,7 @@ mod step;
 mod task;
 #[cfg(test)]
 mod tests;
+mod upload;
 
 use proffer_proto::{Rejection, roles};
 use proffer_task_spec::fields::FieldReader;
@@ -23,12 +24,16 @@ pub(crate) use dependencies::Condition;
 pub(crate) use schedule::{Missed, Overlap, ScheduleSpec};
 pub(crate) use step::{GANG_MAX, StepSpec};
 pub(crate) use task::TaskSpec;
+pub use upload::UploadId;
 
 /// The size limit of a specification as JSON. A stored value may have 1 MiB.
 pub const BYTES_MAX: usize = 1_000_000;
 
 /// The maximum number of tasks of one job.
 const TASKS_MAX: u64 = 1_000_000;
+
+/// The maximum number of tasks with outputs in one job. The location of each is stored.
+const OUTPUT_TASKS_MAX: u64 = 10_000;
 
 const STEPS_MAX: usize = 100;
 
@@ -47,6 +52,9 @@ pub struct JobSpec {
     pub(crate) priority: i32,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) schedule: Option<ScheduleSpec>,
+    /// The checksum of an archive that is extracted into each sandbox.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) upload: Option<String>,
     pub(crate) steps: Vec<StepSpec>,
 }
 
@@ -66,6 +74,7 @@ impl JobSpec {
             role: fields.optional("role", "the name of a role"),
             priority: fields.optional("priority", "an integer").unwrap_or(0),
             schedule: fields.nested("schedule", ScheduleSpec::read),
+            upload: fields.optional("upload", "the checksum of an archive"),
             steps: fields.list("steps", StepSpec::read_named),
         };
         if !has_steps {
@@ -84,6 +93,7 @@ impl JobSpec {
             problems.push(roles::check(role, "role"));
         }
         problems.push(check_range("priority", self.priority.into(), -1000.0, 1000.0));
+        problems.push(self.upload.as_deref().map_or(Ok(()), upload::check_checksum));
         match self.steps.first() {
             None => problems.push(Rejection::new("steps", "is empty", "at least one step")),
             Some(only) if !has_steps => problems.push(only.validate()),
@@ -94,6 +104,16 @@ impl JobSpec {
             let field = if has_steps { "steps" } else { "array" };
             let accepted = format!("up to {TASKS_MAX} tasks in one job");
             problems.push(Rejection::new(field, format!("has {tasks} tasks"), accepted));
+        }
+        let tasks = self.output_task_count();
+        if tasks > OUTPUT_TASKS_MAX {
+            let field = if has_steps { "steps" } else { "outputs" };
+            let accepted = format!("up to {OUTPUT_TASKS_MAX} in one job; write more results to a volume or storage");
+            problems.push(Rejection::new(
+                field,
+                format!("has {tasks} tasks with outputs"),
+                accepted,
+            ));
         }
         problems
     }
@@ -117,13 +137,25 @@ impl JobSpec {
         self.steps.iter().map(|step| step.indices().len()).sum()
     }
 
+    pub(crate) fn output_task_count(&self) -> u64 {
+        let steps = self.steps.iter().filter(|step| !step.outputs.is_empty());
+        steps.map(|step| step.indices().len()).sum()
+    }
+
+    pub(crate) fn upload_id(&self) -> Option<UploadId> {
+        Some(UploadId {
+            checksum: self.upload.clone()?,
+            role: self.role().to_owned(),
+        })
+    }
+
     pub(crate) fn encode(&self) -> Vec<u8> {
         serde_json::to_vec(self).expect("the keys of all maps are strings")
     }
 }
 
 pub(crate) fn too_large(problem: &str) -> Rejection {
-    let accepted = format!("up to {BYTES_MAX} bytes; for a long list of items, use a range and an artifact");
+    let accepted = format!("up to {BYTES_MAX} bytes; for a long list of items, use a range and `upload`");
     Rejection::new("", problem, accepted)
 }
 

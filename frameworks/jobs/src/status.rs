@@ -26,6 +26,9 @@ pub struct JobStatus {
     pub tasks: TaskCounts,
     /// The job's current schedule.
     pub schedule: Option<ScheduleStatus>,
+    /// The checksum of the job's upload. It is omitted in lists, and needs the permission `read`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub upload: Option<String>,
     /// Omitted in lists.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub steps: Vec<StepStatus>,

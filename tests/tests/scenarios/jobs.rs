@@ -2,6 +2,7 @@
 
 mod chaos;
 mod failover;
+mod files;
 mod python;
 mod scale;
 
@@ -80,6 +81,7 @@ async fn the_examples_of_the_manual_run_on_a_local_cluster() -> anyhow::Result<(
         "would run report.1",
         "step alert: skipped",
         "step clean: succeeded",
+        "double.1\n6\n",
     ] {
         ensure!(stdout.contains(expected), "{expected}: {stdout}");
     }

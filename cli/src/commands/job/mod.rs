@@ -1,22 +1,31 @@
 //! `proffer job`: batch and scheduled jobs, through the API of their scheduler.
 
+mod download;
 mod listing;
 mod logs;
 mod spec;
+mod upload;
 mod wait;
 mod why;
+
+use std::path::{Path, PathBuf};
 
 use proffer_jobs::status::{JobStatus, RunState};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use super::archive::Archive;
 use super::workload::client::SchedulerClient;
 use super::workload::{SchedulerArgs, percent_encoded};
 use super::{ClusterArgs, FormatArgs, OutputArgs};
 use crate::exit::Failure;
 use crate::output;
-use spec::SpecArgs;
+pub(crate) use spec::TaskFlags;
+use spec::{LocalJob, SpecArgs};
 pub(crate) use why::why;
+
+const DEFAULT_FRAMEWORK: &str = "jobs";
+const CONTROL_VARIABLE: &str = "PROFFER_JOBS";
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum JobCommand {
@@ -60,6 +69,13 @@ pub(crate) enum JobCommand {
         #[command(flatten)]
         args: logs::LogsArgs,
     },
+    /// Copy the declared outputs of the tasks of a run.
+    Download {
+        #[command(flatten)]
+        target: Target,
+        #[command(flatten)]
+        args: download::DownloadArgs,
+    },
     /// Wait until a run has finished, and exit with 0 only if all tasks succeeded.
     Wait(Target),
     /// Cancel one run, or all runs of a job and its schedule.
@@ -71,6 +87,9 @@ pub(crate) enum JobCommand {
         /// Wait until it has finished, and exit with 0 only if all tasks succeeded.
         #[arg(long)]
         wait: bool,
+        /// Send the run's upload again, if the scheduler has lost it. The contents must be the same.
+        #[arg(long, value_name = "DIR")]
+        upload: Option<PathBuf>,
     },
 }
 
@@ -79,10 +98,10 @@ pub(crate) struct JobScheduler {
     #[command(flatten)]
     cluster: ClusterArgs,
     /// Name or id of the scheduler's framework.
-    #[arg(long, default_value = "jobs", value_name = "NAME")]
+    #[arg(long, default_value = DEFAULT_FRAMEWORK, value_name = "NAME")]
     framework: String,
     /// Address of the scheduler's control API; by default requests go through the masters.
-    #[arg(long, env = "PROFFER_JOBS", value_name = "HOST:PORT")]
+    #[arg(long, env = CONTROL_VARIABLE, value_name = "HOST:PORT")]
     control: Option<String>,
 }
 
@@ -147,13 +166,13 @@ fn decode<T: DeserializeOwned>(response: Value) -> Result<T, Failure> {
 
 pub(crate) async fn run(command: JobCommand) -> Result<(), Failure> {
     match command {
-        JobCommand::Run { scheduler, wait, spec } => submit(&scheduler, &spec, wait).await,
+        JobCommand::Run { scheduler, wait, spec } => submit(&scheduler, spec.read()?, wait).await,
         JobCommand::Plan {
             scheduler,
             format,
             spec,
         } => {
-            let status = scheduler.request("POST", "/v1/plan", Some(spec.read()?)).await?;
+            let status = scheduler.request("POST", "/v1/plan", Some(spec.read()?.spec)).await?;
             listing::plan(format.output, &status)
         }
         JobCommand::Ls { scheduler, output } => {
@@ -162,9 +181,13 @@ pub(crate) async fn run(command: JobCommand) -> Result<(), Failure> {
         }
         JobCommand::Show { target, output } => listing::show(output.output, &target.status().await?),
         JobCommand::Logs { target, args } => logs::run(&target, &args).await,
+        JobCommand::Download { target, args } => download::run(&target, &args).await,
         JobCommand::Wait(target) => wait::until_finished(&target.scheduler, &target.run().await?).await,
         JobCommand::Cancel(target) => cancel(&target).await,
-        JobCommand::Retry { target, wait } => {
+        JobCommand::Retry { target, wait, upload } => {
+            if let Some(directory) = upload {
+                restore_upload(&target, &directory).await?;
+            }
             let status: JobStatus = target.post("retry").await?;
             eprintln!("retrying {}: {}", status.id, status.tasks);
             match wait {
@@ -175,12 +198,32 @@ pub(crate) async fn run(command: JobCommand) -> Result<(), Failure> {
     }
 }
 
-async fn submit(scheduler: &JobScheduler, spec: &SpecArgs, wait: bool) -> Result<(), Failure> {
-    let spec = spec.read()?;
+/// Submits the job of `proffer run --detach` to the default scheduler.
+pub(crate) async fn submit_command(
+    cluster: &ClusterArgs,
+    fields: [Value; 2],
+    flags: &TaskFlags,
+) -> Result<(), Failure> {
+    let scheduler = JobScheduler {
+        cluster: cluster.clone(),
+        framework: DEFAULT_FRAMEWORK.to_owned(),
+        control: std::env::var(CONTROL_VARIABLE)
+            .ok()
+            .filter(|address| !address.is_empty()),
+    };
+    submit(&scheduler, flags.to_job(fields)?, false).await
+}
+
+async fn submit(scheduler: &JobScheduler, LocalJob { spec, archive }: LocalJob, wait: bool) -> Result<(), Failure> {
     if wait && spec.get("schedule").is_some() {
         return Err(Failure::usage(
             "--wait cannot be combined with a schedule, which never finishes",
         ));
+    }
+    if let Some(archive) = archive {
+        // The plan has the job's role, and rejects a bad job before the transfer.
+        let plan: JobStatus = scheduler.request("POST", "/v1/plan", Some(spec.clone())).await?;
+        upload::send(scheduler, plan.role, &archive).await?;
     }
     let status: JobStatus = scheduler.request("POST", "/v1/jobs", Some(spec)).await?;
     output::lines([status.id.clone()])?;
@@ -191,6 +234,18 @@ async fn submit(scheduler: &JobScheduler, spec: &SpecArgs, wait: bool) -> Result
         true => wait::until_finished(scheduler, &status).await,
         false => Ok(()),
     }
+}
+
+async fn restore_upload(target: &Target, directory: &Path) -> Result<(), Failure> {
+    let (status, archive) = (target.run().await?, Archive::create(directory)?);
+    if status.upload.as_ref() != Some(&archive.checksum) {
+        return Err(Failure::rejected(format!(
+            "{} differs from the upload of {}; to run changed files, submit the job again",
+            directory.display(),
+            status.id
+        )));
+    }
+    upload::send(&target.scheduler, status.role, &archive).await
 }
 
 async fn cancel(target: &Target) -> Result<(), Failure> {

@@ -10,6 +10,7 @@ use proffer_proto::Rejection;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
+use crate::commands::archive::Archive;
 use crate::commands::name_and_value;
 use crate::exit::Failure;
 
@@ -26,18 +27,8 @@ pub(crate) struct SpecArgs {
     /// Run one task for each non-blank line of this file, or of standard input for `-`.
     #[arg(long, value_name = "FILE", conflicts_with = "array")]
     lines: Option<String>,
-    /// Environment variable; can be repeated.
-    #[arg(long, short, value_name = "NAME=VALUE", value_parser = name_and_value)]
-    env: Vec<(String, String)>,
-    /// Environment variable set to a secret stored with `proffer secret put`; can be repeated.
-    #[arg(long, value_name = "NAME=ROLE/SECRET", value_parser = name_and_value)]
-    secret: Vec<(String, String)>,
-    /// File to fetch into the working directory first, as a URL or a path on the agent; can be repeated.
-    #[arg(long, value_name = "URI")]
-    fetch: Vec<String>,
-    /// Run only on agents with this attribute; can be repeated.
-    #[arg(long, value_name = "NAME=VALUE", value_parser = name_and_value)]
-    attribute: Vec<(String, String)>,
+    #[command(flatten)]
+    task: TaskFlags,
     /// Run at the times of a cron expression, such as '30 2 * * *'.
     #[arg(long, value_name = "CRON")]
     schedule: Option<String>,
@@ -47,6 +38,32 @@ pub(crate) struct SpecArgs {
     /// Program and its arguments. No shell is involved: for pipes and variables use `sh -c '...'`.
     #[arg(last = true, value_name = "COMMAND")]
     command: Vec<String>,
+}
+
+/// The flags that `proffer run --detach` has too.
+#[derive(Debug, clap::Args)]
+pub(crate) struct TaskFlags {
+    /// Environment variable; can be repeated.
+    #[arg(long, short, value_name = "NAME=VALUE", value_parser = name_and_value)]
+    pub(crate) env: Vec<(String, String)>,
+    /// Environment variable set to a secret stored with `proffer secret put`; can be repeated.
+    #[arg(long, value_name = "NAME=ROLE/SECRET", value_parser = name_and_value)]
+    pub(crate) secret: Vec<(String, String)>,
+    /// File to fetch into the working directory first, as a URL or a path on the agent; can be repeated.
+    #[arg(long, value_name = "URI")]
+    pub(crate) fetch: Vec<String>,
+    /// Run only on agents with this attribute; can be repeated.
+    #[arg(long, value_name = "NAME=VALUE", value_parser = name_and_value)]
+    pub(crate) attribute: Vec<(String, String)>,
+    /// Directory whose contents are copied into the working directory of each task, up to 250 MiB.
+    #[arg(long, value_name = "DIR")]
+    pub(crate) upload: Option<PathBuf>,
+}
+
+/// A validated specification, with the contents of local files and the checksum of its upload.
+pub(super) struct LocalJob {
+    pub(super) spec: Value,
+    pub(super) archive: Option<Archive>,
 }
 
 /// The flags that set the field of the same name.
@@ -103,48 +120,61 @@ struct FieldArgs {
     /// Unix user of the tasks; by default the scheduler's if you may use it, or else your first.
     #[arg(long, short)]
     user: Option<String>,
+    /// File or directory that each task leaves for `proffer job download`; can be repeated.
+    #[arg(long, value_name = "PATH")]
+    outputs: Vec<String>,
 }
 
 impl SpecArgs {
-    /// Returns the validated specification, with the contents of local files.
-    pub(super) fn read(&self) -> Result<Value, Failure> {
+    pub(super) fn read(&self) -> Result<LocalJob, Failure> {
         let rejected = |rejection: Rejection| match &self.file {
             Some(path) => Failure::rejected(format!("{}: {rejection}", path.display())),
             None => Failure::rejected(rejection),
         };
-        let mut job = match &self.file {
+        let (mut job, upload) = match &self.file {
             Some(path) => {
                 let unreadable = |error| Failure::failed(format!("cannot read {}: {error}", path.display()));
                 let mut job = file::parse(read_bounded(path).map_err(unreadable)?).map_err(rejected)?;
                 let directory = path.parent().unwrap_or(Path::new(""));
                 file::inline(&mut job, &mut |name| read_bounded(&directory.join(name))).map_err(rejected)?;
-                job
+                let upload = file::take_upload(&mut job).map_err(rejected)?;
+                (job, upload.map(|upload| directory.join(upload)))
             }
-            None => Map::from_iter([("name".to_owned(), random_name().into())]),
+            None => (unnamed_job(), None),
         };
-        self.apply_flags(&mut job);
+        let zone = self.time_zone.as_deref().unwrap_or("UTC");
+        let others = json!({
+            "argv": self.command,
+            "array": self.lines.as_ref().map_or_else(|| json!(self.item), |path| json!({ "lines": path })),
+            "schedule": self.schedule.as_ref().map(|cron| json!({ "cron": cron, "time_zone": zone })),
+        });
+        self.task.apply(&mut job, [json!(self.fields), others]);
         file::inline(&mut job, &mut |name| read_bounded(Path::new(name))).map_err(rejected)?;
         JobSpec::from_value(job.clone().into()).map_err(rejected)?;
-        Ok(job.into())
+        LocalJob::new(job, self.task.upload.as_deref().or(upload.as_deref()))
+    }
+}
+
+impl TaskFlags {
+    /// Builds a job without a file.
+    pub(super) fn to_job(&self, fields: [Value; 2]) -> Result<LocalJob, Failure> {
+        let mut job = unnamed_job();
+        self.apply(&mut job, fields);
+        JobSpec::from_value(job.clone().into()).map_err(Failure::rejected)?;
+        LocalJob::new(job, self.upload.as_deref())
     }
 
-    fn apply_flags(&self, job: &mut Map<String, Value>) {
+    /// Applies these flags, and the fields of two maps that are not null, false or empty lists.
+    fn apply(&self, job: &mut Map<String, Value>, fields: [Value; 2]) {
         let artifacts: Vec<Value> = self.fetch.iter().map(|uri| json!({ "uri": uri })).collect();
         let constraints: Vec<Value> = self
             .attribute
             .iter()
             .map(|(name, value)| json!([name, "CLUSTER", value]))
             .collect();
-        let zone = self.time_zone.as_deref().unwrap_or("UTC");
-        let others = json!({
-            "argv": self.command,
-            "array": self.lines.as_ref().map_or_else(|| json!(self.item), |path| json!({ "lines": path })),
-            "artifacts": artifacts,
-            "constraints": constraints,
-            "schedule": self.schedule.as_ref().map(|cron| json!({ "cron": cron, "time_zone": zone })),
-        });
+        let own = json!({ "artifacts": artifacts, "constraints": constraints });
         let is_set = |value: &Value| ![Value::Null, json!(false), json!([])].contains(value);
-        for flags in [json!(self.fields), others] {
+        for flags in fields.into_iter().chain([own]) {
             let flags = flags
                 .as_object()
                 .into_iter()
@@ -164,8 +194,21 @@ impl SpecArgs {
     }
 }
 
-fn random_name() -> String {
-    format!("job-{:08x}", RandomState::new().hash_one(()) as u32)
+impl LocalJob {
+    fn new(mut job: Map<String, Value>, upload: Option<&Path>) -> Result<Self, Failure> {
+        let archive = upload.map(Archive::create).transpose()?;
+        if let Some(archive) = &archive {
+            job.insert("upload".to_owned(), archive.checksum.clone().into());
+        }
+        let spec = job.into();
+        Ok(Self { spec, archive })
+    }
+}
+
+/// A job with only a random name.
+fn unnamed_job() -> Map<String, Value> {
+    let name = format!("job-{:08x}", RandomState::new().hash_one(()) as u32);
+    Map::from_iter([("name".to_owned(), name.into())])
 }
 
 fn finite(text: &str) -> Result<f64, &'static str> {

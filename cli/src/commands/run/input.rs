@@ -1,15 +1,17 @@
-//! Forwarding of standard input to the task.
+//! Forwarding of standard input and terminal sizes to the task.
 
 use std::time::Duration;
 
 use proffer_proto::v1::ContainerId;
 use proffer_sdk::CallError;
 use proffer_sdk::operator::AgentClient;
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::output::AgentEndpoint;
 use crate::commands::session::{self, agent_failure, stdio};
+use crate::commands::terminal;
 use crate::exit::Failure;
 
 /// Capacity of the queue of input chunks; a full queue blocks the writer.
@@ -20,20 +22,41 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// partial input for complete input.
 ///
 /// A broken connection is retried only before the first byte, because afterwards it is unknown how much arrived.
-pub(super) async fn forward_stdin(endpoint: AgentEndpoint, container: ContainerId) -> Result<(), Failure> {
-    let mut input = stdio::read_input();
+pub(super) async fn forward(
+    endpoint: AgentEndpoint,
+    container: ContainerId,
+    has_input: bool,
+    has_terminal: bool,
+) -> Result<(), Failure> {
+    // Without input, the channel stays open and empty.
+    let (_sender, empty) = mpsc::channel(1);
+    let mut input = if has_input { stdio::read_input() } else { empty };
+    let mut window_changes = signal(SignalKind::window_change())?;
     let mut has_sent = false;
     loop {
         let (calls, outbound) = mpsc::channel(CHUNKS_MAX);
         let _ = calls.try_send(session::attach(container.clone()));
         let sent = &mut has_sent;
-        let input = &mut input;
+        let (input, window_changes) = (&mut input, &mut window_changes);
         let forward = async move {
-            while let Ok(permit) = calls.reserve().await
-                && let Some(chunk) = input.recv().await
-            {
-                permit.send(session::input_data(&chunk?));
-                *sent = true;
+            // The size may have changed since the launch.
+            let mut is_resized = has_terminal;
+            while let Ok(permit) = calls.reserve().await {
+                if std::mem::take(&mut is_resized)
+                    && let size = terminal::size()
+                    && size.window_size.is_some()
+                {
+                    permit.send(session::resized(size));
+                    continue;
+                }
+                tokio::select! {
+                    chunk = input.recv() => {
+                        let Some(chunk) = chunk else { break };
+                        permit.send(session::input_data(&chunk?));
+                        *sent = true;
+                    }
+                    _ = window_changes.recv(), if has_terminal => is_resized = true,
+                }
             }
             Ok::<(), Failure>(())
         };

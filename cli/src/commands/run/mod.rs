@@ -5,6 +5,8 @@
 //! remove the framework and its task.
 
 mod constraints;
+#[cfg(feature = "jobs")]
+mod detach;
 mod input;
 mod network;
 mod outcome;
@@ -22,17 +24,20 @@ use proffer_proto::v1::framework_info::capability;
 use proffer_proto::v1::{ContainerId, TaskStatus};
 use proffer_sdk::offers::Constraint;
 use proffer_sdk::operator::AgentTokens;
+use proffer_sdk::upload::{self, Destination, UploadError};
 use proffer_sdk::{Driver, Masters, Options, RunError, Sender, Task, offer_constraints};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
+use super::archive::Archive;
 use super::exec::Signals;
 use super::session::stdio::{Stream, WriteError, warn};
+use super::terminal::{self, RawTerminal};
 use super::{ClusterArgs, own_framework, session};
 use crate::commands::name_and_value;
 use crate::exit::Failure;
 use constraints::{Constraints, has_network};
-use network::{Network, PublishedPort};
+use network::{HostPort, Network, PublishedPort};
 use outcome::Outcome;
 use output::{AgentEndpoint, CopyResult, OutputStream};
 use pending::PendingReporter;
@@ -76,6 +81,9 @@ pub(crate) struct RunArgs {
     /// File to fetch into the working directory first, as a URL or a path on the agent; can be repeated.
     #[arg(long, value_name = "URI")]
     fetch: Vec<String>,
+    /// Directory whose contents are copied into the working directory first, up to 250 MiB.
+    #[arg(long, value_name = "DIR")]
+    upload: Option<PathBuf>,
     /// Run only on agents with this attribute; can be repeated.
     #[arg(long, value_name = "NAME=VALUE", value_parser = name_and_value)]
     attribute: Vec<(String, String)>,
@@ -86,6 +94,11 @@ pub(crate) struct RunArgs {
     /// Publish a container port on the host; can be repeated.
     #[arg(long, short, value_name = "[HOST_PORT:]PORT[/udp]", value_parser = network::published)]
     publish: Vec<PublishedPort>,
+    /// Allocate a port of the host, which the command gets in $PORT; any free one without a number. Can be repeated,
+    /// for $PORT0, $PORT1 and so on.
+    #[arg(long, value_name = "NUMBER", num_args = 0..=1, default_missing_value = "any")]
+    #[arg(value_parser = network::host_port, conflicts_with_all = ["network", "publish"])]
+    port: Vec<HostPort>,
     /// Role whose resources are used; by default your only role, or else `*`.
     #[arg(long)]
     role: Option<String>,
@@ -96,6 +109,13 @@ pub(crate) struct RunArgs {
     /// or the agent's token.
     #[arg(long, short)]
     interactive: bool,
+    /// Allocate a terminal for the command. Use `-it` for a shell.
+    #[arg(long, short)]
+    tty: bool,
+    /// Submit the command as a batch job, print the job's id, and exit. See `proffer job`.
+    #[cfg(feature = "jobs")]
+    #[arg(long, short, conflicts_with_all = ["interactive", "tty", "port", "publish", "network", "pull"])]
+    detach: bool,
     /// File with the agent's token; by default the agent's own token file, which root can read on that machine.
     #[arg(long, env = "PROFFER_TOKEN_FILE", value_name = "FILE")]
     token_file: Option<PathBuf>,
@@ -115,8 +135,14 @@ impl RunArgs {
         Network {
             name: self.network.clone(),
             published: self.publish.clone(),
-            prefers_default: self.program().is_none(),
+            prefers_default: self.program().is_none() && self.port.is_empty(),
         }
+    }
+
+    /// The host ports to allocate; `None` for any.
+    fn host_ports(&self) -> impl Iterator<Item = Option<u16>> {
+        let published = self.publish.iter().map(|published| published.host);
+        published.chain(self.port.iter().map(|port| port.0))
     }
 
     /// Returns the placement constraints. A network that no agent lists is left out: an agent may have just got it, and
@@ -137,7 +163,7 @@ impl RunArgs {
             attributes: self.attribute.clone(),
             network,
             resources: self.resources.others(),
-            host_ports: self.publish.iter().filter_map(|published| published.host).collect(),
+            host_ports: self.host_ports().flatten().collect(),
         }
     }
 
@@ -168,6 +194,8 @@ impl RunArgs {
         let task = if self.pull { task.newest_image() } else { task };
         let task = self.resources.apply(task).kill_grace(KILL_GRACE);
         let task = task.label(output_labels::ATTACHED, "true");
+        let terminal = std::env::var("TERM").ok().filter(|_| self.tty);
+        let task = terminal.into_iter().fold(task, |task, kind| task.env("TERM", kind));
         let task = self.env.iter().fold(task, |task, (name, value)| task.env(name, value));
         let task = self
             .secret
@@ -178,7 +206,7 @@ impl RunArgs {
         let task = attributes.fold(task, |task, (name, value)| {
             task.constraint(Constraint::equals(name, value))
         });
-        let task = self.publish.iter().fold(task, |task, published| match published.host {
+        let task = self.host_ports().fold(task, |task, port| match port {
             Some(port) => task.fixed_port("", port),
             None => task.port(""),
         });
@@ -218,14 +246,23 @@ enum Exit {
 /// Runs the command and returns its exit code.
 pub(crate) async fn run(cluster: &ClusterArgs, args: &RunArgs) -> Result<ExitCode, Failure> {
     args.resources.validate()?;
+    #[cfg(feature = "jobs")]
+    if args.detach {
+        return detach::submit(cluster, args).await.map(|()| ExitCode::SUCCESS);
+    }
     let role = own_framework::role(cluster, args.role.as_deref()).await?;
     let constraints = args.constraints(cluster).await;
+    let archive = args.upload.as_deref().map(Archive::create).transpose()?;
     let mut signals = Signals::new()?;
     let (events, mut received) = mpsc::unbounded_channel();
     let scheduler = RunScheduler {
         task: args.task(),
         other_resources: args.resources.others(),
         has_input: args.interactive,
+        terminal: args.tty.then(terminal::size),
+        upload: archive
+            .as_ref()
+            .map(|archive| upload::artifact(&archive.checksum, false)),
         network: args.network(),
         required_network: constraints.network.clone(),
         launched: None,
@@ -233,7 +270,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &RunArgs) -> Result<ExitCod
         events,
     };
     let driver = Driver::new(scheduler, args.options(cluster, &role)?);
-    let mut run = Run::new(cluster, args, constraints, driver.sender());
+    let mut run = Run::new(cluster, args, constraints, archive, driver.sender());
     let mut driver_task = tokio::spawn(driver.run());
     let ended = loop {
         tokio::select! {
@@ -242,7 +279,10 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &RunArgs) -> Result<ExitCod
             Some(event) = received.recv() => match event {
                 Event::Subscribed(id) => run.pending.subscribed(id),
                 Event::Launched(location) => run.location = Some(location),
-                Event::Running(container) => if let Err(failure) = run.follow(container, args.interactive).await {
+                Event::Starting => if let Err(failure) = run.send_upload() {
+                    break Err(failure);
+                },
+                Event::Running(container) => if let Err(failure) = run.follow(container, args.interactive || args.tty).await {
                     break Err(failure);
                 },
                 Event::Notice(text) => warn(text),
@@ -263,6 +303,11 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &RunArgs) -> Result<ExitCod
                 run.outcome.input_failure = Some(failure);
                 run.control(TaskControl::Kill);
             }
+            Some(Ok(Err(error))) = run.transfers.join_next() => match error {
+                // The agent repeats its request, and fails the task after a timeout.
+                UploadError::Unavailable(_) => warn(error),
+                error => break Err(Failure::failed(error)),
+            },
             failure = run.pending.explain(), if run.location.is_none() => break Err(failure),
         }
     };
@@ -273,6 +318,8 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &RunArgs) -> Result<ExitCod
         },
         other => other,
     };
+    // `process::exit` below runs no destructors.
+    run.raw_terminal = None;
     run.control(TaskControl::Teardown);
     // If the teardown is lost, the failover timeout removes the framework.
     let _ = tokio::time::timeout(TEARDOWN_TIMEOUT, driver_task).await;
@@ -295,6 +342,10 @@ struct Run<'a> {
     pending: PendingReporter<'a>,
     /// Where the task was launched.
     location: Option<TaskLocation>,
+    archive: Option<Archive>,
+    /// The task that sends the archive.
+    transfers: JoinSet<Result<(), UploadError>>,
+    raw_terminal: Option<RawTerminal>,
     is_following: bool,
     /// The tasks that copy stdout and stderr.
     streams: JoinSet<Result<CopyResult, WriteError>>,
@@ -309,6 +360,7 @@ impl<'a> Run<'a> {
         cluster: &'a ClusterArgs,
         args: &'a RunArgs,
         constraints: Constraints,
+        archive: Option<Archive>,
         controls: Sender<TaskControl>,
     ) -> Self {
         Run {
@@ -317,6 +369,9 @@ impl<'a> Run<'a> {
             controls,
             pending: PendingReporter::new(cluster, constraints),
             location: None,
+            archive,
+            transfers: JoinSet::new(),
+            raw_terminal: None,
             is_following: false,
             streams: JoinSet::new(),
             input: JoinSet::new(),
@@ -330,15 +385,27 @@ impl<'a> Run<'a> {
         let _ = self.controls.send(control);
     }
 
-    /// Starts copying the task's output and forwarding its input.
-    async fn follow(&mut self, container: ContainerId, has_input: bool) -> Result<(), Failure> {
+    /// Starts sending the archive, unless a transfer is in progress.
+    fn send_upload(&mut self) -> Result<(), Failure> {
+        let (Some(archive), Some(at), true) = (&self.archive, &self.location, self.transfers.is_empty()) else {
+            return Ok(());
+        };
+        let token = self.args.token_file.as_deref().map(session::read_token).transpose()?;
+        let destination = Destination::new(&self.masters, &at.address, &at.agent_id, &at.framework_id, &at.task_id);
+        let (destination, path) = (destination.token(token), archive.path());
+        self.transfers.spawn(async move { destination.send(&path).await });
+        Ok(())
+    }
+
+    /// Starts copying the task's output and, with `attaches`, forwarding its input and the terminal's size.
+    async fn follow(&mut self, container: ContainerId, attaches: bool) -> Result<(), Failure> {
         let Some(location) = self.location.as_ref().filter(|_| !self.is_following) else {
             return Ok(());
         };
         let executor = location.task_id.value.as_str().into();
         let tokens =
             AgentTokens::new(&self.masters, location.agent_id.clone()).within(&location.framework_id, &executor);
-        let token = match (&self.args.token_file, has_input) {
+        let token = match (&self.args.token_file, attaches) {
             (Some(path), _) => Some(session::read_token(path)?),
             (None, true) if !session::has_scoped_token(&tokens).await? => {
                 Some(session::token_of(&location.address).await?)
@@ -347,7 +414,12 @@ impl<'a> Run<'a> {
         };
         let address = location.address.clone();
         let endpoint = AgentEndpoint { address, tokens, token };
-        for stream in [Stream::Stdout, Stream::Stderr] {
+        let RunArgs { interactive, tty, .. } = *self.args;
+        if attaches && interactive && tty {
+            self.raw_terminal = Some(RawTerminal::new()?);
+        }
+        // A terminal has one output stream.
+        for stream in [Stream::Stdout].into_iter().chain((!tty).then_some(Stream::Stderr)) {
             let source = OutputStream::new(
                 location,
                 &container,
@@ -357,8 +429,8 @@ impl<'a> Run<'a> {
             );
             self.streams.spawn(source.copy());
         }
-        if has_input {
-            self.input.spawn(input::forward_stdin(endpoint, container));
+        if attaches {
+            self.input.spawn(input::forward(endpoint, container, interactive, tty));
         }
         self.is_following = true;
         Ok(())
@@ -368,7 +440,8 @@ impl<'a> Run<'a> {
     async fn drain(&mut self, status: &TaskStatus) -> Result<(), Failure> {
         self.has_ended.send_replace(true);
         // Reconciliation can report the end of a task that was never seen running.
-        if output_labels::count(status, output_labels::BYTES).is_some_and(|bytes| bytes > 0) {
+        let has_output = output_labels::count(status, output_labels::BYTES).is_some_and(|bytes| bytes > 0);
+        if has_output || self.args.tty && status.exit_status.is_some() {
             let container = status
                 .container_status
                 .as_ref()

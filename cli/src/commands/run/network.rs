@@ -1,4 +1,4 @@
-//! The container network of a `proffer run` task: `--network` and `--publish`.
+//! The container network of a `proffer run` task: `--network`, `--publish` and `--port`.
 
 use proffer_proto::networks::IF_EXPOSED_LABEL;
 use proffer_proto::v1::{Attribute, ContainerInfo, Label, Labels, NetworkInfo, container_info, network_info};
@@ -43,6 +43,18 @@ pub(super) fn published(text: &str) -> Result<PublishedPort, String> {
             is_udp: protocol == "udp",
         }),
         _ => Err(invalid()),
+    }
+}
+
+/// A port of the host that the command listens on directly. `None` takes any offered port.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct HostPort(pub(super) Option<u16>);
+
+pub(super) fn host_port(text: &str) -> Result<HostPort, &'static str> {
+    match (text, text.parse()) {
+        ("any", _) => Ok(HostPort(None)),
+        (_, Ok(port @ 1..)) => Ok(HostPort(Some(port))),
+        _ => Err("expected a port such as 31000, or `any`"),
     }
 }
 

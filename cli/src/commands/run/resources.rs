@@ -60,6 +60,17 @@ impl ResourceArgs {
         self.resource.iter().cloned().chain(gpus).collect()
     }
 
+    /// The same request as fields of a job.
+    #[cfg(feature = "jobs")]
+    pub(super) fn to_job_fields(&self) -> serde_json::Value {
+        let mut others: BTreeMap<String, f64> = self.resource.iter().cloned().collect();
+        let disk = others.remove("disk");
+        let limits: BTreeMap<&str, f64> = self.limits().map(|(name, _, limit)| (name, limit)).collect();
+        serde_json::json!({
+            "cpus": self.cpus, "mem": self.mem, "gpus": self.gpus, "disk": disk, "limits": limits, "resources": others,
+        })
+    }
+
     /// All requested resources, as `cpus:1;mem:256`.
     pub(super) fn to_text(&self) -> String {
         let others = self.others().into_iter();
@@ -92,7 +103,7 @@ fn resource(text: &str) -> Result<(String, f64), String> {
     let (name, value) = name_and_value(text)?;
     let amount = match name.as_str() {
         "cpus" | "mem" | "gpus" => return Err(format!("use --{name}")),
-        "ports" => return Err("use --publish".into()),
+        "ports" => return Err("use --port or --publish".into()),
         _ if !name.chars().all(|c| c.is_ascii_alphanumeric() || "_-./".contains(c)) => {
             return Err("expected a name of letters, digits and `_-./`".into());
         }

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use proffer_proto::lifecycle::REFUSED_BINDS_LABEL;
+use proffer_proto::v1::command_info::Uri;
 use proffer_proto::v1::scheduler::Call;
 use proffer_proto::v1::{
     AgentId, ContainerId, ContainerInfo, DurationInfo, FrameworkId, KillPolicy, Offer, TaskId, TaskState, TaskStatus,
-    container_info, task_status,
+    TtyInfo, container_info, task_status,
 };
 use proffer_sdk::offers::{Matcher, is_conflict};
 use proffer_sdk::{Context, Offers, Scheduler, Task, is_over};
@@ -24,6 +25,8 @@ const INTERRUPT_GRACE: Duration = Duration::from_secs(24 * 3600);
 pub(super) enum Event {
     Subscribed(FrameworkId),
     Launched(TaskLocation),
+    /// The agent is preparing the task, and may be waiting for the upload.
+    Starting,
     /// The task runs in this container.
     Running(ContainerId),
     /// A message for the user.
@@ -58,8 +61,10 @@ pub(super) struct RunScheduler {
     pub(super) task: Task,
     /// The scalar resources that the task needs besides CPUs and memory.
     pub(super) other_resources: BTreeMap<String, f64>,
-    /// True if the task's standard input is a pipe.
+    /// True if the task's standard input is forwarded.
     pub(super) has_input: bool,
+    pub(super) terminal: Option<TtyInfo>,
+    pub(super) upload: Option<Uri>,
     pub(super) network: Network,
     /// Offers of agents without this network are declined.
     pub(super) required_network: Option<String>,
@@ -84,7 +89,7 @@ impl RunScheduler {
         {
             report.clone_into(&mut self.refused_binds);
             self.emit(Event::Notice(format!(
-                "the command {report}; it can bind any port with `--network default` or `--publish PORT`"
+                "the command {report}; it gets a port of the host with `--port`, and can bind any port with `--network default` or `--publish PORT`"
             )));
         }
     }
@@ -128,14 +133,18 @@ impl Scheduler for RunScheduler {
         let url = offer.and_then(|offer| offer.url.as_ref()).map(|url| &url.address);
         let address = url.map(|address| format!("{}:{}", address.hostname(), address.port));
         let mut task = self.task.clone().with_fresh_id().at(&location);
-        if self.has_input {
+        if let Some(command) = &mut task.command {
+            command.uris.splice(..0, self.upload.clone());
+        }
+        if self.has_input || self.terminal.is_some() {
             let container = task.container.get_or_insert_with(|| {
                 Box::new(ContainerInfo {
                     r#type: container_info::Type::Mesos.into(),
                     ..ContainerInfo::default()
                 })
             });
-            container.stdin = Some(true);
+            container.stdin = self.terminal.is_none().then_some(true);
+            container.tty_info = self.terminal;
         }
         let attributes = offer.map_or(&[][..], |offer| &offer.attributes);
         let networks = self.network.to_infos(attributes, &location.ports);
@@ -144,6 +153,12 @@ impl Scheduler for RunScheduler {
         }
         for (published, port) in self.network.published.iter().zip(&location.ports) {
             self.emit(Event::Notice(published.describe(&location.hostname, *port)));
+        }
+        for (index, port) in location.ports.iter().enumerate().skip(self.network.published.len()) {
+            self.emit(Event::Notice(format!(
+                "$PORT{index} is at {}:{port}",
+                location.hostname
+            )));
         }
         let agent_id = location.agent_id.clone();
         let task_id = context.launch(location, task);
@@ -176,7 +191,10 @@ impl Scheduler for RunScheduler {
                 let container = status.container_status.and_then(|status| status.container_id);
                 self.emit(Event::Running(container.unwrap_or_default()));
             }
-            TaskState::TaskStarting => self.emit(Event::Notice(status.message.unwrap_or_default())),
+            TaskState::TaskStarting => {
+                self.emit(Event::Notice(status.message.unwrap_or_default()));
+                self.emit(Event::Starting);
+            }
             TaskState::TaskUnreachable => {
                 self.emit(Event::Notice(
                     "the command's agent is unreachable; waiting for it to return".into(),

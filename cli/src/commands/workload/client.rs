@@ -11,7 +11,7 @@ use proffer_sdk::CallError;
 use proffer_sdk::operator::OperatorClient;
 use proffer_sdk::proto::v1::FrameworkId;
 use proffer_sdk::proto::v1::master::call;
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
@@ -56,6 +56,52 @@ enum Route {
     Control(String),
 }
 
+/// The body of a request.
+enum Body {
+    Json(Value),
+    #[cfg_attr(not(feature = "jobs"), allow(dead_code))]
+    Bytes(Vec<u8>),
+}
+
+/// A response of the scheduler, which may be an error.
+pub(crate) struct Response {
+    /// The method and the path.
+    request: String,
+    status: u16,
+    body: Vec<u8>,
+}
+
+impl Response {
+    /// Returns the body of a successful response, and converts any other to a failure.
+    pub(crate) fn bytes(self) -> Result<Vec<u8>, Failure> {
+        let kind = match self.status {
+            200..300 => return Ok(self.body),
+            400 | 401 | 403 | 409 | 413 => FailureKind::Rejected,
+            404 => FailureKind::NotFound,
+            _ => FailureKind::Failed,
+        };
+        let text = match serde_json::from_slice::<Value>(&self.body) {
+            Ok(body) => body["error"].as_str().map(str::to_owned),
+            // Errors of the HTTP server itself are plain text.
+            Err(_) => Some(String::from_utf8_lossy(&self.body).trim().to_owned()),
+        };
+        let fallback = || format!("status {} for {}", self.status, self.request);
+        Err(Failure::new(
+            kind,
+            text.filter(|text| !text.is_empty()).unwrap_or_else(fallback),
+        ))
+    }
+
+    /// Like [`Self::bytes`], for JSON. An empty body becomes null.
+    pub(crate) fn json(self) -> Result<Value, Failure> {
+        let unexpected = |error| Failure::unreachable(format!("unexpected response from the scheduler: {error}"));
+        match self.bytes()? {
+            body if body.is_empty() => Ok(Value::Null),
+            body => serde_json::from_slice(&body).map_err(unexpected),
+        }
+    }
+}
+
 impl SchedulerClient {
     /// Finds the scheduler: at `--control`, or by the name of its framework. Waits for one that is starting.
     pub(crate) async fn find(args: &SchedulerArgs) -> Result<Self, Failure> {
@@ -93,11 +139,33 @@ impl SchedulerClient {
         path: &str,
         body: Option<Value>,
     ) -> Result<Value, Failure> {
+        self.exchange(timeout, method, path, body.map(Body::Json)).await?.json()
+    }
+
+    /// Sends a request with a binary body. It fails only if the scheduler does not respond.
+    #[cfg(feature = "jobs")]
+    pub(crate) async fn request_bytes(
+        &self,
+        method: &str,
+        path: &str,
+        body: Option<Vec<u8>>,
+    ) -> Result<Response, Failure> {
+        self.exchange(REQUEST_TIMEOUT, method, path, body.map(Body::Bytes))
+            .await
+    }
+
+    async fn exchange(
+        &self,
+        timeout: Duration,
+        method: &str,
+        path: &str,
+        body: Option<Body>,
+    ) -> Result<Response, Failure> {
         if let (Some(distrust_reason), Some(_)) = (&self.distrust_reason, &body) {
             return Err(Failure::rejected(distrust_reason));
         }
         let path = &with_author(method, path);
-        let response = match &self.route {
+        let (status, body) = match &self.route {
             Route::Masters(operator, framework) => {
                 let mut operator = operator.lock().await;
                 match request_through_masters(&mut operator, framework, timeout, method, path, body.as_ref()).await {
@@ -111,22 +179,12 @@ impl SchedulerClient {
                     .await?
             }
         };
-        let (status, body) = response;
-        let kind = match status {
-            200..300 => return Ok(body),
-            400 | 401 | 403 | 409 | 413 => FailureKind::Rejected,
-            404 => FailureKind::NotFound,
-            _ => FailureKind::Failed,
-        };
-        let text = body["error"].as_str().map(str::to_owned);
-        Err(Failure::new(
-            kind,
-            text.unwrap_or_else(|| format!("status {status} for {method} {path}")),
-        ))
+        let request = format!("{method} {path}");
+        Ok(Response { request, status, body })
     }
 
     /// Locates the scheduler again and repeats a GET request.
-    async fn relocate_and_get(&self, timeout: Duration, path: &str) -> Result<(u16, Value), Failure> {
+    async fn relocate_and_get(&self, timeout: Duration, path: &str) -> Result<(u16, Vec<u8>), Failure> {
         let as_unreachable = |failure: Failure| match failure.kind {
             FailureKind::NotFound => Failure::unreachable(failure.message),
             _ => failure,
@@ -147,8 +205,8 @@ impl SchedulerClient {
         timeout: Duration,
         method: &str,
         path: &str,
-        body: Option<&Value>,
-    ) -> Result<(u16, Value), Failure> {
+        body: Option<&Body>,
+    ) -> Result<(u16, Vec<u8>), Failure> {
         // The control port does not prove its identity, and may belong to another cluster than the current context.
         let withholds_token = self.args.control.is_some() && self.args.cluster.is_implicitly_remote();
         let ask = async |address: &str| {
@@ -160,6 +218,7 @@ impl SchedulerClient {
         };
         let mut response = ask(address).await;
         if let Ok((307, reply)) = &response
+            && let Ok(reply) = serde_json::from_slice::<Value>(reply)
             && let Some(active) = reply["active"].as_str()
         {
             // A standby redirects to the active scheduler.
@@ -260,23 +319,23 @@ async fn request_through_masters(
     timeout: Duration,
     method: &str,
     path: &str,
-    body: Option<&Value>,
-) -> Result<(u16, Value), CallError> {
+    body: Option<&Body>,
+) -> Result<(u16, Vec<u8>), CallError> {
     let ask = call::Ask {
         framework_id: framework.clone(),
         method: method.to_owned(),
         path: path.to_owned(),
-        body: body.map(|body| body.to_string().into_bytes()),
+        body: body.map(|body| match body {
+            Body::Json(value) => value.to_string().into_bytes(),
+            Body::Bytes(bytes) => bytes.clone(),
+        }),
         ..call::Ask::default()
     };
     let reply = operator.ask(ask, timeout).await?;
-    let (status, body) = (reply.status, reply.body.unwrap_or_default());
-    let value = match serde_json::from_slice(&body) {
-        Ok(value) => value,
-        Err(_) if body.is_empty() => Value::Null,
-        Err(_) => json!({ "error": String::from_utf8_lossy(&body) }),
-    };
-    Ok((u16::try_from(status).unwrap_or_default(), value))
+    Ok((
+        u16::try_from(reply.status).unwrap_or_default(),
+        reply.body.unwrap_or_default(),
+    ))
 }
 
 fn is_loopback(address: &str) -> bool {
@@ -312,27 +371,21 @@ async fn request(
     token: Option<&str>,
     method: &str,
     path: &str,
-    body: Option<&Value>,
-) -> Result<(u16, Value), ClientError> {
+    body: Option<&Body>,
+) -> Result<(u16, Vec<u8>), ClientError> {
     let mut request = Request::new(method, address, path)
         .within(timeout)
         .body_limit(RESPONSE_BYTES_MAX);
     if let Some(token) = token {
         request = request.token(token);
     }
-    if let Some(body) = body {
-        request = request.json(body);
-    }
-    let reply = request.send().await?;
-    let status = reply.status.as_u16();
-    let body = match reply.json() {
-        Ok(body) => body,
-        Err(_) if reply.body.is_empty() => Value::Null,
-        // Errors of the HTTP server itself are plain text.
-        Err(_) if status >= 400 => json!({ "error": reply.text() }),
-        Err(error) => return Err(error),
+    let request = match body {
+        Some(Body::Json(value)) => request.json(value),
+        Some(Body::Bytes(bytes)) => request.bytes(bytes.clone()),
+        None => request,
     };
-    Ok((status, body))
+    let reply = request.send().await?;
+    Ok((reply.status.as_u16(), reply.body.into()))
 }
 
 #[cfg(test)]

@@ -130,6 +130,7 @@ pub(super) fn summary(run: &Run) -> JobStatus {
             sum.plus(counts(run, step, state))
         }),
         schedule: None,
+        upload: None,
         steps: Vec::new(),
     }
 }
@@ -140,6 +141,7 @@ fn describe_run(run: &Run, reads: bool) -> JobStatus {
         steps: steps
             .map(|(step, state)| describe_step(run, step, state, reads))
             .collect(),
+        upload: run.spec.upload.clone().filter(|_| reads),
         ..summary(run)
     }
 }

@@ -51,6 +51,24 @@ impl ClusterView {
         self.agents.as_ref()?.1.as_deref()
     }
 
+    pub(super) fn masters(&self) -> &Masters {
+        &self.masters
+    }
+
+    /// The `host:port` of a registered agent.
+    pub(super) async fn address(&mut self, agent_id: &str) -> Option<String> {
+        let find = |agents: &[Agent]| {
+            let is_wanted = |agent: &&Agent| agent.agent_info.id.as_ref().is_some_and(|id| id.value == agent_id);
+            agents.iter().find(is_wanted).map(agent_address)
+        };
+        if let Some(address) = find(self.agents().await?) {
+            return Some(address);
+        }
+        // It may have registered since the list was cached.
+        self.agents = None;
+        find(self.agents().await?)
+    }
+
     /// Replaces a reconciled failure by the agent's update. Only that has the exit status and the reason, which decide
     /// whether the task is retried.
     pub(super) async fn original_status(
@@ -87,12 +105,7 @@ impl ClusterView {
         status: &TaskStatus,
     ) -> Option<String> {
         let (framework_id, agent_id, task_id) = (framework_id?, status.agent_id.as_ref()?, &status.task_id.value);
-        let agents = self.agents().await?;
-        let address = agent_address(
-            agents
-                .iter()
-                .find(|agent| agent.agent_info.id.as_ref() == Some(agent_id))?,
-        );
+        let address = self.address(&agent_id.value).await?;
         let tokens = AgentTokens::new(&self.masters, agent_id.clone()).within(framework_id, &task_id.as_str().into());
         let read = async {
             let mut agent = AgentClient::connect_with(&address, tokens).await.ok()?;

@@ -56,6 +56,7 @@ impl Jobs {
             }
             Action::Submit(mut spec) => {
                 self.admit(context, caller, &mut spec).await?;
+                self.check_upload(&spec)?;
                 let status = self.queue.preview(now(), &Arc::new((*spec).clone()), caller.name());
                 let submission = self.queue.submit(now(), *spec, caller.name())?;
                 if let Err(error) = self.commit_request(context).await {
@@ -70,6 +71,8 @@ impl Jobs {
                 );
                 Ok(json!(status))
             }
+            Action::ListOutputs(id) => Ok(json!(self.list_outputs(caller, &id)?)),
+            Action::LocateOutputs(task) => Ok(json!(self.locate_outputs(context, caller, task).await?)),
             Action::Cancel(id) => {
                 let target = self.find(caller, &id)?;
                 caller.require(Right::Run, target.spec.role())?;
@@ -81,6 +84,7 @@ impl Jobs {
             Action::Retry(id) => {
                 let target = self.find(caller, &id)?;
                 self.authorize_retry(context, caller, &target.spec).await?;
+                self.check_upload(&target.spec)?;
                 self.queue.retry(&target)?;
                 self.commit_request(context).await?;
                 Ok(json!(self.queue.describe(
@@ -93,7 +97,7 @@ impl Jobs {
     }
 
     /// A job that the caller may not list is reported as unknown.
-    fn find(&self, caller: &Caller, id: &str) -> Result<Target, RequestError> {
+    pub(super) fn find(&self, caller: &Caller, id: &str) -> Result<Target, RequestError> {
         let target = self.queue.find(id).filter(|target| caller.lists_in(target.spec.role()));
         target.ok_or_else(|| RequestError::NotFound(id.to_owned()))
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use proffer_proto::secrets;
 use proffer_proto::v1::{CommandInfo, Environment, Labels, TaskInfo};
-use proffer_sdk::Task;
+use proffer_sdk::{Task, upload};
 use proffer_task_spec::env::secret_of;
 use proffer_task_spec::task_info::{
     command, container_with, file_mode_labels, kill_policy, mounts, plain_variable, secret_variable, uris,
@@ -18,12 +18,13 @@ pub(super) fn build(run: &Run, step: usize, index: u32, peers: Option<&str>) -> 
     let (spec, task) = (&run.spec.steps[step], &run.spec.steps[step].task);
     let literal = |text: &str| text.to_owned();
     let labels: Vec<_> = file_mode_labels(&task.files).collect();
+    let upload = run.spec.upload.iter().map(|checksum| upload::artifact(checksum, true));
     let info = TaskInfo {
         name: run.spec.name.clone(),
         task_id: run.task_id(step, index).into(),
         command: Some(CommandInfo {
             environment: Some(environment(run, step, index, peers)),
-            uris: uris(&task.artifacts),
+            uris: upload.chain(uris(&task.artifacts)).collect(),
             user: task.user.clone(),
             ..command(&task.run, literal)
         }),

@@ -1,4 +1,4 @@
-//! Job files, which may name local files in `array.lines` and `files[].source`.
+//! Job files, which may name local files in `array.lines` and `files[].source`, and a directory in `upload`.
 //!
 //! Only clients read them. The scheduler gets the specification with the contents filled in.
 
@@ -24,6 +24,18 @@ pub type FileReader<'a> = dyn FnMut(&str) -> io::Result<Vec<u8>> + 'a;
 pub fn parse(bytes: Vec<u8>) -> Result<Map<String, Value>, Rejection> {
     let value = Document::parse_expecting(&text(bytes)?, "one job in YAML or JSON")?.with_source_text();
     Ok(FieldReader::new(value)?.rest().0)
+}
+
+/// Removes the field `upload`, and returns the directory that it names.
+///
+/// # Errors
+/// The field is not a path.
+pub fn take_upload(job: &mut Map<String, Value>) -> Result<Option<String>, Rejection> {
+    match job.remove("upload") {
+        None | Some(Value::Null) => Ok(None),
+        Some(Value::String(path)) if !path.is_empty() => Ok(Some(path)),
+        Some(_) => Err(Rejection::new("upload", "is not a path", "the path of one directory")),
+    }
 }
 
 /// Replaces the references to local files by their contents.

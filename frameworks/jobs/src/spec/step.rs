@@ -3,7 +3,7 @@
 use proffer_proto::Rejection;
 use proffer_task_spec::fields::{FieldReader, describe_value};
 use proffer_task_spec::problems::Problems;
-use proffer_task_spec::values::{check_count, check_label, check_range};
+use proffer_task_spec::values::{check_count, check_label, check_range, check_sandbox_path};
 use serde::Serialize;
 use serde_json::Value;
 
@@ -14,6 +14,8 @@ use crate::indices::Indices;
 
 /// The maximum number of members of a gang.
 pub(crate) const GANG_MAX: u32 = 256;
+
+const OUTPUTS_MAX: usize = 64;
 
 const DAY_SECONDS: f64 = 86_400.0;
 
@@ -46,6 +48,9 @@ pub(crate) struct StepSpec {
     pub(crate) at_most_once: bool,
     /// True if the tasks may use resources that other roles lend.
     pub(crate) revocable: bool,
+    /// The files and directories of each sandbox that can be downloaded.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) outputs: Vec<String>,
 }
 
 impl StepSpec {
@@ -81,6 +86,7 @@ impl StepSpec {
             time_limit: fields.nested("time_limit", read_seconds),
             at_most_once: fields.optional("at_most_once", "true or false").unwrap_or(false),
             revocable: fields.optional("revocable", "true or false").unwrap_or(false),
+            outputs: fields.optional("outputs", "a list of paths").unwrap_or_default(),
         }
     }
 
@@ -109,6 +115,10 @@ impl StepSpec {
         if !self.retry_on.is_empty() && self.retries == 0 {
             problems.push(Rejection::new("retry_on", "has no effect", "`retries` of at least 1"));
         }
+        problems.push(check_count("outputs", self.outputs.len(), OUTPUTS_MAX));
+        for (index, path) in self.outputs.iter().enumerate().take(OUTPUTS_MAX) {
+            problems.push(check_output(&format!("outputs[{index}]"), path));
+        }
         let is_gang = self.gang.is_some();
         for (field, other, is_conflict) in [
             ("retries", "at_most_once", self.retries > 0 && self.at_most_once),
@@ -134,6 +144,17 @@ impl StepSpec {
             Some(array) => array.indices(),
             None => Indices::range(0..=self.gang.unwrap_or(1).saturating_sub(1)),
         }
+    }
+}
+
+fn check_output(field: &str, path: &str) -> Result<(), Rejection> {
+    match path.contains('*') {
+        true => Err(Rejection::new(
+            field,
+            "is a pattern",
+            "the path of a file or a directory",
+        )),
+        false => check_sandbox_path(field, path),
     }
 }
 

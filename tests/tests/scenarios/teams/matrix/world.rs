@@ -87,17 +87,24 @@ impl World {
         self.task_of_b = self.launch(Column::Other, "banana-task").await?;
         self.put_service("apple-service", 1).await?;
         self.put_job("apple-job", 0.1).await?;
+        let upload = tempfile::tempdir()?;
+        let upload = format!("--upload={}", upload.path().display());
         let batch = [
             "job",
             "run",
             "--name=apple-batch",
             "--cpus=0.1",
+            &upload,
+            "--outputs=stdout",
             "--wait",
             "--",
             "echo",
             CONTENT,
         ];
         a.succeed(&batch).await?;
+        let shown = a.json(&["job", "show", "apple-batch"]).await?;
+        let checksum = shown["upload"].as_str().context("a checksum")?;
+        self.values.insert("$upload", checksum.to_owned());
         let state = State::of(a.masters(), "services/anna");
         state.put("apple-key", CONTENT).await?;
         let agent = self.agent_id.clone();

@@ -1,0 +1,193 @@
+//! `proffer job download`: copies the declared outputs of the tasks that have succeeded.
+
+use std::io::Write as _;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Component, Path, PathBuf};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use proffer_jobs::outputs::{CHUNK_BYTES, StepOutputs, TaskOutputs};
+use proffer_units::format_bytes;
+use tokio::task::JoinSet;
+
+use super::{Target, decode, path};
+use crate::commands::session::stdio::warn;
+use crate::commands::workload::client::SchedulerClient;
+use crate::commands::workload::percent_encoded;
+use crate::exit::{Failure, FailureKind};
+use crate::output::printable;
+
+/// The number of tasks whose outputs are copied at once.
+const PARALLEL: usize = 4;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct DownloadArgs {
+    /// Destination; by default a directory named after the run. Existing files are replaced.
+    #[arg(long, value_name = "DIR")]
+    to: Option<PathBuf>,
+    /// Only the tasks of this step.
+    #[arg(long, value_name = "NAME")]
+    step: Option<String>,
+    /// Only the task with this index.
+    #[arg(long, value_name = "NUMBER")]
+    index: Option<u32>,
+}
+
+/// One task whose outputs are copied.
+struct TaskDownload {
+    name: String,
+    route: String,
+    destination: PathBuf,
+}
+
+#[derive(Default)]
+struct Totals {
+    files: u64,
+    bytes: u64,
+    failures: u64,
+}
+
+pub(super) async fn run(target: &Target, args: &DownloadArgs) -> Result<(), Failure> {
+    let status = target.run().await?;
+    let route = format!("{}/outputs", path(&status.id));
+    let steps: Vec<StepOutputs> = target.scheduler.request("GET", &route, None).await?;
+    let root = match &args.to {
+        Some(directory) => directory.clone(),
+        None => relative(&status.id)?.to_owned(),
+    };
+    let (mut tasks, mut incomplete) = (Vec::new(), 0);
+    let is_selected = |index: &&u32| args.index.is_none_or(|selected| selected == **index);
+    for step in steps
+        .iter()
+        .filter(|step| args.step.as_ref().is_none_or(|name| *name == step.name))
+    {
+        incomplete += step.incomplete.iter().filter(is_selected).count();
+        for index in step.succeeded.iter().filter(is_selected) {
+            let mut destination = root.clone();
+            destination.extend((status.steps.len() > 1).then_some(relative(&step.name)?));
+            destination.extend(step.is_indexed.then(|| index.to_string()));
+            tasks.push(TaskDownload {
+                name: format!("{}.{index}", step.name),
+                route: format!("{route}/{}/{index}", step.name),
+                destination,
+            });
+        }
+    }
+    if tasks.is_empty() && incomplete == 0 {
+        let text = format!("no selected task of {} has run with the field `outputs`", status.id);
+        return Err(Failure::not_found(text));
+    }
+    let totals = copy_all(target, tasks).await?;
+    let noun = if totals.files == 1 { "file" } else { "files" };
+    eprintln!(
+        "downloaded {} {noun}, {}, to {}",
+        totals.files,
+        format_bytes(totals.bytes),
+        root.display()
+    );
+    match (incomplete, totals.failures) {
+        (0, 0) => Ok(()),
+        (0, _) => Err(Failure::failed("the download is incomplete")),
+        _ => Err(Failure::failed(format!(
+            "the download is incomplete: {incomplete} of the selected tasks did not succeed, or not yet"
+        ))),
+    }
+}
+
+async fn copy_all(target: &Target, mut tasks: Vec<TaskDownload>) -> Result<Totals, Failure> {
+    tasks.reverse();
+    let (count, tasks, totals) = (tasks.len(), Arc::new(Mutex::new(tasks)), Arc::new(Mutex::default()));
+    let mut workers = JoinSet::new();
+    for _ in 0..PARALLEL.min(count) {
+        let client = SchedulerClient::find(&target.scheduler.args()).await?;
+        let (tasks, totals) = (tasks.clone(), totals.clone());
+        workers.spawn(async move {
+            let next = || tasks.lock().pop();
+            while let Some(task) = next() {
+                task.copy(&client, &totals).await?;
+            }
+            Ok::<(), Failure>(())
+        });
+    }
+    while let Some(joined) = workers.join_next().await {
+        joined.map_err(anyhow::Error::from)??;
+    }
+    Ok(std::mem::take(&mut totals.lock()))
+}
+
+impl TaskDownload {
+    /// Reports each failure and continues, unless the scheduler is unreachable.
+    async fn copy(&self, client: &SchedulerClient, totals: &Mutex<Totals>) -> Result<(), Failure> {
+        let report = |subject: &str, failure: Failure| {
+            if failure.kind == FailureKind::Unreachable {
+                return Err(failure);
+            }
+            warn(printable(&format!("task {}: {subject}: {failure}", self.name)));
+            totals.lock().failures += 1;
+            Ok(())
+        };
+        let outputs: TaskOutputs = match client.request("GET", &self.route, None).await {
+            Ok(listed) => decode(listed)?,
+            Err(failure) => return report("cannot list the outputs", failure),
+        };
+        for output in &outputs.missing {
+            report(output, Failure::failed("the output does not exist"))?;
+        }
+        for (file, is_executable) in &outputs.files {
+            match self.copy_file(client, file, *is_executable).await {
+                Ok(bytes) => {
+                    let mut totals = totals.lock();
+                    totals.files += 1;
+                    totals.bytes += bytes;
+                }
+                Err(failure) => report(file, failure)?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes a regular file, which gets its name only when it is complete. Returns its size.
+    async fn copy_file(&self, client: &SchedulerClient, file: &str, is_executable: bool) -> Result<u64, Failure> {
+        let destination = self.destination.join(relative(file)?);
+        let directory = destination.parent().unwrap_or(&self.destination);
+        let failed = |error| Failure::failed(format!("cannot write {}: {error}", destination.display()));
+        std::fs::create_dir_all(directory).map_err(failed)?;
+        let permissions = std::fs::Permissions::from_mode(if is_executable { 0o777 } else { 0o666 });
+        let part = tempfile::Builder::new().permissions(permissions).tempfile_in(directory);
+        let (mut part, mut offset) = (part.map_err(failed)?, 0);
+        loop {
+            let route = format!("{}/file?path={}&offset={offset}", self.route, percent_encoded(file));
+            let chunk = client.request_bytes("GET", &route, None).await?.bytes()?;
+            part.write_all(&chunk).map_err(failed)?;
+            offset += chunk.len() as u64;
+            if chunk.len() < CHUNK_BYTES {
+                part.persist(&destination).map_err(|error| failed(error.error))?;
+                return Ok(offset);
+            }
+        }
+    }
+}
+
+/// Checks that a path from the cluster stays inside the directory that it is joined to.
+fn relative(path: &str) -> Result<&Path, Failure> {
+    let is_inside = Path::new(path)
+        .components()
+        .all(|part| matches!(part, Component::Normal(_)));
+    match is_inside && !path.is_empty() {
+        true => Ok(Path::new(path)),
+        false => Err(Failure::failed(format!("the path {path:?} leaves the destination"))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_path_cannot_leave_the_destination() {
+        assert!(relative("out/..a/b c").is_ok());
+        for path in ["", ".", "/etc/passwd", "../a", "a/../../b"] {
+            assert!(relative(path).is_err(), "{path}");
+        }
+    }
+}

@@ -1,0 +1,235 @@
+//! Uploaded archives on the scheduler's disk. The masters' state has only their checksums.
+//!
+//! A file is named `TEAM-ID`, with hashes of the top-level role and of the [`UploadId`]. It has the suffix `.part` until
+//! it is complete and verified. Archives that no unfinished run or schedule uses are a cache for retries and repeated
+//! submissions. All methods block.
+
+pub(crate) mod http_api;
+pub(crate) mod replication;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, Read as _, Seek as _};
+use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use parking_lot::Mutex;
+use proffer_proto::Rejection;
+use proffer_sdk::upload::BYTES_MAX;
+use proffer_units::format_bytes;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+
+use crate::request::RequestError;
+use crate::spec::UploadId;
+
+/// The limit on the archives of a top-level role. Each counts as at least one chunk, which limits their number too.
+const TEAM_BYTES_MAX: u64 = 2 << 30;
+
+/// How long an unused archive is kept, which is as long as a finished run.
+const RETENTION: Duration = Duration::from_secs(7 * 86_400);
+
+#[derive(Debug)]
+pub(crate) struct Uploads {
+    /// It is created on first use, so a scheduler without uploads needs no writable directory.
+    directory: PathBuf,
+    in_use: Mutex<BTreeSet<UploadId>>,
+    /// Serializes changes to the directory.
+    writing: Mutex<()>,
+}
+
+/// An archive that an unfinished run or a schedule uses.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct UploadStatus {
+    #[serde(flatten)]
+    id: UploadId,
+    /// `None` if this scheduler does not have it.
+    bytes: Option<u64>,
+}
+
+struct StoredFile {
+    path: PathBuf,
+    bytes: u64,
+    used: SystemTime,
+    is_in_use: bool,
+}
+
+impl Uploads {
+    pub(crate) fn new(directory: PathBuf) -> Self {
+        Self {
+            directory,
+            in_use: Mutex::default(),
+            writing: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn path(&self, id: &UploadId) -> PathBuf {
+        let hash = hex(&Sha256::digest(format!("{}\n{}", id.checksum, id.role)));
+        self.directory.join(format!("{}-{hash}", team_prefix(id)))
+    }
+
+    /// The size of a complete archive.
+    pub(crate) fn size(&self, id: &UploadId) -> Option<u64> {
+        self.path(id).metadata().ok().map(|metadata| metadata.len())
+    }
+
+    /// Sets the archives that must not be deleted.
+    pub(crate) fn set_in_use(&self, ids: BTreeSet<UploadId>) {
+        *self.in_use.lock() = ids;
+    }
+
+    fn list(&self) -> Vec<UploadStatus> {
+        let ids = self.in_use.lock().clone().into_iter();
+        ids.map(|id| UploadStatus {
+            bytes: self.size(&id),
+            id,
+        })
+        .collect()
+    }
+
+    fn read_chunk(&self, id: &UploadId, offset: u64) -> io::Result<Vec<u8>> {
+        let (mut file, mut chunk) = (File::open(self.path(id))?, Vec::new());
+        file.seek(io::SeekFrom::Start(offset))?;
+        file.take(UploadId::CHUNK_BYTES).read_to_end(&mut chunk)?;
+        Ok(chunk)
+    }
+
+    /// Adds a chunk to an archive of `length` bytes, if `offset` is its current end. Returns the number of stored bytes.
+    fn append(&self, id: &UploadId, offset: u64, length: u64, chunk: &[u8]) -> Result<u64, RequestError> {
+        id.validate()?;
+        if length > BYTES_MAX || offset.saturating_add(chunk.len() as u64) > length {
+            let accepted = format!("the size of the whole archive, up to {}", format_bytes(BYTES_MAX));
+            return Err(Rejection::new("length", format!("is {length}"), accepted).into());
+        }
+        let _writing = self.writing.lock();
+        let failed = |error: io::Error| {
+            RequestError::Unavailable(format!(
+                "the scheduler failed to store the upload in {}, which is below its --work-dir: {error}",
+                self.directory.display()
+            ))
+        };
+        let (path, part) = (self.path(id), self.path(id).with_extension("part"));
+        if let Some(bytes) = self.size(id) {
+            return touch(&path).map(|()| bytes).map_err(failed);
+        }
+        // A longer part is from a sender with another length.
+        let stored = part.metadata().map_or(0, |metadata| metadata.len());
+        let stored = if stored < length { stored } else { 0 };
+        if offset != stored {
+            return Ok(stored);
+        }
+        let created = DirBuilder::new().recursive(true).mode(0o700).create(&self.directory);
+        created.map_err(failed)?;
+        if !self.make_room(id, length).map_err(failed)? {
+            let accepted = format!(
+                "up to {} of uploads in the unfinished runs and schedules of a top-level role",
+                format_bytes(TEAM_BYTES_MAX)
+            );
+            return Err(Rejection::new("upload", "does not fit", accepted).into());
+        }
+        let mut options = File::options();
+        let options = options.write(true).create(true).truncate(offset == 0).mode(0o600);
+        let file = options.open(&part).map_err(failed)?;
+        file.write_all_at(chunk, offset).map_err(failed)?;
+        let stored = offset + chunk.len() as u64;
+        if stored == length {
+            if checksum_of(&part).map_err(failed)? != id.checksum {
+                fs::remove_file(&part).map_err(failed)?;
+                return Err(
+                    Rejection::new("upload", "does not match its checksum", "the SHA-256 of the archive").into(),
+                );
+            }
+            let synced = file.sync_all().and_then(|()| fs::rename(&part, &path));
+            let synced = synced.and_then(|()| File::open(&self.directory)?.sync_all());
+            synced.map_err(failed)?;
+        }
+        Ok(stored)
+    }
+
+    /// Deletes a team's least recently used files until an archive fits. Returns false if it cannot.
+    fn make_room(&self, id: &UploadId, length: u64) -> io::Result<bool> {
+        let counted = |bytes: u64| bytes.max(UploadId::CHUNK_BYTES);
+        let mut files = self.files(&team_prefix(id))?;
+        let own_part = self.path(id).with_extension("part");
+        files.retain(|file| file.path != own_part);
+        files.sort_by_key(|file| (!file.is_in_use, std::cmp::Reverse(file.used)));
+        let mut total = counted(length);
+        for file in files {
+            total += counted(file.bytes);
+            if total > TEAM_BYTES_MAX {
+                if file.is_in_use {
+                    return Ok(false);
+                }
+                fs::remove_file(file.path)?;
+            }
+        }
+        Ok(true)
+    }
+
+    /// Deletes expired files, and records the use of the others.
+    fn prune(&self, now: SystemTime) -> io::Result<()> {
+        let _writing = self.writing.lock();
+        for file in self.files("")? {
+            if file.is_in_use {
+                touch(&file.path)?;
+            } else if file.used + RETENTION < now {
+                fs::remove_file(file.path)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn files(&self, prefix: &str) -> io::Result<Vec<StoredFile>> {
+        let in_use = self.in_use.lock().clone();
+        let in_use: BTreeSet<PathBuf> = in_use.iter().map(|id| self.path(id)).collect();
+        let entries = match fs::read_dir(&self.directory) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+            entries => entries?,
+        };
+        let mut files = Vec::new();
+        for entry in entries {
+            let entry = entry?;
+            if entry.file_name().to_string_lossy().starts_with(prefix) {
+                let (path, metadata) = (entry.path(), entry.metadata()?);
+                files.push(StoredFile {
+                    is_in_use: in_use.contains(&path),
+                    path,
+                    bytes: metadata.len(),
+                    used: metadata.modified()?,
+                });
+            }
+        }
+        Ok(files)
+    }
+}
+
+fn team_prefix(id: &UploadId) -> String {
+    hex(&Sha256::digest(id.role.split('/').next().unwrap_or_default())[..16])
+}
+
+fn touch(path: &Path) -> io::Result<()> {
+    File::open(path)?.set_modified(SystemTime::now())
+}
+
+fn checksum_of(path: &Path) -> io::Result<String> {
+    let (mut file, mut hasher, mut buffer) = (File::open(path)?, Sha256::new(), vec![0; 128 << 10]);
+    loop {
+        match file.read(&mut buffer)? {
+            0 => return Ok(format!("sha256:{}", hex(&hasher.finalize()))),
+            count => hasher.update(&buffer[..count]),
+        }
+    }
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// Runs a method off the scheduler's only async thread.
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    let result = tokio::task::spawn_blocking(work).await;
+    result.expect("the task is never aborted, and a panic in it is a bug")
+}
