@@ -63,9 +63,11 @@ impl Jobs {
     }
 }
 
+type Scalars = BTreeMap<String, f64>;
+
 /// The master counts a launch against the first shape that fits into the task, so larger shapes come first.
 fn shapes(steps: &[Launchable]) -> Vec<Shape> {
-    let mut shapes: Vec<((BTreeMap<String, f64>, &str), u32)> = Vec::new();
+    let mut shapes: Vec<((Scalars, &str), u32)> = Vec::new();
     for (step, scalars) in steps
         .iter()
         .flat_map(|step| parts(step).into_iter().map(move |part| (step, part)))
