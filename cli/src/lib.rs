@@ -376,7 +376,7 @@ mod tests {
          access rotate-key, secret put, secret rm, state put, state rm, service run, service update, service scale, \
          service restart, service replace, service rollback, service stop, stream run, stream rescale, stream restart, stream update, \
          stream drain, stream stop, stream cancel, package install, package upgrade, package remove, config check, job wait, \
-         job cancel, job retry",
+         job cancel, job retry, job download",
         // The output of a program or script, or a screen.
         "run, logs, exec, attach, service logs, service exec, job logs, stream logs, stream try, top",
         // One token, address, or text in a format of its own.

@@ -108,6 +108,11 @@ async fn an_upload_survives_a_failover_and_a_lost_one_is_reported_and_restored()
     require_isolation!();
     let mut teams = start(Cluster::builder("jobs-upload-failover").cpus(2.0)).await?;
     let token = teams.admin.succeed(&["access", "renew", "jobs"]).await?;
+    let early = json!({ "command": "echo kept > result", "outputs": ["result"] });
+    teams
+        .a
+        .succeed(&["job", "run", &job(&teams, "early", early)?, "--wait"])
+        .await?;
     // It takes all CPUs, so the agent gets no upload before the failover.
     let blocker = json!({ "command": "echo >> data/blocked; exec sleep 1000", "cpus": 2 });
     teams
@@ -137,6 +142,9 @@ async fn an_upload_survives_a_failover_and_a_lost_one_is_reported_and_restored()
     teams.a.retry(&["job", "cancel", "blocker"]).await?;
 
     teams.a.succeed(&["job", "wait", "copied"]).await?;
+    let to = format!("--to={}", teams.data.display());
+    teams.a.succeed(&["job", "download", "early", &to]).await?;
+    assert_eq!(lines(&teams, "result"), ["kept"]);
     fails(
         &teams.a,
         &["job", "wait", "lost"],
