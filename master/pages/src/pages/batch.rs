@@ -2,13 +2,15 @@
 //!
 //! The list shows what the scheduler publishes. A job's page also shows the responses of the scheduler's API.
 
+use std::cmp::Reverse;
+
 use serde_json::Value;
 
 use super::{PageContent, PageResult, View, with_empty_text, workloads};
 use crate::actions::{Action, WorkloadAction};
 use crate::components::{Bar, Body, Cell, Link, Row, Section, Stat, Table, table_cell};
 use crate::links;
-use crate::model::{BATCH, Task, Workload};
+use crate::model::{BATCH, Task, Workload, is_failed};
 use crate::output::Span;
 use crate::pagination::Key;
 use crate::state_labels::{self, Icon};
@@ -224,9 +226,9 @@ fn tasks(view: &View<'_>, job: &Workload, run: &Value) -> Option<Section> {
     let mut tasks: Vec<&Task> = view.model.tasks.iter().filter(is_of_run).collect();
     tasks.sort_by_key(|task| {
         (
-            state_labels::task(task.state).0,
+            !is_failed(task.state),
             task.state.is_terminal(),
-            task.start_time(),
+            Reverse(task.start_time()),
         )
     });
     let row = |task: &&Task| {
