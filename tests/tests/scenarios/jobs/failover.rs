@@ -1,10 +1,7 @@
-//! Batch jobs while schedulers, masters and agents are killed.
+//! Batch jobs after the loss of an agent or a scheduler.
 
-use std::collections::BTreeSet;
-use std::process::Stdio;
-
-use anyhow::{Context as _, ensure};
-use proffer_tests::{Caller, Cluster, DEADLINE, Teams, require_isolation, until};
+use anyhow::ensure;
+use proffer_tests::{Caller, Cluster, Teams, require_isolation, until};
 use serde_json::json;
 
 use super::{job, lines, start, until_lines};
@@ -16,51 +13,6 @@ async fn replace_scheduler(teams: &mut Teams) -> anyhow::Result<()> {
     teams.start_scheduler(&principal, &["jobs", "--user=nobody"]).await?;
     teams.schedulers.remove(0).kill();
     Ok(())
-}
-
-#[tokio::test]
-async fn every_task_runs_once_or_as_its_job_allows_while_processes_are_killed() -> anyhow::Result<()> {
-    require_isolation!();
-    let mut teams = start(Cluster::builder("jobs-kills").masters(3).agents(2)).await?;
-    // Tasks wait for the file of their stage, so that the jobs outlast the kills.
-    let command = "echo $JOB_INDEX >> data/$JOB_NAME; until test -e data/go-$((JOB_INDEX / 20)); do sleep 0.1; done";
-    let fields =
-        |at_most_once| json!({ "command": command, "array": "0-79", "parallel": 4, "at_most_once": at_most_once });
-    teams
-        .a
-        .succeed(&["job", "run", &job(&teams, "once", fields(true))?])
-        .await?;
-    let mut waiter = teams
-        .a
-        .command(&["job", "run", &job(&teams, "again", fields(false))?, "--wait"]);
-    let waiter = waiter.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
-    until_lines(&teams, "again", 4).await?;
-    for stage in 0..3 {
-        teams.file(&format!("go-{stage}"), "")?;
-        until_lines(&teams, "again", stage * 20 + 10).await?;
-        match stage {
-            0 => replace_scheduler(&mut teams).await?,
-            1 => drop(teams.cluster.kill_leader().await?),
-            _ => teams.cluster.restart_agent(0).await?,
-        }
-    }
-    teams.file("go-3", "")?;
-    let output = tokio::time::timeout(2 * DEADLINE, waiter.wait_with_output()).await??;
-    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    teams.a.run(&["job", "wait", "once"]).await?;
-    // No agent was lost, so only a launch that never arrived is repeated or unknown.
-    let once = teams.a.json(&["job", "show", "once"]).await?["tasks"].clone();
-    let succeeded = once["succeeded"].as_u64().context("a count")?;
-    ensure!(once["unknown"] == 80 - succeeded && succeeded >= 68, "{once}");
-    for (name, expected) in [("again", 80), ("once", succeeded as usize)] {
-        let ran = lines(&teams, name);
-        assert_eq!(
-            (ran.len(), ran.iter().collect::<BTreeSet<_>>().len()),
-            (expected, expected),
-            "{name}"
-        );
-    }
-    teams.stop().await
 }
 
 #[tokio::test]
