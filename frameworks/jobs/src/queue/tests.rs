@@ -407,7 +407,7 @@ fn finding(world: &World) -> Option<String> {
 
 #[test]
 fn a_failure_is_a_finding_for_an_hour_or_until_a_scheduled_run_succeeds() {
-    let mut world = World::with("{name: once, command: x}");
+    let mut world = World::with("name: once, command: x");
     assert_eq!(finding(&world).as_deref(), Some("batch-waiting"));
     world.round(|_| FAILED);
     world.tick_at(59 * MINUTE);
@@ -415,7 +415,7 @@ fn a_failure_is_a_finding_for_an_hour_or_until_a_scheduled_run_succeeds() {
     world.tick_at(60 * MINUTE);
     assert_eq!(finding(&world), None);
 
-    let mut world = World::with("{name: daily, command: x, schedule: {cron: '@daily'}}");
+    let mut world = World::with("name: daily, command: x, schedule: {cron: '@daily'}");
     assert_eq!(finding(&world), None);
     world.tick_at(1440 * MINUTE);
     world.round(|_| FAILED);
@@ -427,7 +427,7 @@ fn a_failure_is_a_finding_for_an_hour_or_until_a_scheduled_run_succeeds() {
 
 #[test]
 fn all_metrics_are_documented() {
-    let mut world = World::with("{name: daily, command: x, array: 1-3, schedule: {cron: '@daily'}}");
+    let mut world = World::with("name: daily, command: x, array: 1-3, schedule: {cron: '@daily'}");
     world.tick_at(1440 * MINUTE);
     world.round(|_| Ok(()));
     let page = String::from(crate::metrics::page(true, world.queue.overviews(world.now)));
