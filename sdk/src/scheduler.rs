@@ -107,6 +107,12 @@ pub trait Scheduler: Send {
         async {}
     }
 
+    /// Called after a batch of updates and before they are acknowledged, if [`Options::batch_updates`] is set. A
+    /// scheduler can store all their results here in one write.
+    fn flush(&mut self, context: &mut Context<Self::Message>) -> impl Future<Output = ()> + Send {
+        async {}
+    }
+
     /// Called with the outcome of an operation that has an id, or with its reconciled state. Duplicates are filtered
     /// out, and the update is acknowledged after the handler returns.
     fn operation(
@@ -199,6 +205,8 @@ pub struct Options {
     pub id_kept_as: Option<String>,
     /// The interval at which a KILL is resent until the task terminates.
     pub kill_interval: Duration,
+    /// Whether updates are acknowledged after [`Scheduler::flush`] instead of after [`Scheduler::update`].
+    pub batch_updates: bool,
 }
 
 impl Options {
@@ -225,6 +233,7 @@ impl Options {
             reconcile_patience: Duration::from_secs(10),
             id_kept_as: None,
             kill_interval: Duration::from_secs(15),
+            batch_updates: false,
         }
     }
 
@@ -272,6 +281,13 @@ impl Options {
     /// Sets the interval for [`Scheduler::tick`].
     pub fn tick(mut self, interval: Duration) -> Self {
         self.tick = Some(interval);
+        self
+    }
+
+    /// Delivers all updates that have already arrived, calls [`Scheduler::flush`], and only then acknowledges them.
+    /// They are not acknowledged if the scheduler steps down.
+    pub fn batch_updates(mut self) -> Self {
+        self.batch_updates = true;
         self
     }
 

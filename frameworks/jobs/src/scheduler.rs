@@ -1,4 +1,5 @@
-//! The SDK event loop. Each handler changes the queue, commits the change, and then acts on it.
+//! The SDK event loop. Each handler changes the queue, commits the change, and then acts on it. Status updates that
+//! arrive together share one commit.
 
 mod cluster;
 mod demand;
@@ -59,7 +60,8 @@ impl Jobs {
         let known = attempts.map(|(task_id, agent_id)| KnownTask::new(task_id.into(), Some(agent_id.into())));
         options.framework = roles.reset(queue.roles()).into();
         // Attempts are stored before their launch, so offers need not wait for the reconciliation.
-        let options = options.known_tasks(known).reconcile_timeout(Duration::ZERO).tick(TICK);
+        let options = options.known_tasks(known).reconcile_timeout(Duration::ZERO);
+        let options = options.tick(TICK).batch_updates();
         let cluster = ClusterView::new(options.masters.clone());
         uploads.set_in_use(queue.uploads());
         let jobs = Self {
@@ -168,6 +170,9 @@ impl Scheduler for Jobs {
         {
             example.output = self.cluster.last_output(context.framework_id(), &status).await;
         }
+    }
+
+    async fn flush(&mut self, context: &mut Context<Request>) {
         self.sync(context).await;
     }
 
