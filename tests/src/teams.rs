@@ -72,6 +72,11 @@ impl Teams {
         self.start_shared("services", "service", &[]).await
     }
 
+    /// Starts such a scheduler of batch jobs. Returns the address of its control port.
+    pub async fn start_jobs(&mut self) -> anyhow::Result<String> {
+        self.start_shared("jobs", "job", &[]).await
+    }
+
     /// Starts such a streaming scheduler, with its store in `data/store`. Returns the address of its control port.
     pub async fn start_streaming(&mut self) -> anyhow::Result<String> {
         let store = self.data.join("store");
@@ -97,6 +102,7 @@ impl Teams {
         let masters = self.cluster.addresses();
         let args = [args, &["--control=127.0.0.1:0", "--master", &masters]].concat();
         let token = principal.token().context("a scheduler needs a token")?;
+        let directory = self.cluster.local().directory().join(&name);
         let mut process = LocalProcess::start(ProcessSpec {
             program: self.cluster.program(),
             args: args
@@ -104,8 +110,11 @@ impl Teams {
                 .map(str::to_owned)
                 .chain(self.scheduler_flags.clone())
                 .collect(),
-            environment: vec![(CREDENTIAL_VARIABLE.to_owned(), token.to_owned())],
-            directory: self.cluster.local().directory().join(&name),
+            environment: vec![
+                (CREDENTIAL_VARIABLE.to_owned(), token.to_owned()),
+                ("PROFFER_JOBS_WORK_DIR".to_owned(), directory.display().to_string()),
+            ],
+            directory,
             name,
         })?;
         let control = process.address(DEADLINE).await?;

@@ -25,6 +25,8 @@ const NAMES: &[&str] = &[
     "services",
     #[cfg(feature = "streaming")]
     "streaming",
+    #[cfg(feature = "jobs")]
+    "jobs",
 ];
 
 /// The default role of services. The role `*` cannot have persistent volumes.
@@ -57,6 +59,9 @@ impl Schedulers {
             args.extend(user.map(|user| format!("--user={user}")));
             if name == "services" {
                 args.extend([format!("--role={SERVICES_ROLE}"), format!("--dns={dns}")]);
+            }
+            if name == "jobs" {
+                args.push(format!("--work-dir={}", directory.join(name).display()));
             }
             let process = LocalProcess::start_in_own_group(ProcessSpec {
                 name: name.to_owned(),
