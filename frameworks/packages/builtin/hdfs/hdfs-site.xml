@@ -18,6 +18,9 @@
        keep it from returning to those of a leaving DataNode for two hours. -->
   <property><name>dfs.namenode.replication.work.multiplier.per.iteration</name><value>100</value></property>
   <property><name>dfs.namenode.redundancy.queue.restart.iterations</name><value>100</value></property>
+  <!-- By default a DataNode copies two blocks in 3 s, however small they are. The gate waits for those copies. -->
+  <property><name>dfs.namenode.replication.max-streams</name><value>20</value></property>
+  <property><name>dfs.namenode.replication.max-streams-hard-limit</name><value>40</value></property>
 {% elif server == "datanode" %}
   <property><name>dfs.datanode.hostname</name><value>{{host}}</value></property>
   <property><name>dfs.datanode.address</name><value>{{bind_address}}:{{port.data}}</value></property>
