@@ -12,8 +12,8 @@ import tempfile
 import time
 
 from cluster import Cluster
-from hyperqueue import Job, LocalCluster
-from hyperqueue.cluster import WorkerConfig
+from hyperqueue import Job, LocalCluster  # type: ignore
+from hyperqueue.cluster import WorkerConfig  # type: ignore
 
 
 def time_proffer(tasks: int, slots: int) -> float:
