@@ -167,10 +167,10 @@ async fn services_and_jobs_run_on_dev_without_further_ado() -> anyhow::Result<()
     let resources = "cpus:4;mem:2048;ports:[19910-19929]";
     let dev = Dev::start("dev-schedulers", &["--resources", resources]).await?;
     let file = |name: &str| dev.directory.join(name).display().to_string();
-    // The master, the agent, the two schedulers, the DNS server and the agent's DNS forwarder, and nothing else.
+    // The master, the agent, the three schedulers, the DNS server and the agent's DNS forwarder, and nothing else.
     let listening = &listening(&file(""))? | &listening(&dev.master)?;
     ensure!(
-        listening == &dev.ports | &BTreeSet::from([53]) && dev.ports.len() == 5,
+        listening == &dev.ports | &BTreeSet::from([53]) && dev.ports.len() == 6,
         "{listening:?} of {:?}",
         dev.ports
     );
