@@ -92,6 +92,7 @@
 
 #![warn(missing_docs)]
 
+mod batch;
 mod batched_calls;
 mod caller;
 mod calls;

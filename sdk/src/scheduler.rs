@@ -284,8 +284,9 @@ impl Options {
         self
     }
 
-    /// Delivers all updates that have already arrived, calls [`Scheduler::flush`], and only then acknowledges them.
-    /// They are not acknowledged if the scheduler steps down.
+    /// Delivers all updates that have already arrived, then all offers in one call, then calls [`Scheduler::flush`],
+    /// and only then acknowledges the updates. They are not acknowledged if the scheduler steps down. After a slow
+    /// batch, the next one collects events for up to 40 ms.
     pub fn batch_updates(mut self) -> Self {
         self.batch_updates = true;
         self

@@ -1,5 +1,5 @@
-//! The SDK event loop. Each handler changes the queue, commits the change, and then acts on it. Status updates that
-//! arrive together share one commit.
+//! The SDK event loop. Each handler changes the queue, commits the change, and then acts on it. Status updates and offers
+//! that arrive together share one commit.
 
 mod cluster;
 mod demand;
@@ -141,8 +141,6 @@ impl Scheduler for Jobs {
         if self.store_error.is_none() {
             self.launch(context, &offers).await;
         }
-        drop(offers);
-        self.request_offers(context);
     }
 
     async fn update(&mut self, context: &mut Context<Request>, status: TaskStatus) {

@@ -1,9 +1,9 @@
-//! Batches of status updates.
+//! Batches of status updates and offers.
 
 use proffer_proto::v1::scheduler::call;
 use proffer_proto::v1::{TaskState, TaskStatus};
 use proffer_sdk::testing::{self, FakeMaster};
-use proffer_sdk::{Context, Driver, Framework, Options, Scheduler};
+use proffer_sdk::{Context, Driver, Framework, Offers, Options, Scheduler};
 use tokio::sync::{mpsc, oneshot};
 
 /// Reports the size of each batch, and waits to be told whether it was stored.
@@ -55,4 +55,37 @@ async fn updates_share_a_flush_and_are_acknowledged_only_if_it_succeeds() {
     flushed.recv().await.unwrap().1.send(false).unwrap();
     assert!(running.await.unwrap().is_err());
     assert!(master.calls_so_far(call::Type::Acknowledge).is_empty());
+}
+
+/// Reports the ids of each delivery of offers, and then waits for permission to continue.
+struct OfferLog(mpsc::UnboundedSender<(Vec<String>, oneshot::Sender<()>)>);
+
+impl Scheduler for OfferLog {
+    type Message = ();
+
+    async fn offers(&mut self, _: &mut Context<()>, offers: Offers) {
+        let (resume, resumed) = oneshot::channel();
+        let ids = offers.iter().map(|offer| offer.id.value.clone());
+        self.0.send((ids.collect(), resume)).unwrap();
+        resumed.await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn offers_that_wait_are_delivered_together_without_the_rescinded_ones() {
+    let mut master = FakeMaster::start().await;
+    let (deliveries, mut delivered) = mpsc::unbounded_channel();
+    let options = Options::new(master.masters(), Framework::new("batcher")).batch_updates();
+    let running = tokio::spawn(Driver::new(OfferLog(deliveries), options).run());
+    master.subscribe().await;
+    let offer = |id| master.offers(vec![testing::offer(id, "a1", 1.0, 64.0, 1..=2)]);
+
+    offer("first");
+    let (ids, resume) = delivered.recv().await.unwrap();
+    assert_eq!(ids, ["first"]);
+    ["second", "rescinded", "third"].into_iter().for_each(offer);
+    master.rescind("rescinded");
+    resume.send(()).unwrap();
+    assert_eq!(delivered.recv().await.unwrap().0, ["second", "third"]);
+    running.abort();
 }
