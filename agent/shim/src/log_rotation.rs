@@ -116,8 +116,11 @@ impl Logs {
                 }),
                 unreported_loss: 0,
             };
-            // A fetched artifact may have the same name.
-            log.rotate()?;
+            match log.create(false) {
+                // A fetched artifact has the same name.
+                Err(libc::EEXIST) => log.rotate()?,
+                created => drop(created?),
+            }
             Ok(log)
         };
         Ok(Some(Logs {
@@ -318,7 +321,7 @@ impl Log {
     fn write(&mut self, bytes: &[u8]) -> usize {
         let mut written = 0;
         while written < bytes.len() {
-            let file = self.file.map_or_else(|| self.create(), Ok);
+            let file = self.file.map_or_else(|| self.create(true), Ok);
             match file.and_then(|file| syscalls::write_some(file, &bytes[written..])) {
                 Ok(count) => {
                     written += count;
@@ -364,17 +367,17 @@ impl Log {
                 let _ = syscalls::unlink(self.directory, self.name);
             }
         }
-        self.create().map(drop)
+        self.create(true).map(drop)
     }
 
     /// Creates the current file. A later file gets its name only after its start offset is set, or a reader would
     /// mistake it for a truncated first file.
-    fn create(&mut self) -> Result<Descriptor, Errno> {
+    fn create(&mut self, may_replace: bool) -> Result<Descriptor, Errno> {
         let name = if self.start == 0 { self.name } else { TEMPORARY_NAME };
         let flags = libc::O_WRONLY | libc::O_APPEND | libc::O_CREAT | libc::O_EXCL | libc::O_NOFOLLOW;
         let open = || syscalls::open_at(self.directory, name, flags, 0o640);
         let file = match open() {
-            Err(libc::EEXIST) => {
+            Err(libc::EEXIST) if may_replace => {
                 syscalls::unlink(self.directory, name)?;
                 open()
             }

@@ -6,7 +6,6 @@
 //! isolation.
 
 mod cpu;
-mod favor_dynmods;
 mod hierarchy;
 mod io;
 mod memory;

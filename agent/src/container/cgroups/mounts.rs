@@ -3,7 +3,6 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::favor_dynmods::FavorDynMods;
 use super::stat_reader::StatReader;
 use super::{Controller, Cpu, Error, Hierarchy, Io, Memory, Pids, Unified, Version};
 use crate::spec::{ContainerId, Usage};
@@ -82,7 +81,6 @@ pub struct Cgroups {
     /// All hierarchies in use, without duplicates: several controllers can share one hierarchy.
     all: Vec<Arc<Hierarchy>>,
     stat_files: StatReader,
-    _favor_dynmods: Option<FavorDynMods>,
 }
 
 impl Cgroups {
@@ -142,7 +140,6 @@ impl Cgroups {
             stat_files.extend(files.map(|file| (controller.hierarchy().clone(), *file)));
         }
         let unified = unified.map(|hierarchy| Arc::new(Unified::new(hierarchy)));
-        let _favor_dynmods = favor_dynmods(&all);
         Ok(Cgroups {
             cpu,
             memory,
@@ -151,7 +148,6 @@ impl Cgroups {
             unified,
             all,
             stat_files: StatReader::new(stat_files),
-            _favor_dynmods,
         })
     }
 
@@ -217,19 +213,6 @@ impl Cgroups {
         found.sort();
         found.dedup();
         Ok(found)
-    }
-}
-
-fn favor_dynmods(hierarchies: &[Arc<Hierarchy>]) -> Option<FavorDynMods> {
-    if hierarchies.iter().all(|hierarchy| hierarchy.version == Version::V2) {
-        return None;
-    }
-    match FavorDynMods::new() {
-        Ok(guard) => Some(guard),
-        Err(error) => {
-            tracing::info!(%error, "the kernel lacks favordynmods: a launch after an idle period takes a few milliseconds longer");
-            None
-        }
     }
 }
 

@@ -252,8 +252,10 @@ fn push_streams(spec: &ContainerSpec, steps: &mut Steps) -> io::Result<()> {
 pub(super) fn join_cgroups(inner: &Inner, spec: &ContainerSpec, steps: &mut Steps) -> io::Result<()> {
     let hierarchies = inner.cgroups.hierarchies().iter();
     for hierarchy in hierarchies.filter(|hierarchy| hierarchy.version == Version::V1) {
-        let procs = CString::new(hierarchy.path(&spec.id, "cgroup.procs"))?;
-        steps.push(&Step::JoinCgroup(&procs));
+        // The process has one thread. A write to `cgroup.procs` would take a host-wide lock, and wait for an RCU grace
+        // period of 10 ms or more. Since Linux 6.0, a thread that moves itself through `tasks` skips that lock.
+        let tasks = CString::new(hierarchy.path(&spec.id, "tasks"))?;
+        steps.push(&Step::JoinCgroup(&tasks));
     }
     Ok(())
 }
