@@ -43,17 +43,23 @@ def time_hyperqueue(tasks: int, slots: int) -> float:
         return time.monotonic() - started
 
 
+def compare(tasks: int, slots: int, runs: int) -> dict[str, list[int]]:
+    """Returns each system's tasks per second in each run. Raises an exception if a task fails."""
+    systems = {"proffer": time_proffer, "hyperqueue": time_hyperqueue}
+    rates: dict[str, list[int]] = {name: [] for name in systems}
+    for _ in range(runs):
+        for name, measure in systems.items():
+            rates[name].append(round(tasks / measure(tasks, slots)))
+    return rates
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--tasks", type=int, default=10_000)
     parser.add_argument("--slots", type=int, default=64)
     parser.add_argument("--runs", type=int, default=3)
     arguments = parser.parse_args()
-    systems = {"proffer": time_proffer, "hyperqueue": time_hyperqueue}
-    rates: dict[str, list[float]] = {name: [] for name in systems}
-    for _ in range(arguments.runs):
-        for name, measure in systems.items():
-            rates[name].append(round(arguments.tasks / measure(arguments.tasks, arguments.slots)))
+    rates = compare(arguments.tasks, arguments.slots, arguments.runs)
     ratio = statistics.median(rates["proffer"]) / statistics.median(rates["hyperqueue"])
     print(json.dumps({"tasks_per_second": rates, "ratio": round(ratio, 2)}))
 
