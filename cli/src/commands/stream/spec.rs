@@ -43,6 +43,9 @@ pub(crate) struct SpecArgs {
     /// Host directory to mount at the same path in the workers; can be repeated.
     #[arg(long = "volume", value_name = "DIR")]
     volumes: Vec<String>,
+    /// Environment variable of the workers, set to a secret stored with `proffer secret put`; can be repeated.
+    #[arg(long = "secret", value_name = "NAME=ROLE/SECRET", value_parser = name_and_value)]
+    secrets: Vec<(String, String)>,
     /// Length of an epoch, in milliseconds.
     #[arg(long, value_name = "MS")]
     epoch_ms: Option<u64>,
@@ -106,6 +109,9 @@ impl SpecArgs {
         spec.image = self.image.clone().or(spec.image);
         if !self.volumes.is_empty() {
             spec.volumes.clone_from(&self.volumes);
+        }
+        for (name, secret) in &self.secrets {
+            spec.env.insert(name.clone(), format!("{{{{secret.{secret}}}}}"));
         }
         spec.store = self.store.clone().or(spec.store);
         Ok(spec)

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::ops::RangeInclusive;
 
-use proffer_sdk::proto::Rejection;
+use proffer_sdk::proto::{Rejection, secrets};
 use proffer_sdk::yaml::{self, YamlError};
 use proffer_stream_engine::state::location::StoreLocation;
+use proffer_task_spec::env::secret_of;
 use serde::{Deserialize, Serialize};
 
 /// The maximum number of workers of one job.
@@ -52,7 +53,7 @@ pub struct JobSpec {
     /// Files to fetch into the workers' sandboxes before they start.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub artifacts: Vec<Artifact>,
-    /// The environment of its workers.
+    /// The environment of its workers. A value `{{secret.ROLE/NAME}}` is replaced by that secret when a worker starts.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub env: BTreeMap<String, String>,
     /// The number of workers.
@@ -301,6 +302,9 @@ impl JobSpec {
         for (name, value) in &self.env {
             let is_valid = !name.is_empty() && !name.contains(['=', '\0']) && !value.contains('\0');
             let accepted = "non-empty names without `=`, and no NUL bytes";
+            check(is_valid, "env", format_args!("invalid at {name:?}"), accepted)?;
+            let is_valid = secret_of(value).is_none_or(|secret| secrets::role_of(secret).is_some());
+            let accepted = "secrets in the form {{secret.ROLE/NAME}}, as `proffer secret ls` lists them";
             check(is_valid, "env", format_args!("invalid at {name:?}"), accepted)?;
         }
         Ok(())

@@ -13,6 +13,8 @@ use proffer_sdk::proto::v1::{
 };
 use proffer_sdk::{CREDENTIAL_VARIABLE, Task};
 use proffer_stream_engine::state::location::StoreLocation;
+use proffer_task_spec::env::secret_of;
+use proffer_task_spec::task_info;
 use serde::de::DeserializeOwned;
 
 use super::Config;
@@ -27,6 +29,8 @@ const KILL_GRACE: Duration = Duration::from_secs(5);
 /// The timeout of status and stop requests.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 const SAVEPOINT_TIMEOUT: Duration = Duration::from_secs(60);
+/// Keeps ONNX Runtime, which runs the models of a job, from sending telemetry to its maker.
+const NO_TELEMETRY_VARIABLE: &str = "ORT_DISABLE_TELEMETRY";
 
 /// The command line of a worker. The standalone worker program needs no subcommand.
 pub(super) fn command(program: &Path) -> Vec<String> {
@@ -61,13 +65,16 @@ pub(super) fn task(
         false => &spec.program,
     };
     let text = serde_json::to_string(assignment).expect("an assignment is serializable");
-    let specified = spec.env.clone().into_iter();
+    let mut specified = spec.env.clone();
+    specified
+        .entry(NO_TELEMETRY_VARIABLE.to_owned())
+        .or_insert_with(|| "1".to_owned());
     let variables = specified
+        .into_iter()
         .filter(|(name, _)| name != ASSIGNMENT_VARIABLE)
-        .map(|(name, value)| environment::Variable {
-            name,
-            value: Some(value),
-            ..Default::default()
+        .map(|(name, value)| match secret_of(&value) {
+            Some(secret) => task_info::secret_variable(&name, secrets::reference(secret)),
+            None => task_info::plain_variable(&name, value),
         });
     let uris = spec.artifacts.iter().map(|artifact| command_info::Uri {
         value: artifact.uri.clone(),
@@ -150,12 +157,7 @@ pub(super) fn with_secret(mut task: TaskInfo, name: &str, secret: &str) -> TaskI
 
 /// A variable that masters and agents never show. The workers' tokens control their job, which `read` does not allow.
 fn secret_variable(name: &str, value: &str) -> environment::Variable {
-    environment::Variable {
-        name: name.to_owned(),
-        r#type: Some(environment::variable::Type::Secret.into()),
-        secret: Some(secrets::of(value.as_bytes())),
-        value: None,
-    }
+    task_info::secret_variable(name, secrets::of(value.as_bytes()))
 }
 
 /// A kill policy with this grace period.

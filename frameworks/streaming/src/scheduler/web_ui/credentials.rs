@@ -17,7 +17,7 @@ pub(super) fn hide(script: &str) -> String {
             .any(|part| key.contains(part));
         shown.extend([before, "="]);
         rest = after;
-        if !is_url && (!is_secret || key.ends_with("_file")) {
+        if !is_url && (!is_secret || key.ends_with("_file") || key.ends_with("_env")) {
             continue;
         }
         let value = skip_comments(after);
