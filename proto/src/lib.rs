@@ -13,6 +13,7 @@ pub mod codec;
 pub mod compiled;
 mod deprecated;
 pub mod domain;
+pub mod exit;
 pub mod expansion;
 pub mod ids;
 #[cfg(test)]

@@ -10,6 +10,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use proffer_http::client::Request;
 use proffer_proto::access::Right;
 use proffer_proto::v1::command_info::Uri;
@@ -79,7 +80,7 @@ impl Destination {
     /// `exec` for the task's role.
     pub fn new(masters: &Masters, address: &str, agent: &AgentId, framework: &FrameworkId, task: &TaskId) -> Self {
         let sandbox = format!("/frameworks/{framework}/executors/{task}/runs/latest");
-        let encoded: String = sandbox.bytes().map(|byte| format!("%{byte:02X}")).collect();
+        let encoded = utf8_percent_encode(&sandbox, NON_ALPHANUMERIC);
         Self {
             address: address.to_owned(),
             route: format!("/files/upload?path={encoded}"),

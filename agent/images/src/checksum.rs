@@ -15,7 +15,7 @@ pub struct Checksum([u8; SHA256_OUTPUT_LEN]);
 impl Checksum {
     /// Returns the hexadecimal digits, without the prefix.
     pub fn hex(&self) -> String {
-        self.0.iter().map(|byte| format!("{byte:02x}")).collect()
+        proffer_units::hex(&self.0)
     }
 }
 

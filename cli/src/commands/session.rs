@@ -6,11 +6,10 @@
 
 pub(crate) mod stdio;
 
-use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
-use std::process::ExitStatus;
 
 use proffer_proto::access::Right;
+use proffer_proto::exit::Exit;
 use proffer_proto::v1::agent::call::{self, AttachContainerInput, attach_container_input};
 use proffer_proto::v1::agent::process_io::{Control, Data, control, data};
 use proffer_proto::v1::agent::{Call, ProcessIo, process_io};
@@ -209,7 +208,6 @@ pub(crate) fn write_output(message: Result<Option<ProcessIo>, String>) -> Option
 
 /// The exit code of a wait status, or 128 plus the signal, as shells report it.
 pub(crate) fn exit_code(wait_status: i32) -> u8 {
-    let status = ExitStatus::from_raw(wait_status);
-    let code = status.code().or(status.signal().map(|signal| 128 + signal));
+    let code = Exit::from_wait_status(wait_status).map(Exit::shell_code);
     code.and_then(|code| u8::try_from(code).ok()).unwrap_or(1)
 }

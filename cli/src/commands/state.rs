@@ -110,7 +110,7 @@ struct EntryObject {
 impl EntryObject {
     fn from_entry(entry: Entry) -> Self {
         let text = std::str::from_utf8(&entry.value).ok().map(str::to_owned);
-        let hex = || entry.value.iter().map(|byte| format!("{byte:02x}")).collect();
+        let hex = || proffer_units::hex(&entry.value);
         EntryObject {
             value_hex: text.is_none().then(hex),
             value: text,

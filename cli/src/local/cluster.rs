@@ -90,7 +90,7 @@ impl LocalCluster {
         let ports = ReservedPort::consecutive(&options.master_listen, options.masters)?;
         let master_addresses: Vec<String> = ports.iter().map(|port| port.address.to_string()).collect();
         share_key(&options)?;
-        let login_code: String = random::<16>().iter().map(|byte| format!("{byte:02x}")).collect();
+        let login_code = proffer_units::hex(&random::<16>());
         let mut masters = Vec::new();
         for index in 0..options.masters {
             let mut spec = master_spec(&options, index, &master_addresses);

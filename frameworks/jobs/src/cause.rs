@@ -1,9 +1,8 @@
 //! The causes of failed attempts.
 
 use std::fmt;
-use std::os::unix::process::ExitStatusExt as _;
-use std::process::ExitStatus;
 
+use proffer_proto::exit::Exit;
 use proffer_proto::lifecycle::SIGNAL_NAMES;
 use proffer_proto::v1::task_status::Reason;
 use proffer_proto::v1::{TaskState, TaskStatus};
@@ -46,8 +45,7 @@ pub(crate) fn outcome(status: &TaskStatus) -> Option<Outcome> {
     if !proffer_sdk::is_over(state) && state != TaskState::TaskUnreachable {
         return None;
     }
-    let exit = status.exit_status.map(ExitStatus::from_raw);
-    let exit = exit.and_then(|exit| exit.code().map(Cause::ExitCode).or(exit.signal().map(Cause::Signal)));
+    let exit = status.exit_status.and_then(Exit::from_wait_status);
     Some(Err(match (state, status.reason()) {
         (TaskState::TaskFinished, _) => return Some(Ok(())),
         (TaskState::TaskDropped, _) => Cause::Dropped,
@@ -58,7 +56,11 @@ pub(crate) fn outcome(status: &TaskStatus) -> Option<Outcome> {
         (_, Reason::ContainerPreempted | Reason::AgentDraining) => Cause::Preempted,
         (_, Reason::AgentRemoved | Reason::AgentRemovedByOperator | Reason::AgentRestarted) => Cause::Unknown,
         (TaskState::TaskFailed, Reason::ContainerLaunchFailed) => Cause::LaunchFailed,
-        (TaskState::TaskFailed, _) => exit.unwrap_or(Cause::Failed),
+        (TaskState::TaskFailed, _) => match exit {
+            Some(Exit::Code(code)) => Cause::ExitCode(code),
+            Some(Exit::Signal(signal)) => Cause::Signal(signal),
+            None => Cause::Failed,
+        },
         (TaskState::TaskKilled, _) => Cause::Killed,
         _ => Cause::Unknown,
     }))

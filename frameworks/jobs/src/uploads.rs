@@ -20,6 +20,7 @@ use parking_lot::Mutex;
 use proffer_proto::Rejection;
 use proffer_sdk::upload::BYTES_MAX;
 use proffer_units::format_bytes;
+use proffer_units::hex;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
@@ -29,7 +30,7 @@ use crate::spec::UploadId;
 /// The limit on the archives of a top-level role. Each counts as at least one chunk, which limits their number too.
 const TEAM_BYTES_MAX: u64 = 2 << 30;
 
-/// How long an unused archive is kept, which is as long as a finished run.
+/// The retention of an unused archive, which equals that of a finished run.
 const RETENTION: Duration = Duration::from_secs(7 * 86_400);
 
 #[derive(Debug)]
@@ -222,10 +223,6 @@ fn checksum_of(path: &Path) -> io::Result<String> {
             count => hasher.update(&buffer[..count]),
         }
     }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Runs a method off the scheduler's only async thread.

@@ -7,6 +7,7 @@
 use minijinja::syntax::SyntaxConfig;
 use minijinja::value::ValueKind;
 use minijinja::{AutoEscape, Environment, Error, ErrorKind, UndefinedBehavior, Value};
+use proffer_units::hex;
 use sha2::{Digest as _, Sha256};
 
 use crate::Files;
@@ -80,10 +81,6 @@ fn format_value(value: &Value) -> Result<String, Error> {
 
 fn encode(text: &str) -> String {
     format!("{TOKEN_START}{}{TOKEN_END}", hex(text.as_bytes()))
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Replaces each token by its text.

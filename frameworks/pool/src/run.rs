@@ -17,9 +17,9 @@ use crate::recovery;
 use crate::scheduler::{Message, PoolScheduler};
 use crate::stdio::{self, BACKLOG_BYTES_MAX, Output, REQUEST_BATCH_MAX};
 
-/// How long the workers of a pool without `recover` survive while it is dead or disconnected.
+/// The failover timeout of a pool without `recover`: its workers survive a crash or disconnection this long.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long an exiting pool waits for the masters, and then for its client to read the last events.
+/// The timeout at exit for the masters, and then for the client to read the last events.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 const TICK: Duration = Duration::from_millis(200);
 

@@ -1,8 +1,6 @@
 //! The status icons and labels of agent, framework and task states.
 
-use std::os::unix::process::ExitStatusExt as _;
-use std::process::ExitStatus;
-
+use proffer_proto::exit::Exit;
 use proffer_proto::v1::TaskState;
 use proffer_proto::v1::scheduler::subject::Condition;
 
@@ -116,11 +114,10 @@ pub(crate) fn reason(task: &Task) -> String {
 
 /// Describes how a task's process exited.
 pub(crate) fn exit(status: &Status) -> Option<String> {
-    let exit = ExitStatus::from_raw(status.exit?);
-    Some(match (exit.code(), exit.signal()) {
-        (Some(code), _) => format!("its command exited with code {code}"),
-        (None, Some(9)) => "it was killed (signal 9)".to_owned(),
-        (None, signal) => format!("it was terminated by signal {}", signal?),
+    Some(match Exit::from_wait_status(status.exit?)? {
+        Exit::Code(code) => format!("its command exited with code {code}"),
+        Exit::Signal(9) => "it was killed (signal 9)".to_owned(),
+        Exit::Signal(signal) => format!("it was terminated by signal {signal}"),
     })
 }
 

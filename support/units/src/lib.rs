@@ -11,4 +11,6 @@ mod imports;
 pub mod random;
 pub mod unix_time;
 
-pub use format::{format_bytes, format_count, format_duration, format_mebibytes, format_thousandths, format_timestamp};
+pub use format::{
+    format_bytes, format_count, format_duration, format_mebibytes, format_thousandths, format_timestamp, hex,
+};

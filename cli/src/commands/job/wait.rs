@@ -20,7 +20,7 @@ const LINE_INTERVAL: Duration = Duration::from_secs(10);
 /// A step that waits for a shorter time is not explained.
 const REASON_DELAY: Duration = Duration::from_secs(2);
 
-/// How long the masters or the scheduler may be unavailable.
+/// The timeout for an outage of the masters or the scheduler.
 const OUTAGE_MAX: Duration = Duration::from_secs(600);
 
 const BAR_WIDTH: u64 = 20;

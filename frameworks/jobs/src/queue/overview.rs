@@ -7,7 +7,7 @@ use crate::cause::Cause;
 use crate::run::Run;
 use crate::status::{JobStatus, RunState};
 
-/// How long a job without a schedule counts as recent after its run has finished.
+/// The period after its run in which a job without a schedule counts as recent.
 const RECENT_MS: Millis = 3_600_000;
 
 #[derive(Debug)]

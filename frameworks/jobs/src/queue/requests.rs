@@ -22,7 +22,7 @@ pub(crate) struct Target {
     is_whole_job: bool,
 }
 
-/// What a submission replaced, to undo it if it cannot be stored.
+/// The state that a submission replaced, to undo it if it cannot be stored.
 #[derive(Debug)]
 pub(crate) enum Submission {
     Run(RunKey),

@@ -18,7 +18,7 @@ use crate::spec::TaskSpec;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long the list of agents is cached.
+/// The TTL of the cached list of agents.
 const AGENTS_TTL: Duration = Duration::from_secs(1);
 
 const OUTPUT_BYTES_MAX: u64 = 1024;

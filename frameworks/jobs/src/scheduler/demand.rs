@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use proffer_proto::limits::SHAPES_MAX;
 use proffer_proto::v1::Request as Shape;
 use proffer_sdk::{Context, offer_constraints};
 
@@ -10,13 +11,10 @@ use crate::Millis;
 use crate::queue::{Launchable, RunKey};
 use crate::request::Request;
 
-/// The master's limit on the number of shapes. With more, no demand is declared, and all agents are offered.
-const SHAPES_MAX: usize = 64;
-
 /// A gang or a revocable task needs several offers at the same time, so the filters are cleared this often while one waits.
 const REVIVE_INTERVAL_MS: Millis = 1000;
 
-/// What the master was last told.
+/// The demand that was last sent to the master.
 #[derive(Debug, Default)]
 pub(super) struct Demand {
     /// The number of launchable tasks of each step; `None` if nothing was sent in this subscription.
@@ -65,7 +63,8 @@ impl Jobs {
 
 type Scalars = BTreeMap<String, f64>;
 
-/// The master counts a launch against the first shape that fits into the task, so larger shapes come first.
+/// The master counts a launch against the first shape that fits into the task, so larger shapes come first. With too
+/// many shapes, no demand is declared, and all agents are offered.
 fn shapes(steps: &[Launchable]) -> Vec<Shape> {
     let mut shapes: Vec<((Scalars, &str), u32)> = Vec::new();
     for (step, scalars) in steps

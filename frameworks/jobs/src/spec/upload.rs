@@ -1,5 +1,6 @@
 //! The reference from a job to its uploaded archive.
 
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use proffer_proto::{Rejection, roles};
 use serde::{Deserialize, Serialize};
 
@@ -17,7 +18,7 @@ impl UploadId {
 
     /// The path and query of the chunk at an offset.
     pub fn route(&self, offset: u64) -> String {
-        let role: String = self.role.bytes().map(|byte| format!("%{byte:02X}")).collect();
+        let role = utf8_percent_encode(&self.role, NON_ALPHANUMERIC);
         format!("/v1/uploads/{}?role={role}&offset={offset}", self.checksum)
     }
 

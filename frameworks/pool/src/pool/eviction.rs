@@ -13,7 +13,7 @@ const DECLINE_MAX: Millis = 60_000;
 #[derive(Debug)]
 pub(crate) struct Drain {
     pub(crate) agent_id: AgentId,
-    /// When the master kills the remaining tasks.
+    /// The time at which the master kills the remaining tasks.
     pub(crate) deadline: Option<Millis>,
 }
 

@@ -32,7 +32,7 @@ use worker::Worker;
 pub(crate) type Millis = u64;
 
 const WORKERS_MAX: usize = 10_000;
-/// How long a closing pool waits for its workers after their grace period.
+/// The timeout for the workers of a closing pool, after their grace period.
 const CLOSE_MARGIN: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone)]
@@ -97,7 +97,7 @@ pub(crate) struct Pool {
     workers: BTreeMap<String, Worker>,
     /// The worker id of each task id.
     worker_ids: BTreeMap<String, String>,
-    /// When a worker last failed on each agent, by agent id.
+    /// The time of the last worker failure on each agent, by agent id.
     last_failures: BTreeMap<String, Millis>,
     /// Numbers the starts and the launches.
     sequence: u64,

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use proffer_proto::limits::SHAPES_MAX;
 use proffer_proto::v1::Offer;
 use proffer_sdk::offers::{Matcher, Placement, TaskShape};
 
@@ -11,8 +12,6 @@ use super::{Effect, Millis, Pool};
 use crate::event::{Event, Location};
 use crate::spec::GROUP;
 
-/// The masters' limit on the shapes of a demand.
-const SHAPES_MAX: usize = 64;
 /// The least time between two `waiting` events of a worker.
 const WAITING_INTERVAL: Millis = 5_000;
 /// The time for which other agents are preferred to one on which a worker has failed.
@@ -20,7 +19,7 @@ const FAILURE_PENALTY: Millis = 300_000;
 /// Leaves room for a suffix within the masters' limit of 255 bytes.
 const TASK_ID_PREFIX_BYTES_MAX: usize = 200;
 
-/// What the waiting workers need.
+/// The demand of the waiting workers.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Demand {
     /// The number of workers by their resources.

@@ -1,8 +1,6 @@
 //! Status updates of tasks.
 
-use std::os::unix::process::ExitStatusExt as _;
-use std::process::ExitStatus;
-
+use proffer_proto::exit::Exit;
 use proffer_proto::lifecycle::REFUSED_BINDS_LABEL;
 use proffer_proto::v1::{TaskState, TaskStatus, task_status};
 use proffer_sdk::is_over;
@@ -49,7 +47,8 @@ impl Pool {
         if matches!(reason, Reason::Failed | Reason::Rejected) {
             self.last_failures.insert(task.agent_id.value.clone(), now);
         }
-        self.end(&id, reason, status.exit_status.and_then(exit_code), message(status));
+        let exit = status.exit_status.and_then(Exit::from_wait_status);
+        self.end(&id, reason, exit.map(Exit::shell_code), message(status));
     }
 
     fn retry(&mut self, id: &str, status: &TaskStatus) {
@@ -76,12 +75,6 @@ fn reason(status: &TaskStatus) -> Reason {
         (TaskState::TaskError, _) => Reason::Rejected,
         _ => Reason::Lost,
     }
-}
-
-/// Returns the exit code of a wait status, or 128 plus the signal, as shells report it.
-fn exit_code(wait_status: i32) -> Option<i32> {
-    let status = ExitStatus::from_raw(wait_status);
-    status.code().or(status.signal().map(|signal| 128 + signal))
 }
 
 fn message(status: &TaskStatus) -> String {

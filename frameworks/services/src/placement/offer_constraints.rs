@@ -4,14 +4,12 @@
 //! one task. A *missing* instance is one that has no task.
 
 use proffer_proto::Rejection;
+use proffer_proto::limits::SHAPES_MAX;
 use proffer_proto::v1::Request;
 use proffer_proto::v1::scheduler::{AttributeConstraint, OfferConstraints};
 use proffer_sdk::offer_constraints::{self, Attribute};
 
 use crate::spec::{Constraint, Operator, ServiceSpec};
-
-/// The master's limit on the number of shapes in a demand.
-const SHAPES_MAX: usize = 64;
 
 /// The maximum number of constraint groups, one for each service. With more services, no constraints are sent and the
 /// master offers all agents.

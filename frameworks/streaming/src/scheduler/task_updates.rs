@@ -3,9 +3,7 @@
 //! `TaskEvent::Lost` covers every failure of a worker. Its [`Fault`] names the cause: `Own` is an error in the job
 //! itself, `Agent` is a lost or drained agent, and `Others` is any other external cause, such as a kill.
 
-use std::os::unix::process::ExitStatusExt;
-use std::process::ExitStatus;
-
+use proffer_sdk::proto::exit::Exit;
 use proffer_sdk::proto::v1::task_status::Reason;
 use proffer_sdk::proto::v1::{TaskState, TaskStatus};
 
@@ -33,16 +31,13 @@ pub(super) fn to_event(status: &TaskStatus) -> Option<TaskEvent> {
         TaskKilled => lost(Fault::Others),
         TaskError => lost(Fault::Own),
         TaskFailed if status.reason() == Reason::ContainerLimitationMemory => lost(Fault::Own),
-        TaskFailed => match wait_status(status).map(ExitStatus::from_raw) {
-            Some(exit) => match (exit.code(), exit.signal()) {
-                (Some(code), _) => Some(TaskEvent::Lost(Failure::exited(code, text))),
-                // An external kill is not the job's fault.
-                (_, Some(signal)) if KILL_SIGNALS.contains(&signal) => lost(Fault::Others),
-                _ => lost(Fault::Own),
-            },
+        TaskFailed => match wait_status(status).and_then(Exit::from_wait_status) {
+            Some(Exit::Code(code)) => Some(TaskEvent::Lost(Failure::exited(code, text))),
+            // An external kill is not the job's fault.
+            Some(Exit::Signal(signal)) if KILL_SIGNALS.contains(&signal) => lost(Fault::Others),
             // The task's supervisor died, so the exit status is unknown.
             None if status.reason() == Reason::ExecutorTerminated => lost(Fault::Others),
-            None => lost(Fault::Own),
+            Some(Exit::Signal(_)) | None => lost(Fault::Own),
         },
     }
 }

@@ -1,6 +1,7 @@
 //! The REQUEST call: a framework declares the resources that it needs. Each request has a *shape*, the resources of one
 //! task, and a count.
 
+use proffer_proto::limits::SHAPES_MAX;
 use proffer_proto::resources::Resources;
 use proffer_proto::v1::scheduler::call::Request;
 use proffer_proto::{Rejection, v1};
@@ -13,9 +14,6 @@ use crate::state::effect::Answer;
 use crate::state::input::RequestId;
 use crate::state::slots::FrameworkSlot;
 use crate::state::step::Step;
-
-/// The maximum number of shapes per framework. The limit exists because every shape is checked against every agent.
-const SHAPES_MAX: usize = 64;
 
 pub(crate) fn request(
     leader: &mut LeaderState,

@@ -2,6 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE_NO_PAD};
+pub(crate) use proffer_units::hex;
 
 use crate::calendar::Date;
 use crate::options::{OptionError, Options};
@@ -427,14 +428,6 @@ pub(crate) fn base64(text: &[u8]) -> Option<Vec<u8>> {
 /// Appends standard base64 with padding.
 pub(crate) fn write_base64(value: &[u8], bytes: &mut Vec<u8>) {
     bytes.extend_from_slice(STANDARD.encode(value).as_bytes());
-}
-
-/// Two lower-case hexadecimal digits for each byte.
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-    digits
-        .map(|digit| char::from(b"0123456789abcdef"[usize::from(digit)]))
-        .collect()
 }
 
 /// Decodes pairs of hexadecimal digits.
