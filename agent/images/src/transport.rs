@@ -11,21 +11,12 @@ use hyper::body::Incoming;
 pub use proffer_http::pool::RequestError as Error;
 use proffer_http::pool::{Client, LazyTls, Origin};
 pub use proffer_http::proxy::Proxies;
-use proffer_identity::trust::Trust;
+use proffer_identity::trust::{CA_BUNDLES, Trust};
 use rustls::ClientConfig;
 
 const REDIRECTS_MAX: usize = 10;
 /// The options with which users add a CA certificate. TLS error messages quote this text.
 const CA_SETTINGS: &str = "--fetch-ca-file, or for a registry in `ca` of --registries";
-/// The paths of the system CA bundle in common distributions.
-const CA_BUNDLES: [&str; 5] = [
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
-    "/etc/ssl/ca-bundle.pem",
-    "/etc/ssl/cert.pem",
-];
-
 #[derive(Debug, Clone)]
 pub struct Settings {
     /// CA certificates that replace the system bundle.

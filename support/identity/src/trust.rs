@@ -27,6 +27,20 @@ use crate::provider::provider;
 /// The DER of the object identifier 2.5.4.3, without tag and length.
 const COMMON_NAME: [u8; 3] = [0x55, 0x04, 0x03];
 
+/// The paths of the system CA bundle in common distributions.
+pub const CA_BUNDLES: [&str; 5] = [
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
+    "/etc/ssl/ca-bundle.pem",
+    "/etc/ssl/cert.pem",
+];
+
+/// The path of the host's CA bundle, if it has one.
+pub fn system_bundle() -> Option<&'static str> {
+    CA_BUNDLES.into_iter().find(|path| Path::new(path).exists())
+}
+
 /// The certificates that a client trusts.
 #[derive(Debug)]
 pub struct Trust {

@@ -12,12 +12,16 @@ mod kafka;
 mod network;
 mod operation_column;
 mod outbox;
+#[cfg(feature = "postgres")]
+mod postgres;
 mod print;
 mod print_table;
 mod registry;
+pub(crate) mod secret;
 mod sink;
 mod socket;
 mod source;
+pub(crate) mod tls;
 
 pub use self::blackhole::Blackhole;
 #[cfg(feature = "parquet")]

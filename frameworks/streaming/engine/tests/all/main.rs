@@ -3,15 +3,30 @@
 mod aggregates;
 mod event_time;
 mod files;
+mod functions;
 mod joins;
 #[cfg(feature = "kafka")]
 mod kafka;
+mod lookups;
 mod memory;
+#[cfg(feature = "models")]
+mod models;
 mod nexmark;
 #[cfg(feature = "parquet")]
 mod parquet_files;
+mod patterns;
 mod peek;
+#[cfg(feature = "postgres")]
+mod postgres_changes;
+#[cfg(any(feature = "kafka", feature = "postgres"))]
+mod postgres_server;
+#[cfg(feature = "postgres")]
+mod postgres_sink;
 mod restarts;
+#[cfg(feature = "s3")]
+mod s3_files;
+#[cfg(all(feature = "avro", feature = "protobuf"))]
+mod schemas;
 mod sql;
 mod sql_expr;
 mod sql_jobs;

@@ -1,20 +1,19 @@
 //! The connection options that sources and sinks share: brokers, TLS and SASL.
 
-use std::error::Error;
+use std::error::Error as _;
 use std::num::NonZeroU64;
 use std::ops::Deref;
 use std::time::Duration;
-use std::{fmt, fs, io};
+use std::{fmt, io};
 
 use krafka::auth::{AuthConfig, TlsConfig};
 use krafka::error::ErrorCode;
 use krafka::{Kafka, KafkaBuilder, KrafkaError};
-use proffer_identity::trust::{self, Trust};
-use rustls::ClientConfig;
-use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use proffer_identity::trust;
 
 use super::tls_tunnel::Tunnel;
+use crate::connect::secret::{Secret, secret_options};
+use crate::connect::tls::Tls;
 use crate::connect::{ConnectError, OptionError, Options};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -28,13 +27,6 @@ enum SaslMechanism {
     Scram512,
 }
 
-/// The source of a password.
-#[derive(Clone)]
-enum Secret {
-    Literal(String),
-    File(String),
-}
-
 /// The bootstrap brokers, and the security settings for them.
 #[derive(Clone)]
 pub(super) struct Cluster {
@@ -42,12 +34,6 @@ pub(super) struct Cluster {
     client_id: String,
     tls: Option<Tls>,
     sasl: Option<(SaslMechanism, String, Secret)>,
-}
-
-#[derive(Debug, Clone, Default)]
-struct Tls {
-    ca: Option<String>,
-    certificate: Option<(String, String)>,
 }
 
 /// A connected client. It must outlive the consumers and producers that are made from it.
@@ -99,7 +85,7 @@ impl Cluster {
     /// Connects to a bootstrap broker, and fetches the cluster metadata.
     pub(super) async fn connect(&self, request_timeout: Duration) -> Result<Client, ConnectError> {
         let builder = |tls| Ok(self.builder(tls)?.request_timeout(request_timeout));
-        let error = match builder(self.tls.as_ref().map(Tls::config))?.connect().await {
+        let error = match builder(self.tls.as_ref().map(library_tls))?.connect().await {
             Ok(kafka) => return Ok(Client { kafka, _tunnel: None }),
             Err(error) => error,
         };
@@ -114,14 +100,7 @@ impl Cluster {
     }
 
     async fn connect_through_tunnel(&self, builder: KafkaBuilder, tls: &Tls) -> Result<Client, ConnectError> {
-        let config = tls.tunnel_config();
-        let config = config.map_err(|error| {
-            ConnectError::permanent(
-                "failed to read the certificate or key files of the `tls` options",
-                error,
-            )
-        })?;
-        let tunnel = Tunnel::open(config, CONNECT_TIMEOUT).await;
+        let tunnel = Tunnel::open(tls.client_config()?, CONNECT_TIMEOUT).await;
         let tunnel = tunnel
             .map_err(|error| ConnectError::retriable("failed to listen on loopback for the Kafka TLS tunnel", error))?;
         match builder.proxy(tunnel.proxy.clone()).connect().await {
@@ -158,16 +137,7 @@ impl Cluster {
         let Some((mechanism, user, secret)) = &self.sasl else {
             return Ok(tls.map(AuthConfig::ssl));
         };
-        let password = match secret {
-            Secret::Literal(password) => password.clone(),
-            Secret::File(path) => {
-                let text = fs::read_to_string(path);
-                let text = text.map_err(|error| {
-                    ConnectError::permanent(format!("failed to read sasl.password_file {path}"), error)
-                })?;
-                text.trim_end_matches(['\r', '\n']).to_owned()
-            }
-        };
+        let password = secret.read()?;
         let mechanism = match mechanism {
             SaslMechanism::Plain => AuthConfig::sasl_plain(user, password),
             SaslMechanism::Scram256 => AuthConfig::sasl_scram_sha256(user, password),
@@ -180,51 +150,15 @@ impl Cluster {
     }
 }
 
-impl Tls {
-    fn parse(options: &mut Options) -> Result<Option<Tls>, OptionError> {
-        let enabled = options.flag("tls", false)?;
-        let ca = options.text("tls.ca");
-        let certificate = match (options.text("tls.certificate"), options.text("tls.key")) {
-            (Some(certificate), Some(key)) => Some((certificate, key)),
-            (None, None) => None,
-            (Some(_), None) => {
-                return Err(OptionError::new(
-                    "tls.key",
-                    "the path of the private key, because tls.certificate is set",
-                ));
-            }
-            (None, Some(_)) => {
-                return Err(OptionError::new(
-                    "tls.certificate",
-                    "the path of the certificate, because tls.key is set",
-                ));
-            }
-        };
-        if !enabled && (ca.is_some() || certificate.is_some()) {
-            return Err(OptionError::new("tls", "true, because other tls options are set"));
-        }
-        Ok(enabled.then_some(Tls { ca, certificate }))
+fn library_tls(tls: &Tls) -> TlsConfig {
+    let mut config = TlsConfig::new();
+    if let Some(ca) = &tls.ca {
+        config = config.with_ca_cert(ca);
     }
-
-    fn config(&self) -> TlsConfig {
-        let mut config = TlsConfig::new();
-        if let Some(ca) = &self.ca {
-            config = config.with_ca_cert(ca);
-        }
-        if let Some((certificate, key)) = &self.certificate {
-            config = config.with_client_cert(certificate, key);
-        }
-        config
+    if let Some((certificate, key)) = &tls.certificate {
+        config = config.with_client_cert(certificate, key);
     }
-
-    fn tunnel_config(&self) -> Result<ClientConfig, Box<dyn Error + Send + Sync>> {
-        let builder = Trust::read(&self.ca)?.client();
-        let Some((certificate, key)) = &self.certificate else {
-            return Ok(builder.with_no_client_auth());
-        };
-        let chain = CertificateDer::pem_file_iter(certificate)?.collect::<Result<_, _>>()?;
-        Ok(builder.with_client_auth_cert(chain, PrivateKeyDer::from_pem_file(key)?)?)
-    }
+    config
 }
 
 /// The reason why a broker's certificate was rejected, if that caused the error.
@@ -246,17 +180,7 @@ fn sasl(options: &mut Options) -> Result<Option<(SaslMechanism, String, Secret)>
     ];
     let mechanism = options.choice("sasl", &mechanisms)?;
     let user = options.text("sasl.user");
-    let secret = match (options.text("sasl.password"), options.text("sasl.password_file")) {
-        (Some(password), None) => Some(Secret::Literal(password)),
-        (None, Some(path)) => Some(Secret::File(path)),
-        (None, None) => None,
-        (Some(_), Some(_)) => {
-            return Err(OptionError::new(
-                "sasl.password",
-                "no value, because sasl.password_file is set",
-            ));
-        }
-    };
+    let secret = Secret::parse(options, secret_options!("sasl.password"))?;
     match (mechanism, user, secret) {
         (Some(mechanism), Some(user), Some(secret)) => Ok(Some((mechanism, user, secret))),
         (None, None, None) => Ok(None),

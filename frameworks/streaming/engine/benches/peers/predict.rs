@@ -1,0 +1,3 @@
+//! Benchmark.
+
+pub(crate) fn run(_scale: f64) {}
