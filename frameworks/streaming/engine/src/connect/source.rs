@@ -71,6 +71,7 @@ pub trait Source: fmt::Debug + Send {
     }
 
     /// Lists the splits. Called at the start, and then about every 100 ms until the list is complete.
+    /// [`ConnectError::Busy`] means that the first listing is not finished yet.
     fn discover(&mut self) -> Result<Discovered, ConnectError>;
 
     /// Prepares the final split discovery (the "last look") of a job that is draining: reading its existing input, and

@@ -225,8 +225,11 @@ impl SourceVertex {
                 });
                 emit(capabilities, port, batch);
             }
-            self.advance_watermark();
-            self.downgrade(capabilities);
+            // Advancing the watermark visits every split, which would make a round of empty reads quadratic.
+            if read != ReadOutcome::Nothing {
+                self.advance_watermark();
+                self.downgrade(capabilities);
+            }
             if started_at.elapsed() >= TIME_SLICE {
                 break empty_reads < self.splits.len();
             }
@@ -421,6 +424,10 @@ impl SourceVertex {
         let global_progress = self.shared.source_progress.global_progress(self.number);
         let discovered = match self.source.discover() {
             Ok(discovered) => discovered,
+            Err(ConnectError::Busy) => {
+                self.discover_at = now + IDLE_BACKOFF_MAX;
+                return;
+            }
             Err(error) => {
                 self.discover_at = now + RETRY_BACKOFF * 5;
                 return self.handle_error(&error);
