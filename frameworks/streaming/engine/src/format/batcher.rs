@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use super::charset::Charset;
-use super::{DecodeError, Decoder, Decoding, Piece};
+use super::{DecodeError, Decoder, Decoding, Piece, WriterSchema};
 use crate::batch::ROWS_MAX;
 use crate::read_result::{ReadResult, Rejected};
 
@@ -93,11 +93,22 @@ impl Batcher {
         }
     }
 
+    /// See [`Decoder::missing_schema`].
+    #[inline]
+    pub fn missing_schema(&self, record: &[u8]) -> Option<u32> {
+        self.decoder.missing_schema(record)
+    }
+
+    /// See [`Decoder::add_schema`].
+    pub fn add_schema(&mut self, id: u32, schema: &WriterSchema) {
+        self.decoder.add_schema(id, schema);
+    }
+
     /// Accounts for a record of `bytes`, and closes the batch if it is full.
     #[inline]
     fn count(&mut self, bytes: usize, result: &mut ReadResult) {
         self.bytes += bytes;
-        if self.decoder.rows() >= ROWS_MAX || self.bytes >= BATCH_BYTES_MAX {
+        if self.decoder.rows() >= ROWS_MAX || self.bytes.max(self.decoder.expanded_bytes()) >= BATCH_BYTES_MAX {
             self.finish(result);
         }
     }
@@ -220,7 +231,7 @@ mod tests {
             r#"{"n":1}"#,
             r#"{"n":2}"#,
             "n: not a value of INT",
-            "not JSON after the schema registry prefix: Avro and Protobuf are not supported",
+            "not JSON after the schema registry prefix: for Avro or Protobuf, set format and registry",
         ];
         assert_eq!(
             copy("json", &[("n", DataType::Int32)], &records),

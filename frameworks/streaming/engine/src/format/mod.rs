@@ -1,30 +1,44 @@
-//! Record formats (JSON, CSV, raw and Debezium): decoding bytes into rows, and encoding rows into bytes.
+//! Record formats (JSON, CSV, raw, Avro, Protobuf and Debezium): decoding bytes into rows, and encoding rows into bytes.
 //!
 //! A [`Decoder`] produces rows of a schema that is fixed at planning time. It ignores extra fields, and reads missing
 //! ones as NULL. An invalid record is rejected with a [`DecodeError`], and never fails the job. An [`Encoder`] writes
 //! rows that the decoder of the same format reads back unchanged.
 
+pub(crate) mod avro;
 mod batcher;
+mod binary;
 mod charset;
 mod column_lookup;
 mod csv;
+mod debezium_avro;
+mod decoding;
+mod encoding;
 mod json;
 mod line_reader;
 mod lines;
+#[cfg(feature = "protobuf")]
+mod protobuf;
 mod raw;
 pub(crate) mod toast_placeholder;
 
 use std::fmt;
 use std::sync::Arc;
 
-use self::batcher::BlankLines;
 pub(crate) use self::batcher::strip_bom;
 pub use self::batcher::{BATCH_BYTES_MAX, Batcher};
-use self::charset::Charset;
+pub(crate) use self::binary::BinaryFormat;
+use self::binary::BinaryOptions;
+pub use self::binary::WriterSchema;
+#[cfg(feature = "kafka")]
+pub(crate) use self::binary::{SCHEMA_BYTES_MAX, split_header};
+pub use self::decoding::Decoding;
+#[cfg(feature = "kafka")]
+pub(crate) use self::encoding::SchemaDefinition;
+pub use self::encoding::{EncodeError, Encoding};
 pub use self::json::ArrayLines;
 pub use self::line_reader::LineReader;
 pub use self::lines::{LinePosition, Lines, Piece};
-use crate::batch::{DataType, Field, RecordBatch, SchemaRef};
+use crate::batch::{RecordBatch, SchemaRef};
 pub use crate::encoding::json_path::Step;
 use crate::encoding::patterns::Patterns;
 use crate::encoding::text::Timestamps;
@@ -47,8 +61,25 @@ pub trait Decoder: fmt::Debug + Send {
         let _ = key;
     }
 
+    /// Returns the schema id of a record or key if the decoder does not have that schema. Pass the schema to
+    /// [`Decoder::add_schema`] first, or else the record is rejected.
+    fn missing_schema(&self, record: &[u8]) -> Option<u32> {
+        let _ = record;
+        None
+    }
+
+    /// Adds a schema from the schema registry.
+    fn add_schema(&mut self, id: u32, schema: &WriterSchema) {
+        let _ = (id, schema);
+    }
+
     /// The number of buffered rows.
     fn rows(&self) -> usize;
+
+    /// The size of the buffered rows, for a format in which they can be much larger than their records.
+    fn expanded_bytes(&self) -> usize {
+        0
+    }
 
     /// Removes the buffered rows, as a batch.
     fn take(&mut self) -> RecordBatch;
@@ -62,7 +93,16 @@ pub trait Encoder: fmt::Debug + Send {
     }
 
     /// Appends the rows of a batch, which must have the encoder's schema.
+    ///
+    /// # Panics
+    /// If [`Encoder::try_encode`] would fail.
     fn encode(&mut self, batch: &RecordBatch, records: &mut Records);
+
+    /// Like [`Encoder::encode`], but appends nothing and fails if a value does not fit an Avro or Protobuf schema.
+    fn try_encode(&mut self, batch: &RecordBatch, records: &mut Records) -> Result<(), EncodeError> {
+        self.encode(batch, records);
+        Ok(())
+    }
 }
 
 /// A buffer of encoded, newline-terminated records.
@@ -170,6 +210,7 @@ enum Format {
     Debezium(json::DebeziumOptions),
     Csv(csv::Dialect),
     Raw,
+    Binary(BinaryOptions),
 }
 
 impl Format {
@@ -179,203 +220,35 @@ impl Format {
             Some("csv") => Ok(Format::Csv(csv::Dialect::parse(options)?)),
             Some("debezium") => Ok(Format::Debezium(json::DebeziumOptions::parse(options)?)),
             Some("raw") => Ok(Format::Raw),
+            Some("avro") => BinaryOptions::parse(BinaryFormat::Avro, options).map(Format::Binary),
+            Some("protobuf") => BinaryOptions::parse(BinaryFormat::Protobuf, options).map(Format::Binary),
             Some(_) => Err(OptionError::new(
                 "format",
-                "one of json, csv, raw, parquet in files, or debezium for a TABLE",
+                "one of json, csv, raw, avro, protobuf, parquet in files, or debezium for a TABLE",
             )),
         }
     }
 
-    /// Returns true if files start with a header.
+    fn binary(&self) -> Option<&BinaryOptions> {
+        match self {
+            Format::Binary(options) => Some(options),
+            _ => None,
+        }
+    }
+
+    /// Returns true if files start with a header. Fails for a format whose records are not lines.
     fn header(&self, options: &mut Options) -> Result<bool, OptionError> {
         match self {
             Format::Csv(_) => options.flag("header", false),
             Format::Json(..) | Format::Debezium(_) | Format::Raw => Ok(false),
+            Format::Binary(binary) => Err(OptionError::new(
+                "format",
+                format!(
+                    "a text format: {} works only with Kafka and files",
+                    binary.format.name()
+                ),
+            )),
         }
-    }
-}
-
-/// The validated format options of a source.
-#[derive(Debug, Clone)]
-pub struct Decoding {
-    format: Format,
-    columns: Columns,
-    charset: Option<Charset>,
-    record_bytes_max: usize,
-    header: bool,
-    skipped_lines: u64,
-}
-
-impl Decoding {
-    /// Parses the options for message-based sources: `format`, that format's options, `encoding` and
-    /// `record_bytes_max`.
-    pub fn parse(columns: &Columns, options: &mut Options) -> Result<Decoding, OptionError> {
-        let expected = "a number of bytes from 1 to 67108864";
-        let record_bytes_max = options.parsed("record_bytes_max", expected)?.unwrap_or(1 << 20);
-        if !(1..=BATCH_BYTES_MAX).contains(&record_bytes_max) {
-            return Err(OptionError::new("record_bytes_max", expected));
-        }
-        let decoding = Decoding {
-            format: Format::parse(options)?,
-            columns: columns.clone(),
-            charset: Charset::parse(options)?,
-            record_bytes_max,
-            header: false,
-            skipped_lines: 0,
-        };
-        decoding.try_decoder()?;
-        Ok(decoding)
-    }
-
-    /// Parses the options for line-based sources, which add `skip_rows` and, for CSV, `header`.
-    pub fn parse_lines(columns: &Columns, options: &mut Options) -> Result<Decoding, OptionError> {
-        let mut decoding = Decoding::parse(columns, options)?;
-        decoding.header = decoding.format.header(options)?;
-        decoding.skipped_lines = options.parsed("skip_rows", "a number of lines")?.unwrap_or(0);
-        Ok(decoding)
-    }
-
-    /// The schema of the decoded rows.
-    pub fn schema(&self) -> &SchemaRef {
-        self.columns.wanted()
-    }
-
-    /// The maximum size of a record.
-    pub fn record_bytes_max(&self) -> usize {
-        self.record_bytes_max
-    }
-
-    /// Returns true if the first line of a file or stream goes to [`Decoder::header`].
-    pub fn has_header(&self) -> bool {
-        self.header
-    }
-
-    /// Returns true if the format carries deletions.
-    pub fn has_changes(&self) -> bool {
-        matches!(self.format, Format::Debezium(_))
-    }
-
-    /// Returns true if a file or stream with this beginning is a JSON array of records. See [`ArrayLines`].
-    pub fn is_array(&self, beginning: &[u8]) -> bool {
-        matches!(self.format, Format::Json(..)) && json::is_array(beginning)
-    }
-
-    /// The number of lines to skip at the start of a file or stream.
-    pub fn skipped_lines(&self) -> u64 {
-        self.skipped_lines
-    }
-
-    /// The character encoding, unless it is UTF-8.
-    fn charset(&self) -> Option<Charset> {
-        self.charset
-    }
-
-    /// The CSV dialect, if quoted fields can contain newlines.
-    fn quotes(&self) -> Option<&csv::Dialect> {
-        match &self.format {
-            Format::Csv(dialect) => Some(dialect).filter(|dialect| dialect.quote().is_some()),
-            Format::Json(..) | Format::Debezium(_) | Format::Raw => None,
-        }
-    }
-
-    /// The blank lines to skip.
-    fn blank(&self) -> BlankLines {
-        match &self.format {
-            Format::Json(..) | Format::Debezium(_) => BlankLines::Space,
-            Format::Csv(dialect) if self.columns.declared().fields().len() > 1 => dialect.blank(),
-            Format::Csv(_) | Format::Raw => BlankLines::Never,
-        }
-    }
-
-    /// Returns true if records are raw BYTES, in which a byte order mark is data.
-    fn is_binary(&self) -> bool {
-        let is_bytes = |field: &Arc<Field>| *field.data_type() == DataType::Binary;
-        matches!(self.format, Format::Raw) && self.columns.declared().fields().iter().all(is_bytes)
-    }
-
-    /// Creates a decoder. Sources wrap it in a [`Batcher`].
-    pub fn decoder(&self) -> Box<dyn Decoder> {
-        self.try_decoder().expect("the options were validated")
-    }
-
-    fn try_decoder(&self) -> Result<Box<dyn Decoder>, OptionError> {
-        Ok(match &self.format {
-            Format::Json(timestamps, patterns) => {
-                Box::new(json::JsonDecoder::new(&self.columns, *timestamps, patterns)?)
-            }
-            Format::Debezium(options) => Box::new(json::DebeziumDecoder::new(&self.columns, options)?),
-            Format::Csv(dialect) => Box::new(csv::CsvDecoder::new(&self.columns, dialect)?),
-            Format::Raw => Box::new(raw::RawDecoder::new(&self.columns)?),
-        })
-    }
-}
-
-/// The validated format options of a sink.
-#[derive(Debug, Clone)]
-pub struct Encoding {
-    format: Format,
-    schema: SchemaRef,
-    header: bool,
-}
-
-impl Encoding {
-    /// Parses the options for message-based sinks: `format` and that format's options.
-    pub fn parse(schema: &SchemaRef, options: &mut Options) -> Result<Encoding, OptionError> {
-        let encoding = Encoding {
-            format: Format::parse(options)?,
-            schema: Arc::clone(schema),
-            header: false,
-        };
-        encoding.try_encoder()?;
-        Ok(encoding)
-    }
-
-    /// Parses the options for line-based sinks, which add `header` for CSV.
-    pub fn parse_lines(schema: &SchemaRef, options: &mut Options) -> Result<Encoding, OptionError> {
-        let mut encoding = Encoding::parse(schema, options)?;
-        encoding.header = encoding.format.header(options)?;
-        Ok(encoding)
-    }
-
-    /// Returns true if a file or stream starts with [`Encoder::header`].
-    pub fn has_header(&self) -> bool {
-        self.header
-    }
-
-    /// The file name extension.
-    pub fn extension(&self) -> &'static str {
-        match &self.format {
-            Format::Json(..) | Format::Debezium(_) => "json",
-            Format::Csv(_) => "csv",
-            Format::Raw => "txt",
-        }
-    }
-
-    /// The HTTP media type.
-    pub fn media_type(&self) -> &'static str {
-        match &self.format {
-            Format::Json(..) | Format::Debezium(_) => "application/x-ndjson",
-            Format::Csv(_) => "text/csv",
-            Format::Raw => "text/plain",
-        }
-    }
-
-    /// Creates an encoder.
-    pub fn encoder(&self) -> Box<dyn Encoder> {
-        self.try_encoder().expect("the options were validated")
-    }
-
-    fn try_encoder(&self) -> Result<Box<dyn Encoder>, OptionError> {
-        Ok(match &self.format {
-            Format::Json(timestamps, patterns) => {
-                Box::new(json::JsonEncoder::new(&self.schema, *timestamps, patterns)?)
-            }
-            Format::Debezium(_) => {
-                return Err(OptionError::new("format", "one of json, csv, raw, or parquet in files"));
-            }
-            Format::Csv(dialect) => Box::new(csv::CsvEncoder::new(&self.schema, dialect)?),
-            Format::Raw => Box::new(raw::RawEncoder::new(&self.schema)?),
-        })
     }
 }
 

@@ -275,7 +275,7 @@ pub(super) fn is_long_integer(value: &str) -> bool {
 }
 
 /// The SQL type of a value that is nested `depth` levels deep.
-#[cfg(feature = "parquet")]
+#[cfg(any(feature = "avro", feature = "kafka", feature = "parquet"))]
 pub(super) fn sql_type(data_type: &crate::batch::DataType, depth: usize) -> String {
     use crate::batch::{DataType, type_name};
     match data_type {

@@ -1,13 +1,15 @@
-//! Schema inference for `proffer stream peek`: generates the statement that declares a file as a source.
+//! Schema inference for `proffer stream peek`: generates the statement that declares a file or topic as a source.
 //!
-//! Columns and options are inferred from a sample, and then verified by reading the file. An ambiguous column becomes a
-//! VARCHAR, with a comment that explains why.
+//! Columns and options are inferred from a sample, and then verified by reading the input. An ambiguous column becomes
+//! a VARCHAR, with a comment that explains why.
 
 mod column;
 mod csv;
 mod debezium;
 mod json;
 mod logs;
+#[cfg(feature = "kafka")]
+mod topic;
 mod verify;
 
 use std::fmt::Write;
@@ -31,7 +33,7 @@ pub enum PeekError {
     /// The file cannot be read.
     #[error("{0}")]
     Io(#[from] io::Error),
-    /// The file has no format that a source supports.
+    /// The input has no format that a source supports, or a topic cannot be read.
     #[error("{0}")]
     Unknown(String),
 }
@@ -59,7 +61,17 @@ impl InferredColumn {
     }
 }
 
-/// The inferred columns and options of a file.
+/// A file or a topic.
+#[derive(Debug)]
+struct Input {
+    /// The name of the source.
+    name: String,
+    /// The options that are given, and not inferred.
+    options: Vec<(String, String)>,
+    is_topic: bool,
+}
+
+/// The inferred columns and options of an input.
 #[derive(Debug, Default, PartialEq)]
 struct Declaration {
     columns: Vec<InferredColumn>,
@@ -67,8 +79,23 @@ struct Declaration {
     comments: Vec<String>,
     /// The primary key, for change records.
     key: Vec<String>,
+    /// True if the records name the key.
+    is_key_known: bool,
     /// True if the sample contains non-ASCII UTF-8.
     has_unicode: bool,
+}
+
+impl Declaration {
+    /// Declares the fields of a schema.
+    #[cfg(any(feature = "avro", feature = "kafka", feature = "parquet"))]
+    fn of_fields<'a>(fields: impl IntoIterator<Item = &'a crate::batch::Field>) -> Declaration {
+        let column =
+            |field: &crate::batch::Field| InferredColumn::new(field.name(), column::sql_type(field.data_type(), 0));
+        Declaration {
+            columns: fields.into_iter().map(column).collect(),
+            ..Declaration::default()
+        }
+    }
 }
 
 /// Returns the statement that declares a file as a source, with its columns and options.
@@ -84,10 +111,46 @@ pub fn peek(path: &Path) -> Result<String, PeekError> {
         let message = format!("{} is a directory: pass one of its files", path.display());
         return Err(PeekError::Unknown(message));
     }
-    let mut declaration = infer_from_sample(&path)?;
+    let file_name = path.file_name().unwrap_or_default().to_string_lossy();
+    let input = Input {
+        name: identifier(
+            file_name.split('.').find(|part| !part.is_empty()).unwrap_or("file"),
+            "file",
+        ),
+        options: vec![
+            ("connector".to_owned(), "files".to_owned()),
+            // `${` would begin a parameter, and `?` matches any character.
+            ("path".to_owned(), path.display().to_string().replace("${", "?{")),
+        ],
+        is_topic: false,
+    };
+    verified_statement(&input, infer_from_sample(&path)?)
+}
+
+/// Returns the statement that declares the topic `kafka://HOST:PORT/TOPIC` as a source. `options` are further options
+/// of the source, such as `registry`.
+///
+/// # Errors
+/// If the topic or its schemas cannot be read, or it has no records.
+pub fn peek_topic(url: &str, options: &[(String, String)]) -> Result<String, PeekError> {
+    #[cfg(feature = "kafka")]
+    {
+        let input = topic::input(url, options)?;
+        verified_statement(&input, topic::infer(&input)?)
+    }
+    #[cfg(not(feature = "kafka"))]
+    {
+        let _ = (url, options);
+        Err(PeekError::Unknown(
+            "this program was built without the feature `kafka`".to_owned(),
+        ))
+    }
+}
+
+fn verified_statement(input: &Input, mut declaration: Declaration) -> Result<String, PeekError> {
     keep_declarable(&mut declaration);
-    verify::correct_declaration(&path, &mut declaration)?;
-    Ok(statement(&path, &declaration))
+    verify::correct_declaration(input, &mut declaration)?;
+    Ok(statement(input, &declaration, !input.is_topic))
 }
 
 /// Infers columns and options from the beginning of a file.
@@ -158,7 +221,7 @@ fn keep_declarable(declaration: &mut Declaration) {
 fn decode_sample(sample: &[u8], is_complete: bool) -> Result<(String, Option<&'static str>), PeekError> {
     if sample.contains(&0) {
         return Err(PeekError::Unknown(
-            "the file is neither text nor Parquet: export a spreadsheet as CSV, unpack an archive, or save UTF-16 \
+            "the file is neither text, Parquet nor Avro: export a spreadsheet as CSV, unpack an archive, or save UTF-16 \
          with a byte order mark"
                 .to_owned(),
         ));
@@ -209,23 +272,14 @@ fn parquet(_: &File) -> Result<Declaration, PeekError> {
 #[cfg(feature = "parquet")]
 fn parquet(file: &File) -> Result<Declaration, PeekError> {
     let fields = crate::connect::parquet_fields(file).map_err(|error| PeekError::Unknown(error.to_string()))?;
-    let columns = fields
-        .iter()
-        .map(|field| InferredColumn::new(field.name(), column::sql_type(field.data_type(), 0)));
     Ok(Declaration {
-        columns: columns.collect(),
         options: vec![("format", "parquet".to_owned())],
-        ..Declaration::default()
+        ..Declaration::of_fields(fields.iter().map(|field| -> &crate::batch::Field { field }))
     })
 }
 
-/// Derives the name of the source from the file name.
-fn source_name(path: &Path) -> String {
-    let name = path
-        .file_name()
-        .map(|name| name.to_string_lossy().into_owned())
-        .unwrap_or_default();
-    let stem = name.split('.').find(|part| !part.is_empty()).unwrap_or("file");
+/// Derives the name of a source from that of a file or topic. `kind` is prepended where SQL needs that.
+fn identifier(stem: &str, kind: &str) -> String {
     let plain = |character: char| {
         if character.is_ascii_alphanumeric() {
             character.to_ascii_lowercase()
@@ -235,18 +289,19 @@ fn source_name(path: &Path) -> String {
     };
     let name: String = stem.chars().map(plain).take(60).collect();
     match name.starts_with(|first: char| first.is_ascii_digit()) || column::is_reserved(&name) {
-        true => format!("file_{name}"),
+        true => format!("{kind}_{name}"),
         false => name,
     }
 }
 
-fn statement(path: &Path, declaration: &Declaration) -> String {
+/// `is_bounded` makes the source end with the data that exists.
+fn statement(input: &Input, declaration: &Declaration, is_bounded: bool) -> String {
     let mut text = String::new();
     for comment in &declaration.comments {
         let _ = writeln!(text, "-- {}", one_line(comment));
     }
     let kind = if declaration.key.is_empty() { "SOURCE" } else { "TABLE" };
-    let _ = writeln!(text, "CREATE {kind} {} (", source_name(path));
+    let _ = writeln!(text, "CREATE {kind} {} (", input.name);
     let mut lines: Vec<(String, Option<&str>)> = Vec::new();
     for column in &declaration.columns {
         let name = column::quoted(&column.name);
@@ -268,8 +323,8 @@ fn statement(path: &Path, declaration: &Declaration) -> String {
     }
     if !declaration.key.is_empty() {
         let key: Vec<_> = declaration.key.iter().map(|name| column::quoted(name)).collect();
-        let comment = "a guess: the records do not name the key";
-        lines.push((format!("PRIMARY KEY ({})", key.join(", ")), Some(comment)));
+        let comment = (!declaration.is_key_known).then_some("a guess: the records do not name the key");
+        lines.push((format!("PRIMARY KEY ({})", key.join(", ")), comment));
     }
     let count = lines.len();
     for (index, (line, comment)) in lines.into_iter().enumerate() {
@@ -277,7 +332,7 @@ fn statement(path: &Path, declaration: &Declaration) -> String {
         let comment = comment.map_or_else(String::new, |comment| format!("  -- {}", one_line(comment)));
         let _ = writeln!(text, "  {line}{comma}{comment}");
     }
-    let _ = writeln!(text, ") WITH ({});", options(path, declaration).join(", "));
+    let _ = writeln!(text, ") WITH ({});", options(input, declaration, is_bounded).join(", "));
     text
 }
 
@@ -286,12 +341,8 @@ fn one_line(comment: &str) -> String {
     comment.replace(char::is_control, " ")
 }
 
-fn options(path: &Path, declaration: &Declaration) -> Vec<String> {
-    let mut options = vec![
-        ("connector".to_owned(), "files".to_owned()),
-        // `${` would begin a parameter, and `?` matches any character.
-        ("path".to_owned(), path.display().to_string().replace("${", "?{")),
-    ];
+fn options(input: &Input, declaration: &Declaration, is_bounded: bool) -> Vec<String> {
+    let mut options = input.options.clone();
     options.extend(
         declaration
             .options
@@ -305,10 +356,22 @@ fn options(path: &Path, declaration: &Declaration) -> Vec<String> {
             .map(|pattern| (format!("pattern.{}", column.name), pattern.clone()));
         options.extend(pattern);
     }
+    let (key, value) = if input.is_topic {
+        ("end", "latest")
+    } else {
+        ("bounded", "TRUE")
+    };
+    options.extend(is_bounded.then(|| (key.to_owned(), value.to_owned())));
+    // A given option overrides an inferred one.
+    let mut keys = std::collections::HashSet::new();
+    options.retain(|(key, _)| keys.insert(key.clone()));
     let formatted = options.iter().map(|(key, value)| {
-        let plain = key
-            .strip_prefix("pattern.")
-            .is_none_or(|name| column::quoted(name) == name);
+        let plain = match key.strip_prefix("pattern.") {
+            Some(name) => column::quoted(name) == name,
+            None => key
+                .bytes()
+                .all(|byte| byte.is_ascii_lowercase() || b"._".contains(&byte)),
+        };
         let key = if plain {
             key.clone()
         } else {
@@ -319,5 +382,5 @@ fn options(path: &Path, declaration: &Declaration) -> Vec<String> {
             value => format!("{key} = '{}'", value.replace('\'', "''")),
         }
     });
-    formatted.chain(["bounded = TRUE".to_owned()]).collect()
+    formatted.collect()
 }

@@ -1,14 +1,14 @@
-//! Verification of an inferred declaration: reads the file with the real source, and corrects what the sample missed.
+//! Verification of an inferred declaration: reads the input with the real source, and corrects what the sample missed.
 
-use std::collections::BTreeMap;
-use std::path::Path;
+use std::collections::{BTreeMap, VecDeque};
+use std::time::{Duration, Instant};
 
 use arrow_array::cast::AsArray;
 use arrow_array::types::TimestampMillisecondType;
 use proffer_errors::with_causes;
 
-use super::{Declaration, InferredColumn, PeekError, source_name, statement};
-use crate::batch::{EVENT_TIME, ROWS_MAX, RecordBatch};
+use super::{Declaration, InferredColumn, Input, PeekError, statement};
+use crate::batch::{EVENT_TIME, ROWS_MAX, RecordBatch, SchemaRef};
 use crate::connect::{ConnectError, Progress, ReadResult, SourceContext, Waker, open_source};
 use crate::format::BATCH_BYTES_MAX;
 use crate::plan::{Kind, SourceSpec};
@@ -20,6 +20,9 @@ const BYTES_MAX: u64 = 64 << 20;
 /// The maximum number of trial reads. A rejected record reports only one wrong column, so each correction needs another
 /// read.
 const RUNS_MAX: usize = 12;
+/// The interval at which brokers and registries are polled, and how long they may deliver nothing.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
 struct Trial {
@@ -31,8 +34,8 @@ struct Trial {
 }
 
 /// Corrects types and options until no record is rejected. Adds comments for the rejections that remain.
-pub(super) fn correct_declaration(path: &Path, declaration: &mut Declaration) -> Result<(), PeekError> {
-    let mut trial = run(path, declaration)?;
+pub(super) fn correct_declaration(input: &Input, declaration: &mut Declaration) -> Result<(), PeekError> {
+    let mut trial = run(input, declaration)?;
     for _ in 1..RUNS_MAX {
         let reasons = trial.rejected.iter();
         let corrected = reasons
@@ -41,7 +44,7 @@ pub(super) fn correct_declaration(path: &Path, declaration: &mut Declaration) ->
         if corrected == 0 {
             break;
         }
-        trial = run(path, declaration)?;
+        trial = run(input, declaration)?;
     }
     for column in &mut declaration.columns {
         if let (Some(disorder), Some((_, seen))) = (&mut column.disorder_ms, trial.times.get(&column.name)) {
@@ -90,8 +93,8 @@ fn correct_rejection(declaration: &mut Declaration, reason: &str, location: &str
     is_new
 }
 
-fn run(path: &Path, declaration: &Declaration) -> Result<Trial, PeekError> {
-    let script = format!("{}SELECT * FROM {};", statement(path, declaration), source_name(path));
+fn run(input: &Input, declaration: &Declaration) -> Result<Trial, PeekError> {
+    let script = format!("{}SELECT * FROM {};", statement(input, declaration, true), input.name);
     let invalid = |reason: String| PeekError::Unknown(format!("the inferred declaration is invalid: {reason}"));
     let plan = sql::plan_printed(&script).map_err(|error| invalid(error.to_string()))?;
     let mut trial = Trial::default();
@@ -105,29 +108,65 @@ fn run(path: &Path, declaration: &Declaration) -> Result<Trial, PeekError> {
     Ok(trial)
 }
 
+/// Repeats a call while it returns [`ConnectError::Busy`].
+pub(super) fn retry<T>(mut call: impl FnMut() -> Result<T, ConnectError>) -> Result<T, ConnectError> {
+    let started_at = Instant::now();
+    loop {
+        match call() {
+            Err(ConnectError::Busy) if started_at.elapsed() < TIMEOUT => std::thread::sleep(POLL_INTERVAL),
+            Err(ConnectError::Busy) => return Err(ConnectError::permanent_msg("timed out waiting for records")),
+            result => return result,
+        }
+    }
+}
+
+/// Reads the splits of a bounded source in turn, up to [`BYTES_MAX`]. Returns true if data is left.
+pub(super) fn read(
+    schema: &SchemaRef,
+    options: &BTreeMap<String, String>,
+    mut consume: impl FnMut(ReadResult),
+) -> Result<bool, ConnectError> {
+    let context = SourceContext {
+        index: 0,
+        peers: 1,
+        waker: Waker::none(),
+    };
+    let mut source = open_source(schema, options, &context)?;
+    let names = source.discover()?.splits;
+    let mut splits = names
+        .iter()
+        .map(|name| source.open(name, None))
+        .collect::<Result<VecDeque<_>, _>>()?;
+    let mut bytes = 0;
+    while bytes < BYTES_MAX && !splits.is_empty() {
+        retry(|| {
+            let mut is_waiting = true;
+            for _ in 0..splits.len() {
+                let Some(mut split) = splits.pop_front_if(|_| bytes < BYTES_MAX) else {
+                    break;
+                };
+                let mut result = ReadResult::default();
+                let progress = split.read(ROWS_MAX, &mut result)?;
+                is_waiting &= progress == Progress::Waiting && result.bytes == 0;
+                bytes += result.bytes;
+                consume(result);
+                splits.extend((progress != Progress::End).then_some(split));
+            }
+            if is_waiting { Err(ConnectError::Busy) } else { Ok(()) }
+        })?;
+    }
+    Ok(!splits.is_empty())
+}
+
 impl Trial {
     fn read(&mut self, spec: &SourceSpec) -> Result<(), ConnectError> {
-        let context = SourceContext {
-            index: 0,
-            peers: 1,
-            waker: Waker::none(),
-        };
-        let mut source = open_source(&spec.schema, &spec.options, &context)?;
-        let mut bytes = 0;
-        for name in source.discover()?.splits {
-            let mut split = source.open(&name, None)?;
-            let mut progress = Progress::More;
-            while progress == Progress::More && bytes < BYTES_MAX {
-                let mut result = ReadResult::default();
-                progress = split.read(ROWS_MAX, &mut result)?;
-                bytes += result.bytes;
-                result.batches.iter().for_each(|batch| self.observe(batch));
-                for rejected in result.rejected {
-                    self.rejected.entry(rejected.reason).or_insert((0, rejected.place)).0 += 1;
-                }
+        let is_partial = read(&spec.schema, &spec.options, |result| {
+            result.batches.iter().for_each(|batch| self.observe(batch));
+            for rejected in result.rejected {
+                self.rejected.entry(rejected.reason).or_insert((0, rejected.place)).0 += 1;
             }
-            self.is_partial |= progress == Progress::More;
-        }
+        })?;
+        self.is_partial |= is_partial;
         Ok(())
     }
 

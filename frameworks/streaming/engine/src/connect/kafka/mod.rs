@@ -16,11 +16,14 @@ mod cluster;
 mod metadata_columns;
 mod position;
 mod reader;
+mod schema_registry;
+mod serializer;
 mod sink;
 mod source;
 mod tls_tunnel;
 mod transactions;
 mod writer;
 
+pub(crate) use self::schema_registry::{Registry, SchemaLookups};
 pub(super) use self::sink::SinkConfig;
 pub(super) use self::source::SourceConfig;

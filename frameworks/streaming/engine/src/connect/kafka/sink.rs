@@ -2,20 +2,16 @@
 //! transaction, which is committed after the snapshot.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use arrow_array::Array;
-use arrow_array::cast::AsArray;
-use bytes::Bytes;
 use krafka::Compression;
 
 use super::cluster::{Cluster, duration};
+use super::serializer::{Serializer, SerializerConfig};
 use super::transactions::{PreparedTransaction, Transactions};
 use super::writer::{Settings, WriterHandle};
-use crate::batch::{DataType, RecordBatch, SchemaRef};
+use crate::batch::{RecordBatch, SchemaRef};
 use crate::connect::{ConnectError, OptionError, Options, Sink, SinkContext};
-use crate::format::{Encoder, Encoding, Records};
 use crate::{changes, job_id};
 
 /// The default of the brokers' `transaction.max.timeout.ms`.
@@ -33,18 +29,7 @@ pub(in crate::connect) struct SinkConfig {
     prefix: String,
     timeout: Duration,
     skip_lost: bool,
-    key: Key,
-    encoding: Encoding,
-}
-
-/// The source of a record's key.
-#[derive(Debug, Clone)]
-enum Key {
-    None,
-    /// One column, as text or bytes.
-    Text(usize),
-    /// A JSON object of several columns.
-    Object(Vec<usize>, Encoding),
+    serializer: SerializerConfig,
 }
 
 impl SinkConfig {
@@ -57,9 +42,10 @@ impl SinkConfig {
             ("snappy", Compression::Snappy),
             ("zstd", Compression::Zstd),
         ];
+        let cluster = Cluster::parse(options)?;
+        let topic = options.required("topic", "the name of a topic")?;
         Ok(SinkConfig {
-            cluster: Cluster::parse(options)?,
-            topic: options.required("topic", "the name of a topic")?,
+            cluster,
             compression: options
                 .choice("compression", &compressions)?
                 .unwrap_or(Compression::None),
@@ -69,8 +55,8 @@ impl SinkConfig {
             skip_lost: options
                 .choice("lost", &[("fail", false), ("skip", true)])?
                 .unwrap_or(false),
-            key: Key::parse(schema, options)?,
-            encoding: Encoding::parse(schema, options)?,
+            serializer: SerializerConfig::parse(schema, &topic, options)?,
+            topic,
         })
     }
 
@@ -93,89 +79,14 @@ impl SinkConfig {
             compression: self.compression,
         };
         Ok(KafkaSink {
+            serializer: self.serializer.open()?,
             writer: WriterHandle::start(settings)?,
             timeout: self.exactly_once.then_some(self.timeout),
             open_since: None,
             prepared_since: VecDeque::new(),
-            encoder: self.encoding.encoder(),
-            records: Records::default(),
-            key: KeyEncoder::new(self.key),
             restored: Some(Vec::new()),
         })
     }
-}
-
-impl Key {
-    fn parse(schema: &SchemaRef, options: &mut Options) -> Result<Key, OptionError> {
-        let Some(names) = options.text("key") else {
-            return Ok(Key::None);
-        };
-        let expected = || {
-            let names: Vec<_> = schema.fields().iter().map(|field| &**field.name()).collect();
-            OptionError::new(
-                "key",
-                format!("comma-separated column names out of {}", names.join(", ")),
-            )
-        };
-        let index = |name: &str| schema.index_of(name.trim()).map_err(|_| expected());
-        let indices = names.split(',').map(index).collect::<Result<Vec<_>, _>>()?;
-        if let [index] = indices[..] {
-            return Ok(Key::Text(index));
-        }
-        let schema = Arc::new(schema.project(&indices).map_err(|_| expected())?);
-        let encoding = Encoding::parse(&schema, &mut Options::default())?;
-        Ok(Key::Object(indices, encoding))
-    }
-}
-
-/// Encodes the keys of a batch.
-#[derive(Debug)]
-enum KeyEncoder {
-    None,
-    Text(usize),
-    Object(Vec<usize>, Box<dyn Encoder>),
-}
-
-impl KeyEncoder {
-    fn new(key: Key) -> KeyEncoder {
-        match key {
-            Key::None => KeyEncoder::None,
-            Key::Text(column) => KeyEncoder::Text(column),
-            Key::Object(columns, encoding) => KeyEncoder::Object(columns, encoding.encoder()),
-        }
-    }
-
-    fn keys(&mut self, batch: &RecordBatch) -> Result<Vec<Option<Bytes>>, ConnectError> {
-        let encode_error = |error| ConnectError::permanent("failed to encode Kafka record keys", error);
-        Ok(match self {
-            KeyEncoder::None => vec![None; batch.num_rows()],
-            KeyEncoder::Text(column) => {
-                let mut keys = Arc::clone(batch.column(*column));
-                if *keys.data_type() != DataType::Binary {
-                    let texts = arrow_cast::cast(&keys, &DataType::Utf8).map_err(encode_error)?;
-                    keys = arrow_cast::cast(&texts, &DataType::Binary).map_err(encode_error)?;
-                }
-                let keys = keys.as_binary::<i32>().iter();
-                keys.map(|key| key.map(Bytes::copy_from_slice)).collect()
-            }
-            KeyEncoder::Object(columns, encoder) => {
-                let mut records = Records::default();
-                encoder.encode(&batch.project(columns).map_err(encode_error)?, &mut records);
-                split(&records).map(Some).collect()
-            }
-        })
-    }
-}
-
-/// Splits the buffer into records that share one allocation.
-fn split(records: &Records) -> impl Iterator<Item = Bytes> {
-    let bytes = Bytes::copy_from_slice(records.bytes());
-    let mut start = 0;
-    records.iter().map(move |record| {
-        let record = start..start + record.len();
-        start = record.end + 1;
-        bytes.slice(record)
-    })
 }
 
 /// Encodes rows, and passes them to the producer thread.
@@ -188,28 +99,19 @@ pub(in crate::connect) struct KafkaSink {
     open_since: Option<Instant>,
     /// The same for each prepared transaction, oldest first.
     prepared_since: VecDeque<(PreparedTransaction, Instant)>,
-    encoder: Box<dyn Encoder>,
-    records: Records,
-    key: KeyEncoder,
+    serializer: Serializer,
     /// The transactions committed for earlier attempts; `None` after the sweep.
     restored: Option<Vec<PreparedTransaction>>,
 }
 
 impl Sink for KafkaSink {
     fn write(&mut self, batch: &RecordBatch) -> Result<(), ConnectError> {
+        // Waiting for the registry does not count towards the transaction timeout.
+        self.serializer.poll_ready()?;
         self.open_since.get_or_insert_with(Instant::now);
-        let KafkaSink {
-            writer,
-            encoder,
-            records,
-            key,
-            ..
-        } = self;
-        writer.write(|| {
+        self.writer.write(|| {
             let (batch, operations) = changes::split(batch.clone());
-            records.clear();
-            encoder.encode(&batch, records);
-            let pairs = key.keys(&batch)?.into_iter().zip(split(records));
+            let pairs = self.serializer.serialize(&batch)?;
             let Some(operations) = operations else {
                 return Ok(pairs.map(|(key, value)| (key, Some(value))).collect());
             };

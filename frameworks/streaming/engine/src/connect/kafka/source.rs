@@ -1,16 +1,19 @@
 //! The Kafka source. Each partition is a split (a unit of input that one worker reads), and each record becomes a row.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 use std::vec;
 
 use krafka::ConsumerRecord;
+use parking_lot::Mutex;
 use regex::Regex;
 
 use super::cluster::{Cluster, duration};
 use super::metadata_columns::ColumnLayout;
 use super::position::Position;
 use super::reader::{QueueHandle, QueuePoll, ReaderHandle, Settings, Start, Topics, parse_split};
+use super::schema_registry::{Registry, SchemaLookups};
 use crate::connect::{
     ConnectError, Discovered, OptionError, Options, Progress, ReadResult, Rejected, Source, SourceContext, Split,
 };
@@ -24,6 +27,8 @@ pub(in crate::connect) struct SourceConfig {
     settings: Settings,
     layout: ColumnLayout,
     decoding: Decoding,
+    /// The registry, and true if records with an id that it does not know are rejected.
+    registry: Option<(Registry, bool)>,
 }
 
 impl SourceConfig {
@@ -49,19 +54,35 @@ impl SourceConfig {
             group: options.text("group"),
             uses_timestamps: layout.uses_timestamps(),
         };
+        let (decoding, registry) = match Registry::parse(options)? {
+            Some(registry) => {
+                let rejects_unknown = options.choice("registry.unknown_id", &[("wait", false), ("reject", true)])?;
+                let registry = (registry, rejects_unknown.unwrap_or(false));
+                (Decoding::parse_with_registry(&values, options)?, Some(registry))
+            }
+            None => (Decoding::parse(&values, options)?, None),
+        };
+        if decoding.binary_format().is_some() && !decoding.has_schema_file() && registry.is_none() {
+            return Err(OptionError::new("registry", "the URL of a schema registry; or schema"));
+        }
         Ok(SourceConfig {
             settings,
             layout,
-            decoding: Decoding::parse(&values, options)?,
+            decoding,
+            registry,
         })
     }
 
     /// Opens the source, and blocks until it is connected.
-    pub(in crate::connect) fn open(self, context: &SourceContext) -> Result<KafkaSource, ConnectError> {
+    pub(in crate::connect) fn open(mut self, context: &SourceContext) -> Result<KafkaSource, ConnectError> {
+        let loaded = self.decoding.load_schema();
+        self.decoding = loaded.map_err(|error| ConnectError::permanent("failed to load the schema", error))?;
+        let lookups = |(registry, rejects_unknown)| Arc::new(Mutex::new(SchemaLookups::new(registry, rejects_unknown)));
         let reader = ReaderHandle::start(self.settings.clone(), context.waker.clone())?;
         Ok(KafkaSource {
             initial_splits: reader.splits(),
             reader,
+            schemas: self.registry.take().map(lookups),
             config: self,
             restored_splits: None,
         })
@@ -109,6 +130,7 @@ fn start(options: &mut Options) -> Result<Start, OptionError> {
 pub(in crate::connect) struct KafkaSource {
     config: SourceConfig,
     reader: ReaderHandle,
+    schemas: Option<Arc<Mutex<SchemaLookups>>>,
     /// The partitions that existed when this worker started.
     initial_splits: BTreeSet<String>,
     /// This worker's partitions with restored positions; `None` for a new job.
@@ -162,6 +184,8 @@ impl Source for KafkaSource {
             split: split.to_owned(),
             layout: self.config.layout.clone(),
             batcher: Batcher::new(&self.config.decoding),
+            schemas: self.schemas.clone(),
+            unknown_ids: BTreeSet::new(),
             has_changes: self.config.decoding.has_changes(),
             records: Vec::new().into_iter(),
             position,
@@ -177,6 +201,9 @@ struct KafkaSplit {
     split: String,
     layout: ColumnLayout,
     batcher: Batcher,
+    schemas: Option<Arc<Mutex<SchemaLookups>>>,
+    /// The schema ids in `records` that the registry does not know. Later records may find them registered.
+    unknown_ids: BTreeSet<u32>,
     /// True if the value format marks deletions, and also reads the keys of tombstones.
     has_changes: bool,
     records: vec::IntoIter<ConsumerRecord>,
@@ -193,6 +220,14 @@ impl Split for KafkaSplit {
         let mut progress = Progress::More;
         let mut count = 0;
         while count < rows_max {
+            match self.fetch_next_schema() {
+                Ok(()) => {}
+                Err(_) if count > 0 => break,
+                // For a draining split, `Waiting` would be the end.
+                Err(ConnectError::Busy) if self.is_draining => return Ok(Progress::More),
+                Err(ConnectError::Busy) => return Ok(Progress::Waiting),
+                Err(error) => return Err(error),
+            }
             let Some(record) = self.records.next() else {
                 match self.refill() {
                     Ok(Progress::More) => continue,
@@ -236,7 +271,7 @@ impl Split for KafkaSplit {
     }
 
     fn is_at_end(&self) -> bool {
-        self.queue.is_at_end()
+        self.records.len() == 0 && self.queue.is_at_end()
     }
 
     fn drain(&mut self) {
@@ -256,6 +291,26 @@ impl Split for KafkaSplit {
 }
 
 impl KafkaSplit {
+    /// Gives the decoder the schema of the next record. Fails, and leaves the record unread, until the registry responds.
+    #[inline]
+    fn fetch_next_schema(&mut self) -> Result<(), ConnectError> {
+        let (Some(schemas), Some(record)) = (&self.schemas, self.records.as_slice().first()) else {
+            return Ok(());
+        };
+        let decoded = record
+            .value
+            .as_ref()
+            .or(record.key.as_ref().filter(|_| self.has_changes));
+        let missing = decoded.and_then(|bytes| self.batcher.missing_schema(bytes));
+        if let Some(id) = missing.filter(|id| !self.unknown_ids.contains(id)) {
+            match schemas.lock().poll(id)? {
+                Some(schema) => self.batcher.add_schema(id, &schema),
+                None => drop(self.unknown_ids.insert(id)),
+            }
+        }
+        Ok(())
+    }
+
     /// Flushes the decoded rows, combined with their metadata columns.
     fn flush_rows(&mut self, decoded: &mut ReadResult, row_records: &mut Vec<ConsumerRecord>, result: &mut ReadResult) {
         self.batcher.finish(decoded);
@@ -302,6 +357,7 @@ impl KafkaSplit {
         match self.queue.next()? {
             QueuePoll::Records(chunk) => {
                 self.records = chunk.records.into_iter();
+                self.unknown_ids.clear();
                 self.position = Some(chunk.position);
                 Ok(Progress::More)
             }

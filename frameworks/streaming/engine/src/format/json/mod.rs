@@ -25,7 +25,9 @@ fn strip_registry_prefix(record: &[u8]) -> &[u8] {
 
 fn not_json(record: &[u8]) -> DecodeError {
     match strip_registry_prefix(record).len() < record.len() {
-        true => DecodeError::new("not JSON after the schema registry prefix: Avro and Protobuf are not supported"),
+        true => {
+            DecodeError::new("not JSON after the schema registry prefix: for Avro or Protobuf, set format and registry")
+        }
         false => DecodeError::new("not JSON"),
     }
 }

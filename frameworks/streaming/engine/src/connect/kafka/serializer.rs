@@ -1,0 +1,205 @@
+//! Serialization of the keys and values of a Kafka sink.
+
+use std::sync::Arc;
+
+use arrow_array::Array;
+use arrow_array::cast::AsArray;
+use bytes::Bytes;
+
+use super::schema_registry::{Registration, Registry};
+use crate::batch::{DataType, RecordBatch, SchemaRef};
+use crate::connect::{ConnectError, OptionError, Options};
+use crate::format::{Encoder, Encoding, Records};
+
+/// The options for keys and values.
+#[derive(Debug, Clone)]
+pub(super) struct SerializerConfig {
+    key: Key<Encoding>,
+    value: Encoding,
+    subjects: Option<Subjects>,
+}
+
+/// The source of a record's key.
+#[derive(Debug, Clone)]
+enum Key<Format> {
+    None,
+    /// One column, as text or bytes.
+    Text(usize),
+    /// A record of some columns.
+    Record(Vec<usize>, Format),
+}
+
+#[derive(Debug, Clone)]
+struct Subjects {
+    registry: Registry,
+    key: String,
+    value: String,
+    registers: bool,
+}
+
+impl SerializerConfig {
+    pub(super) fn parse(
+        schema: &SchemaRef,
+        topic: &str,
+        options: &mut Options,
+    ) -> Result<SerializerConfig, OptionError> {
+        let (key, value) = (parse_key(schema, options)?, Encoding::parse(schema, options)?);
+        let subjects = match Registry::parse(options)? {
+            Some(registry) => Some(Subjects {
+                registry,
+                key: format!("{topic}-key"),
+                value: options
+                    .text("registry.subject")
+                    .unwrap_or_else(|| format!("{topic}-value")),
+                registers: options.flag("registry.register", true)?,
+            }),
+            None => None,
+        };
+        let has_binary_key = matches!(&key, Key::Record(_, encoding) if encoding.binary_format().is_some());
+        let has_binary_value = value.binary_format().is_some();
+        let expected = match subjects {
+            None if has_binary_key => "the URL of a schema registry, because of key_format",
+            None if has_binary_value && !value.has_schema_file() => "the URL of a schema registry; or schema",
+            Some(_) if !has_binary_key && !has_binary_value => "no value, unless the format is avro or protobuf",
+            _ => return Ok(SerializerConfig { key, value, subjects }),
+        };
+        Err(OptionError::new("registry", expected))
+    }
+
+    /// Loads the schema file, and starts to register the schemas.
+    pub(super) fn open(self) -> Result<Serializer, ConnectError> {
+        let subjects = self.subjects.as_ref();
+        let key = match self.key {
+            Key::None => Key::None,
+            Key::Text(column) => Key::Text(column),
+            Key::Record(columns, encoding) => {
+                let subject = subjects.map(|subjects| (subjects, &*subjects.key));
+                Key::Record(columns, RecordEncoder::open(&encoding, subject)?)
+            }
+        };
+        let value = RecordEncoder::open(&self.value, subjects.map(|subjects| (subjects, &*subjects.value)))?;
+        Ok(Serializer { key, value })
+    }
+}
+
+fn parse_key(schema: &SchemaRef, options: &mut Options) -> Result<Key<Encoding>, OptionError> {
+    let Some(names) = options.text("key") else {
+        return Ok(Key::None);
+    };
+    let expected = || {
+        let names: Vec<_> = schema.fields().iter().map(|field| &**field.name()).collect();
+        OptionError::new(
+            "key",
+            format!("comma-separated column names out of {}", names.join(", ")),
+        )
+    };
+    let index = |name: &str| schema.index_of(name.trim()).map_err(|_| expected());
+    let indices = names.split(',').map(index).collect::<Result<Vec<_>, _>>()?;
+    let format = options.choice("key_format", &["json", "avro", "protobuf"].map(|name| (name, name)))?;
+    if let ([index], None) = (&indices[..], format) {
+        return Ok(Key::Text(*index));
+    }
+    let schema = Arc::new(schema.project(&indices).map_err(|_| expected())?);
+    let mut options = Options::new(format.map(|name| ("format".to_owned(), name.to_owned())));
+    Ok(Key::Record(indices, Encoding::parse(&schema, &mut options)?))
+}
+
+/// Encodes the keys and values of batches.
+#[derive(Debug)]
+pub(super) struct Serializer {
+    key: Key<RecordEncoder>,
+    value: RecordEncoder,
+}
+
+impl Serializer {
+    /// Fails until the schemas are registered. After an error, call it again.
+    pub(super) fn poll_ready(&mut self) -> Result<(), ConnectError> {
+        if let Key::Record(_, encoder) = &mut self.key {
+            encoder.poll_header()?;
+        }
+        self.value.poll_header().map(drop)
+    }
+
+    /// Returns the key and the value of each row.
+    pub(super) fn serialize(
+        &mut self,
+        batch: &RecordBatch,
+    ) -> Result<impl Iterator<Item = (Option<Bytes>, Bytes)> + use<>, ConnectError> {
+        Ok(self.keys(batch)?.into_iter().zip(self.value.encode(batch)?))
+    }
+
+    fn keys(&mut self, batch: &RecordBatch) -> Result<Vec<Option<Bytes>>, ConnectError> {
+        let encode_error = |error| ConnectError::permanent("failed to encode Kafka record keys", error);
+        Ok(match &mut self.key {
+            Key::None => vec![None; batch.num_rows()],
+            Key::Text(column) => {
+                let mut keys = Arc::clone(batch.column(*column));
+                if *keys.data_type() != DataType::Binary {
+                    let texts = arrow_cast::cast(&keys, &DataType::Utf8).map_err(encode_error)?;
+                    keys = arrow_cast::cast(&texts, &DataType::Binary).map_err(encode_error)?;
+                }
+                let keys = keys.as_binary::<i32>().iter();
+                keys.map(|key| key.map(Bytes::copy_from_slice)).collect()
+            }
+            Key::Record(columns, encoder) => {
+                let keys = encoder.encode(&batch.project(columns).map_err(encode_error)?)?;
+                keys.into_iter().map(Some).collect()
+            }
+        })
+    }
+}
+
+#[derive(Debug)]
+struct RecordEncoder {
+    encoder: Box<dyn Encoder>,
+    records: Records,
+    /// Set if records are in the Confluent wire format.
+    registration: Option<Registration>,
+}
+
+impl RecordEncoder {
+    fn open(encoding: &Encoding, subject: Option<(&Subjects, &str)>) -> Result<RecordEncoder, ConnectError> {
+        let invalid = |error| ConnectError::permanent("failed to load the schema", error);
+        let encoding = encoding.load_schema().map_err(invalid)?;
+        let mut registration = None;
+        if let Some((subjects, subject)) = subject
+            && let Some(schema) = encoding.schema_definition().map_err(invalid)?
+        {
+            registration = Some(Registration::start(
+                &subjects.registry,
+                subject,
+                schema,
+                subjects.registers,
+            )?);
+        }
+        Ok(RecordEncoder {
+            encoder: encoding.encoder(),
+            records: Records::default(),
+            registration,
+        })
+    }
+
+    fn poll_header(&mut self) -> Result<Vec<u8>, ConnectError> {
+        let header = self.registration.as_mut().map(Registration::poll_header).transpose()?;
+        Ok(header.unwrap_or_default().to_vec())
+    }
+
+    /// Returns records that share one allocation.
+    fn encode(&mut self, batch: &RecordBatch) -> Result<Vec<Bytes>, ConnectError> {
+        let header = self.poll_header()?;
+        self.records.clear();
+        let encoded = self.encoder.try_encode(batch, &mut self.records);
+        encoded.map_err(|error| ConnectError::fatal("failed to encode a Kafka record", error))?;
+        let mut bytes = Vec::with_capacity(self.records.bytes().len() + header.len() * self.records.len());
+        for record in self.records.iter() {
+            bytes.extend_from_slice(&header);
+            bytes.extend_from_slice(record);
+        }
+        let mut bytes = Bytes::from(bytes);
+        Ok(self
+            .records
+            .iter()
+            .map(|record| bytes.split_to(header.len() + record.len()))
+            .collect())
+    }
+}

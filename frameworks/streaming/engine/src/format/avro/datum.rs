@@ -1,0 +1,233 @@
+//! Reading of Avro values. Nothing is allocated for a length or count in the input, and the work is linear in its size.
+
+use super::schema::{Schema, Temporal, Type, TypeId};
+use crate::encoding::cells::Cell;
+use crate::format::binary::{DEPTH_MAX, Invalid, JsonText, MICROS_PER_DAY, unscaled};
+
+/// Nulls and empty records take no bytes, so the input's size does not bound their number. A record may have this many
+/// nested values, plus [`VALUES_PER_BYTE`] for each byte.
+const VALUES_MAX: usize = 65_536;
+const VALUES_PER_BYTE: usize = 8;
+
+/// Reads a zigzag varint.
+#[inline]
+pub(crate) fn read_long(input: &mut &[u8]) -> Option<i64> {
+    let mut zigzag = 0;
+    for (index, &byte) in input.iter().take(10).enumerate() {
+        zigzag |= u64::from(byte & 0x7f) << (7 * index);
+        if byte < 0x80 && (index < 9 || byte < 2) {
+            *input = &input[index + 1..];
+            return Some((zigzag >> 1) as i64 ^ -((zigzag & 1) as i64));
+        }
+    }
+    None
+}
+
+/// Appends a zigzag varint.
+#[inline]
+pub(crate) fn write_long(value: i64, output: &mut Vec<u8>) {
+    let mut zigzag = ((value << 1) ^ (value >> 63)) as u64;
+    while zigzag >= 0x80 {
+        output.push(zigzag as u8 | 0x80);
+        zigzag >>= 7;
+    }
+    output.push(zigzag as u8);
+}
+
+/// The treatment of logical types.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Logical {
+    Convert,
+    /// Integers and bytes are returned as they are stored.
+    Ignore,
+}
+
+/// A cursor in the encoding of one value.
+pub(super) struct Datum<'a> {
+    schema: &'a Schema,
+    rest: &'a [u8],
+    input_len: usize,
+    /// The number of nested values so far.
+    values: usize,
+}
+
+impl<'a> Datum<'a> {
+    pub(super) fn new(schema: &'a Schema, input: &'a [u8]) -> Datum<'a> {
+        Datum {
+            schema,
+            rest: input,
+            input_len: input.len(),
+            values: 0,
+        }
+    }
+
+    /// The number of bytes read.
+    pub(super) fn offset(&self) -> usize {
+        self.input_len - self.rest.len()
+    }
+
+    /// Fails if input is left.
+    pub(super) fn finish(&self) -> Result<(), Invalid> {
+        self.rest.is_empty().then_some(()).ok_or(Invalid::NotAvro)
+    }
+
+    #[inline]
+    fn long(&mut self) -> Result<i64, Invalid> {
+        read_long(&mut self.rest).ok_or(Invalid::NotAvro)
+    }
+
+    #[inline]
+    fn unsigned(&mut self) -> Result<usize, Invalid> {
+        self.long()?.try_into().map_err(|_| Invalid::NotAvro)
+    }
+
+    /// Reads `size` bytes, or else a length and that many bytes.
+    #[inline]
+    fn bytes(&mut self, size: Option<usize>) -> Result<&'a [u8], Invalid> {
+        let size = size.map_or_else(|| self.unsigned(), Ok)?;
+        self.rest.split_off(..size).ok_or(Invalid::NotAvro)
+    }
+
+    #[inline]
+    fn array<const N: usize>(&mut self) -> Result<[u8; N], Invalid> {
+        self.bytes(Some(N))?.try_into().map_err(|_| Invalid::NotAvro)
+    }
+
+    #[inline]
+    fn string(&mut self) -> Result<&'a str, Invalid> {
+        std::str::from_utf8(self.bytes(None)?).map_err(|_| Invalid::NotUtf8)
+    }
+
+    /// Returns the type of the next value. For a union, reads which branch that is.
+    #[inline]
+    pub(super) fn branch(&mut self, id: TypeId) -> Result<TypeId, Invalid> {
+        match &self.schema.types[id] {
+            Type::Union(branches) => branches.get(self.unsigned()?).copied().ok_or(Invalid::NotAvro),
+            _ => Ok(id),
+        }
+    }
+
+    /// Reads a value of a type from [`Datum::branch`]. Returns `None`, and reads nothing, for a nested type.
+    #[inline(always)]
+    pub(super) fn scalar(&mut self, id: TypeId, logical: Logical) -> Result<Option<Cell<'a>>, Invalid> {
+        Ok(Some(match &self.schema.types[id] {
+            Type::Null => Cell::Null,
+            Type::Boolean => match self.array()? {
+                [byte @ (0 | 1)] => Cell::Boolean(byte == 1),
+                _ => return Err(Invalid::NotAvro),
+            },
+            Type::Int(Some(unit)) | Type::Long(Some(unit)) if logical == Logical::Convert => {
+                temporal(self.long()?, *unit)
+            }
+            Type::Int(_) | Type::Long(_) => Cell::Integer(self.long()?),
+            Type::Float => Cell::Double(f32::from_le_bytes(self.array()?).into()),
+            Type::Double => Cell::Double(f64::from_le_bytes(self.array()?)),
+            Type::String => Cell::Text(self.string()?),
+            Type::Bytes {
+                size,
+                decimal: Some(decimal),
+            } if logical == Logical::Convert => Cell::Decimal(unscaled(self.bytes(*size)?)?, decimal.scale),
+            Type::Bytes { size, .. } => Cell::Bytes(self.bytes(*size)?),
+            Type::Enum(symbols) => Cell::Text(symbols.get(self.unsigned()?).ok_or(Invalid::NotAvro)?),
+            Type::Array(_) | Type::Map(_) | Type::Record(_) | Type::Union(_) => return Ok(None),
+        }))
+    }
+
+    /// Skips a value.
+    #[inline]
+    pub(super) fn skip(&mut self, id: TypeId, depth: usize) -> Result<(), Invalid> {
+        let id = self.branch(id)?;
+        match &self.schema.types[id] {
+            Type::String => self.bytes(None).map(drop),
+            _ if self.scalar(id, Logical::Ignore)?.is_some() => Ok(()),
+            _ => self.skip_nested(id, depth),
+        }
+    }
+
+    fn skip_nested(&mut self, id: TypeId, depth: usize) -> Result<(), Invalid> {
+        if depth == DEPTH_MAX {
+            return Err(Invalid::TooDeep);
+        }
+        self.for_each_child(id, |datum, _, child| datum.skip(child, depth + 1))
+    }
+
+    /// Converts a value of a type from [`Datum::branch`] to JSON.
+    pub(super) fn json(&mut self, id: TypeId, logical: Logical, json: &mut JsonText) -> Result<(), Invalid> {
+        let value_type = &self.schema.types[id];
+        if let Type::Float = value_type {
+            return json.float(f32::from_le_bytes(self.array()?));
+        }
+        if let Some(cell) = self.scalar(id, logical)? {
+            return json.scalar(cell);
+        }
+        let brackets = if matches!(value_type, Type::Array(_)) {
+            b"[]"
+        } else {
+            b"{}"
+        };
+        json.nested(*brackets, |json| {
+            self.for_each_child(id, |datum, name, child| {
+                name.inspect(|name| json.name(name));
+                let child = datum.branch(child)?;
+                datum.json(child, logical, json)
+            })
+        })
+    }
+
+    /// Calls `read` for each element of an array, and with its name for each entry of a map and field of a record.
+    fn for_each_child(
+        &mut self,
+        id: TypeId,
+        mut read: impl FnMut(&mut Datum<'a>, Option<&'a str>, TypeId) -> Result<(), Invalid>,
+    ) -> Result<(), Invalid> {
+        let mut read = |datum: &mut Datum<'a>, name, child| {
+            datum.values += 1;
+            match datum.values <= VALUES_MAX + VALUES_PER_BYTE * datum.offset() {
+                true => read(datum, name, child),
+                false => Err(Invalid::TooLarge),
+            }
+        };
+        let (child, has_keys) = match &self.schema.types[id] {
+            Type::Array(child) => (*child, false),
+            Type::Map(child) => (*child, true),
+            Type::Record(fields) => {
+                let mut fields = fields.iter();
+                return fields.try_for_each(|field| read(self, Some(field.name.as_str()), field.type_id));
+            }
+            _ => return Ok(()),
+        };
+        while let count @ 1.. = self.block_count()? {
+            for _ in 0..count {
+                let key = has_keys.then(|| self.string()).transpose()?;
+                read(self, key, child)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads the header of a block of an array or map. A negative count is followed by the block's size.
+    fn block_count(&mut self) -> Result<u64, Invalid> {
+        let count = self.long()?;
+        if count < 0 {
+            self.unsigned()?;
+        }
+        Ok(count.unsigned_abs())
+    }
+}
+
+/// Converts a count of units, rounding down. A count that is out of range stays an integer.
+#[inline]
+fn temporal(count: i64, unit: Temporal) -> Cell<'static> {
+    let converted = match unit {
+        Temporal::Timestamp(1) => Some(Cell::Timestamp(count)),
+        Temporal::Timestamp(per_ms) => Some(Cell::Timestamp(count.div_euclid(per_ms))),
+        Temporal::Date => count.try_into().ok().map(Cell::Date),
+        Temporal::Time(per_ms) => {
+            let micros = count.checked_mul(1_000).map(|count| count.div_euclid(per_ms));
+            micros
+                .filter(|micros| (0..=MICROS_PER_DAY).contains(micros))
+                .map(Cell::Time)
+        }
+    };
+    converted.unwrap_or(Cell::Integer(count))
+}

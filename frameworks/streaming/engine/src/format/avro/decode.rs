@@ -1,0 +1,126 @@
+//! Decoding of Avro records into the declared columns.
+
+use std::sync::Arc;
+
+use super::datum::{Datum, Logical};
+use super::schema::{Field, Schema, Type, TypeId};
+use crate::batch::DataType;
+use crate::format::binary::Rows;
+use crate::format::column_lookup::{ColumnLookup, NameMatch};
+use crate::format::{Columns, DecodeError};
+
+/// The mapping of one writer schema to the columns.
+#[derive(Debug)]
+pub(in crate::format) struct RecordReader {
+    schema: Arc<Schema>,
+    /// The steps for each record type. There are several if the schema is a union.
+    records: Vec<(TypeId, Result<Vec<Step>, DecodeError>)>,
+}
+
+/// The decoding of one field.
+#[derive(Debug)]
+struct Step {
+    type_id: TypeId,
+    /// The index of the column, or `None` to skip the field.
+    column: Option<usize>,
+    logical: Logical,
+}
+
+impl RecordReader {
+    /// Fails if no record type of the schema has a declared column.
+    pub(in crate::format) fn new(schema: &Arc<Schema>, columns: &Columns) -> Result<RecordReader, DecodeError> {
+        let record = |id: &TypeId| match &schema.types[*id] {
+            Type::Record(fields) => Some((*id, steps(schema, fields, columns))),
+            _ => None,
+        };
+        let mut branches = schema.branches(&schema.root).to_vec();
+        branches.sort_unstable();
+        branches.dedup();
+        let mut records: Vec<_> = branches.iter().filter_map(record).collect();
+        if records.iter().all(|(_, steps)| steps.is_err()) {
+            return Err(records
+                .pop()
+                .and_then(|(_, steps)| steps.err())
+                .unwrap_or_else(not_a_record));
+        }
+        Ok(RecordReader {
+            schema: Arc::clone(schema),
+            records,
+        })
+    }
+
+    /// Writes the fields of a record to the current row.
+    #[inline]
+    pub(in crate::format) fn read(&self, record: &[u8], rows: &mut Rows) -> Result<(), DecodeError> {
+        let mut datum = Datum::new(&self.schema, record);
+        let root = datum.branch(self.schema.root)?;
+        let (_, steps) = self
+            .records
+            .iter()
+            .find(|(id, _)| *id == root)
+            .ok_or_else(not_a_record)?;
+        for step in steps.as_ref().map_err(DecodeError::clone)? {
+            let Some(column) = step.column else {
+                datum.skip(step.type_id, 0)?;
+                continue;
+            };
+            let id = datum.branch(step.type_id)?;
+            match datum.scalar(id, step.logical)? {
+                Some(cell) => rows.put(column, cell)?,
+                None => rows.put_json(column, |json| datum.json(id, Logical::Convert, json))?,
+            }
+        }
+        Ok(datum.finish()?)
+    }
+}
+
+#[cfg(feature = "avro")]
+impl Schema {
+    /// The length of the value at the start of `block`.
+    pub(crate) fn datum_len(&self, block: &[u8]) -> Result<usize, DecodeError> {
+        let mut datum = Datum::new(self, block);
+        datum.skip(self.root, 0)?;
+        Ok(datum.offset())
+    }
+}
+
+fn not_a_record() -> DecodeError {
+    DecodeError::new("the Avro value is not a record")
+}
+
+/// Matches fields to columns by name. A field whose name is not declared also matches by its aliases.
+fn steps(schema: &Schema, fields: &[Field], columns: &Columns) -> Result<Vec<Step>, DecodeError> {
+    let lookup = ColumnLookup::new(columns);
+    let is_declared = |name: &&String| lookup.find(name.as_bytes()) != NameMatch::Unknown;
+    let undeclared = fields
+        .iter()
+        .enumerate()
+        .filter(|(_, field)| !is_declared(&&field.name));
+    let aliases = undeclared.filter_map(|(index, field)| Some((index, field.aliases.iter().find(is_declared)?)));
+    let names = fields.iter().map(|field| &field.name).enumerate();
+    let names: Vec<_> = names.chain(aliases).collect();
+    let skipped = |field: &Field| Step {
+        type_id: field.type_id,
+        column: None,
+        logical: Logical::Convert,
+    };
+    let mut steps: Vec<_> = fields.iter().map(skipped).collect();
+    let places = columns.places(names.iter().map(|(_, name)| name.as_str()))?;
+    for (column, place) in places.into_iter().enumerate() {
+        let Some(place) = place else { continue };
+        let step = &mut steps[names[place].0];
+        step.column = Some(column);
+        step.logical = logical(schema, step.type_id, columns.wanted().field(column).data_type());
+    }
+    Ok(steps)
+}
+
+/// An integer column gets the stored count of a temporal value, and a BYTES column the stored bytes of a decimal.
+fn logical(schema: &Schema, id: TypeId, target: &DataType) -> Logical {
+    match (schema.non_null(id).map(|id| &schema.types[id]), target) {
+        (Some(Type::Int(_) | Type::Long(_)), DataType::Int32 | DataType::Int64) | (_, DataType::Binary) => {
+            Logical::Ignore
+        }
+        _ => Logical::Convert,
+    }
+}
