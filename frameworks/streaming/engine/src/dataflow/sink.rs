@@ -6,32 +6,65 @@ use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::fmt;
 use std::rc::Rc;
-use std::thread;
 use std::time::{Duration, Instant};
 
 use proffer_errors::with_causes;
 
 use super::context::{PendingCommits, WorkerContext};
 use crate::batch::{END, EventTime, RecordBatch};
-use crate::connect::ConnectError;
+use crate::connect::{ConnectError, Sink};
 use crate::operators::{Operator, OperatorError, Output};
 use crate::state::codec::{Reader, put_bytes};
 use crate::state::{Part, Restore, Writer};
 
-/// The timeout and the retry interval for committing the output that was staged before a restart.
-const RESTORE_TIMEOUT: Duration = Duration::from_secs(30);
+/// The retry interval for recovery.
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
 /// Adapts a sink to the [`Operator`] trait.
 pub(super) struct SinkOperator {
     pending: Rc<RefCell<PendingCommits>>,
     shared: WorkerContext,
+    /// `None` once the sink has recovered, and on all workers but the first.
+    recovery: Option<Recovery>,
     /// Batches that the sink has not accepted yet, in order.
     backlog: VecDeque<RecordBatch>,
     /// The result of the sink's `prepare` for the epoch that has just ended: a commit handle, or `None` if nothing was
     /// staged. The outer `None` means that `prepare` has not succeeded yet.
     prepared: Option<Option<Vec<u8>>>,
     is_failing: bool,
+}
+
+/// The recovery of a sink, which commits the output staged in the restored snapshot and aborts the rest. It is retried
+/// without limit. Until it is done, the worker reports no snapshot, so no worker commits newer output.
+struct Recovery {
+    /// The handles that are not committed yet, or the error from reading them.
+    handles: Result<VecDeque<Vec<u8>>, String>,
+    retry_at: Instant,
+}
+
+impl Recovery {
+    fn advance(&mut self, sink: &mut dyn Sink) -> Result<(), ConnectError> {
+        if Instant::now() < self.retry_at {
+            return Err(ConnectError::Busy);
+        }
+        let result = self.commit_and_sweep(sink);
+        if matches!(result, Err(ConnectError::Again { .. })) {
+            self.retry_at = Instant::now() + RETRY_BACKOFF;
+        }
+        result
+    }
+
+    fn commit_and_sweep(&mut self, sink: &mut dyn Sink) -> Result<(), ConnectError> {
+        let handles = self
+            .handles
+            .as_mut()
+            .map_err(|error| ConnectError::permanent_msg(&*error))?;
+        while let Some(handle) = handles.front() {
+            sink.commit(handle)?;
+            handles.pop_front();
+        }
+        sink.sweep()
+    }
 }
 
 impl fmt::Debug for SinkOperator {
@@ -42,9 +75,14 @@ impl fmt::Debug for SinkOperator {
 
 impl SinkOperator {
     pub(super) fn new(pending: Rc<RefCell<PendingCommits>>, shared: WorkerContext) -> SinkOperator {
+        let recovery = (shared.index == 0).then(|| Recovery {
+            handles: restored_handles(&pending.borrow().name, &shared.restore).map(VecDeque::from),
+            retry_at: Instant::now(),
+        });
         SinkOperator {
             pending,
             shared,
+            recovery,
             backlog: VecDeque::new(),
             prepared: None,
             is_failing: false,
@@ -76,6 +114,13 @@ impl Operator for SinkOperator {
     }
 
     fn is_ready(&mut self) -> Result<bool, OperatorError> {
+        if let Some(recovery) = &mut self.recovery {
+            let recovered = recovery.advance(&mut *self.pending.borrow_mut().sink);
+            if self.check_result(recovered)?.is_none() {
+                return Ok(false);
+            }
+            self.recovery = None;
+        }
         while let Some(batch) = self.backlog.front() {
             let written = self.pending.borrow_mut().sink.write(batch);
             if self.check_result(written)?.is_none() {
@@ -124,17 +169,6 @@ impl Operator for SinkOperator {
     }
 }
 
-/// Recovers a sink, on worker 0 only: commits the output staged in the restored snapshot, and aborts the rest.
-pub(super) fn restore(name: &str, sink: &mut dyn crate::connect::Sink, shared: &WorkerContext) -> Result<(), String> {
-    if shared.index > 0 {
-        return Ok(());
-    }
-    for handle in restored_handles(name, &shared.restore)? {
-        retry(name, shared, || sink.commit(&handle))?;
-    }
-    retry(name, shared, || sink.sweep())
-}
-
 /// Returns the commit handles of a sink in a snapshot, in order for each worker.
 pub(super) fn restored_handles(name: &str, restore: &Restore) -> Result<Vec<Vec<u8>>, String> {
     let mut handles = Vec::new();
@@ -153,33 +187,6 @@ pub(super) fn restored_handles(name: &str, restore: &Restore) -> Result<Vec<Vec<
         }
     }
     Ok(handles)
-}
-
-/// Retries for up to [`RESTORE_TIMEOUT`], so that a full disk or a broker outage does not cause a restart loop.
-fn retry(
-    name: &str,
-    shared: &WorkerContext,
-    mut attempt: impl FnMut() -> Result<(), ConnectError>,
-) -> Result<(), String> {
-    let started_at = Instant::now();
-    let mut is_failing = false;
-    loop {
-        match attempt() {
-            Ok(()) => {
-                if is_failing {
-                    shared.report_problem(name, None);
-                }
-                return Ok(());
-            }
-            Err(ConnectError::Busy) if started_at.elapsed() < RESTORE_TIMEOUT => {}
-            Err(error @ ConnectError::Again { .. }) if started_at.elapsed() < RESTORE_TIMEOUT => {
-                is_failing = true;
-                shared.report_problem(name, Some(with_causes(&error)));
-            }
-            Err(error) => return Err(with_causes(&error)),
-        }
-        thread::sleep(RETRY_BACKOFF);
-    }
 }
 
 impl PendingCommits {
