@@ -12,12 +12,22 @@ pub(crate) const OPERATION_OPTION: &str = "operation";
 pub(crate) const TABLE_FORMAT: &str = "table";
 /// The option that limits the number of rows in a printed table.
 pub(crate) const ROWS_OPTION: &str = "rows";
+/// The option that makes all workers write to a PostgreSQL table with a key.
+pub(crate) const PARALLEL_OPTION: &str = "parallel";
 
 /// Validates connector options at planning time, without I/O.
 pub(crate) trait Connectors: fmt::Debug + Sync {
     fn check_source(&self, schema: &SchemaRef, options: &BTreeMap<String, String>) -> Result<(), OptionError>;
 
     fn check_sink(&self, schema: &SchemaRef, options: &BTreeMap<String, String>) -> Result<(), OptionError>;
+
+    /// `key` has the columns of the lookup table's primary key.
+    fn check_lookup(
+        &self,
+        schema: &SchemaRef,
+        key: &[usize],
+        options: &BTreeMap<String, String>,
+    ) -> Result<(), OptionError>;
 }
 
 /// The kinds of change that a sink accepts.
@@ -35,11 +45,17 @@ pub enum Accepts {
 pub fn has_end(options: &BTreeMap<String, String>) -> bool {
     let has_option = |key: &str, value: &str| options.get(key).is_some_and(|text| text == value);
     match options.get("connector").map(String::as_str) {
-        Some("files" | "socket") => has_option("bounded", "true"),
+        _ if is_lookup(options) => true,
+        Some("files" | "postgres" | "socket") => has_option("bounded", "true"),
         Some("generator") => options.contains_key("rows"),
         Some("kafka") => has_option("end", "latest"),
         _ => false,
     }
+}
+
+/// Returns true if these options declare a lookup table, which joins query by key and nothing scans.
+pub(crate) fn is_lookup(options: &BTreeMap<String, String>) -> bool {
+    options.get("lookup").is_some_and(|value| value == "true")
 }
 
 /// Returns the kinds of change that a sink with these validated options accepts.
@@ -48,8 +64,23 @@ pub fn accepts(schema: &SchemaRef, options: &BTreeMap<String, String>) -> Accept
     match (options.get("connector").map(String::as_str), options.get("key")) {
         (Some("blackhole" | "print"), _) => Accepts::Changes,
         _ if asks_for_changes(options) => Accepts::Changes,
-        (Some("kafka"), Some(names)) => Accepts::Keys(names.split(',').filter_map(column_index).collect()),
+        (Some("kafka" | "postgres"), Some(names)) => Accepts::Keys(names.split(',').filter_map(column_index).collect()),
         _ => Accepts::Rows,
+    }
+}
+
+/// Returns the columns by which rows must be routed to a sink, or `None` if each worker writes its own rows. Without
+/// columns, one worker writes all rows.
+pub(crate) fn routing_key(schema: &SchemaRef, options: &BTreeMap<String, String>) -> Option<Vec<usize>> {
+    let has_option = |key: &str, value: &str| options.get(key).is_some_and(|text| text == value);
+    match accepts(schema, options) {
+        _ if has_option("format", TABLE_FORMAT) => Some(Vec::new()),
+        // In one transaction, a unique value can move from any row to any other.
+        Accepts::Keys(key) if has_option("connector", "postgres") => match has_option(PARALLEL_OPTION, "true") {
+            true => Some(key),
+            false => Some(Vec::new()),
+        },
+        _ => None,
     }
 }
 

@@ -4,11 +4,12 @@
 //! when a job is planned. Sources and sinks run on the workers.
 
 mod blackhole;
-mod files;
+pub(crate) mod files;
 mod generator;
 mod http;
 #[cfg(feature = "kafka")]
-mod kafka;
+pub(crate) mod kafka;
+pub(crate) mod lookup;
 mod network;
 mod operation_column;
 mod outbox;
@@ -17,6 +18,7 @@ mod postgres;
 mod print;
 mod print_table;
 mod registry;
+mod retry;
 pub(crate) mod secret;
 mod sink;
 mod socket;

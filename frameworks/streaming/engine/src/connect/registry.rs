@@ -8,7 +8,10 @@ use std::collections::BTreeMap;
 
 #[cfg(feature = "kafka")]
 use super::kafka;
+use super::lookup::{LookupColumns, LookupConfig};
 use super::operation_column::{self, WithOperation};
+#[cfg(feature = "postgres")]
+use super::postgres;
 use super::print::PrintConfig;
 use super::print_table::TableConfig;
 use super::{
@@ -19,14 +22,8 @@ use crate::batch::SchemaRef;
 use crate::capabilities::{Connectors, TABLE_FORMAT};
 use crate::format::Columns;
 
-#[cfg(not(feature = "kafka"))]
-const SOURCES: &str = "files, generator, http, socket";
-#[cfg(feature = "kafka")]
-const SOURCES: &str = "files, generator, http, kafka, socket";
-#[cfg(not(feature = "kafka"))]
-const SINKS: &str = "blackhole, files, http, print, socket";
-#[cfg(feature = "kafka")]
-const SINKS: &str = "blackhole, files, http, kafka, print, socket";
+const SOURCES: &str = "files, generator, http, kafka, postgres, socket";
+const SINKS: &str = "blackhole, files, http, kafka, postgres, print, socket";
 
 #[derive(Debug)]
 pub(crate) struct BuiltinConnectors;
@@ -38,6 +35,16 @@ impl Connectors for BuiltinConnectors {
 
     fn check_sink(&self, schema: &SchemaRef, options: &BTreeMap<String, String>) -> Result<(), OptionError> {
         check_sink(schema, options)
+    }
+
+    fn check_lookup(
+        &self,
+        schema: &SchemaRef,
+        key: &[usize],
+        options: &BTreeMap<String, String>,
+    ) -> Result<(), OptionError> {
+        let all: Vec<usize> = (0..schema.fields().len()).collect();
+        LookupConfig::parse(LookupColumns::new(schema, key, &all), options).map(drop)
     }
 }
 
@@ -81,6 +88,8 @@ enum SourceConfig {
     Http(http::SourceConfig),
     #[cfg(feature = "kafka")]
     Kafka(Box<kafka::SourceConfig>),
+    #[cfg(feature = "postgres")]
+    Postgres(Box<postgres::SourceConfig>),
     Socket(socket::SourceConfig),
 }
 
@@ -93,6 +102,8 @@ impl SourceConfig {
             "http" => SourceConfig::Http(http::SourceConfig::parse(columns, &mut options)?),
             #[cfg(feature = "kafka")]
             "kafka" => SourceConfig::Kafka(Box::new(kafka::SourceConfig::parse(columns, &mut options)?)),
+            #[cfg(feature = "postgres")]
+            "postgres" => SourceConfig::Postgres(Box::new(postgres::SourceConfig::parse(columns, &mut options)?)),
             "socket" => SourceConfig::Socket(socket::SourceConfig::parse(columns, &mut options)?),
             _ => return Err(unknown_connector(SOURCES)),
         };
@@ -102,11 +113,13 @@ impl SourceConfig {
 
     fn open(self, context: &SourceContext) -> Result<Box<dyn Source>, ConnectError> {
         match self {
-            SourceConfig::Files(config) => Ok(Box::new(config.open())),
+            SourceConfig::Files(config) => config.open_source(context),
             SourceConfig::Generator(config) => Ok(Box::new(config.open(context))),
             SourceConfig::Http(config) => Ok(Box::new(config.open(context))),
             #[cfg(feature = "kafka")]
             SourceConfig::Kafka(config) => Ok(Box::new(config.open(context)?)),
+            #[cfg(feature = "postgres")]
+            SourceConfig::Postgres(config) => config.open(context),
             SourceConfig::Socket(config) => Ok(Box::new(config.open(context))),
         }
     }
@@ -118,6 +131,8 @@ enum SinkConfig {
     Http(http::SinkConfig),
     #[cfg(feature = "kafka")]
     Kafka(Box<kafka::SinkConfig>),
+    #[cfg(feature = "postgres")]
+    Postgres(Box<postgres::SinkConfig>),
     Print(PrintConfig),
     Socket(socket::SinkConfig),
     /// A sink with an operation column, and its schema.
@@ -140,6 +155,11 @@ impl SinkConfig {
             "http" => SinkConfig::Http(http::SinkConfig::parse(schema, &mut options)?),
             #[cfg(feature = "kafka")]
             "kafka" => SinkConfig::Kafka(Box::new(kafka::SinkConfig::parse(schema, &mut options)?)),
+            #[cfg(feature = "postgres")]
+            "postgres" => {
+                let config = postgres::SinkConfig::parse(schema, with_operation.is_some(), &mut options)?;
+                SinkConfig::Postgres(Box::new(config))
+            }
             "print" if options.take_if("format", TABLE_FORMAT) => {
                 SinkConfig::Table(TableConfig::parse(schema, &mut options)?)
             }
@@ -157,10 +177,12 @@ impl SinkConfig {
     fn open(self, context: &SinkContext) -> Result<Box<dyn Sink>, ConnectError> {
         match self {
             SinkConfig::Blackhole => Ok(Box::new(Blackhole::default())),
-            SinkConfig::Files(config) => Ok(Box::new(config.open(context))),
+            SinkConfig::Files(config) => config.open_sink(context),
             SinkConfig::Http(config) => Ok(Box::new(config.open(context)?)),
             #[cfg(feature = "kafka")]
             SinkConfig::Kafka(config) => Ok(Box::new(config.open(context)?)),
+            #[cfg(feature = "postgres")]
+            SinkConfig::Postgres(config) => Ok(Box::new(config.open(context)?)),
             SinkConfig::Print(config) => Ok(Box::new(config.open())),
             SinkConfig::Socket(config) => Ok(Box::new(config.open()?)),
             SinkConfig::WithOperation(config, schema) => {
@@ -172,7 +194,18 @@ impl SinkConfig {
 }
 
 fn connector(options: &mut Options, valid_names: &str) -> Result<String, OptionError> {
-    options.text("connector").ok_or_else(|| unknown_connector(valid_names))
+    let name = options
+        .text("connector")
+        .ok_or_else(|| unknown_connector(valid_names))?;
+    let features = [
+        ("kafka", cfg!(feature = "kafka")),
+        ("postgres", cfg!(feature = "postgres")),
+    ];
+    if features.contains(&(&name, false)) {
+        let expected = format!("another connector, because this program was built without the feature `{name}`");
+        return Err(OptionError::new("connector", expected));
+    }
+    Ok(name)
 }
 
 fn unknown_connector(valid_names: &str) -> OptionError {

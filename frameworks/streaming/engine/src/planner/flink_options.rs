@@ -130,8 +130,9 @@ pub(super) fn translated(declaration: &Declaration, role: Role) -> Result<Declar
         let mut options = native.options.iter();
         options.any(|setting| setting.key == key && (value.is_empty() || setting.value == value))
     };
-    if role == Role::Sink && has_option("connector", "kafka") && !has_option("key", "") {
-        // The primary key becomes the record key, so that the topic holds the latest row of each key.
+    let takes_key = has_option("connector", "kafka") || has_option("connector", "postgres");
+    if role == Role::Sink && takes_key && !has_option("key", "") {
+        // The primary key becomes the sink's key, so that the topic or table holds the latest row of each key.
         let names: Vec<String> = native.primary_key.drain(..).map(|name| name.value).collect();
         if let (false, Some(at)) = (names.is_empty(), native.options.first().map(|setting| setting.at)) {
             let (key, value) = ("key".to_owned(), names.join(","));
@@ -221,6 +222,12 @@ fn translate_option<'a>(key: &str, value: &str, role: Role, value_of: &dyn Fn(&s
     if IGNORED.iter().find(matches_key).is_some() {
         return Translation::Ignored;
     }
+    if connector == "jdbc" {
+        return translate_jdbc(key, value, role);
+    }
+    if let Some(name) = registry_option(key) {
+        return single(name, value);
+    }
     match key {
         "connector" => match value {
             "filesystem" | "single_file" => single("connector", "files"),
@@ -302,10 +309,61 @@ fn translate_option<'a>(key: &str, value: &str, role: Role, value_of: &dyn Fn(&s
 
 fn format(name: &str) -> &str {
     match name {
-        "debezium-json" | "debezium_json" => "debezium",
+        "avro-confluent" => "avro",
+        "debezium-json" | "debezium_json" | "debezium-avro-confluent" => "debezium",
         "raw_string" => "raw",
         name => name,
     }
+}
+
+/// Returns the native name of an option for the Confluent schema registry.
+fn registry_option(key: &str) -> Option<&'static str> {
+    let key = key.strip_prefix("value.").unwrap_or(key);
+    match key.strip_prefix("debezium-").unwrap_or(key) {
+        "avro-confluent.url" | "avro-confluent.schema-registry.url" => Some("registry"),
+        "avro-confluent.subject" => Some("registry.subject"),
+        _ => None,
+    }
+}
+
+fn translate_jdbc(key: &str, value: &str, role: Role) -> Translation {
+    let single = |key: &'static str, value: &str| Translation::Options(vec![(key, value.to_owned())]);
+    match key {
+        "connector" if role == Role::Source => Translation::Unsupported(
+            "the jdbc connector is supported only for sinks; use connector = 'postgres', with lookup = true for a \
+             lookup table"
+                .to_owned(),
+        ),
+        "connector" => single("connector", "postgres"),
+        "url" => match jdbc_url(value) {
+            Some(options) => Translation::Options(options),
+            // The URL may contain a password, so the message does not quote it.
+            None => Translation::Unsupported(
+                "the URL must be jdbc:postgresql://HOST[:PORT]/DATABASE, without credentials or parameters; use the \
+                 options username, password_env and tls"
+                    .to_owned(),
+            ),
+        },
+        "table-name" => single("table", value),
+        "username" => single("user", value),
+        "driver" | "sink.max-retries" | "connection.max-retry-timeout" => Translation::Ignored,
+        _ => Translation::Unchanged,
+    }
+}
+
+fn jdbc_url(url: &str) -> Option<Vec<(&'static str, String)>> {
+    let rest = url.strip_prefix("jdbc:postgresql://")?;
+    let (address, database) = rest.split_once('/').filter(|_| !rest.contains(['@', '?', ';', '%']))?;
+    let (host, port) = match address.rsplit_once(':') {
+        Some((host, port)) if !address.ends_with(']') => (host, port),
+        _ => (address, "5432"),
+    };
+    let options = [
+        ("host", host.trim_matches(['[', ']'])),
+        ("port", port),
+        ("database", database),
+    ];
+    Some(options.map(|(key, value)| (key, value.to_owned())).into())
 }
 
 /// Extracts the user and the password from a JAAS line such as `...ScramLoginModule required username="ada"

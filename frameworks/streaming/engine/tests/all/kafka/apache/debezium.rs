@@ -6,7 +6,7 @@ use std::net::Ipv4Addr;
 
 use proffer_test_kafka::{Kafka, Process, Record, wait_for};
 
-use super::postgres::{PORT, Postgres};
+use crate::postgres_server::Postgres;
 use crate::sql_run::{rows, start};
 use crate::updates::left;
 
@@ -89,7 +89,9 @@ fn a_job_computes_the_table_of_the_database() {
     let builder = Kafka::builder();
     let host = builder.host();
     let Some(kafka) = builder.start() else { return };
-    let Some(postgres) = Postgres::start(host) else { return };
+    let Some(postgres) = Postgres::builder().host(host).start() else {
+        return;
+    };
     postgres.run("CREATE TYPE mood AS ENUM ('sad', 'happy')");
     for table in TABLES {
         postgres.run(&(create(table) + &inserts(table, 0) + &enlarge(table, 1)));
@@ -101,7 +103,7 @@ fn a_job_computes_the_table_of_the_database() {
         topic("bare", TABLES[0]),
     ];
     topics.iter().for_each(|topic| kafka.create_topic(topic, 1));
-    let mut connect = start_connect(&kafka, host);
+    let mut connect = start_connect(&kafka, host, postgres.port);
     let mut wait_for_records = |what: &str, are_there: &dyn Fn(&[Record]) -> bool| {
         wait_for(what, || {
             connect.assert_running();
@@ -294,7 +296,7 @@ fn script(selected: &str, key: &str, source: &str) -> String {
 }
 
 /// Runs two connectors: `schemas` has the default settings, and `bare` writes no schemas.
-fn start_connect(kafka: &Kafka, host: Ipv4Addr) -> Process {
+fn start_connect(kafka: &Kafka, host: Ipv4Addr, port: u16) -> Process {
     let directory = kafka.directory();
     let file = |name: &str, properties: String| {
         let path = directory.join(format!("{name}.properties"));
@@ -319,7 +321,7 @@ fn start_connect(kafka: &Kafka, host: Ipv4Addr) -> Process {
             "name={name}
              connector.class=io.debezium.connector.postgresql.PostgresConnector
              database.hostname={host}
-             database.port={PORT}
+             database.port={port}
              database.user=postgres
              database.dbname=postgres
              plugin.name=pgoutput

@@ -2,7 +2,6 @@
 //! many checks.
 
 mod debezium;
-mod postgres;
 mod records;
 mod security;
 mod transactions;

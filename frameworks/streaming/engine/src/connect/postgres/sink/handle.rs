@@ -1,0 +1,69 @@
+//! The commit handle, which holds the rows of an epoch. It is stored in snapshots.
+//!
+//! A handle is the version byte 1 and three length-prefixed parts: a [`Header`] as JSON, the deleted keys and the
+//! written rows. Keys and rows are tuples of binary COPY. A handle names its own table and columns, so it can be
+//! committed after an update of the job has changed them.
+
+use serde::{Deserialize, Serialize};
+use tokio_postgres::types::Type;
+
+use super::super::connection::TableName;
+use crate::connect::ConnectError;
+use crate::state::codec::{Reader, put_bytes};
+
+const VERSION: u8 = 1;
+
+/// The destination of a sink's rows.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Target {
+    pub(super) table: TableName,
+    pub(super) commit_table: TableName,
+    /// The name of each column, and the OID of the built-in type in which it is sent.
+    pub(super) columns: Vec<(String, u32)>,
+    /// The indices of the key columns. Without any, rows are appended.
+    pub(super) key: Vec<usize>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Header {
+    /// The random id of the sink instance that staged the rows.
+    pub(super) writer: String,
+    /// The number of the handle among those of its writer.
+    pub(super) sequence: i64,
+    pub(super) target: Target,
+}
+
+#[derive(Debug)]
+pub(super) struct Handle<'a> {
+    pub(super) header: Header,
+    pub(super) deletes: &'a [u8],
+    pub(super) rows: &'a [u8],
+}
+
+impl<'a> Handle<'a> {
+    pub(super) fn to_bytes(&self) -> Vec<u8> {
+        let header = serde_json::to_vec(&self.header).expect("a header has only strings and numbers");
+        let mut bytes = vec![VERSION];
+        for part in [&header, self.deletes, self.rows] {
+            put_bytes(&mut bytes, part);
+        }
+        bytes
+    }
+
+    pub(super) fn parse(bytes: &'a [u8]) -> Result<Handle<'a>, ConnectError> {
+        let parse = || {
+            let mut reader = Reader(bytes.strip_prefix(&[VERSION])?);
+            let handle = Handle {
+                header: serde_json::from_slice(reader.bytes()?).ok()?,
+                deletes: reader.bytes()?,
+                rows: reader.bytes()?,
+            };
+            let Target { columns, key, .. } = &handle.header.target;
+            let has_types = columns.iter().all(|(_, oid)| Type::from_oid(*oid).is_some());
+            let has_key = key.iter().all(|index| *index < columns.len());
+            (reader.is_empty() && has_types && has_key).then_some(handle)
+        };
+        let message = "the snapshot contains a PostgreSQL commit handle that is corrupt, or of a newer release";
+        parse().ok_or_else(|| ConnectError::permanent_msg(message))
+    }
+}

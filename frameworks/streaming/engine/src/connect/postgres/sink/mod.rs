@@ -1,0 +1,249 @@
+//! The PostgreSQL sink: appends, upserts and deletes, exactly once.
+//!
+//! The rows of an epoch are staged in its commit handle, and so in the snapshot. When the snapshot is committed, one
+//! transaction applies them and records that in the commit table. This needs no prepared transactions, which PostgreSQL
+//! disables by default, and holds no locks between commits.
+
+mod buffer;
+mod commit_table;
+mod handle;
+mod statements;
+mod writer;
+
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
+use tokio::sync::oneshot::error::TryRecvError;
+use tokio::sync::{mpsc, oneshot};
+use tokio_postgres::types::Type;
+
+use self::buffer::EpochBuffer;
+use self::handle::{Handle, Header, Target};
+use self::writer::{Reply, Request, Writer};
+use super::connection::{Database, TableName};
+use super::encode::wire_type;
+use crate::batch::{RecordBatch, SchemaRef, type_name};
+use crate::capabilities::{OPERATION_OPTION, PARALLEL_OPTION};
+use crate::connect::network::Background;
+use crate::connect::{ConnectError, OptionError, Options, Sink, SinkContext};
+
+const COMMIT_TABLE: &str = "proffer_commits";
+/// Above this size of uncommitted rows, the sink accepts no more until its earlier epochs are committed.
+const UNCOMMITTED_BYTES_MAX: usize = 64 << 20;
+/// The limit on one epoch, whose rows must be accepted before any of them can be committed.
+const EPOCH_BYTES_MAX: usize = 2 << 30;
+const RETRY_BACKOFF: Duration = Duration::from_millis(500);
+/// A transaction that takes this long is reported, and continues.
+const SLOW_TRANSACTION: Duration = Duration::from_secs(15);
+
+#[derive(Debug)]
+pub(in crate::connect) struct SinkConfig {
+    database: Database,
+    schema: SchemaRef,
+    types: Vec<Type>,
+    target: Target,
+}
+
+impl SinkConfig {
+    /// `has_operation` is true if `schema` ends with the column of the option `operation`.
+    pub(in crate::connect) fn parse(
+        schema: &SchemaRef,
+        has_operation: bool,
+        options: &mut Options,
+    ) -> Result<SinkConfig, OptionError> {
+        let database = Database::parse(options)?;
+        let table = TableName::parse(options)?;
+        let key = parse_key(schema, options)?;
+        if has_operation && !key.is_empty() {
+            return Err(OptionError::new(OPERATION_OPTION, "no value, because key is set"));
+        }
+        // The option selects the routing of rows to the sink.
+        options.flag(PARALLEL_OPTION, false)?;
+        let types = wire_types(schema)?;
+        let columns = schema.fields().iter().zip(&types);
+        let target = Target {
+            commit_table: parse_commit_table(&table, options)?,
+            table,
+            columns: columns
+                .map(|(field, wire)| (field.name().clone(), wire.oid()))
+                .collect(),
+            key,
+        };
+        Ok(SinkConfig {
+            database,
+            schema: schema.clone(),
+            types,
+            target,
+        })
+    }
+
+    /// Does no I/O. The first transaction connects.
+    pub(in crate::connect) fn open(self, context: &SinkContext) -> Result<PostgresSink, ConnectError> {
+        let id = uuid::Uuid::new_v4().to_string();
+        let writer = Writer {
+            database: self.database.clone(),
+            context: context.clone(),
+            id: id.clone(),
+        };
+        let (requests, receiver) = mpsc::unbounded_channel();
+        Ok(PostgresSink {
+            buffer: EpochBuffer::new(&self.schema, self.types, self.target.key.clone()),
+            database: self.database,
+            target: self.target,
+            id,
+            sequence: 0,
+            uncommitted: VecDeque::new(),
+            requests,
+            running: None,
+            retry_at: None,
+            _thread: Background::start("postgres-sink", writer.run(receiver))?,
+        })
+    }
+}
+
+fn parse_key(schema: &SchemaRef, options: &mut Options) -> Result<Vec<usize>, OptionError> {
+    let Some(names) = options.text("key") else {
+        return Ok(Vec::new());
+    };
+    let mut key = Vec::new();
+    for name in names.split(',') {
+        match schema.column_with_name(name.trim()) {
+            Some((index, field)) if !field.data_type().is_nested() && !key.contains(&index) => key.push(index),
+            _ => {
+                let scalars = schema.fields().iter().filter(|field| !field.data_type().is_nested());
+                let names: Vec<&str> = scalars.map(|field| field.name().as_str()).collect();
+                let expected = format!("distinct, comma-separated column names out of {}", names.join(", "));
+                return Err(OptionError::new("key", expected));
+            }
+        }
+    }
+    Ok(key)
+}
+
+fn parse_commit_table(table: &TableName, options: &mut Options) -> Result<TableName, OptionError> {
+    let Some(text) = options.text("commit_table") else {
+        return Ok(TableName {
+            schema: table.schema.clone(),
+            name: COMMIT_TABLE.to_owned(),
+        });
+    };
+    TableName::parse_text(&text).ok_or_else(|| OptionError::new("commit_table", "TABLE or SCHEMA.TABLE"))
+}
+
+fn wire_types(schema: &SchemaRef) -> Result<Vec<Type>, OptionError> {
+    let types = schema.fields().iter().map(|field| {
+        wire_type(field.data_type()).ok_or_else(|| {
+            let (name, data_type) = (field.name(), type_name(field.data_type()));
+            OptionError::new(
+                "table",
+                format!("columns that PostgreSQL can store; cast {name}, which is {data_type}"),
+            )
+        })
+    });
+    types.collect()
+}
+
+#[derive(Debug)]
+pub(in crate::connect) struct PostgresSink {
+    database: Database,
+    target: Target,
+    buffer: EpochBuffer,
+    /// The writer id in this instance's handles, and the sequence number of the last one.
+    id: String,
+    sequence: i64,
+    /// The sequence number and the size of each of its uncommitted handles.
+    uncommitted: VecDeque<(i64, usize)>,
+    requests: mpsc::UnboundedSender<(Request, Reply)>,
+    running: Option<Running>,
+    retry_at: Option<Instant>,
+    _thread: Background,
+}
+
+/// The writer and the sequence number of a handle, or `None` for [`Request::Start`].
+type RequestId = Option<(String, i64)>;
+
+#[derive(Debug)]
+struct Running {
+    id: RequestId,
+    reply: oneshot::Receiver<Result<(), ConnectError>>,
+    report_at: Instant,
+}
+
+impl PostgresSink {
+    /// Sends a request unless it is running, and returns its result or [`ConnectError::Busy`].
+    fn poll(&mut self, id: RequestId, request: impl FnOnce(&Target) -> Request) -> Result<(), ConnectError> {
+        let now = Instant::now();
+        if self.retry_at.is_some_and(|retry_at| now < retry_at) {
+            return Err(ConnectError::Busy);
+        }
+        let running = self.running.take().filter(|running| running.id == id);
+        let running = self.running.insert(running.unwrap_or_else(|| {
+            let (sender, reply) = oneshot::channel();
+            // If the task has ended, the reply is closed.
+            let _ = self.requests.send((request(&self.target), sender));
+            let report_at = now + SLOW_TRANSACTION;
+            Running { id, reply, report_at }
+        }));
+        let result = match running.reply.try_recv() {
+            Ok(result) => result,
+            Err(TryRecvError::Closed) => Err(ConnectError::permanent_msg("the PostgreSQL writer has panicked")),
+            Err(TryRecvError::Empty) if now < running.report_at => return Err(ConnectError::Busy),
+            Err(TryRecvError::Empty) => {
+                running.report_at = now + SLOW_TRANSACTION;
+                let what = format!("waiting for {}", self.database);
+                return Err(ConnectError::retriable(
+                    what,
+                    "the transaction is slow, or blocked by a lock",
+                ));
+            }
+        };
+        self.running = None;
+        self.retry_at = result.is_err().then(|| now + RETRY_BACKOFF);
+        result
+    }
+}
+
+impl Sink for PostgresSink {
+    fn write(&mut self, batch: &RecordBatch) -> Result<(), ConnectError> {
+        // Only earlier epochs can be committed while this one waits. Every snapshot repeats their rows, so no more are
+        // accepted while commits fail.
+        let staged: usize = self.uncommitted.iter().map(|(_, bytes)| bytes).sum();
+        if staged > 0 && (self.retry_at.is_some() || staged + self.buffer.bytes() > UNCOMMITTED_BYTES_MAX) {
+            return Err(ConnectError::Busy);
+        }
+        if self.buffer.bytes() > EPOCH_BYTES_MAX {
+            return Err(ConnectError::permanent_msg(
+                "one epoch has more than 2 GiB of rows for PostgreSQL; shorten the epochs, or write from more workers",
+            ));
+        }
+        self.buffer.push(batch)
+    }
+
+    fn prepare(&mut self, _epoch: u64) -> Result<Option<Vec<u8>>, ConnectError> {
+        let (deletes, rows) = self.buffer.take();
+        if deletes.is_empty() && rows.is_empty() {
+            return Ok(None);
+        }
+        self.sequence += 1;
+        self.uncommitted.push_back((self.sequence, deletes.len() + rows.len()));
+        let header = Header {
+            writer: self.id.clone(),
+            sequence: self.sequence,
+            target: self.target.clone(),
+        };
+        let (deletes, rows) = (&deletes[..], &rows[..]);
+        Ok(Some(Handle { header, deletes, rows }.to_bytes()))
+    }
+
+    fn commit(&mut self, handle: &[u8]) -> Result<(), ConnectError> {
+        let Header { writer, sequence, .. } = Handle::parse(handle)?.header;
+        let is_own = writer == self.id;
+        self.poll(Some((writer, sequence)), |_| Request::Commit(handle.to_vec()))?;
+        self.uncommitted.retain(|(staged, _)| !is_own || *staged > sequence);
+        Ok(())
+    }
+
+    fn sweep(&mut self) -> Result<(), ConnectError> {
+        self.poll(None, |target| Request::Start(target.clone()))
+    }
+}
