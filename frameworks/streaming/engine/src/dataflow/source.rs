@@ -4,10 +4,9 @@
 
 use std::collections::{BTreeMap, HashSet};
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use arrow_array::{Array, RecordBatch, StringArray, TimestampMillisecondArray};
+use arrow_array::{Array, RecordBatch};
 use proffer_errors::with_causes;
 use timely::dataflow::operators::Capability;
 
@@ -20,10 +19,11 @@ use super::source_progress::{Activity, SourceProgress, TimeCoverage};
 use super::split::{RETRY_BACKOFF, ReadExtent, SplitCheckpoint, SplitReader};
 use super::timestamp::Time;
 use super::watermark::{STALL_PREFIX, WatermarkGenerator};
-use crate::batch::{BEGINNING, END, EventTime, rejected_schema, row_text};
+use crate::batch::{BEGINNING, END, EventTime, row_text};
 use crate::connect::{ConnectError, Progress, ReadResult, Rejected, Source};
 use crate::key;
 use crate::operators::{Operator, Output};
+use crate::read_result::rejected_batch;
 use crate::state::codec::Reader;
 use crate::state::{LAST, Writer};
 
@@ -35,22 +35,6 @@ const IDLE_BACKOFF_MIN: Duration = Duration::from_millis(1);
 const IDLE_BACKOFF_MAX: Duration = Duration::from_millis(20);
 /// How long a source waits for lookup tables to load before it reports the wait.
 const WAIT_REPORT_DELAY: Duration = Duration::from_millis(500);
-
-fn rejected_batch(source: &str, rejected: &[Rejected], now_ms: i64) -> RecordBatch {
-    let text =
-        |value_of: &dyn Fn(&Rejected) -> String| Arc::new(StringArray::from_iter_values(rejected.iter().map(value_of)));
-    RecordBatch::try_new(
-        rejected_schema(),
-        vec![
-            text(&|_| source.to_owned()),
-            text(&|rejected| rejected.reason.clone()),
-            text(&|rejected| rejected.place.clone()),
-            text(&|rejected| String::from_utf8_lossy(&rejected.record).into_owned()),
-            Arc::new(TimestampMillisecondArray::from(vec![now_ms; rejected.len()])),
-        ],
-    )
-    .expect("the columns match the schema")
-}
 
 /// One worker's instance of a source. `head` and `tail` are stateless operators that run before and after event time is
 /// extracted. `participant` is the source's index in the snapshot tracker, and `number` is its index among the job's

@@ -1,4 +1,4 @@
-//! Lowering of sources whose records can delete rows: Debezium, and Kafka topics with tombstones.
+//! Lowering of sources whose records can delete rows: change data capture (CDC), and Kafka topics with tombstones.
 
 use std::sync::Arc;
 
@@ -21,14 +21,18 @@ pub(super) fn records(spec: &SourceSpec, schema: &SchemaRef) -> (Columns, Schema
     let mut declared = spec.schema.fields().to_vec();
     declared.push(Arc::clone(&deletes));
     let mut head: Vec<Box<dyn Operator>> = Vec::new();
-    let is_debezium = spec.options.get("format").is_some_and(|format| format == DEBEZIUM);
-    if is_debezium && spec.primary_key.iter().all(|key| *key < spec.used.len()) {
+    let mut added = spec.schema.fields().len()..declared.len();
+    // The declared `BEFORE` columns name the primary key. PostgreSQL's source deletes an old key itself, so only
+    // Debezium fills them.
+    if spec.is_cdc() && spec.primary_key.iter().all(|key| *key < spec.used.len()) {
         let before = |key: &Field| Field::new(format!("{BEFORE}{}", key.name()), key.data_type().clone(), true);
         declared.extend(spec.primary_key.iter().map(|key| Arc::new(before(schema.field(*key)))));
-        let keys = spec.primary_key.clone();
-        head.push(Box::new(KeyChanges { keys }));
+        if spec.options.get("format").is_some_and(|format| format == DEBEZIUM) {
+            added.end = declared.len();
+            let keys = spec.primary_key.clone();
+            head.push(Box::new(KeyChanges { keys }));
+        }
     }
-    let added = spec.schema.fields().len()..declared.len();
     let used: Vec<usize> = spec.used.iter().copied().chain(added).collect();
     let mut fields = schema.fields().to_vec();
     fields.insert(spec.used.len(), deletes);

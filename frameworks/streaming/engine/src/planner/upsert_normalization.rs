@@ -14,7 +14,7 @@ use super::builder::Planner;
 use super::error::PlanError;
 use crate::capabilities::{self, Accepts};
 use crate::expr::compat;
-use crate::plan::{DEBEZIUM, JoinKind, Kind, Node, Properties, SinkSpec, UpdateMode, UpsertHandling, Window};
+use crate::plan::{JoinKind, Kind, Node, Properties, SinkSpec, UpdateMode, UpsertHandling, Window};
 
 /// Selects the upsert sources that are normalized for one input of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -23,8 +23,8 @@ enum UpsertSources {
     All,
     Tables,
     BoundedTables,
-    /// Only Debezium tables, whose records describe changes and are never result rows themselves.
-    Debezium,
+    /// Only CDC tables, whose records describe changes and are never result rows themselves.
+    Cdc,
 }
 
 impl UpsertSources {
@@ -35,7 +35,7 @@ impl UpsertSources {
                 let is_origin = match self {
                     UpsertSources::All | UpsertSources::Tables => true,
                     UpsertSources::BoundedTables => capabilities::has_end(&spec.options),
-                    UpsertSources::Debezium => spec.options.get("format").is_some_and(|format| format == DEBEZIUM),
+                    UpsertSources::Cdc => spec.is_cdc(),
                 };
                 is_origin.then(|| spec.primary_key.clone())
             }
@@ -73,7 +73,7 @@ impl UpsertSources {
         };
         match needs_changes {
             true => UpsertSources::All,
-            false => UpsertSources::Debezium,
+            false => UpsertSources::Cdc,
         }
     }
 
@@ -84,7 +84,7 @@ impl UpsertSources {
             kind if kind.emits_at_end() => Some(UpsertSources::Tables),
             Kind::Join { outer, .. } if *outer != JoinKind::Inner => Some(UpsertSources::Tables),
             Kind::Sink(spec) if capabilities::asks_for_changes(&spec.options) => Some(UpsertSources::Tables),
-            Kind::Sink(_) => Some(UpsertSources::Debezium),
+            Kind::Sink(_) => Some(UpsertSources::Cdc),
             kind => (port < kind.windowed_inputs()).then_some(UpsertSources::BoundedTables),
         }
     }
@@ -137,7 +137,7 @@ impl Planner {
             let root = self.roots[number];
             // Without updates, an unbounded table would never emit its current rows.
             if !is_version_1 && (updates || properties[root].unbounded.is_none()) {
-                self.roots[number] = self.current_rows(root, UpsertSources::Debezium, &mut copies)?;
+                self.roots[number] = self.current_rows(root, UpsertSources::Cdc, &mut copies)?;
             }
         }
         self.inherit_names(copies);

@@ -2,9 +2,9 @@
 //!
 //! An input record either replaces the row of its key, or deletes that row. Only the key columns of a deletion matter.
 //!
-//! Debezium omits a large (TOASTed) PostgreSQL value that an update did not change, and sends a placeholder instead.
+//! PostgreSQL omits a large (TOASTed) value that an update did not change, and CDC sources send a placeholder instead.
 //! This module replaces the placeholder by the value in the key's previous row or, without such a row, by NULL and a
-//! warning. It does so only for sources that can delete rows, such as Debezium, whose batches have an operation column.
+//! warning. It does so only for sources that can delete rows, whose batches have an operation column.
 
 use std::collections::{BTreeSet, HashMap};
 

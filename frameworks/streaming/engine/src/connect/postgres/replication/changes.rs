@@ -1,0 +1,203 @@
+//! Conversion of the table's inserts, updates and deletes to upserts and deletions.
+//!
+//! An update omits the large (TOASTed) values that it did not change. Each is replaced by the first of these:
+//! 1. Its value in the old tuple, with `REPLICA IDENTITY FULL`.
+//! 2. The placeholder, for which the engine substitutes the value in the key's previous row.
+//! 3. Its value in the table, if the type has no placeholder or the engine has no previous row. That value may be newer
+//!    than the update. It then stems from a later change, which is still to come, so the row ends up right.
+
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use tokio_postgres::Row;
+use tokio_postgres::types::{ToSql, Type};
+
+use super::follow::Transaction;
+use super::pgoutput::{OldTuple, RelationColumn, Value};
+use super::position::Load;
+use super::raw::{self, Raw};
+use super::session::Session;
+use super::table::SourceTable;
+use crate::batch::{DataType, Field};
+use crate::connect::ConnectError;
+use crate::format::toast_placeholder::PLACEHOLDER;
+
+/// A transaction is streamed once its commit is in the WAL, but other sessions see it only when its lock is released.
+const IS_RUNNING: &str = "SELECT FROM pg_catalog.pg_locks WHERE transactionid::text::oid = $1 LIMIT 1";
+const VISIBILITY_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The positions of the source's columns in the tuples of the stream.
+#[derive(Debug)]
+pub(super) struct Layout {
+    positions: Vec<usize>,
+    key: Vec<usize>,
+}
+
+/// A change, with its values in the order of [`SourceTable::columns`].
+#[derive(Debug)]
+pub(super) struct Change<'a> {
+    /// The row whose key no longer exists, after a delete or an update of the key.
+    removed: Option<Vec<Option<&'a [u8]>>>,
+    new: Option<Vec<Option<&'a [u8]>>>,
+    /// The columns that are missing in `new`.
+    unchanged: Vec<usize>,
+}
+
+impl Layout {
+    /// Fails with the reason if the tuples do not fit the table that was loaded.
+    pub(super) fn new(table: &SourceTable, columns: &[RelationColumn<'_>]) -> Result<Layout, String> {
+        let position = |(index, name): (usize, &String)| {
+            let found = columns.iter().position(|column| column.name == name.as_bytes());
+            let found = found.ok_or_else(|| format!("column {name} was renamed, dropped or not published"))?;
+            let attribute = table.definition.columns.get(name);
+            if !attribute.is_some_and(|attribute| attribute.has_type(columns[found].type_oid)) {
+                Err(format!("column {name} has changed its type"))
+            } else if table.key.contains(&index) && !columns[found].is_identity {
+                Err(format!("key column {name} is not part of the replica identity"))
+            } else {
+                Ok(found)
+            }
+        };
+        Ok(Layout {
+            positions: table
+                .columns
+                .iter()
+                .enumerate()
+                .map(position)
+                .collect::<Result<_, _>>()?,
+            key: table.key.clone(),
+        })
+    }
+
+    /// Returns `None` if a tuple does not fit the layout.
+    pub(super) fn change<'a>(&self, old: Option<OldTuple<'a>>, new: Option<Vec<Value<'a>>>) -> Option<Change<'a>> {
+        let is_full = old.as_ref().is_some_and(|old| old.is_full);
+        let mut removed = match old {
+            Some(old) => Some(self.project(&old.values, |_| None)?),
+            None => None,
+        };
+        let mut unchanged = Vec::new();
+        let Some(new) = new else {
+            return Some(Change {
+                removed,
+                new: None,
+                unchanged,
+            });
+        };
+        let new = self.project(&new, |column| match (&removed, self.key.contains(&column)) {
+            (Some(old), is_key) if is_key || is_full => Some(old[column]),
+            (_, true) => None,
+            (_, false) => {
+                unchanged.push(column);
+                Some(None)
+            }
+        })?;
+        removed.take_if(|old| self.key.iter().all(|column| old[*column] == new[*column]));
+        Some(Change {
+            removed,
+            new: Some(new),
+            unchanged,
+        })
+    }
+
+    fn project<'a>(
+        &self,
+        tuple: &[Value<'a>],
+        mut unchanged: impl FnMut(usize) -> Option<Option<&'a [u8]>>,
+    ) -> Option<Vec<Option<&'a [u8]>>> {
+        let value = |(column, position): (usize, &usize)| match *tuple.get(*position)? {
+            Value::Null => Some(None),
+            Value::Binary(bytes) => Some(Some(bytes)),
+            Value::Unchanged => unchanged(column),
+            // All supported types have a binary format.
+            Value::Text(_) => None,
+        };
+        self.positions.iter().enumerate().map(value).collect()
+    }
+}
+
+impl Session<'_> {
+    pub(super) async fn apply(
+        &mut self,
+        change: Change<'_>,
+        transaction: &mut Transaction,
+    ) -> Result<(), ConnectError> {
+        if let Some(removed) = &change.removed {
+            self.rows.delete(&self.table, removed);
+        }
+        let Some(new) = change.new else { return Ok(()) };
+        if change.unchanged.is_empty() {
+            self.rows.upsert(&self.table, &new, self.position.lsn);
+            return Ok(());
+        }
+        let placeholder_of = |column: &usize| placeholder(&self.rows.types[*column], self.config.schema.field(*column));
+        let placeholders = change.unchanged.iter().map(placeholder_of);
+        let placeholders: Option<Vec<&[u8]>> = placeholders.collect();
+        let has_previous_row = change.removed.is_none() && self.position.load == Load::Complete;
+        let current = match placeholders.is_some() && has_previous_row {
+            true => None,
+            false => self.select_current(&new, &change.unchanged, transaction).await?,
+        };
+        let values = match (&current, placeholders) {
+            (Some(row), _) => raw::values(row),
+            (None, Some(placeholders)) => placeholders.into_iter().map(Some).collect(),
+            // A later change removes the row anyway.
+            (None, None) => {
+                self.rows.delete(&self.table, &new);
+                return Ok(());
+            }
+        };
+        let mut new = new;
+        for (column, value) in change.unchanged.iter().zip(values) {
+            new[*column] = value;
+        }
+        self.rows.upsert(&self.table, &new, self.position.lsn);
+        Ok(())
+    }
+
+    /// Queries some columns of the row that now has the key in `values`.
+    async fn select_current(
+        &mut self,
+        values: &[Option<&[u8]>],
+        columns: &[usize],
+        transaction: &mut Transaction,
+    ) -> Result<Option<Row>, ConnectError> {
+        while !transaction.is_visible {
+            let lock = self
+                .client
+                .query_typed_opt(IS_RUNNING, &[(&transaction.xid, Type::OID)])
+                .await;
+            match lock.map_err(|error| self.failed(error))? {
+                Some(_) => tokio::time::sleep(VISIBILITY_POLL_INTERVAL).await,
+                None => transaction.is_visible = true,
+            }
+        }
+        let table = &self.table;
+        let query = format!(
+            "{} WHERE {}",
+            table.select(columns.iter().copied()),
+            table.compare_key("=")
+        );
+        let key: Vec<_> = table.key.iter().map(|column| values[*column].map(Raw)).collect();
+        let types = table.key.iter().map(|column| self.rows.types[*column].clone());
+        let parameters: Vec<_> = key
+            .iter()
+            .map(|value| value as &(dyn ToSql + Sync))
+            .zip(types)
+            .collect();
+        let row = self.client.query_typed_opt(&query, &parameters).await;
+        row.map_err(|error| self.failed(error))
+    }
+}
+
+/// The binary form of the placeholder for an unchanged value, if it survives the conversion to `field`.
+fn placeholder(source: &Type, field: &Field) -> Option<&'static [u8]> {
+    /// The format of `jsonb` begins with a version.
+    static JSONB: LazyLock<Vec<u8>> = LazyLock::new(|| [&[1], PLACEHOLDER.as_bytes()].concat());
+    match (source, field.data_type()) {
+        (&Type::TEXT | &Type::VARCHAR | &Type::BPCHAR | &Type::JSON | &Type::XML, DataType::Utf8)
+        | (&Type::BYTEA, DataType::Binary) => Some(PLACEHOLDER.as_bytes()),
+        (&Type::JSONB, DataType::Utf8) => Some(&JSONB),
+        _ => None,
+    }
+}

@@ -1,0 +1,87 @@
+//! The options of the PostgreSQL source.
+
+use std::sync::Arc;
+
+use crate::batch::{Field, SchemaRef};
+use crate::changes::{BEFORE, DELETES};
+use crate::connect::postgres::connection::{Database, TableName, is_identifier};
+use crate::connect::{OptionError, Options};
+use crate::format::{self, Columns};
+
+#[derive(Debug)]
+pub(in crate::connect) struct SourceConfig {
+    pub(super) database: Database,
+    pub(super) table: TableName,
+    /// The schema of the batches: the columns to read and, for changes, [`DELETES`].
+    pub(super) schema: SchemaRef,
+    /// The declared primary key. Empty while the options are only being validated, and for a bounded source.
+    pub(super) key: Vec<String>,
+    /// `None` for a bounded source.
+    pub(super) replication: Option<Replication>,
+}
+
+#[derive(Debug)]
+pub(super) struct Replication {
+    /// Has only lower-case letters, digits and underscores.
+    pub(super) slot: String,
+    pub(super) publication: String,
+    pub(super) ignores_truncate: bool,
+}
+
+impl SourceConfig {
+    /// The declared [`BEFORE`] columns name the primary key.
+    pub(in crate::connect) fn parse(columns: &Columns, options: &mut Options) -> Result<SourceConfig, OptionError> {
+        format::check_types(columns.wanted())?;
+        let declared = columns.declared().fields().iter();
+        let key = declared.filter_map(|field| field.name().strip_prefix(BEFORE));
+        Ok(SourceConfig {
+            database: Database::parse(options)?,
+            table: TableName::parse(options)?,
+            schema: Arc::clone(columns.wanted()),
+            key: key.map(str::to_owned).collect(),
+            replication: match options.flag("bounded", false)? {
+                true => None,
+                false => Some(Replication::parse(options)?),
+            },
+        })
+    }
+
+    /// The columns that are read from the table.
+    pub(super) fn fields(&self) -> impl Iterator<Item = &Field> {
+        let fields = self.schema.fields().iter().map(|field| &**field);
+        fields.filter(|field| field.name() != DELETES)
+    }
+
+    /// Returns true if a row that has only its key fits the schema.
+    pub(super) fn can_delete(&self) -> bool {
+        let is_optional = |field: &Field| field.is_nullable() || self.key.contains(field.name());
+        !self.key.is_empty() && self.fields().all(is_optional)
+    }
+
+    /// The start of the message of an error that stops the source.
+    pub(super) fn read_failure(&self) -> String {
+        format!("failed to read table {} of {}", self.table, self.database)
+    }
+}
+
+impl Replication {
+    fn parse(options: &mut Options) -> Result<Replication, OptionError> {
+        let expected = "a name for this job's replication slot (1 to 63 lower-case letters, digits and underscores), \
+                        unless bounded = 'true'";
+        let slot = options.required("slot", expected)?;
+        let is_allowed = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_');
+        if !is_identifier(&slot) || !slot.bytes().all(is_allowed) {
+            return Err(OptionError::new("slot", expected));
+        }
+        let publication = options.text("publication").unwrap_or_else(|| slot.clone());
+        if !is_identifier(&publication) {
+            return Err(OptionError::new("publication", "a name of 1 to 63 bytes"));
+        }
+        let ignores_truncate = options.choice("on_truncate", &[("stop", false), ("ignore", true)])?;
+        Ok(Replication {
+            slot,
+            publication,
+            ignores_truncate: ignores_truncate.unwrap_or(false),
+        })
+    }
+}

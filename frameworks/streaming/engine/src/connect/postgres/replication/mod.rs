@@ -1,0 +1,29 @@
+//! The PostgreSQL source: an initial load of a table, and then its changes by logical replication.
+//!
+//! The source has one split. A background task reads the database, and passes chunks of rows with their
+//! [position](position::Position) through a bounded channel.
+//!
+//! 1. A new job checks that its slot does not exist, and creates it only after a snapshot has recorded that check. So
+//!    a job never takes over the slot of another job, and always recognizes its own.
+//! 2. It loads the table in key order, in the database snapshot that the slot exports.
+//! 3. An interrupted load gets a new database snapshot from a temporary slot. It first applies the changes up to that
+//!    snapshot, and then continues after the last key. No row ever returns to an earlier version.
+//! 4. It follows the slot, and confirms only the LSNs of committed snapshots.
+
+mod changes;
+mod config;
+mod definition;
+mod follow;
+mod load;
+mod output;
+mod pgoutput;
+mod position;
+mod raw;
+mod rows;
+mod session;
+mod slot;
+mod split;
+mod table;
+mod walsender;
+
+pub(in crate::connect) use self::config::SourceConfig;

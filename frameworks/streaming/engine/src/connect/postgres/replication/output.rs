@@ -1,0 +1,100 @@
+//! The channel from the background task to the split.
+
+use proffer_errors::with_causes;
+use tokio::sync::mpsc;
+
+use super::position::Position;
+use crate::connect::{ConnectError, ReadResult, Waker};
+
+/// The capacity of the channel. A full channel pauses the task.
+const CHUNKS_MAX: usize = 4;
+
+#[derive(Debug)]
+pub(super) enum Event {
+    /// Rows, if any, and the position after them. It also ends a failure.
+    Chunk {
+        rows: ReadResult,
+        position: Vec<u8>,
+        status: Status,
+    },
+    Failed(Failure),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Status {
+    Behind,
+    /// Everything that was committed when the connection was opened has been read.
+    CaughtUp,
+    /// Caught up, and the server has sent nothing more.
+    Idle,
+    Ended,
+}
+
+/// An error that can be reported repeatedly.
+#[derive(Debug)]
+pub(super) struct Failure {
+    message: String,
+    is_retriable: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct Output {
+    events: mpsc::Sender<Event>,
+    waker: Waker,
+    /// The position of the last chunk, or else the restored one. A new connection resumes here.
+    pub(super) position: Option<Position>,
+    status: Status,
+}
+
+impl Output {
+    pub(super) fn new(position: Option<Position>, waker: Waker) -> (Output, mpsc::Receiver<Event>) {
+        let (events, receiver) = mpsc::channel(CHUNKS_MAX);
+        let output = Output {
+            events,
+            waker,
+            position,
+            status: Status::Behind,
+        };
+        (output, receiver)
+    }
+
+    /// Sends a chunk, unless nothing has changed. If it is cancelled, neither the rows nor the position are sent.
+    pub(super) async fn send(&mut self, rows: ReadResult, position: &Position, status: Status) {
+        if self.position.as_ref() == Some(position) && self.status == status {
+            return;
+        }
+        let chunk = Event::Chunk {
+            rows,
+            position: position.to_bytes(),
+            status,
+        };
+        self.push(chunk).await;
+        (self.position, self.status) = (Some(position.clone()), status);
+    }
+
+    /// Reports an error until the next chunk.
+    pub(super) async fn report(&mut self, error: &ConnectError) {
+        let failure = Failure {
+            message: with_causes(error),
+            is_retriable: matches!(error, ConnectError::Again { .. }),
+        };
+        self.push(Event::Failed(failure)).await;
+        self.status = Status::Behind;
+    }
+
+    async fn push(&self, event: Event) {
+        // The task stops together with the receiver.
+        let _ = self.events.send(event).await;
+        self.waker.wake();
+    }
+}
+
+impl Failure {
+    pub(super) fn to_error(&self) -> ConnectError {
+        let what = self.message.clone();
+        match self.is_retriable {
+            true => ConnectError::Again { what, source: None },
+            false => ConnectError::permanent_msg(what),
+        }
+    }
+}

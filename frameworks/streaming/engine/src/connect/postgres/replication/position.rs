@@ -1,0 +1,112 @@
+//! The read position that snapshots store, as JSON with a version.
+//!
+//! The position guarantees: the row of every loaded key is the table's row at `lsn`, plus the first `changes` changes
+//! of the transaction that commits there. Any other key has either that row too, or no row yet.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::definition::Definition;
+use crate::connect::ConnectError;
+
+const VERSION: u32 = 1;
+
+/// A log sequence number: an offset in the write-ahead log (WAL).
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct Lsn(pub(super) u64);
+
+impl Lsn {
+    /// PostgreSQL's invalid LSN, which precedes all others.
+    pub(super) const NONE: Lsn = Lsn(0);
+
+    /// Parses the form `16/B374D848`.
+    pub(super) fn parse(text: &str) -> Option<Lsn> {
+        let (high, low) = text.split_once('/')?;
+        let half = |text| u32::from_str_radix(text, 16).ok().map(u64::from);
+        Some(Lsn(half(high)? << 32 | half(low)?))
+    }
+}
+
+impl fmt::Display for Lsn {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:X}/{:X}", self.0 >> 32, self.0 as u32)
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Position {
+    version: u32,
+    /// All transactions whose commit record begins before this LSN were read. [`Lsn::NONE`] until the load starts.
+    pub(super) lsn: Lsn,
+    /// The number of the table's changes that were read from the transaction whose commit record begins at `lsn`.
+    pub(super) changes: u64,
+    pub(super) load: Load,
+    pub(super) definition: Definition,
+}
+
+/// The progress of the initial load, which reads the table in key order.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Load {
+    Pending,
+    /// The last key that was read, in PostgreSQL's binary format.
+    After(Vec<Vec<u8>>),
+    Complete,
+}
+
+impl Position {
+    pub(super) fn new(definition: Definition) -> Position {
+        Position {
+            version: VERSION,
+            lsn: Lsn::NONE,
+            changes: 0,
+            load: Load::Pending,
+            definition,
+        }
+    }
+
+    /// Moves to `lsn`, unless the position is there or later already.
+    pub(super) fn advance(&mut self, lsn: Lsn) {
+        if lsn > self.lsn {
+            (self.lsn, self.changes) = (lsn, 0);
+        }
+    }
+
+    pub(super) fn to_bytes(&self) -> Vec<u8> {
+        serde_json::to_vec(self).expect("all keys are strings")
+    }
+
+    pub(super) fn from_bytes(bytes: &[u8]) -> Result<Position, ConnectError> {
+        let position = serde_json::from_slice::<Position>(bytes).ok();
+        position.filter(|position| position.version == VERSION).ok_or_else(|| {
+            ConnectError::permanent_msg("the stored position was written by another connector or by a newer release")
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const VERSION_1: &str = concat!(
+        r#"{"version":1,"lsn":97500059720,"changes":3,"load":{"after":[[0,7]]},"definition":{"table":16384,"#,
+        r#""file":16390,"key":["id"],"columns":{"id":{"number":1,"type_oid":21,"modifier":-1,"xmin":725}},"#,
+        r#""publication":[16400,730,16401]}}"#
+    );
+
+    #[test]
+    fn version_1_is_read_and_written() {
+        let position = Position::from_bytes(VERSION_1.as_bytes()).unwrap();
+        assert_eq!(position.lsn.to_string(), "16/B374D848");
+        assert_eq!(Lsn::parse("16/B374D848"), Some(position.lsn));
+        assert_eq!((position.changes, &position.load), (3, &Load::After(vec![vec![0, 7]])));
+        assert_eq!(position.to_bytes(), VERSION_1.as_bytes());
+    }
+
+    #[test]
+    fn other_versions_are_refused() {
+        let newer = VERSION_1.replace(r#""version":1"#, r#""version":2"#);
+        assert!(Position::from_bytes(newer.as_bytes()).is_err());
+    }
+}

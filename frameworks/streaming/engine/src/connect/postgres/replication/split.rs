@@ -1,0 +1,140 @@
+//! The worker's side of the source: its only split, which takes the chunks of the background task.
+
+use std::sync::Arc;
+
+use tokio::sync::mpsc::error::TryRecvError;
+use tokio::sync::{mpsc, watch};
+
+use super::config::SourceConfig;
+use super::output::{Event, Failure, Output, Status};
+use super::position::{Lsn, Position};
+use super::session::{self, Control};
+use crate::connect::network::Background;
+use crate::connect::{ConnectError, Discovered, Progress, ReadResult, Source, SourceContext, Split, Waker};
+
+const SPLIT: &str = "table";
+
+#[derive(Debug)]
+struct TableSource {
+    config: Arc<SourceConfig>,
+    waker: Waker,
+}
+
+#[derive(Debug)]
+struct TableSplit {
+    events: mpsc::Receiver<Event>,
+    control: watch::Sender<Control>,
+    position: Vec<u8>,
+    status: Status,
+    failure: Option<Failure>,
+    _task: Background,
+}
+
+impl SourceConfig {
+    pub(in crate::connect) fn open(self, context: &SourceContext) -> Result<Box<dyn Source>, ConnectError> {
+        if self.replication.is_some() && !self.can_delete() {
+            return Err(ConnectError::permanent_msg(
+                "the changes of a PostgreSQL table require CREATE TABLE with a PRIMARY KEY, and no other NOT NULL column",
+            ));
+        }
+        Ok(Box::new(TableSource {
+            config: Arc::new(self),
+            waker: context.waker.clone(),
+        }))
+    }
+}
+
+impl Source for TableSource {
+    fn discover(&mut self) -> Result<Discovered, ConnectError> {
+        Ok(Discovered {
+            splits: vec![SPLIT.to_owned()],
+            complete: true,
+        })
+    }
+
+    fn describe(&self, _: &str) -> String {
+        format!("table {}", self.config.table)
+    }
+
+    fn open(&mut self, _: &str, position: Option<&[u8]>) -> Result<Box<dyn Split>, ConnectError> {
+        let restored = position.map(Position::from_bytes).transpose()?;
+        let (control, watched) = watch::channel(Control {
+            committed: restored.as_ref().map(|position| position.lsn),
+            is_draining: false,
+        });
+        let (output, events) = Output::new(restored, self.waker.clone());
+        let task = session::run(Arc::clone(&self.config), output, watched);
+        Ok(Box::new(TableSplit {
+            events,
+            control,
+            position: position.unwrap_or_default().to_vec(),
+            status: Status::Behind,
+            failure: None,
+            _task: Background::start("postgres-source", task)?,
+        }))
+    }
+}
+
+impl Split for TableSplit {
+    fn read(&mut self, rows_max: usize, result: &mut ReadResult) -> Result<Progress, ConnectError> {
+        while self.status != Status::Ended {
+            match self.events.try_recv() {
+                Ok(Event::Chunk { rows, position, status }) => {
+                    (self.position, self.status, self.failure) = (position, status, None);
+                    if append(rows, rows_max.max(1), result) {
+                        return Ok(Progress::More);
+                    }
+                }
+                Ok(Event::Failed(failure)) => self.failure = Some(failure),
+                Err(TryRecvError::Empty) => {
+                    return match &self.failure {
+                        Some(failure) => Err(failure.to_error()),
+                        // `Waiting` would end a draining split.
+                        None if self.control.borrow().is_draining => Ok(Progress::More),
+                        None => Ok(Progress::Waiting),
+                    };
+                }
+                Err(error @ TryRecvError::Disconnected) => {
+                    return Err(ConnectError::fatal("the PostgreSQL reader panicked", error));
+                }
+            }
+        }
+        Ok(Progress::End)
+    }
+
+    fn position(&self) -> Vec<u8> {
+        self.position.clone()
+    }
+
+    fn has_caught_up(&self) -> bool {
+        self.status != Status::Behind
+    }
+
+    fn is_at_end(&self) -> bool {
+        self.status == Status::Idle
+    }
+
+    fn drain(&mut self) {
+        self.control.send_modify(|control| control.is_draining = true);
+    }
+
+    fn committed(&mut self, position: &[u8]) {
+        let lsn: Option<Lsn> = Position::from_bytes(position).ok().map(|position| position.lsn);
+        self.control
+            .send_modify(|control| control.committed = control.committed.max(lsn));
+    }
+}
+
+/// Moves the rows of a chunk to `result`. Returns true if there were any.
+fn append(rows: ReadResult, rows_max: usize, result: &mut ReadResult) -> bool {
+    let has_records = !rows.batches.is_empty() || !rows.rejected.is_empty();
+    for batch in rows.batches {
+        let slice = |start| batch.slice(start, rows_max.min(batch.num_rows() - start));
+        result
+            .batches
+            .extend((0..batch.num_rows()).step_by(rows_max).map(slice));
+    }
+    result.rejected.extend(rows.rejected);
+    result.bytes += rows.bytes;
+    has_records
+}
