@@ -3,6 +3,7 @@
 
 mod changing;
 mod deletions;
+mod lookup;
 mod triggers;
 
 use std::collections::HashMap;
@@ -49,7 +50,7 @@ impl Plan {
             outputs_by_node: HashMap::new(),
             tables: HashMap::new(),
         };
-        for index in 0..self.nodes.len() {
+        for index in self.lowering_order() {
             lowering.node(index)?;
         }
         let mut graph = Graph::new();
@@ -90,6 +91,9 @@ struct Lowering<'a> {
 impl Lowering<'_> {
     fn node(&mut self, index: usize) -> Result<(), LowerError> {
         let node = &self.plan.nodes[index];
+        if self.lookup(index, node)? {
+            return Ok(());
+        }
         let unsupported = |feature| {
             Err(LowerError::NotYet {
                 node: node.name.clone(),
@@ -253,19 +257,23 @@ impl Lowering<'_> {
         self.outputs_by_node.insert(index, OutputPort { vertex, port: 0 });
     }
 
-    /// Returns the join operator, and the partitioning columns of each side.
-    fn join(&self, node: &Node) -> (Box<dyn Operator>, [Vec<usize>; 2]) {
+    fn join_shape(&self, node: &Node) -> Shape {
         let input = |port: usize| Arc::clone(&self.plan.nodes[node.inputs[port]].schema);
         let any_join!(left_keys, right_keys, outer, condition) = &node.kind else {
             unreachable!("the caller matched a join")
         };
-        let mut shape = Shape {
+        Shape {
             inputs: [input(0), input(1)],
             schema: Arc::clone(&node.schema),
             keys: [left_keys.clone(), right_keys.clone()],
             outer: *outer,
             condition: condition.clone(),
-        };
+        }
+    }
+
+    /// Returns the join operator, and the partitioning columns of each side.
+    fn join(&self, node: &Node) -> (Box<dyn Operator>, [Vec<usize>; 2]) {
+        let mut shape = self.join_shape(node);
         match &node.kind {
             Kind::IntervalJoin {
                 left_time,
@@ -288,7 +296,10 @@ impl Lowering<'_> {
                 ..
             } => {
                 let join = WindowJoin::new(&shape, [*left_window, *right_window]);
-                let routes = [route(left_keys, *left_window), route(right_keys, *right_window)];
+                let routes = [
+                    route(&shape.keys[0], *left_window),
+                    route(&shape.keys[1], *right_window),
+                ];
                 (Box::new(join), routes)
             }
             Kind::TableJoin { .. } => (Box::new(LookupJoin::new(&shape)), shape.keys),
@@ -360,15 +371,7 @@ impl Lowering<'_> {
             source,
         })?;
         let (schema, options) = (Arc::clone(&spec.schema), spec.options.clone());
-        let route = || match spec
-            .options
-            .get("format")
-            .is_some_and(|format| format == crate::capabilities::TABLE_FORMAT)
-        {
-            // An empty key sends all rows to one worker.
-            true => Route::ByKey(Vec::new()),
-            false => Route::Here,
-        };
+        let route = || crate::capabilities::routing_key(&spec.schema, &spec.options).map_or(Route::Here, Route::ByKey);
         let inputs = node.inputs.iter().map(|input| self.edge(*input, route())).collect();
         self.vertices.push(Vertex {
             name: node.name.clone(),

@@ -1,8 +1,11 @@
 //! The result of reading from a source: decoded rows and rejected records.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
-use crate::batch::{ROW_TEXT_BYTES_MAX, RecordBatch};
+use arrow_array::{StringArray, TimestampMillisecondArray};
+
+use crate::batch::{ROW_TEXT_BYTES_MAX, RecordBatch, rejected_schema};
 
 /// The result of one read from a split, which is a part of a source such as a file or a Kafka partition.
 #[derive(Debug, Default)]
@@ -38,6 +41,23 @@ impl Rejected {
             record: record[..record.len().min(Rejected::RECORD_BYTES_MAX)].to_vec(),
         }
     }
+}
+
+/// Builds the dead letters of a source or lookup table.
+pub(crate) fn rejected_batch(source: &str, rejected: &[Rejected], now_ms: i64) -> RecordBatch {
+    let text =
+        |value_of: &dyn Fn(&Rejected) -> String| Arc::new(StringArray::from_iter_values(rejected.iter().map(value_of)));
+    RecordBatch::try_new(
+        rejected_schema(),
+        vec![
+            text(&|_| source.to_owned()),
+            text(&|rejected| rejected.reason.clone()),
+            text(&|rejected| rejected.place.clone()),
+            text(&|rejected| String::from_utf8_lossy(&rejected.record).into_owned()),
+            Arc::new(TimestampMillisecondArray::from(vec![now_ms; rejected.len()])),
+        ],
+    )
+    .expect("the columns match the schema")
 }
 
 /// The reason why a record failed to decode. All errors of one kind have the same text.

@@ -1,15 +1,16 @@
-//! Shared code of the network connectors: TCP and Unix socket addresses, and background threads.
+//! Shared code of the network connectors: TCP and Unix socket addresses, timeouts and background threads.
 
 use std::fmt;
 use std::future::Future;
 use std::io;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::runtime::{Builder, Runtime};
 
-use super::{ConnectError, OptionError};
+use super::{ConnectError, OptionError, Options};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Address {
@@ -100,6 +101,15 @@ impl Listener {
     }
 }
 
+/// Takes the option `timeout_ms`, the timeout of one request.
+pub(super) fn parse_timeout(options: &mut Options) -> Result<Duration, OptionError> {
+    let expected = "a number of milliseconds from 1 to 3600000";
+    match options.parsed("timeout_ms", expected)?.unwrap_or(30_000) {
+        timeout_ms @ 1..=3_600_000 => Ok(Duration::from_millis(timeout_ms)),
+        _ => Err(OptionError::new("timeout_ms", expected)),
+    }
+}
+
 /// A background runtime with one thread, which stops when this is dropped.
 #[derive(Debug)]
 pub(super) struct Background(Option<Runtime>);
@@ -118,6 +128,12 @@ impl Background {
             .map_err(|error| ConnectError::retriable("failed to start the background thread of a connector", error))?;
         runtime.spawn(task);
         Ok(Background(Some(runtime)))
+    }
+
+    /// The runtime, for further tasks.
+    #[cfg(feature = "s3")]
+    pub(super) fn handle(&self) -> &tokio::runtime::Handle {
+        self.0.as_ref().expect("only `drop` takes the runtime").handle()
     }
 }
 

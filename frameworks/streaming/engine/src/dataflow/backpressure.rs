@@ -1,10 +1,12 @@
-//! Credit-based backpressure between workers. The queues of timely, the dataflow library, are unbounded.
+//! Backpressure between workers, and from asynchronous operators. The queues of timely, the dataflow library, are unbounded.
 //!
 //! Bytes sent to another worker are *in flight* until that worker acknowledges them. A worker has *credit* while its
 //! bytes in flight are below a limit, and its sources read only then. This bounds the queues in front of the slowest
 //! operator, except where operators emit more rows than they receive.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+
+use timely::scheduling::Activator;
 
 /// The bytes that one worker has in flight to the others, and their limit.
 #[derive(Debug)]
@@ -31,5 +33,30 @@ impl Credit {
 
     pub(super) fn is_available(&self) -> bool {
         self.in_flight.get() < self.bytes_max
+    }
+}
+
+/// The backpressure of an asynchronous operator. While its gate is closed, the vertices upstream of it on this worker
+/// pause. Those downstream keep running, because they must take its output.
+#[derive(Debug, Default)]
+pub(super) struct Gate {
+    is_closed: Cell<bool>,
+    upstream: RefCell<Vec<Activator>>,
+}
+
+impl Gate {
+    /// Registers a vertex to be activated whenever the gate opens.
+    pub(super) fn subscribe(&self, vertex: &Activator) {
+        self.upstream.borrow_mut().push(vertex.clone());
+    }
+
+    pub(super) fn set_open(&self, is_open: bool) {
+        if self.is_closed.replace(!is_open) && is_open {
+            self.upstream.borrow().iter().for_each(Activator::activate);
+        }
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.is_closed.get()
     }
 }

@@ -19,17 +19,18 @@ use timely::progress::frontier::MutableAntichain;
 use timely::worker::Worker;
 
 use super::Settings;
-use super::backpressure::Credit;
+use super::async_stage::AsyncStage;
+use super::backpressure::{Credit, Gate};
 use super::batch_message::{self, BatchMessage};
 use super::context::{PendingCommits, WorkerContext};
 use super::exchange::HashExchange;
 use super::graph::{Body, Edge, Graph, Route, Vertex};
-use super::sink::{self, SinkOperator};
+use super::sink::SinkOperator;
 use super::source::SourceVertex;
 use super::source_dependencies::SourceDependencies;
 use super::source_progress::{ProgressBoard, ProgressUpdate};
 use super::stage::{Emitter, Stage};
-use super::timestamp::Time;
+use super::timestamp::{Time, min_frontier};
 use crate::batch::RecordBatch;
 use crate::connect::{SinkContext, SourceContext, Waker};
 use crate::operators::Operator;
@@ -115,21 +116,34 @@ pub(super) fn source_progress(worker: &mut Worker, dependencies: Vec<SourceDepen
 /// Builds the job's dataflow on this worker. Returns the activators of its sources.
 pub(super) fn build(
     worker: &mut Worker,
-    graph: Graph,
+    mut graph: Graph,
     settings: &Settings,
     shared: &WorkerContext,
 ) -> Result<Vec<Activate>, String> {
-    for vertex in &graph.vertices {
+    for vertex in &mut graph.vertices {
         vertex.outputs.iter().for_each(batch_message::register);
+        let opened = vertex.body.open_operators();
+        opened.map_err(|error| format!("{}: {error}", vertex.name))?;
     }
+    let async_consumers = graph.async_consumers();
+    let gates: Vec<Rc<Gate>> = graph.vertices.iter().map(|_| Rc::default()).collect();
     worker.dataflow_named::<Time, _, _>(&settings.job, |scope| {
         let mut activators = Vec::new();
         let mut streams: Vec<Vec<BatchStream<'_>>> = Vec::new();
         let edges = graph.vertices.iter().flat_map(|vertex| &vertex.inputs);
         let has_side_consumer: HashSet<usize> = edges.filter(|edge| edge.port > 0).map(|edge| edge.from).collect();
-        for (number, vertex) in graph.vertices.into_iter().enumerate() {
+        for (number, mut vertex) in graph.vertices.into_iter().enumerate() {
             let name = vertex.name.clone();
-            let added = if has_side_consumer.contains(&number) {
+            let downstream_gates = async_consumers[number]
+                .iter()
+                .map(|consumer| Rc::clone(&gates[*consumer]));
+            let shared = &WorkerContext {
+                gates: downstream_gates.collect(),
+                ..shared.clone()
+            };
+            let added = if let Some(operators) = vertex.body.async_chain().map(std::mem::take) {
+                add_async_stage(scope, &vertex, operators, &gates[number], &streams, shared)
+            } else if has_side_consumer.contains(&number) {
                 add_vertex(scope, vertex, &streams, settings, shared, &mut activators)
             } else {
                 add_combined(scope, vertex, &streams, settings, shared, &mut activators)
@@ -204,6 +218,7 @@ fn add_vertex<'scope>(
             tail,
         } => {
             let builder = OperatorBuilder::new(name.clone(), scope);
+            subscribe_to_gates(scope, &builder, shared);
             let waker = waker(scope, &builder);
             let context = SourceContext {
                 index: shared.index,
@@ -258,8 +273,7 @@ fn add_vertex<'scope>(
                 peers: shared.peers,
                 restored: shared.restore.epoch(),
             };
-            let mut sink = open(&context).map_err(|error| with_causes(&error))?;
-            sink::restore(&name, &mut *sink, shared)?;
+            let sink = open(&context).map_err(|error| with_causes(&error))?;
             let pending = Rc::new(RefCell::new(PendingCommits {
                 name: name.clone(),
                 sink,
@@ -289,6 +303,12 @@ fn waker(scope: Scope<'_, Time>, builder: &OperatorBuilder<'_, Time>) -> Waker {
     Waker::new(move || {
         let _ = activator.lock().activate();
     })
+}
+
+/// Makes the operator resume as soon as an asynchronous operator downstream accepts batches again.
+fn subscribe_to_gates(scope: Scope<'_, Time>, builder: &OperatorBuilder<'_, Time>, shared: &WorkerContext) {
+    let activator = scope.activator_for(builder.operator_info().address);
+    shared.gates.iter().for_each(|gate| gate.subscribe(&activator));
 }
 
 fn add_source<'scope>(
@@ -380,6 +400,7 @@ fn add_stage<'scope>(
     let (mut output_handles, streams): (Vec<_>, Vec<_>) =
         (0..outputs).map(|_| builder.new_output::<BatchMessage>()).unzip();
     let activator = scope.activator_for(builder.operator_info().address);
+    subscribe_to_gates(scope, &builder, shared);
     let is_ordered = matches!(inputs, [edge] if shared.peers == 1 || edge.route == Route::Here);
     let mut stage = match Stage::new(name, first, rest, is_ordered, shared.clone()) {
         Ok(stage) => stage,
@@ -416,6 +437,55 @@ fn add_stage<'scope>(
                 activator.activate_after(delay);
             }
             open
+        }
+    });
+    Ok(streams)
+}
+
+/// Adds a chain that starts with an asynchronous operator. Its input stays on the worker.
+fn add_async_stage<'scope>(
+    scope: Scope<'scope, Time>,
+    vertex: &Vertex,
+    operators: Vec<Box<dyn Operator>>,
+    gate: &Rc<Gate>,
+    streams: &[Vec<BatchStream<'scope>>],
+    shared: &WorkerContext,
+) -> Result<Vec<BatchStream<'scope>>, String> {
+    let [
+        Edge {
+            from,
+            port,
+            route: Route::Here,
+        },
+    ] = vertex.inputs[..]
+    else {
+        return Err("an asynchronous operator must have one input, without an exchange".to_owned());
+    };
+    let mut builder = OperatorBuilder::new(vertex.name.clone(), scope);
+    let mut input = builder.new_input(streams[from][port].clone(), Pipeline);
+    let (mut output_handles, streams): (Vec<_>, Vec<_>) = (0..2).map(|_| builder.new_output::<BatchMessage>()).unzip();
+    let activator = scope.activator_for(builder.operator_info().address);
+    subscribe_to_gates(scope, &builder, shared);
+    let (waker, blocked) = (waker(scope, &builder), Rc::clone(&shared.blocked));
+    let mut stage = match AsyncStage::new(vertex.name.clone(), operators, Rc::clone(gate), waker, shared.clone()) {
+        Ok(stage) => stage,
+        Err(error) => return abort_build(builder, error.to_string()),
+    };
+    builder.build(move |_| {
+        move |frontiers| {
+            input.for_each(|capability, message: &mut BatchMessage| {
+                let time = *capability.stamp().expect_singleton();
+                if let Some(batch) = message.take() {
+                    stage.receive_batch([0, 1].map(|port| capability.delayed(&time, port)), batch);
+                }
+            });
+            let mut sessions: Vec<_> = output_handles.iter_mut().map(|handle| handle.activate()).collect();
+            stage.poll(min_frontier(frontiers).watermark, &mut |capability, port, batch| {
+                sessions[port].give(capability, &mut BatchMessage::new(batch));
+            });
+            if blocked.get() > 0 {
+                activator.activate_after(BLOCKED_POLL_INTERVAL);
+            }
         }
     });
     Ok(streams)

@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use proffer_errors::with_causes;
 
-use super::backpressure::Credit;
+use super::backpressure::{Credit, Gate};
 use super::dropped_rows::Losses;
 use super::metrics::Meter;
 use super::snapshot_tracker::SnapshotTracker;
@@ -25,6 +25,8 @@ pub(super) struct WorkerContext {
     /// The number of operators that are blocked on external I/O. While any is blocked, all others pause too, or their
     /// output would pile up.
     pub(super) blocked: Rc<Cell<usize>>,
+    /// The gates of the asynchronous operators downstream of the vertex that has this clone of the context.
+    pub(super) gates: Vec<Rc<Gate>>,
     /// The current epoch: the number of the interval between two snapshots. Sources stamp new rows with it.
     pub(super) epoch: Rc<Cell<u64>>,
     pub(super) read_limit: Rc<Cell<ReadLimit>>,
@@ -53,7 +55,12 @@ impl WorkerContext {
     }
 
     pub(super) fn may_read(&self) -> bool {
-        self.credit.is_available() && self.blocked.get() == 0
+        self.credit.is_available() && !self.is_paused()
+    }
+
+    /// Returns true if the vertex must not emit rows now.
+    pub(super) fn is_paused(&self) -> bool {
+        self.blocked.get() > 0 || self.gates.iter().any(|gate| gate.is_closed())
     }
 
     pub(super) fn fail(&self, name: &str, error: impl std::fmt::Display) {
@@ -71,7 +78,7 @@ impl WorkerContext {
         });
     }
 
-    /// Reports an error of a source or sink.
+    /// Reports an error of a connector.
     pub(super) fn report_error(&self, name: &str, prefix: &str, error: &ConnectError) {
         (self.report_event)(Event::Trouble {
             vertex: name.to_owned(),

@@ -1,6 +1,6 @@
 //! The job graph, which is identical on every worker. Its vertices are sources, chains of operators, and sinks.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::fmt;
 use std::time::Duration;
 
@@ -92,6 +92,25 @@ pub enum Body {
     },
 }
 
+impl Body {
+    /// Calls [`Operator::open`] for all operators.
+    pub(super) fn open_operators(&mut self) -> Result<(), OperatorError> {
+        match self {
+            Body::Source { head, tail, .. } => head.iter_mut().chain(tail).try_for_each(|operator| operator.open()),
+            Body::Operator { operators } => operators.iter_mut().try_for_each(|operator| operator.open()),
+            Body::Sink { .. } => Ok(()),
+        }
+    }
+
+    /// Returns the operators of a chain that starts with an asynchronous one.
+    pub(super) fn async_chain(&mut self) -> Option<&mut Vec<Box<dyn Operator>>> {
+        let Body::Operator { operators } = self else {
+            return None;
+        };
+        operators.first_mut()?.as_async().is_some().then_some(operators)
+    }
+}
+
 impl fmt::Debug for Body {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -162,6 +181,19 @@ impl Graph {
     /// read as far as it reached at the start of the job. A source that feeds both inputs does not wait.
     pub fn look_up(&mut self, vertex: &str) {
         self.look_ups.insert(vertex.to_owned());
+    }
+
+    /// Returns, for each vertex, the asynchronous vertices downstream of it.
+    pub(super) fn async_consumers(&mut self) -> Vec<BTreeSet<usize>> {
+        let mut consumers = vec![BTreeSet::new(); self.vertices.len()];
+        for (number, vertex) in self.vertices.iter_mut().enumerate().rev() {
+            let mut downstream = consumers[number].clone();
+            downstream.extend(vertex.body.async_chain().map(|_| number));
+            for edge in &vertex.inputs {
+                consumers[edge.from].extend(&downstream);
+            }
+        }
+        consumers
     }
 
     /// The index of the vertex with this name.

@@ -22,6 +22,7 @@
 //! has passed yet, and command all workers to end that epoch, as it does for a savepoint.
 
 mod allocator_tuning;
+mod async_stage;
 mod backpressure;
 mod batch_message;
 mod build;
@@ -170,6 +171,7 @@ pub fn run(
         credit: Rc::clone(&acknowledge.credit),
         tracker: Rc::new(RefCell::new(SnapshotTracker::new(restored, owned))),
         blocked: Rc::default(),
+        gates: Vec::new(),
         epoch: Rc::new(Cell::new(restored + 1)),
         read_limit: Rc::new(Cell::new(ReadLimit::Unlimited)),
         restore: Rc::new(restore),

@@ -104,11 +104,11 @@ impl Stage {
         })
     }
 
-    /// Returns true if this or any other operator on the worker is blocked, so that it must be polled again later.
+    /// Returns true if backpressure pauses the operator, so that it must be polled again later.
     pub(super) fn must_wait(&mut self) -> bool {
         let ready = self.operator.is_ready();
         self.record_readiness(ready);
-        self.shared.blocked.get() > 0
+        self.shared.is_paused()
     }
 
     /// Returns true if the operator has more output for an epoch that has ended.
@@ -346,7 +346,7 @@ impl Stage {
         }
         for Warning { reason, rows, first } in output.warnings.drain(..) {
             self.shared.losses.borrow_mut().add(&self.name, reason, rows, || {
-                tracing::warn!(step = self.name, reason, first, "rows have missing values");
+                tracing::warn!(step = self.name, reason, first, "rows were not fully processed");
                 first
             });
         }

@@ -46,6 +46,6 @@ fn trigger(kind: &Kind) -> Option<Trigger> {
             due: Due::Time(_) | Due::Window(_),
             ..
         } => Some(Trigger::ANY),
-        _ => None,
+        kind => kind.pattern().map(|_| Trigger::ANY),
     }
 }

@@ -10,6 +10,7 @@
 use std::fmt;
 use std::ops::Range;
 
+use super::join::AsyncOperator;
 use crate::batch::{EventTime, RecordBatch, SchemaRef};
 use crate::state::{Part, Writer};
 
@@ -26,7 +27,7 @@ impl OperatorError {
 
 /// The warning for rows in which NULL replaces a value that the source omitted.
 pub(crate) const UNKNOWN_VALUE: &str =
-    "Debezium omitted an unchanged value, and the key has no earlier row (set REPLICA IDENTITY FULL)";
+    "an update omitted an unchanged TOAST value, and the key has no earlier row (set REPLICA IDENTITY FULL)";
 
 /// A warning about rows that an operator could not process fully.
 #[derive(Debug)]
@@ -99,7 +100,12 @@ pub struct Combiner {
 
 /// An instance of an operator on one worker.
 pub trait Operator: fmt::Debug {
-    /// Tells the operator which key groups its worker owns. Called before any other method. The range is empty if an
+    /// Loads what the operator needs to run, such as a model. Called first, on the worker. An error fails the job.
+    fn open(&mut self) -> Result<(), OperatorError> {
+        Ok(())
+    }
+
+    /// Tells the operator which key groups its worker owns. Called before the first batch. The range is empty if an
     /// earlier run of the job already emitted all results.
     fn owns(&mut self, groups: Range<usize>) {
         let _ = groups;
@@ -208,5 +214,10 @@ pub trait Operator: fmt::Debug {
     /// The approximate memory size of the state.
     fn state_bytes(&self) -> usize {
         0
+    }
+
+    /// Returns `Some` if the operator's rows wait for an external system. Must be constant.
+    fn as_async(&mut self) -> Option<&mut dyn AsyncOperator> {
+        None
     }
 }

@@ -150,6 +150,7 @@ impl Planner {
                 relation.named("")
             }
         };
+        let relation = self.match_recognize(relation, factor, scope)?;
         tables.items.push(FromItem {
             relation: self.aliased(relation, alias)?,
             join_type: outer,

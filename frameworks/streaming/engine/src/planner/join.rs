@@ -5,10 +5,13 @@
 //! those of the right side. Each logical column is an expression over the physical output columns of its side's plan
 //! node. `scope` is the prefix of the names of the plan nodes that a method adds.
 
+mod lookup_table;
+
 use std::sync::Arc;
 
 use sqlparser::tokenizer::Span;
 
+pub(super) use self::lookup_table::lookup_table;
 use super::builder::{Planner, all};
 use super::error::{PlanError, listed};
 use super::relation::{Bounds, Column, Relation, Windows, inlined, uses};
@@ -84,6 +87,7 @@ impl Planner {
     ) -> Result<JoinSide, PlanError> {
         let mut right = JoinSide::new(right);
         let left_count = left.exprs.len();
+        self.prepare_lookup([&mut left, &mut right], join_type, &on, span)?;
         if !is_lookup_join(&left, &right, join_type, &on) {
             self.latest_rows(&mut left)?;
             self.latest_rows(&mut right)?;
@@ -409,6 +413,13 @@ impl Planner {
         (time, span): (&Expr, Span),
         scope: &str,
     ) -> Result<JoinSide, PlanError> {
+        if let Some(table) = lookup_table(&self.nodes, right.node) {
+            return plan_err!(
+                span,
+                "lookup table `{}` has only its current rows; use FOR SYSTEM_TIME AS OF PROCTIME(), or omit the clause",
+                table.name
+            );
+        }
         let event_time = self.nodes[left.node].event_time;
         if event_time.is_none() || left.resolve(time).as_column() != event_time {
             return plan_err!(

@@ -3,61 +3,49 @@
 //! Delivery is at least once: rows are sent before their snapshot is committed, so a restart can repeat them. Request
 //! headers let the receiver deduplicate; see `docs/streaming-connectors.md`.
 
-use std::time::{Duration, SystemTime};
+use std::error::Error as _;
 
 use bytes::Bytes;
-use http_body_util::{BodyExt, Full};
-use hyper::header::{CONTENT_TYPE, HOST, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER};
-use hyper::{Method, Request, Response, Uri};
-use proffer_http::pool::Client;
-use proffer_http::proxy::Proxies;
-use tokio::time::timeout;
+use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
+use hyper::{Method, Request, Uri};
+use proffer_errors::with_causes;
 
+use super::client::{Accept, ClientConfig, HttpClient, URL_SYNTAX, origin, parse_url};
 use crate::batch::{RecordBatch, SchemaRef};
 use crate::connect::network::Background;
 use crate::connect::outbox::{Outbox, OutboxReceiver, outbox};
-use crate::connect::{BoxError, ConnectError, OptionError, Options, Sink, SinkContext};
+use crate::connect::retry::retry;
+use crate::connect::{ConnectError, OptionError, Options, Sink, SinkContext};
 use crate::format::{Encoder, Encoding, Records};
 use crate::job_id;
 
-const RETRY_BACKOFF: Duration = Duration::from_millis(100);
-const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(10);
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
+/// The body of a response is read only so that its connection can be reused.
+const ACCEPT: Accept = Accept {
+    statuses: &[],
+    body_bytes_max: 1 << 20,
+};
 
 #[derive(Debug)]
 pub(in crate::connect) struct SinkConfig {
-    uri: Uri,
-    headers: HeaderMap,
+    url: Uri,
+    client: ClientConfig,
     encoding: Encoding,
 }
 
 impl SinkConfig {
     pub(in crate::connect) fn parse(schema: &SchemaRef, options: &mut Options) -> Result<SinkConfig, OptionError> {
-        let expected = "http://HOST:PORT/PATH";
-        let url = options.required("url", expected)?;
-        let invalid_url = || OptionError::new("url", expected);
-        let uri: Uri = url.parse().map_err(|_| invalid_url())?;
-        if uri.scheme_str() != Some("http") {
-            return Err(invalid_url());
-        }
-        let encoding = Encoding::parse_lines(schema, options)?;
-        let mut headers = HeaderMap::new();
-        headers.insert(CONTENT_TYPE, HeaderValue::from_static(encoding.media_type()));
-        let authority = uri.authority().map(|authority| authority.as_str()).unwrap_or_default();
-        headers.insert(HOST, HeaderValue::from_str(authority).map_err(|_| invalid_url())?);
-        for (name, value) in options.prefixed("headers.") {
-            let key = format!("headers.{name}");
-            let parsed = (name.parse::<HeaderName>().ok(), value.parse::<HeaderValue>().ok());
-            let (Some(name), Some(value)) = parsed else {
-                return Err(OptionError::new(key, "a valid HTTP header name and value"));
-            };
-            headers.insert(name, value);
-        }
-        Ok(SinkConfig { uri, headers, encoding })
+        let url = parse_url(&options.required("url", URL_SYNTAX)?)?;
+        Ok(SinkConfig {
+            encoding: Encoding::parse_lines(schema, options)?,
+            client: ClientConfig::parse(&url, options)?,
+            url,
+        })
     }
 
-    pub(in crate::connect) fn open(mut self, context: &SinkContext) -> Result<HttpSink, ConnectError> {
+    pub(in crate::connect) fn open(self, context: &SinkContext) -> Result<HttpSink, ConnectError> {
         let (outbox, outgoing) = outbox();
+        let mut headers = HeaderMap::new();
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static(self.encoding.media_type()));
         for (name, value) in [
             ("proffer-job", job_id::name(&context.job).to_owned()),
             ("proffer-job-id", context.job.clone()),
@@ -72,14 +60,15 @@ impl SinkConfig {
                 .map(|c| if matches!(c, ' '..='~') { c } else { '_' })
                 .collect();
             if let Ok(value) = HeaderValue::from_str(&value) {
-                self.headers.insert(HeaderName::from_static(name), value);
+                headers.insert(HeaderName::from_static(name), value);
             }
         }
         let encoder = self.encoding.encoder();
         let header = self.encoding.has_header();
         let sender = RequestSender {
-            config: self,
-            client: Client::new(Proxies::default(), None),
+            url: self.url,
+            headers,
+            client: self.client.open()?,
         };
         Ok(HttpSink {
             encoder,
@@ -141,80 +130,33 @@ impl Sink for HttpSink {
 
 /// The background task that sends the requests.
 struct RequestSender {
-    config: SinkConfig,
-    client: Client,
+    url: Uri,
+    headers: HeaderMap,
+    client: HttpClient,
 }
 
 impl RequestSender {
-    async fn run(mut self, mut outgoing: OutboxReceiver<QueuedRequest>) {
+    async fn run(self, mut outgoing: OutboxReceiver<QueuedRequest>) {
+        let what = || format!("failed to post to {}", origin(&self.url));
         while let Some(queued) = outgoing.next().await {
-            let mut backoff = RETRY_BACKOFF;
-            loop {
-                let posted = timeout(RESPONSE_TIMEOUT, self.post(&queued)).await;
-                let (cause, retry_delay): (BoxError, _) = match posted {
-                    Ok(Ok(None)) => break,
-                    Ok(Ok(Some((status, retry_delay)))) => (status.into(), retry_delay),
-                    Ok(Err(error)) => (error, None),
-                    Err(_) => ("the request timed out".into(), None),
-                };
-                // Retry on a new connection, which may reach another server behind the same address.
-                self.client = Client::new(Proxies::default(), None);
-                outgoing.record_error(format!("failed to post to {}", self.config.uri), &cause);
-                tokio::time::sleep(retry_delay.unwrap_or(backoff)).await;
-                backoff = (backoff * 2).min(RETRY_BACKOFF_MAX);
-            }
+            let post = || self.client.send(self.request(&queued), ACCEPT, what);
+            let on_error = |error: ConnectError| {
+                let cause = error.source().map(with_causes).unwrap_or_default();
+                outgoing.record_error(error.to_string(), &cause);
+            };
+            retry(post, on_error).await;
             outgoing.delivered();
         }
     }
 
-    /// Sends one request. For a non-2xx response, returns the error text and the `Retry-After` delay.
-    async fn post(&self, queued: &QueuedRequest) -> Result<Option<(String, Option<Duration>)>, BoxError> {
-        let mut request = Request::new(Full::new(queued.body.clone()));
+    fn request(&self, queued: &QueuedRequest) -> Request<Bytes> {
+        let mut request = Request::new(queued.body.clone());
         *request.method_mut() = Method::POST;
-        *request.uri_mut() = self.config.uri.clone();
-        *request.headers_mut() = self.config.headers.clone();
+        *request.uri_mut() = self.url.clone();
         let headers = request.headers_mut();
+        headers.clone_from(&self.headers);
         headers.insert("proffer-epoch", queued.epoch.into());
         headers.insert("proffer-batch", queued.batch_number.into());
-        let response = self.client.send(request, RESPONSE_TIMEOUT).await?;
-        let (status, retry_delay) = (response.status(), retry_after(&response));
-        // Read the body, so that the connection can be reused.
-        response.into_body().collect().await?;
-        Ok((!status.is_success()).then(|| (format!("the server responded with {status}"), retry_delay)))
-    }
-}
-
-/// The `Retry-After` delay, given in seconds or as a date (RFC 9110, 10.2.3).
-fn retry_after<T>(response: &Response<T>) -> Option<Duration> {
-    let text = response.headers().get(RETRY_AFTER)?.to_str().ok()?;
-    let wait = match text.parse() {
-        Ok(seconds) => Duration::from_secs(seconds),
-        Err(_) => httpdate::parse_http_date(text)
-            .ok()?
-            .duration_since(SystemTime::now())
-            .ok()?,
-    };
-    Some(wait.clamp(RETRY_BACKOFF, RETRY_BACKOFF_MAX))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn retry_after_is_respected_up_to_ten_seconds() {
-        let ten = Some(Duration::from_secs(10));
-        for (text, expected) in [
-            ("3", Some(Duration::from_secs(3))),
-            ("11", ten),
-            ("Fri, 01 Jan 2100 00:00:00 GMT", ten),
-            // There is always a minimum delay.
-            ("0", Some(RETRY_BACKOFF)),
-            ("Sat, 01 Jan 2000 00:00:00 GMT", None),
-            ("soon", None),
-        ] {
-            let response = Response::builder().header(RETRY_AFTER, text).body(()).unwrap();
-            assert_eq!(retry_after(&response), expected, "{text}");
-        }
+        request
     }
 }

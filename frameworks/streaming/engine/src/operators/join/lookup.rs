@@ -100,47 +100,58 @@ impl LookupJoin {
         self.table.find(&keys, &self.hashes, &mut self.slots);
         let found = (0..).zip(&self.slots).filter(|(_, slot)| **slot != NO_SLOT);
         let (rows, slots): (Vec<u32>, Vec<u32>) = found.unzip();
-        if rows.is_empty() {
-            return match self.outer {
-                true => self
-                    .matcher
-                    .emit_unmatched(LEFT, batch.columns().to_vec(), batch.num_rows(), output),
-                false => Ok(()),
-            };
-        }
-        let table_columns = self.table.newest(&slots);
-        let rows = UInt32Array::from(rows);
-        let stream_columns = match rows.len() == batch.num_rows() {
-            true => batch.columns().to_vec(),
-            false => take_columns(batch.columns(), &rows)?,
+        let table_columns = match slots.is_empty() {
+            true => Vec::new(),
+            false => self.table.newest(&slots),
         };
-        let pairs = self
-            .matcher
-            .batch([stream_columns, table_columns.clone()].concat(), rows.len())?;
-        let mask = self.matcher.filter_mask(&pairs)?;
-        if rows.len() == batch.num_rows() && mask.is_none() {
-            output.emit(pairs);
-        } else if self.outer {
-            // Keep the row order, and pad unmatched rows with NULL.
-            let mut indices = vec![None; batch.num_rows()];
-            for (index, row) in rows.values().iter().enumerate() {
-                let is_true = mask.as_ref().is_none_or(|mask| mask.value(index));
-                indices[*row as usize] = is_true.then_some(index as u32);
-            }
-            let table_columns = take_columns(&table_columns, &UInt32Array::from(indices))?;
-            let columns = [batch.columns().to_vec(), table_columns].concat();
-            output.emit(self.matcher.batch(columns, batch.num_rows())?);
-        } else {
-            output.emit(match mask {
-                Some(mask) => filter_record_batch(&pairs, &mask).map_err(OperatorError::arrow)?,
-                None => pairs,
-            });
-        }
-        Ok(())
+        emit_joined(&self.matcher, self.outer, batch, &rows.into(), table_columns, output)
     }
 }
 
-fn take_columns(columns: &[ArrayRef], rows: &UInt32Array) -> Result<Vec<ArrayRef>, OperatorError> {
+/// Emits the join of a batch of the stream, in row order. `table_columns` have the table's row for each of `rows`, and
+/// the other rows have no match.
+pub(super) fn emit_joined(
+    matcher: &Matcher,
+    is_outer: bool,
+    batch: &RecordBatch,
+    rows: &UInt32Array,
+    table_columns: Vec<ArrayRef>,
+    output: &mut Output,
+) -> Result<(), OperatorError> {
+    if rows.is_empty() {
+        return match is_outer {
+            true => matcher.emit_unmatched(LEFT, batch.columns().to_vec(), batch.num_rows(), output),
+            false => Ok(()),
+        };
+    }
+    let stream_columns = match rows.len() == batch.num_rows() {
+        true => batch.columns().to_vec(),
+        false => take_columns(batch.columns(), rows)?,
+    };
+    let pairs = matcher.batch([stream_columns, table_columns.clone()].concat(), rows.len())?;
+    let mask = matcher.filter_mask(&pairs)?;
+    if rows.len() == batch.num_rows() && mask.is_none() {
+        output.emit(pairs);
+    } else if is_outer {
+        // Keep the row order, and pad unmatched rows with NULL.
+        let mut indices = vec![None; batch.num_rows()];
+        for (index, row) in rows.values().iter().enumerate() {
+            let is_true = mask.as_ref().is_none_or(|mask| mask.value(index));
+            indices[*row as usize] = is_true.then_some(index as u32);
+        }
+        let table_columns = take_columns(&table_columns, &UInt32Array::from(indices))?;
+        let columns = [batch.columns().to_vec(), table_columns].concat();
+        output.emit(matcher.batch(columns, batch.num_rows())?);
+    } else {
+        output.emit(match mask {
+            Some(mask) => filter_record_batch(&pairs, &mask).map_err(OperatorError::arrow)?,
+            None => pairs,
+        });
+    }
+    Ok(())
+}
+
+pub(super) fn take_columns(columns: &[ArrayRef], rows: &UInt32Array) -> Result<Vec<ArrayRef>, OperatorError> {
     let columns = columns.iter().map(|column| take(column, rows, None));
     columns.collect::<Result<_, _>>().map_err(OperatorError::arrow)
 }

@@ -3,9 +3,12 @@
 //! Rows stay in their input batches, and are indexed by the hash of their key ([`buffer`]). Candidate pairs are built
 //! and tested in batches ([`probe`]). A key that contains NULL matches nothing.
 
+pub(crate) mod async_lookup;
+mod async_operator;
 mod buffer;
 mod changelog_side;
 pub mod lookup;
+mod lookup_cache;
 mod probe;
 pub mod stream;
 pub mod temporal;
@@ -14,6 +17,7 @@ mod tests;
 pub mod updating;
 pub mod window;
 
+pub use self::async_operator::AsyncOperator;
 use crate::batch::SchemaRef;
 use crate::expr::Expr;
 use crate::plan::JoinKind;

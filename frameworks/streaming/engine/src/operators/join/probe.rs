@@ -171,7 +171,7 @@ impl Matcher {
             });
         }
         if let Some(condition) = &self.condition {
-            let passes = condition.evaluate(pairs);
+            let passes = condition.try_evaluate(pairs)?;
             let passes = passes
                 .as_boolean_opt()
                 .ok_or_else(|| OperatorError(format!("join condition {condition} is not BOOLEAN")))?;

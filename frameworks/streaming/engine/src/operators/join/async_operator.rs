@@ -1,0 +1,20 @@
+//! The interface of operators whose rows wait for an external system.
+
+use crate::connect::{ConnectError, Waker};
+use crate::operators::{OperatorError, Output};
+
+/// An operator that accepts a batch at once, and completes its rows later, in order. It has one input and no snapshot
+/// state. Its output 1 carries dead letters. No method blocks.
+///
+/// Of the methods of [`Operator`](crate::operators::Operator), the worker calls `open`, `batch`, `is_ready` and
+/// `state_bytes`.
+pub trait AsyncOperator {
+    /// Starts the background work, which must call `waker` whenever [`AsyncOperator::poll`] has something to do.
+    fn start(&mut self, waker: Waker) -> Result<(), OperatorError>;
+
+    /// Takes the responses that have arrived. Returns the error that keeps rows waiting, if there is one.
+    fn poll(&mut self) -> Option<&ConnectError>;
+
+    /// Emits the results of leading rows of the oldest incomplete batch, and returns the number of those input rows.
+    fn emit_completed(&mut self, output: &mut Output) -> Result<usize, OperatorError>;
+}

@@ -1,0 +1,49 @@
+//! Checks that lookup tables are only joined by key, and only with append-only rows.
+
+use super::ChangelogPlanner;
+use crate::plan::Kind;
+use crate::planner::error::PlanError;
+use crate::planner::join::lookup_table;
+
+impl ChangelogPlanner<'_> {
+    /// Checks a node of the old plan whose inputs are translated. `roots` are the nodes of queries without a sink.
+    pub(super) fn check_lookups(&self, index: usize, roots: &[usize]) -> Result<(), PlanError> {
+        let (nodes, node) = (&self.plan.nodes, &self.plan.nodes[index]);
+        let misread = |table: &str, read: usize| {
+            plan_err!(
+                self.script_position(read),
+                "lookup table `{table}` can only be read by a JOIN or LEFT JOIN of a stream, with an equality for \
+                 each primary key column"
+            )
+        };
+        if let Some(table) = lookup_table(nodes, index).filter(|_| roots.contains(&index)) {
+            return misread(&table.name, index);
+        }
+        for (port, &input) in node.inputs.iter().enumerate() {
+            let Some(table) = lookup_table(nodes, input) else {
+                continue;
+            };
+            match &node.kind {
+                Kind::Rejected => {}
+                Kind::Project(exprs) if exprs.iter().all(|expr| expr.as_column().is_some()) => {}
+                Kind::TableJoin { .. } if port == 1 => self.check_append_only(index, &table.name)?,
+                Kind::Sink(_) => return misread(&table.name, input),
+                _ => return misread(&table.name, index),
+            }
+        }
+        Ok(())
+    }
+
+    fn check_append_only(&self, join: usize, table: &str) -> Result<(), PlanError> {
+        // Otherwise only the final rows reach the join.
+        let emits_updates = self.unbounded_source(join).is_some() || self.feeds_changelog_sink[join];
+        if emits_updates && self.has_retractions(self.plan.nodes[join].inputs[0]) {
+            return plan_err!(
+                self.script_position(join),
+                "cannot join updating rows with the lookup table `{table}`, because a retraction could get another \
+                 result than its row; join the source rows before grouping or ranking them, or group by a window"
+            );
+        }
+        Ok(())
+    }
+}
