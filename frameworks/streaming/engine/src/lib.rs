@@ -8,6 +8,7 @@
 //! | [`typed`] | the Rust API: streams of typed records |
 //! | [`plan`] | logical plans |
 //! | [`expr`] | expressions over batches |
+//! | [`models`] | ONNX models for `PREDICT` |
 //! | [`connect`], [`format`] | sources and sinks, and their record formats |
 //! | [`operators`] | the operator trait and all operators: deterministic, driven by batches and watermarks, with snapshot state |
 //! | [`state`] | snapshot storage, commit and restore |
@@ -17,6 +18,9 @@
 
 // Derived code refers to this crate by name, even inside it.
 extern crate self as proffer_stream_engine;
+
+/// The version of Arrow that batches and the arguments of [`sql::ScalarFunction`] have.
+pub use arrow_array;
 
 pub mod batch;
 mod calendar;
@@ -37,6 +41,7 @@ pub mod key;
 mod layering_tests;
 pub mod local;
 mod lower;
+pub mod models;
 mod modes;
 pub mod operators;
 mod options;

@@ -4,9 +4,12 @@
 
 use crate::connect::BuiltinConnectors;
 pub use crate::expr::compat::PlannerVersion;
+pub use crate::expr::{FunctionError, ScalarFunction};
 use crate::plan::Plan;
 use crate::planner::{self, Mode};
-pub use crate::planner::{SqlError, VersionMismatch, for_state, pin_version, substitute};
+pub use crate::planner::{
+    RegisterError, SqlError, VersionMismatch, for_state, pin_version, register_function, substitute,
+};
 
 /// Plans the script of a new job.
 ///

@@ -51,6 +51,9 @@ impl Expr {
             // SQL.
             (Function::Random | Function::Uuid, _) => write!(f, "{}()", function.sql_name()),
             (Function::Now, [stored]) => write!(f, "{stored}"),
+            (Function::Library(Library::Scalar(model)), _) if model.is_model() => {
+                write!(f, "PREDICT({}, {})", model.name, Listed(arguments))
+            }
             (Function::IsNull, [operand]) => write!(f, "{} IS NULL", Parenthesized(operand)),
             (Function::Is(truth), [operand]) => {
                 write!(
@@ -230,7 +233,7 @@ impl Function {
         }
     }
 
-    pub(super) fn sql_name(&self) -> &'static str {
+    pub(super) fn sql_name(&self) -> &str {
         match self {
             Function::Add => "+",
             Function::Subtract => "-",

@@ -190,9 +190,12 @@ impl Function {
         }
     }
 
-    /// Returns true if the result depends only on the arguments.
+    /// Returns true if a call with constant arguments can be evaluated at planning time.
     pub(super) fn is_constant(&self) -> bool {
-        !matches!(self, Function::Now | Function::Random | Function::Uuid)
+        !matches!(
+            self,
+            Function::Now | Function::Random | Function::Uuid | Function::Library(Library::Scalar(_))
+        )
     }
 
     /// Returns true if each row gets a different result, whatever the arguments are.

@@ -1,7 +1,7 @@
 //! Expressions over the columns of a batch.
 //!
-//! Expressions are typed at planning time. Evaluation never fails: overflow, division by zero and invalid conversions
-//! yield NULL.
+//! Expressions are typed at planning time. Built-in functions never fail: overflow, division by zero and invalid
+//! conversions yield NULL. Only a [`ScalarFunction`] can fail.
 
 pub(crate) mod budget;
 mod call;
@@ -11,6 +11,7 @@ mod function;
 mod kernel;
 mod matcher;
 mod replacement;
+mod scalar_function;
 mod suggestions;
 #[cfg(test)]
 mod tests;
@@ -31,6 +32,8 @@ pub(crate) use self::call::{integer_value, unit, unit_names};
 pub use self::function::{Change, Comparison, Ends, Function, Math, Part, Set, Step, Unit};
 use self::kernel::Operand;
 pub use self::matcher::Matcher;
+pub use self::scalar_function::{FunctionError, ScalarFunction};
+pub(crate) use self::scalar_function::{Implementation, coerce_arguments};
 pub use self::types::common_type;
 pub(crate) use self::types::is_number;
 pub use self::value::{INTERVAL, Value, type_name};
@@ -171,6 +174,11 @@ impl Expr {
         }
     }
 
+    pub(crate) fn depth(&self) -> usize {
+        let arguments = self.as_call().map_or(&[][..], |(_, arguments)| arguments);
+        1 + arguments.iter().map(Expr::depth).max().unwrap_or(0)
+    }
+
     /// Rewrites the expression top-down: a subexpression is replaced if `replace` returns a value for it.
     pub(crate) fn transform(&self, replace: &mut impl FnMut(&Expr) -> Option<Expr>) -> Expr {
         if let Some(other) = replace(self) {
@@ -201,15 +209,25 @@ impl Expr {
         })
     }
 
-    /// Evaluates the expression for each row of a batch. The result has the type [`Expr::data_type`].
+    /// Like [`Expr::try_evaluate`], for an expression that calls no [`ScalarFunction`]. If one fails, all rows are NULL,
+    /// so operators must not use this.
     pub fn evaluate(&self, batch: &RecordBatch) -> ArrayRef {
-        self.operand(batch).to_array(batch.num_rows())
+        self.try_evaluate(batch)
+            .unwrap_or_else(|_| new_null_array(&self.data_type, batch.num_rows()))
+    }
+
+    /// Evaluates the expression for each row of a batch. The result has the type [`Expr::data_type`].
+    ///
+    /// # Errors
+    /// A model or a registered function failed.
+    pub fn try_evaluate(&self, batch: &RecordBatch) -> Result<ArrayRef, CallError> {
+        Ok(self.operand(batch)?.to_array(batch.num_rows()))
     }
 
     /// Evaluates the expression, to a scalar if the result is the same for all rows.
-    fn operand(&self, batch: &RecordBatch) -> Operand {
+    fn operand(&self, batch: &RecordBatch) -> Result<Operand, CallError> {
         let rows = batch.num_rows();
-        match &self.kind {
+        Ok(match &self.kind {
             Kind::Column { index, .. } => match batch.columns().get(*index) {
                 Some(column) if *column.data_type() == self.data_type => Operand::rows(column.clone()),
                 _ => Operand::scalar(new_null_array(&self.data_type, 1)),
@@ -219,15 +237,25 @@ impl Expr {
             Kind::Call {
                 function: Function::Now,
                 arguments,
-            } if let [stored] = &arguments[..] => stored.operand(batch),
+            } if let [stored] = &arguments[..] => stored.operand(batch)?,
+            Kind::Call {
+                function: Function::Library(Library::Scalar(function)),
+                arguments,
+            } => {
+                let arrays = arguments.iter().map(|argument| argument.try_evaluate(batch));
+                Operand::rows(function.call(&arrays.collect::<Result<Vec<_>, _>>()?, rows)?)
+            }
             Kind::Call { function, arguments } => {
-                let operands: Vec<Operand> = arguments.iter().map(|argument| argument.operand(batch)).collect();
+                let mut operands = Vec::with_capacity(arguments.len());
+                for argument in arguments {
+                    operands.push(argument.operand(batch)?);
+                }
                 let is_scalar = operands.iter().all(|operand| operand.is_scalar) && !function.is_random();
                 let rows = if is_scalar { 1 } else { rows };
                 let array = kernel::call(function, &operands, rows, &self.data_type);
                 debug_assert_eq!((array.len(), array.data_type()), (rows, &self.data_type), "{self}");
                 Operand { array, is_scalar }
             }
-        }
+        })
     }
 }

@@ -10,9 +10,15 @@ use arrow_select::filter::filter_record_batch;
 use super::aggregate::slices::Slices;
 use crate::batch::{SchemaRef, batch_with_rows};
 use crate::changes;
-use crate::expr::Expr;
+use crate::expr::{CallError, Expr};
 use crate::operators::batches::take_rows;
 use crate::operators::{Operator, OperatorError, Output};
+
+impl From<CallError> for OperatorError {
+    fn from(error: CallError) -> OperatorError {
+        OperatorError(error.message)
+    }
+}
 
 /// Keeps the rows for which an expression is TRUE. The expression may AND an assertion, a condition with an error
 /// message, to its other conditions. A row that violates the assertion fails the job.
@@ -20,8 +26,12 @@ use crate::operators::{Operator, OperatorError, Output};
 pub struct Filter(pub Expr);
 
 impl Operator for Filter {
+    fn open(&mut self) -> Result<(), OperatorError> {
+        Ok(self.0.open()?)
+    }
+
     fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
-        let mask = self.0.evaluate(&batch);
+        let mask = self.0.try_evaluate(&batch)?;
         let mask = mask
             .as_boolean_opt()
             .ok_or_else(|| OperatorError(format!("filter {} is not BOOLEAN", self.0)))?;
@@ -53,8 +63,13 @@ impl Project {
 }
 
 impl Operator for Project {
+    fn open(&mut self) -> Result<(), OperatorError> {
+        Ok(self.exprs.iter().try_for_each(Expr::open)?)
+    }
+
     fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
-        let columns = self.exprs.iter().map(|expr| expr.evaluate(&batch)).collect();
+        let columns = self.exprs.iter().map(|expr| expr.try_evaluate(&batch));
+        let columns = columns.collect::<Result<_, _>>()?;
         output.emit(build_batch(&self.schema, columns, batch.num_rows())?);
         Ok(())
     }
@@ -84,10 +99,14 @@ impl Compute {
 }
 
 impl Operator for Compute {
+    fn open(&mut self) -> Result<(), OperatorError> {
+        Ok(self.exprs.iter().try_for_each(Expr::open)?)
+    }
+
     fn batch(&mut self, _: usize, mut batch: RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
         for (expr, schema) in self.exprs.iter().zip(&self.schemas) {
             let mut columns = batch.columns().to_vec();
-            columns.push(expr.evaluate(&batch));
+            columns.push(expr.try_evaluate(&batch)?);
             batch = build_batch(schema, columns, batch.num_rows())?;
         }
         output.emit(batch);

@@ -14,7 +14,7 @@ use super::literal::{Length, interval_length, literal, unknown_unit};
 use super::over::{OverCalls, requires_over};
 use super::relation::{self, Column, Ranking};
 use super::scalar_subquery::Subquery;
-use super::window;
+use super::{routines, window};
 use crate::batch::{DataType, EVENT_TIME};
 use crate::expr::{CallError, Comparison, Expr, Function, Part, Unit, Value, budget, compat, unit};
 use crate::plan::Descending;
@@ -30,6 +30,8 @@ pub(super) struct Binder<'a> {
     pub(super) overs: Option<&'a mut OverCalls>,
     /// Collects subqueries to plan later. `None` where they are not allowed.
     pub(super) queries: Option<&'a mut Vec<Subquery>>,
+    /// Collects the values that DEFINE and MEASURES read from a match. `None` outside MATCH_RECOGNIZE.
+    pub(super) pattern: Option<&'a mut super::match_recognize::PatternScope>,
 }
 
 impl<'a> Binder<'a> {
@@ -40,6 +42,7 @@ impl<'a> Binder<'a> {
             ranking: None,
             overs: None,
             queries: None,
+            pattern: None,
         }
     }
 
@@ -515,6 +518,9 @@ impl<'a> Binder<'a> {
             return self.json_constructor(&name, call);
         }
         super::call_modifiers::check(&name, call)?;
+        if let Some(expr) = self.pattern_function(&name, call)? {
+            return Ok(expr);
+        }
         if let Some(over) = &call.over {
             let is_ranking = name == "ROW_NUMBER" && self.ranking.as_ref().is_some_and(|ranking| ranking.is_none());
             return match is_ranking {
@@ -540,6 +546,9 @@ impl<'a> Binder<'a> {
                 "{name} is only allowed in FROM and GROUP BY; select its bounds with {name}_START and {name}_END"
             );
         }
+        if name == routines::PREDICT {
+            return self.predict(call);
+        }
         let arguments = arguments(call)?;
         let mut values = Vec::with_capacity(arguments.len());
         for (position, argument) in arguments.iter().enumerate() {
@@ -551,8 +560,7 @@ impl<'a> Binder<'a> {
                 _ => self.bind(argument)?,
             });
         }
-        let result = Expr::call(&name, values).map(|expr| super::volatile::with_call_identity(expr, span));
-        result.map_err(|error| {
+        routines::call(&name, values, span).map_err(|error| {
             let position = error
                 .argument
                 .and_then(|position| arguments.get(position))

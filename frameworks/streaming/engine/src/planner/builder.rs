@@ -14,7 +14,7 @@ use super::parse::{Declaration, Setting, Statement, find, validated_name};
 use super::relation::{
     Bounds, Relation, Shape, WINDOW_END, WINDOW_START, Windows, append_fields, is_last_millisecond, window_fields,
 };
-use super::{flink_options, version};
+use super::{flink_options, routines, version, volatile};
 use crate::batch::{Field, Schema, SchemaRef};
 use crate::capabilities::Connectors;
 use crate::expr::{Expr, Function, Value, type_name};
@@ -140,7 +140,9 @@ impl Planner {
         }
         self.normalize_upserts(self.settings.updates)?;
         let (plan, roots) = trim(Plan { nodes: self.nodes }, &self.roots);
-        changelog::apply(&plan, &roots, &self.settings)
+        let (plan, roots) = changelog::apply(&plan, &roots, &self.settings)?;
+        volatile::check_retractions(&plan, &self.settings)?;
+        Ok((plan, roots))
     }
 
     fn is_read(&self, node: usize) -> bool {
@@ -175,6 +177,8 @@ impl Planner {
                 self.tables.push((name.value.clone(), relation));
                 Ok(())
             }
+            Statement::Function(declaration) => routines::declare_function(declaration),
+            Statement::Model(declaration) => routines::declare_model(declaration),
             Statement::Insert { sink, columns, query } => self.write(sink, columns, query),
             Statement::Set(setting) if setting.key == version::SETTING => Ok(()),
             Statement::Set(setting) => self.set_state_ttl(None, setting),
@@ -470,13 +474,15 @@ impl Planner {
         Ok(())
     }
 
-    /// Materializes large or volatile expressions, so that they are not inlined at each use. A view of a TABLE keeps
-    /// its primary key.
+    /// Materializes large or volatile expressions, and calls of models and registered functions, so that they are not
+    /// inlined at each use. A view of a TABLE keeps its primary key.
     pub(super) fn materialize_large(&mut self, mut relation: Relation, scope: &str) -> Result<Relation, PlanError> {
         relation.primary_key = self.table_key(&relation).unwrap_or_default();
         self.store_volatile(&mut relation, scope)?;
-        let is_large =
-            |expr: &Expr| expr.size() > INLINE_MAX && !super::relation::uses(expr, |column| column >= WINDOW_START);
+        let is_large = |expr: &Expr| {
+            (expr.size() > INLINE_MAX || !expr.scalar_functions().is_empty())
+                && !super::relation::uses(expr, |column| column >= WINDOW_START)
+        };
         let exprs: Vec<Expr> = relation
             .columns
             .iter()

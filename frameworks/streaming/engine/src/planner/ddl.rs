@@ -16,7 +16,7 @@ use super::{flink_options, volatile};
 use crate::batch::{EVENT_TIME, Field, Schema};
 use crate::expr::{Expr, Function, Value, type_name};
 use crate::options::OptionError;
-use crate::plan::{DEBEZIUM, Kind, Node, SinkSpec, SourceSpec, Watermark};
+use crate::plan::{Kind, Node, SinkSpec, SourceSpec, Watermark};
 
 impl Planner {
     pub(super) fn source(&mut self, declaration: &Declaration) -> Result<(), PlanError> {
@@ -115,16 +115,15 @@ impl Planner {
         }
         let (options, dead_letter) = options(declaration, &["dead_letter"])?;
         spec.options = options;
-        if spec.options.get("format").is_some_and(|format| format == DEBEZIUM) {
-            check_debezium_source(declaration, &spec)?;
+        if spec.is_cdc() {
+            check_cdc_source(declaration, &spec)?;
         }
         if let Some((sink, at)) = dead_letter {
             let sink = Ident::with_span(Span::new(at, at), sink);
             self.dead_letters.push((self.nodes.len(), sink));
         }
         let checked = connector_options(&spec.options).map_err(|error| option_error(declaration, &error))?;
-        self.connectors
-            .check_source(&spec.schema, &checked)
+        self.check_source(&spec, &checked)
             .map_err(|error| option_error(declaration, &error))?;
         let event_time = spec.watermark.map(|watermark| watermark.column);
         let primary_key = spec.primary_key.clone();
@@ -201,12 +200,12 @@ impl Planner {
     }
 }
 
-/// Checks that a Debezium source can represent deletes, which may carry only the primary key.
-fn check_debezium_source(declaration: &Declaration, spec: &SourceSpec) -> Result<(), PlanError> {
+/// Checks that a CDC source can represent deletes, which may carry only the primary key.
+fn check_cdc_source(declaration: &Declaration, spec: &SourceSpec) -> Result<(), PlanError> {
     if !declaration.is_table {
         return plan_err!(
             declaration.name.span,
-            "format = 'debezium' is a changelog and requires CREATE TABLE with a PRIMARY KEY"
+            "Debezium records and the changes of a PostgreSQL table require CREATE TABLE with a PRIMARY KEY"
         );
     }
     let fields = spec.schema.fields().iter().enumerate();
@@ -216,7 +215,7 @@ fn check_debezium_source(declaration: &Declaration, spec: &SourceSpec) -> Result
         Some((_, field)) => {
             plan_err!(
                 declaration.name.span,
-                "column `{}` cannot be NOT NULL, because a Debezium delete may carry only the primary key",
+                "column `{}` cannot be NOT NULL, because a delete may carry only the primary key",
                 field.name()
             )
         }

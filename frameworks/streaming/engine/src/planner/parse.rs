@@ -2,6 +2,7 @@
 //!
 //! The depth of the syntax tree is limited, so that later passes can recurse safely.
 
+mod routine;
 mod tokens;
 
 use sqlparser::ast::{CastKind, DataType, Expr, Ident, Query};
@@ -10,6 +11,7 @@ use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::{Location, Token, TokenWithSpan, Tokenizer};
 
+pub(super) use self::routine::{DeclaredType, FunctionDeclaration, ModelDeclaration};
 use self::tokens::{charge_budget, check_list_lengths, check_nesting_depth, drop_emit_changes, drop_table_keyword};
 use super::dialect_hints::with_dialect_hint;
 use super::error::{AtPosition, PlanError, listed};
@@ -48,6 +50,10 @@ impl Dialect for StreamingDialect {
     }
 
     fn supports_window_clause_named_window_reference(&self) -> bool {
+        true
+    }
+
+    fn supports_match_recognize(&self) -> bool {
         true
     }
 
@@ -91,6 +97,8 @@ pub(super) enum Statement {
         options: Vec<Setting>,
         query: Box<Query>,
     },
+    Function(Box<FunctionDeclaration>),
+    Model(Box<ModelDeclaration>),
     /// SET, which applies to the whole script.
     Set(Setting),
     Insert {
@@ -188,7 +196,9 @@ pub(super) fn parse(script: &str) -> Result<Script, PlanError> {
     }
     let parser = Parser::new(&StreamingDialect).with_recursion_limit(RECURSION_MAX);
     let mut script_parser = ScriptParser {
-        parser: parser.with_tokens_with_locations(drop_emit_changes(drop_table_keyword(tokens.clone()))),
+        parser: parser.with_tokens_with_locations(super::match_recognize::rewrite_tokens(drop_emit_changes(
+            drop_table_keyword(tokens.clone()),
+        ))?),
         end,
         explain: None,
     };
@@ -333,14 +343,16 @@ impl ScriptParser<'_> {
             self.skip(&["MATERIALIZED"]);
         }
         let word = self.word(0);
-        let expected = "SOURCE, TABLE, SINK or VIEW";
-        if !["SOURCE", "TABLE", "SINK", "VIEW"].contains(&word.as_str()) {
+        let expected = "SOURCE, TABLE, SINK, VIEW, FUNCTION or MODEL";
+        if !["SOURCE", "TABLE", "SINK", "VIEW", "FUNCTION", "MODEL"].contains(&word.as_str()) {
             return Err(self.unexpected(expected));
         }
         self.parser.next_token();
         self.skip(&["IF", "NOT", "EXISTS"]);
         let name = self.ident("a name")?;
         match word.as_str() {
+            "FUNCTION" => self.function(name),
+            "MODEL" => self.model(name),
             "VIEW" => {
                 let columns = self.names()?;
                 let options = match self.parser.parse_keyword(Keyword::WITH) {

@@ -6,25 +6,46 @@
 //! - `RAND(n)` and `UUID(n)` carry the call's position in the script, so that only copies of one call are equal.
 //! - `NOW(column)` returns the clock reading that is stored in the column. Windows, OVER and FOR SYSTEM_TIME AS OF
 //!   still recognize it as processing time.
+//!
+//! Models and non-deterministic registered functions are volatile too: their results can change when a job is updated.
 
-use sqlparser::tokenizer::Span;
+use sqlparser::tokenizer::{Location, Span};
 
 use super::builder::Planner;
+use super::changelog::ChangelogSettings;
 use super::error::PlanError;
 use super::relation::{Column, Relation, Windows, append_fields};
 use crate::batch::{Field, SchemaRef};
 use crate::expr::{Expr, Function, Value, compat};
-use crate::plan::{SourceSpec, Window};
+use crate::plan::{Kind, Plan, Properties, SourceSpec, UpdateMode, Window};
 
 /// If `expr` is a call of RAND() or UUID(), adds its script position as an argument, which identifies the call.
 pub(super) fn with_call_identity(expr: Expr, at: Span) -> Expr {
     match expr.as_call() {
         Some((Function::Random | Function::Uuid, [])) if !compat::is_version_1() => {
-            let position = (at.start.line << 32 | at.start.column).cast_signed();
-            expr.with_arguments(vec![Expr::literal(Value::BigInt(position))])
+            expr.with_arguments(vec![Expr::literal(Value::BigInt(position(at)))])
         }
         _ => expr,
     }
+}
+
+/// Mixes the position of a function's call into the identities of RAND() and UUID() in its body, so that two calls of
+/// the function get different values.
+pub(super) fn with_caller_identity(body: &Expr, at: Span) -> Expr {
+    body.transform(&mut |expr| {
+        let (Function::Random | Function::Uuid, [identity]) = expr.as_call()? else {
+            return None;
+        };
+        let Value::BigInt(identity) = identity.as_literal()? else {
+            return None;
+        };
+        let identity = crate::key::mix(identity.cast_unsigned()).cast_signed() ^ position(at);
+        Some(expr.with_arguments(vec![Expr::literal(Value::BigInt(identity))]))
+    })
+}
+
+fn position(at: Span) -> i64 {
+    (at.start.line << 32 | at.start.column).cast_signed()
 }
 
 /// Compares two expressions, ignoring the script positions in RAND() and UUID(). Used to match SELECT items to GROUP BY
@@ -63,7 +84,55 @@ pub(super) fn is_random(expr: &Expr) -> bool {
 
 /// Returns true if an expression may have another result when it is evaluated again for the same row.
 pub(super) fn is_volatile(expr: &Expr) -> bool {
-    !calls([expr]).is_empty()
+    !calls([expr]).is_empty() || calls_volatile_function(expr)
+}
+
+fn calls_volatile_function(expr: &Expr) -> bool {
+    expr.scalar_functions()
+        .iter()
+        .any(|function| !function.is_deterministic)
+}
+
+/// Returns the error message for a volatile expression on a changelog.
+pub(super) fn changelog_refusal(expr: &Expr) -> String {
+    let functions = expr.scalar_functions();
+    match functions.iter().find(|function| !function.is_deterministic) {
+        Some(model) if model.is_model() => format!(
+            "{model} cannot be applied to updating rows, because a new version could not retract the results of the \
+             old one; apply it to the source rows, or to the results of OVER or of a window without lateness"
+        ),
+        Some(function) => format!(
+            "{function} is not registered as deterministic and cannot be applied to updating rows; compute it on \
+             the source rows, before grouping or joining"
+        ),
+        None => format!(
+            "{expr} is non-deterministic and cannot be applied to updating rows; compute it on the source rows, \
+             before grouping or joining"
+        ),
+    }
+}
+
+/// Rejects models and non-deterministic registered functions on any changelog of a finished plan. Changelog planning
+/// does not check the filters and projections behind a window with lateness.
+pub(super) fn check_retractions(plan: &Plan, settings: &ChangelogSettings) -> Result<(), PlanError> {
+    for (node, properties) in plan.nodes.iter().zip(Properties::derive_all(&plan.nodes)) {
+        let exprs = match &node.kind {
+            _ if properties.mode != UpdateMode::Retract => continue,
+            Kind::Filter(condition) => std::slice::from_ref(condition),
+            Kind::Project(exprs) => exprs,
+            _ => continue,
+        };
+        if let Some(expr) = exprs.iter().find(|expr| calls_volatile_function(expr)) {
+            let statement = node
+                .name
+                .split('.')
+                .next()
+                .and_then(|sink| settings.positions.get(sink)?.first());
+            let at = statement.copied().unwrap_or(Location::new(1, 1));
+            return Err(PlanError::new(at, changelog_refusal(expr)));
+        }
+    }
+    Ok(())
 }
 
 /// Returns the calls of RAND() and UUID() that occur more than once in the expressions.

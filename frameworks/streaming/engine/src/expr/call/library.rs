@@ -1,5 +1,7 @@
 //! Type checking of the library functions: JSON, maps, URLs, base64, and conversions whose time zone is not a constant.
 
+use std::sync::Arc;
+
 use super::json_path;
 use super::nested::{element_type, list_of};
 use super::signature::ArgumentType;
@@ -9,7 +11,7 @@ use crate::expr::function::{Function, Step};
 use crate::expr::matcher::Matcher;
 use crate::expr::value::INTERVAL;
 use crate::expr::zone::Zone;
-use crate::expr::{Expr, Value};
+use crate::expr::{Expr, ScalarFunction, Value};
 
 /// A function for JSON, maps, URLs, base64 or time zones.
 #[derive(Debug, Clone, PartialEq)]
@@ -55,6 +57,8 @@ pub enum Library {
     ToLocalTime,
     /// Converts a local time to a UTC timestamp. The second argument is the name of the time zone.
     FromLocalTime,
+    /// A registered function or a model.
+    Scalar(Arc<ScalarFunction>),
 }
 
 /// A part of `protocol://userinfo@host:port/path?query#ref`.
@@ -267,8 +271,9 @@ fn constant_zone(zone: &Expr, index: usize) -> Result<Option<Zone>, CallError> {
 }
 
 impl Library {
-    pub(in crate::expr) fn sql_name(&self) -> &'static str {
+    pub(in crate::expr) fn sql_name(&self) -> &str {
         match self {
+            Library::Scalar(function) => &function.name,
             Library::Assert(_) => "ASSERT",
             Library::JsonObject { .. } => "JSON_OBJECT",
             Library::JsonArray { .. } => "JSON_ARRAY",

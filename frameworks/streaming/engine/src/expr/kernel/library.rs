@@ -24,6 +24,7 @@ use crate::expr::zone::Zone;
 pub(super) fn call(function: &Library, operands: &[Operand], rows: usize, data_type: &DataType) -> ArrayRef {
     let text = |index: usize, row: usize| operands[index].texts().get(row);
     match function {
+        Library::Scalar(_) => unreachable!("`Expr` calls the functions that can fail"),
         Library::Assert(_) => operands[0].to_array(rows),
         Library::JsonObject { keeps_nulls } => json::objects(operands, *keeps_nulls, rows),
         Library::JsonArray { keeps_nulls } => json::arrays(operands, *keeps_nulls, rows),

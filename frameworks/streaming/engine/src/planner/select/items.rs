@@ -68,6 +68,7 @@ impl SelectList {
             ranking: Some(&mut ranking),
             overs: Some(&mut overs),
             queries,
+            pattern: None,
         };
         let mut items = items(select, relation, &mut binder)?;
         // Aliases of the select list are also in scope, unless an input column has the same name.
