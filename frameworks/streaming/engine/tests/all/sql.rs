@@ -76,7 +76,16 @@ fn what_is_wrong_is_said_at_its_place_with_what_would_be_accepted() {
 
 #[test]
 fn the_examples_of_the_reference_are_right() {
-    let reference = include_str!("../../../../../docs/streaming-sql.md");
+    let reference = concat!(
+        include_str!("../../../../../docs/streaming-sql.md"),
+        include_str!("../../../../../docs/streaming-sql-windows.md"),
+        include_str!("../../../../../docs/streaming-sql-groups.md"),
+        include_str!("../../../../../docs/streaming-sql-joins.md"),
+        include_str!("../../../../../docs/streaming-sql-expressions.md"),
+        include_str!("../../../../../docs/streaming-functions.md"),
+    );
+    #[cfg(feature = "models")]
+    let reference = [reference, include_str!("../../../../../docs/streaming-models.md")].concat();
     let mut examples = reference
         .split("```sql\n")
         .skip(1)
