@@ -4,20 +4,26 @@
 //! when a job is planned. Sources and sinks run on the workers.
 
 mod blackhole;
-mod files;
+pub(crate) mod files;
 mod generator;
 mod http;
 #[cfg(feature = "kafka")]
-mod kafka;
+pub(crate) mod kafka;
+pub(crate) mod lookup;
 mod network;
 mod operation_column;
 mod outbox;
+#[cfg(feature = "postgres")]
+mod postgres;
 mod print;
 mod print_table;
 mod registry;
+mod retry;
+pub(crate) mod secret;
 mod sink;
 mod socket;
 mod source;
+pub(crate) mod tls;
 
 pub use self::blackhole::Blackhole;
 #[cfg(feature = "parquet")]
