@@ -2,11 +2,11 @@
 //! fills and slows the snapshot disk, and rescales jobs. The output must equal a batch computation over the whole
 //! input.
 //!
-//! `cargo bench -p proffer-tests --bench streaming-chaos [-- --quick | --kills=N --seed=N] [--updating]`
+//! `cargo bench -p proffer-tests --bench streaming-chaos [-- --quick | --kills=N --seed=N] [--updating | --database]`
 //!
 //! Three masters, three agents and two schedulers run as processes. Jobs of one to four workers run one after another,
 //! each with up to 20 faults. They compute windows or, with `--updating`, unwindowed totals joined with a changing
-//! table.
+//! table. With `--database`, they also match a pattern, and read and write PostgreSQL.
 
 use proffer_tests::streams::chaos::{self, Campaign, Query};
 use proffer_tests::{Cluster, bench};
@@ -25,6 +25,7 @@ async fn main() -> anyhow::Result<()> {
         agents: 3,
         query: match bench::has_flag("--updating") {
             true => Query::Updating,
+            false if bench::has_flag("--database") => Query::Database,
             false => Query::Windows,
         },
     };

@@ -21,7 +21,8 @@ use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, Signal, pidfd_getfd, pid
 use serde_json::json;
 use tokio::task::JoinSet;
 
-use super::{SETTLE_DEADLINE, Streams, bid, expected, generator, seen, totals, updating};
+use super::database::{self, Database};
+use super::{AUCTIONS, SETTLE_DEADLINE, Streams, bid, expected, generator, seen, totals, updating};
 use crate::Cluster;
 use crate::chaos::SplitMix;
 use crate::cluster::Builder;
@@ -57,6 +58,8 @@ pub enum Query {
     Windows,
     /// Totals without windows, joined with a table. The materialized changelog is compared.
     Updating,
+    /// The same totals and a pattern, with the table and the results in PostgreSQL, which is killed too.
+    Database,
 }
 
 /// Results of a chaos run.
@@ -93,18 +96,23 @@ const FAULT_WEIGHTS: [(&str, u64); 9] = [
 pub async fn run(cluster: Builder, campaign: Campaign) -> anyhow::Result<(Cluster, Outcome)> {
     // Agents see only mounts that existed when they started.
     let disk = Disk::new()?;
-    let cluster = cluster
+    let mut cluster = cluster
         .masters(campaign.masters)
         .agents(campaign.agents)
         .agent_arg(format!("--writable={}", disk.0.display()))
         .start()
         .await?;
+    let database = match campaign.query {
+        Query::Database => Some(Database::start(&mut cluster).await?),
+        Query::Windows | Query::Updating => None,
+    };
     let streams = Streams::start(cluster, campaign.agents, 2, &disk.path("store")).await?;
     let mut world = ChaosRun {
         streams,
         campaign,
         chance: SplitMix(campaign.seed),
         disk,
+        database,
         later: JoinSet::new(),
         outcome: Outcome::default(),
     };
@@ -122,6 +130,7 @@ struct ChaosRun {
     campaign: Campaign,
     chance: SplitMix,
     disk: Disk,
+    database: Option<Database>,
     /// Faults that end after a delay.
     later: JoinSet<()>,
     outcome: Outcome,
@@ -135,7 +144,8 @@ impl ChaosRun {
         let bids = BIDS_PER_FAULT * (blows as u64 + 1);
         let out = self.disk.path(&name);
         let input = self.streams.cluster.local().directory().join("input").join(&name);
-        let reads_files = self.outcome.jobs.is_multiple_of(2);
+        // A job that follows a database ends only when it is drained.
+        let reads_files = self.outcome.jobs.is_multiple_of(2) || self.database.is_some();
         let source = match reads_files {
             false => generator(Some(bids), RATE),
             true => format!(
@@ -143,9 +153,10 @@ impl ChaosRun {
                 input.display()
             ),
         };
-        let sql = match self.campaign.query {
-            Query::Windows => totals(&source, &out),
-            Query::Updating => {
+        let sql = match (&self.database, self.campaign.query) {
+            (Some(database), _) => database.prepare(&source),
+            (None, Query::Windows) => totals(&source, &out),
+            (None, _) => {
                 let lots = input.join(LOTS);
                 if !reads_files {
                     fs::create_dir_all(&input)?;
@@ -157,11 +168,20 @@ impl ChaosRun {
             }
         };
         let epoch_ms = [50, 100, 200, 500][self.chance.below(4) as usize];
-        let spec = json!({
+        let mut spec = json!({
             "name": name, "sql": sql, "workers": 1 + self.chance.below(3), "epoch_ms": epoch_ms,
             "cpus": 0.1, "mem": 128, "env": {"PROFFER_FAULTS": self.slow_disk()},
         });
-        let writing = reads_files.then(|| tokio::spawn(write_bids(input.clone(), bids)));
+        let mut writers = JoinSet::new();
+        if reads_files {
+            writers.spawn(write_bids(input.clone(), bids));
+        }
+        if let Some(database) = &self.database {
+            spec["env"][database::PASSWORD_VARIABLE.0] = database::PASSWORD_VARIABLE.1.into();
+            let (psql, lots) = (database.server.psql(), bids / BIDS_PER_LOT);
+            let interval = Duration::from_millis(AUCTIONS * BIDS_PER_LOT * 1_000 / RATE);
+            writers.spawn_blocking(move || database::write_lots(&psql, lots, interval));
+        }
         let path = format!("/v1/jobs/{name}");
         self.streams
             .ask("PUT", &format!("{path}?new=true"), &spec.to_string())
@@ -174,16 +194,25 @@ impl ChaosRun {
             tokio::time::sleep(Duration::from_millis(self.chance.below(400))).await;
             self.inject_fault(&name).await?;
         }
-        if let Some(writing) = writing {
-            writing.await??;
+        while let Some(written) = writers.join_next().await {
+            written??;
+        }
+        if reads_files {
             self.streams.ask("POST", &format!("{path}/drain"), "").await?;
         }
         self.ended(&name).await?;
-        self.compare(&name, bids, &out)?;
+        let seen = match &self.database {
+            Some(database) => {
+                let status = self.streams.ask("GET", &path, "").await?.to_string();
+                database::check_secrecy(&status, &[self.streams.cluster.local().directory(), &self.disk.0])?;
+                database.finish().await?
+            }
+            None => seen(&out)?,
+        };
+        self.compare(&name, bids, &seen)?;
         self.streams.ask("DELETE", &path, "").await?;
-        fs::remove_dir_all(&out)?;
-        if input.exists() {
-            fs::remove_dir_all(&input)?;
+        for directory in [out, input].iter().filter(|directory| directory.exists()) {
+            fs::remove_dir_all(directory)?;
         }
         Ok(())
     }
@@ -214,6 +243,13 @@ impl ChaosRun {
 
     /// Injects one random fault.
     async fn inject_fault(&mut self, name: &str) -> anyhow::Result<()> {
+        if let Some(database) = &mut self.database
+            && self.chance.below(5) == 0
+        {
+            *self.outcome.blows.entry("database killed").or_default() += 1;
+            database.server.restart();
+            return Ok(());
+        }
         let all: u64 = FAULT_WEIGHTS.iter().map(|(_, share)| share).sum();
         let mut drawn = self.chance.below(all);
         let blow = FAULT_WEIGHTS.iter().find(|(_, share)| {
@@ -327,16 +363,16 @@ impl ChaosRun {
         }
     }
 
-    fn compare(&mut self, name: &str, bids: u64, out: &Path) -> anyhow::Result<()> {
-        let seen = seen(out)?;
+    fn compare(&mut self, name: &str, bids: u64, seen: &[String]) -> anyhow::Result<()> {
         let expected = match self.campaign.query {
             Query::Windows => expected(bids),
             Query::Updating => updating::expected(bids, bids / BIDS_PER_LOT),
+            Query::Database => database::expected(bids, bids / BIDS_PER_LOT),
         };
         let mut balance: BTreeMap<&str, i64> = BTreeMap::new();
-        for line in &seen {
+        for line in seen {
             let (row, count) = match self.campaign.query {
-                Query::Windows => (line.as_str(), 1),
+                Query::Windows | Query::Database => (line.as_str(), 1),
                 Query::Updating => updating::change(line)?,
             };
             *balance.entry(row).or_default() += count;

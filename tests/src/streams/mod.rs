@@ -1,6 +1,7 @@
 //! A test cluster with streaming schedulers, for the chaos test and the recovery benchmark.
 
 pub mod chaos;
+mod database;
 mod updating;
 
 use std::collections::BTreeMap;

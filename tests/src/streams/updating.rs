@@ -9,6 +9,11 @@ use super::{AUCTIONS, bid};
 
 const CATEGORIES: u64 = 7;
 
+pub(super) const QUERY: &str = "
+    SELECT lots.category, COUNT(*) AS auctions, SUM(each.bids) AS bids, MAX(each.total) AS most
+    FROM (SELECT auction, COUNT(*) AS bids, SUM(price) AS total FROM bid GROUP BY auction) AS each
+    JOIN lots ON lots.auction = each.auction GROUP BY lots.category";
+
 /// The job's SQL. `source` and `lots` have the connector options of the bids and the table. The changelog goes to files
 /// under `out`.
 pub(super) fn script(source: &str, lots: &str, out: &Path) -> String {
@@ -16,10 +21,7 @@ pub(super) fn script(source: &str, lots: &str, out: &Path) -> String {
     format!(
         "CREATE SOURCE bid (auction BIGINT, price BIGINT, ts TIMESTAMP) WITH ({source});
          CREATE TABLE lots (auction BIGINT PRIMARY KEY, category BIGINT) WITH ({lots});
-         CREATE SINK totals WITH (connector = 'files', path = '{out}', format = 'csv', operation = 'op') AS
-         SELECT lots.category, COUNT(*) AS auctions, SUM(each.bids) AS bids, MAX(each.total) AS most
-         FROM (SELECT auction, COUNT(*) AS bids, SUM(price) AS total FROM bid GROUP BY auction) AS each
-         JOIN lots ON lots.auction = each.auction GROUP BY lots.category;"
+         CREATE SINK totals WITH (connector = 'files', path = '{out}', format = 'csv', operation = 'op') AS {QUERY};"
     )
 }
 

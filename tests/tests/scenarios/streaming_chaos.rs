@@ -16,6 +16,16 @@ async fn what_is_left_of_all_changes_is_the_result_after_a_few_kills() -> anyhow
     strike("streaming-chaos-updating", Query::Updating).await
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn postgres_has_the_totals_and_the_matches_after_a_few_kills() -> anyhow::Result<()> {
+    require_isolation!();
+    if !std::path::Path::new("/usr/lib/postgresql").exists() {
+        proffer_skip::skip!("no PostgreSQL in /usr/lib/postgresql");
+        return Ok(());
+    }
+    strike("streaming-chaos-database", Query::Database).await
+}
+
 async fn strike(name: &str, query: Query) -> anyhow::Result<()> {
     let campaign = Campaign {
         seed: 7,

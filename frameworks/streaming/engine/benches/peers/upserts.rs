@@ -1,9 +1,5 @@
 //! Upserts of a CSV file into PostgreSQL: a job with snapshots, beside COPY and one merge by `psql`.
 
-#[allow(dead_code, reason = "the tests use more of it")]
-#[path = "../../tests/all/postgres_server.rs"]
-mod postgres_server;
-
 use std::fs;
 use std::path::Path;
 use std::time::Instant;
@@ -12,7 +8,7 @@ use proffer_stream_engine::local::{Handle, Local, Outcome};
 use proffer_stream_engine::sql;
 use proffer_units::random::splitmix;
 
-use self::postgres_server::Postgres;
+use proffer_test_postgres::Postgres;
 
 const ROWS: f64 = 500_000.0;
 const ROUNDS: usize = 3;

@@ -18,8 +18,6 @@ mod patterns;
 mod peek;
 #[cfg(feature = "postgres")]
 mod postgres_changes;
-#[cfg(any(feature = "kafka", feature = "postgres"))]
-mod postgres_server;
 #[cfg(feature = "postgres")]
 mod postgres_sink;
 mod restarts;

@@ -15,7 +15,7 @@ use proffer_stream_engine::sql;
 use proffer_test_kafka::wait_for;
 use proffer_units::random::splitmix;
 
-use crate::postgres_server::Postgres;
+use proffer_test_postgres::Postgres;
 
 struct Job {
     handle: Handle,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::json;
 
 use super::job::{Job, sorted};
-use crate::postgres_server::Postgres;
+use proffer_test_postgres::Postgres;
 
 const OUT: &str = "CREATE SINK out WITH (connector = 'blackhole') AS";
 

@@ -9,8 +9,8 @@ use proffer_stream_engine::sql;
 use tempfile::TempDir;
 
 use crate::memory::Memory;
-use crate::postgres_server::Postgres;
 use crate::sql_run::graph;
+use proffer_test_postgres::Postgres;
 
 /// A SQL expression for a text that is too large and too random to be stored in its row.
 pub(super) fn large(seed: &str) -> String {

@@ -1,9 +1,9 @@
 //! Jobs that follow a table.
 
 use super::harness::{Job, large, query, script, wait, wait_for_sql};
-use crate::postgres_server::Postgres;
 use crate::restarts::Dice;
 use crate::sql_run::rows;
+use proffer_test_postgres::Postgres;
 
 #[test]
 fn a_job_equals_its_table_after_kills_of_workers_and_of_the_database() {

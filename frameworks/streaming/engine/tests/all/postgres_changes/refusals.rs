@@ -3,7 +3,7 @@
 use proffer_stream_engine::sql;
 
 use super::harness::{Job, script, wait_for_sql};
-use crate::postgres_server::Postgres;
+use proffer_test_postgres::Postgres;
 
 const COLUMNS: &str = "id INT PRIMARY KEY, name VARCHAR";
 const SELECT: &str = "SELECT id, name FROM t";

@@ -9,7 +9,7 @@ use proffer_stream_engine::format::Columns;
 
 use super::harness::{query, wait, wait_for_sql};
 use crate::memory::texts;
-use crate::postgres_server::Postgres;
+use proffer_test_postgres::Postgres;
 
 /// More rows than the source and the sockets buffer, given the padding.
 const ROWS: usize = 40_000;

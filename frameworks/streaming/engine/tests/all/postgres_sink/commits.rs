@@ -10,7 +10,7 @@ use proffer_stream_engine::changes::{self, DELETE, INSERT, UPDATE_AFTER, UPDATE_
 use proffer_stream_engine::connect::{self, ConnectError, Sink, SinkContext};
 use proffer_test_kafka::wait_for;
 
-use crate::postgres_server::Postgres;
+use proffer_test_postgres::Postgres;
 
 const KEYED: &[(&str, &str)] = &[("table", "users"), ("key", "id")];
 const APPENDING: &[(&str, &str)] = &[("table", "log")];
@@ -267,7 +267,7 @@ fn tls_and_passwords_are_verified() {
     let (password, ca) = (directory.path().join("password"), directory.path().join("ca.pem"));
     std::fs::write(&password, "wrong horse").unwrap();
     let other = rcgen::generate_simple_self_signed([postgres.host.to_string()]).unwrap();
-    std::fs::write(&ca, crate::postgres_server::pem("CERTIFICATE", other.cert.der())).unwrap();
+    std::fs::write(&ca, proffer_test_postgres::pem("CERTIFICATE", other.cert.der())).unwrap();
     for (option, expected) in [
         (
             ("password_file", password.to_str().unwrap()),

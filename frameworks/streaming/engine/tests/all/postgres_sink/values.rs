@@ -5,7 +5,7 @@ use std::fs;
 use proffer_units::random::splitmix;
 
 use super::{Job, run};
-use crate::postgres_server::Postgres;
+use proffer_test_postgres::Postgres;
 
 /// A SQL type, a JSON value of it, a PostgreSQL type, and the value as PostgreSQL prints it.
 const VALUES: &[[&str; 4]] = &[

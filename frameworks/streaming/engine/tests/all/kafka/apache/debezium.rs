@@ -6,9 +6,9 @@ use std::net::Ipv4Addr;
 
 use proffer_test_kafka::{Kafka, Process, Record, wait_for};
 
-use crate::postgres_server::Postgres;
 use crate::sql_run::{rows, start};
 use crate::updates::left;
+use proffer_test_postgres::Postgres;
 
 /// A column's type in PostgreSQL and in the job, and its values in PostgreSQL. The first value is the usual one.
 type Column = (&'static str, &'static str, &'static [&'static str]);

@@ -15,7 +15,8 @@ use tempfile::TempDir;
 const NOBODY: u32 = 65_534;
 
 /// The settings of a server that is yet to start.
-pub(crate) struct Builder {
+#[derive(Debug)]
+pub struct Builder {
     host: Ipv4Addr,
     has_tls: bool,
     password: Option<String>,
@@ -23,9 +24,10 @@ pub(crate) struct Builder {
 }
 
 /// A running server. It stops when this is dropped, or when the thread that started it dies.
-pub(crate) struct Postgres {
-    pub(crate) host: Ipv4Addr,
-    pub(crate) port: u16,
+#[derive(Debug)]
+pub struct Postgres {
+    pub host: Ipv4Addr,
+    pub port: u16,
     builder: Builder,
     programs: PathBuf,
     server: Option<Child>,
@@ -33,31 +35,31 @@ pub(crate) struct Postgres {
 }
 
 impl Builder {
-    pub(crate) fn host(mut self, host: Ipv4Addr) -> Builder {
+    pub fn host(mut self, host: Ipv4Addr) -> Builder {
         self.host = host;
         self
     }
 
     /// Accepts TCP connections only with TLS. The certificate is self-signed.
-    pub(crate) fn tls(mut self) -> Builder {
+    pub fn tls(mut self) -> Builder {
         self.has_tls = true;
         self.setting("ssl=on")
     }
 
     /// Requires SCRAM authentication for TCP connections, and sets the password of the superuser.
-    pub(crate) fn password(mut self, password: &str) -> Builder {
+    pub fn password(mut self, password: &str) -> Builder {
         self.password = Some(password.to_owned());
         self
     }
 
     /// Adds a setting such as `wal_sender_timeout=1s`.
-    pub(crate) fn setting(mut self, setting: &str) -> Builder {
+    pub fn setting(mut self, setting: &str) -> Builder {
         self.settings.push(setting.to_owned());
         self
     }
 
     /// Returns `None`, and reports a skipped test, if Debian's package `postgresql` is not installed.
-    pub(crate) fn start(self) -> Option<Postgres> {
+    pub fn start(self) -> Option<Postgres> {
         let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
         let programs = versions.map(|version| version.path().join("bin"));
         let Some(programs) = programs.filter(|programs| programs.join("postgres").exists()).max() else {
@@ -80,7 +82,7 @@ impl Builder {
 
 impl Postgres {
     /// The default host is a loopback address of this server alone, so that its port stays free while it is down.
-    pub(crate) fn builder() -> Builder {
+    pub fn builder() -> Builder {
         static SERVERS: AtomicU8 = AtomicU8::new(0);
         let [.., high, low] = std::process::id().to_be_bytes();
         Builder {
@@ -92,12 +94,12 @@ impl Postgres {
     }
 
     /// Starts a server without TLS and passwords.
-    pub(crate) fn start() -> Option<Postgres> {
+    pub fn start() -> Option<Postgres> {
         Postgres::builder().start()
     }
 
     /// The connector options that reach this server, except `table`.
-    pub(crate) fn option_pairs(&self) -> Vec<(&'static str, String)> {
+    pub fn option_pairs(&self) -> Vec<(&'static str, String)> {
         let path = |name: &str| self.directory.path().join(name).display().to_string();
         let mut pairs = vec![("host", self.host.to_string()), ("port", self.port.to_string())];
         pairs.extend(["connector", "database", "user"].map(|key| (key, "postgres".to_owned())));
@@ -111,19 +113,19 @@ impl Postgres {
     }
 
     /// The same options for a `WITH` clause.
-    pub(crate) fn options(&self) -> String {
+    pub fn options(&self) -> String {
         let pairs = self.option_pairs().into_iter();
         let pairs: Vec<String> = pairs.map(|(key, value)| format!("'{key}' = '{value}'")).collect();
         pairs.join(", ")
     }
 
     /// Runs statements as one transaction, and returns the rows, one on each line, with `|` between the values.
-    pub(crate) fn run(&self, statements: &str) -> String {
+    pub fn run(&self, statements: &str) -> String {
         output(self.psql().args(["-c", statements]))
     }
 
     /// A `psql` command that connects as the superuser, through the Unix socket.
-    pub(crate) fn psql(&self) -> Command {
+    pub fn psql(&self) -> Command {
         let mut psql = Command::new(self.programs.join("psql"));
         psql.args([
             "-XqAt",
@@ -140,7 +142,7 @@ impl Postgres {
     }
 
     /// Stops all processes of the server at once, without a checkpoint. The next start is a crash recovery.
-    pub(crate) fn kill(&mut self) {
+    pub fn kill(&mut self) {
         if let Some(mut server) = self.server.take() {
             let _ = kill_process(Pid::from_child(&server), Signal::QUIT);
             let _ = server.wait();
@@ -148,7 +150,7 @@ impl Postgres {
     }
 
     /// Kills the server if it runs, starts it on the same port, and waits until it accepts connections.
-    pub(crate) fn restart(&mut self) {
+    pub fn restart(&mut self) {
         self.kill();
         let log = self.directory.path().join("postgres.log");
         let mut command = self.unprivileged("postgres");
@@ -235,7 +237,7 @@ fn make_private(path: &Path) {
     }
 }
 
-pub(crate) fn pem(label: &str, der: &[u8]) -> String {
+pub fn pem(label: &str, der: &[u8]) -> String {
     use base64::Engine as _;
     let encode = |line| base64::engine::general_purpose::STANDARD.encode(line) + "\n";
     let lines: String = der.chunks(48).map(encode).collect();
