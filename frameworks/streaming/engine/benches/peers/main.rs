@@ -5,6 +5,7 @@
 #![allow(clippy::print_stdout)]
 
 mod avro;
+mod flink;
 mod pattern;
 mod predict;
 mod upserts;
@@ -18,6 +19,12 @@ const COMPARISONS: [(&str, Comparison); 4] = [
     ("predict", predict::run),
     ("upserts", upserts::run),
 ];
+
+/// The CPU time of this process so far.
+fn processor_seconds() -> f64 {
+    let time = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
+    time.tv_sec as f64 + time.tv_nsec as f64 / 1e9
+}
 
 fn main() {
     let mut arguments = std::env::args().skip(1).filter(|argument| argument != "--bench");
