@@ -17,6 +17,7 @@ use crate::operators::final_rows::FinalRows;
 use crate::operators::join::Shape;
 use crate::operators::join::stream::StreamJoin;
 use crate::operators::join::updating::UpdatingJoin;
+use crate::operators::pattern::{Expressions, PatternMatcher};
 use crate::operators::top::updating::{TopSelection, UpdatingTop};
 use crate::operators::upsert::UpsertMaterializer;
 use crate::plan::{Changing, JoinKind, Kind, Node, Step};
@@ -122,6 +123,12 @@ impl Lowering<'_> {
             Step::Settle => {
                 let route = whole_row(&schema);
                 (Box::new(FinalRows::new(schema, route.clone())), route)
+            }
+            Step::Pattern(pattern) => {
+                let (keys, rules) = (&pattern.partition, pattern.rules.clone());
+                let expressions = Expressions::new(&input[0], schema, pattern);
+                let matcher = PatternMatcher::new(&input[0], keys, pattern.time, rules, expressions);
+                (Box::new(matcher), keys.clone())
             }
             Step::Deletions => return self.deletions(index, node),
         };

@@ -9,6 +9,7 @@ pub(crate) mod groups;
 pub mod join;
 mod operator;
 pub mod over;
+pub(crate) mod pattern;
 pub(crate) mod restore;
 pub(crate) mod row_buffer;
 pub(crate) mod row_codec;

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::explain::{NodeDescription, duration, list, on};
-use super::{Aggregate, Descending, JoinKind, Node, Window};
+use super::{Aggregate, Descending, JoinKind, Node, Pattern, Window};
 use crate::changes;
 use crate::expr::Expr;
 
@@ -89,6 +89,8 @@ pub enum Step {
         /// The residual condition, over the output columns.
         condition: Option<Expr>,
     },
+    /// MATCH_RECOGNIZE. Its input and its output are append-only.
+    Pattern(Box<Pattern>),
 }
 
 impl Node {
@@ -117,6 +119,7 @@ impl Changing {
             Step::Group { all, .. } => !all,
             Step::Top { partition, .. } => !partition.is_empty(),
             Step::First { .. } | Step::Join { .. } => true,
+            Step::Pattern(pattern) => pattern.grows(),
             Step::Latest { .. } | Step::BoundedJoin { .. } | Step::Deliver { .. } | Step::Settle | Step::Deletions => {
                 false
             }
@@ -174,6 +177,7 @@ impl NodeDescription<'_> {
                 write!(f, "changes of each epoch by {}", self.columns(0, keys))?;
             }
             Step::Deliver { .. } => f.write_str("changes of each epoch")?,
+            Step::Pattern(pattern) => self.pattern(f, pattern)?,
             Step::Settle => f.write_str("final rows (emitted at the end of the input)")?,
             Step::Deletions => f.write_str("rows and deletes")?,
         }

@@ -4,6 +4,7 @@ use std::fmt::{self, Write};
 
 use super::{Aggregate, Descending, Due, Function, JoinKind, Kind, Node, Plan, SourceSpec, Window, any_join};
 use crate::batch::{Field, Schema};
+use crate::capabilities::is_lookup;
 use crate::changes;
 use crate::expr::{Expr, type_name};
 
@@ -55,6 +56,12 @@ pub(super) struct NodeDescription<'a> {
 impl NodeDescription<'_> {
     fn input(&self, port: usize) -> Option<&Node> {
         self.plan.nodes.get(*self.node.inputs.get(port)?)
+    }
+
+    /// Returns true if the right input is a lookup table, or a projection of one.
+    fn reads_lookup_table(&self) -> bool {
+        let mut inputs = std::iter::successors(self.input(1), |node| self.plan.nodes.get(*node.inputs.first()?));
+        inputs.any(|node| matches!(&node.kind, Kind::Source(spec) if is_lookup(&spec.options)))
     }
 
     fn column(&self, port: usize, column: usize) -> &str {
@@ -215,6 +222,7 @@ impl fmt::Display for NodeDescription<'_> {
                     Kind::IntervalJoin { .. } => "interval join",
                     Kind::WindowJoin { .. } => "window join",
                     Kind::Join { .. } => "join",
+                    Kind::TableJoin { .. } if self.reads_lookup_table() => "async lookup join",
                     _ => "table join",
                 };
                 write!(f, "{}{name}", outer.prefix())?;
@@ -294,7 +302,11 @@ impl fmt::Display for NodeDescription<'_> {
 }
 
 fn source(f: &mut fmt::Formatter<'_>, spec: &SourceSpec, node: &Node) -> fmt::Result {
-    let kind = if spec.primary_key.is_empty() { "source" } else { "table" };
+    let kind = match spec.primary_key.is_empty() {
+        true => "source",
+        false if is_lookup(&spec.options) => "lookup table",
+        false => "table",
+    };
     let used = spec.used.iter().filter_map(|column| spec.schema.fields().get(*column));
     write!(
         f,

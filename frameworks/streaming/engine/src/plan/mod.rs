@@ -3,18 +3,23 @@
 //! A column index refers to the schema of the node's input, unless stated otherwise.
 
 mod aggregate;
+mod automaton;
 mod changing;
 mod endless;
 mod explain;
 mod over;
+mod pattern;
 mod properties;
 
 use std::collections::BTreeMap;
 
 pub use self::aggregate::{Aggregate, Function, Order, Statistic};
+pub(crate) use self::automaton::{Automaton, Quantifier, Regex, Target, VARIABLES_MAX, Variables};
 pub use self::changing::{Changing, Step};
 pub use self::endless::Endless;
 pub use self::over::{Bound, Due, Frame, OverCall, OverFunction};
+pub use self::pattern::Pattern;
+pub(crate) use self::pattern::{Access, Condition, Rules, Skip, Term, Variable};
 pub(crate) use self::properties::{Properties, UpdateMode, UpsertHandling, projected};
 use crate::batch::SchemaRef;
 use crate::capabilities;
@@ -158,6 +163,8 @@ pub enum Kind {
     /// columns, then the right ones.
     ///
     /// It uses processing time: a row that arrives before the table's row has no match.
+    ///
+    /// If the right input is a source with `lookup = 'true'`, the join queries that table by key instead of reading it.
     TableJoin {
         /// The columns of the left key.
         left_keys: Vec<usize>,
@@ -206,7 +213,7 @@ pub enum Kind {
         /// The columns of the key.
         keys: Vec<usize>,
     },
-    /// Produces or consumes a changelog.
+    /// Produces or consumes a changelog, or is one of the append-only operations of [`Step`].
     Changing(Changing),
     /// Emits a row for each element of an array. Output: some input columns; the element or, for a ROW, its fields;
     /// with `number`, its position from 1.
@@ -293,14 +300,20 @@ pub struct SourceSpec {
 }
 
 impl SourceSpec {
-    /// Returns true if records can delete rows, given this output schema: Debezium records, and Kafka tombstones if the
+    /// Returns true if records can delete rows, given this output schema: CDC records, and Kafka tombstones if the
     /// primary key is the record key.
     pub(crate) fn may_delete(&self, schema: &SchemaRef) -> bool {
         let has_option = |key: &str, value: &str| self.options.get(key).is_some_and(|text| text == value);
         let is_keyed_by_record_key =
             || matches!(self.primary_key[..], [key] if schema.field(key).name() == "kafka_key");
-        !self.primary_key.is_empty()
-            && (has_option("format", DEBEZIUM) || has_option("connector", "kafka") && is_keyed_by_record_key())
+        !self.primary_key.is_empty() && (self.is_cdc() || has_option("connector", "kafka") && is_keyed_by_record_key())
+    }
+
+    /// Returns true for change data capture (CDC): Debezium records, and logical replication from PostgreSQL.
+    pub(crate) fn is_cdc(&self) -> bool {
+        let has_option = |key: &str, value: &str| self.options.get(key).is_some_and(|text| text == value);
+        has_option("format", DEBEZIUM)
+            || has_option("connector", "postgres") && !has_option("bounded", "true") && !has_option("lookup", "true")
     }
 }
 
@@ -416,6 +429,9 @@ impl Node {
     /// How far the node holds back its output watermark, because it may emit rows that are older than the input that
     /// triggered them.
     pub fn watermark_delay_ms(&self) -> i64 {
+        if let Some(pattern) = self.kind.pattern() {
+            return pattern.rules.watermark_delay_ms();
+        }
         let Kind::IntervalJoin {
             left_time,
             lower_ms,

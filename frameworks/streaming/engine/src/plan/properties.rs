@@ -82,6 +82,7 @@ impl Kind {
                 | Step::First { .. }
                 | Step::Join { .. }
                 | Step::BoundedJoin { .. }
+                | Step::Pattern(_)
                 | Step::Deliver { .. }
                 | Step::Settle => UpsertHandling::Miscounts,
             },
@@ -254,6 +255,7 @@ fn keys(node: &Node, nodes: &[Node], inputs: &[&Properties]) -> Vec<Key> {
                 ..
             } => join_output_keys(left_keys, right_keys, *outer),
             Step::BoundedJoin { keys, outer, .. } => join_output_keys(&keys[0], &keys[1], *outer),
+            Step::Pattern(_) => Vec::new(),
             Step::Deliver { .. } | Step::Settle | Step::Deletions => inputs[0].keys.clone(),
         },
         Kind::Assign(_) | Kind::Unnest { .. } | Kind::Union | Kind::Late | Kind::Rejected | Kind::Sink(_) => Vec::new(),

@@ -6,6 +6,7 @@
 //! A node that reads only bounded sources emits its rows once, at the end, unless a sink is configured to write every
 //! change.
 
+mod lookups;
 mod upserts;
 mod windows;
 
@@ -15,7 +16,7 @@ use std::sync::Arc;
 use sqlparser::tokenizer::Location;
 
 use super::error::{AtPosition, PlanError, listed};
-use super::volatile::is_volatile;
+use super::volatile::{changelog_refusal, is_volatile};
 use crate::batch::Schema;
 use crate::capabilities::{self, Accepts};
 use crate::changes;
@@ -78,6 +79,7 @@ pub(super) fn apply(
         changelogs: HashMap::new(),
     };
     for index in 0..plan.nodes.len() {
+        planner.check_lookups(index, roots)?;
         let added = planner.node(index)?;
         planner.new_indices.push(added);
     }
@@ -357,13 +359,7 @@ impl<'a> ChangelogPlanner<'a> {
     fn check_deterministic(&self, index: usize, exprs: &[Expr]) -> Result<(), PlanError> {
         match exprs.iter().find(|expr| is_volatile(expr)) {
             None => Ok(()),
-            Some(expr) => {
-                plan_err!(
-                    self.script_position(index),
-                    "{expr} is non-deterministic and cannot be applied to updating rows; compute it on the \
-                     source rows, before grouping or joining"
-                )
-            }
+            Some(expr) => Err(PlanError::new(self.script_position(index), changelog_refusal(expr))),
         }
     }
 
@@ -682,7 +678,7 @@ impl<'a> ChangelogPlanner<'a> {
         format!(
             "{consumer} requires append-only input, but {operation} over the unbounded source {source} produces \
              updates; {hint}; or write to a sink that accepts updates: one with operation = 'op', which adds a \
-             column with the kind of change, or kafka with key = '{key}'"
+             column with the kind of change, or kafka or postgres with key = '{key}'"
         )
     }
 

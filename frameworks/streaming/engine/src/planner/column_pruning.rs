@@ -124,7 +124,7 @@ impl Pruning {
                 Kind::IntervalJoin { .. } | Kind::WindowJoin { .. } | Kind::VersionJoin { .. } => true,
                 Kind::TopN { window, .. } => window.is_some(),
                 Kind::Over { due, .. } => { *due }.column().is_some(),
-                _ => false,
+                kind => kind.pattern().is_some(),
             };
         let required = required_columns(plan, node, &outputs);
         for (port, (&input, required)) in node.inputs.iter().zip(required).enumerate() {
@@ -179,10 +179,8 @@ impl Pruning {
             window
         };
         match &node.kind {
-            Kind::Source(_) | Kind::Changing(_) => {
-                unreachable!("a source has no inputs, and changelog nodes are added later")
-            }
-            Kind::Sink(_) | Kind::Rejected => {
+            Kind::Source(_) => unreachable!("a source has no inputs"),
+            Kind::Sink(_) | Kind::Rejected | Kind::Changing(_) => {
                 let all = (0..node.schema.fields().len()).collect();
                 self.add(index, node, Arc::clone(&node.schema), all, node.kind.clone());
             }
@@ -475,7 +473,9 @@ fn required_columns(plan: &Plan, node: &Node, outputs: &Columns) -> Vec<Columns>
     let mut required = vec![Columns::new(); node.inputs.len()];
     let width = |port: usize| plan.nodes[node.inputs[port]].schema.fields().len();
     match &node.kind {
-        Kind::Source(_) | Kind::Late | Kind::Rejected | Kind::Changing(_) => {}
+        Kind::Source(_) | Kind::Late | Kind::Rejected => {}
+        // A pattern, whose input has only the columns that it reads. Changelog nodes are added later.
+        Kind::Changing(_) => required[0].extend(0..width(0)),
         Kind::Sink(_) | Kind::Union => required.iter_mut().for_each(|required| required.clone_from(outputs)),
         Kind::Filter(condition) => {
             required[0].clone_from(outputs);

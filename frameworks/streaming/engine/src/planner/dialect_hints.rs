@@ -17,8 +17,7 @@ const HINTS: &[(&str, &str)] = &[
     ),
     (
         "MATCH_RECOGNIZE",
-        "pattern matching is not supported: use LAG and LEAD with OVER to compare adjacent rows, or the Rust \
-         API for longer patterns",
+        "write FROM table MATCH_RECOGNIZE (PARTITION BY ... ORDER BY ... MEASURES ... PATTERN (...) DEFINE ...)",
     ),
     ("MULTISET", "use ARRAY<...> for a list of values"),
     (

@@ -271,7 +271,9 @@ fn plain_select(query: &Query) -> Option<(&Select, &Ident, &str)> {
         && select.having.is_none()
         && select.qualify.is_none();
     let [from] = &select.from[..] else { return None };
-    let factor = TableRef::of(&from.relation).ok()?;
+    let factor = TableRef::of(&from.relation)
+        .ok()
+        .filter(|factor| factor.pattern.is_none())?;
     let table_factor::Rows::Named { name, as_of: None } = factor.rows else {
         return None;
     };

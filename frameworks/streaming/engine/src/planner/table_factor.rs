@@ -11,6 +11,7 @@ use sqlparser::tokenizer::Span;
 use super::call_modifiers;
 use super::error::PlanError;
 use super::join_order::Constraint;
+use super::match_recognize::{MatchClause, SUBQUERY};
 use super::select::unquoted_name;
 use crate::expr::compat;
 use crate::plan::JoinKind;
@@ -19,6 +20,8 @@ pub(super) struct TableRef<'a> {
     pub(super) rows: Rows<'a>,
     pub(super) alias: Option<Alias<'a>>,
     pub(super) span: Span,
+    /// A MATCH_RECOGNIZE clause over `rows`. The alias then belongs to its result.
+    pub(super) pattern: Option<MatchClause<'a>>,
 }
 
 /// The kind of a FROM item.
@@ -69,6 +72,7 @@ const SAMPLE: &str = "TABLESAMPLE; use WHERE RAND() < 0.1";
 impl<'a> TableRef<'a> {
     pub(super) fn of(factor: &'a TableFactor) -> Result<TableRef<'a>, PlanError> {
         let span = factor.span();
+        let mut pattern = None;
         let (rows, alias) = match factor {
             TableFactor::Table {
                 name,
@@ -136,11 +140,32 @@ impl<'a> TableRef<'a> {
                 table_with_joins,
                 alias,
             } => (Rows::Joins(table_with_joins), alias),
-            TableFactor::MatchRecognize { .. } => {
-                return plan_err!(
-                    span,
-                    "MATCH_RECOGNIZE is not supported; use LAG(...) OVER (...) for patterns of a fixed length"
-                );
+            // The token pass has rejected ALL ROWS PER MATCH.
+            TableFactor::MatchRecognize {
+                table,
+                partition_by,
+                order_by,
+                measures,
+                rows_per_match: _,
+                after_match_skip,
+                pattern: regex,
+                symbols,
+                alias,
+            } => {
+                let input = TableRef::of(table)?;
+                if matches!(input.rows, Rows::Unnest { .. } | Rows::Named { as_of: Some(_), .. }) {
+                    return plan_err!(span, "MATCH_RECOGNIZE cannot follow UNNEST or FOR SYSTEM_TIME AS OF");
+                }
+                pattern = Some(MatchClause {
+                    input_alias: input.alias,
+                    partition_by,
+                    order_by,
+                    measures,
+                    skip: after_match_skip.as_ref(),
+                    pattern: regex,
+                    symbols,
+                });
+                (input.rows, alias)
             }
             TableFactor::Pivot { .. } | TableFactor::Unpivot { .. } | TableFactor::UnpivotExpr { .. } => {
                 return plan_err!(
@@ -159,7 +184,12 @@ impl<'a> TableRef<'a> {
             }
         };
         let alias = alias.as_ref().map(Alias::of).transpose()?;
-        Ok(TableRef { rows, alias, span })
+        Ok(TableRef {
+            rows,
+            alias,
+            span,
+            pattern,
+        })
     }
 }
 
@@ -203,6 +233,12 @@ fn function<'a>(
     number: bool,
     span: Span,
 ) -> Result<Rows<'a>, PlanError> {
+    if let [FunctionArg::Unnamed(FunctionArgExpr::Expr(Ast::Subquery(query)))] = arguments
+        && unquoted_name(name) == SUBQUERY
+        && !number
+    {
+        return Ok(Rows::Query { query, lateral: false });
+    }
     if !unquoted_name(name).eq_ignore_ascii_case("UNNEST") {
         unsupported(span, &[(number, ORDINALITY)])?;
         return Ok(Rows::Function { name, arguments });

@@ -27,10 +27,10 @@ pub enum JobError {
     /// Two steps have the same name.
     #[error("the step name `{0}` is used more than once")]
     Name(String),
-    /// A query cannot be planned, or its columns do not match the record type.
+    /// A query or a pattern is invalid, or the columns of a query do not match the record type.
     #[error("{name}: {what}")]
     Query {
-        /// The name of the query.
+        /// The name of the query, or `pattern`.
         name: String,
         /// The problem and its position.
         what: String,

@@ -9,6 +9,7 @@
 //!                               │ key_by                                                        ▲
 //!                               ▼                                                               │
 //!                             Keyed ── count, aggregate, reduce, scan, process, join, look_up ──┤
+//!                               │     ── matches ─▶ Matches ── select ──────────────────────────┤
 //!                               │ window                                                        │
 //!                               ▼                                                               │
 //!                            Windowed ── count, aggregate, reduce, fold ────────────────────────┘
@@ -27,6 +28,8 @@ mod join;
 mod keyed;
 mod nodes;
 mod origin;
+mod pattern;
+mod pattern_evaluator;
 mod process;
 mod processor;
 mod query;
@@ -48,6 +51,8 @@ pub use self::destination::{Collected, Destination};
 pub use self::job::{Flow, Job, JobError, RunError};
 pub use self::keyed::{Key, Keyed};
 pub use self::origin::{Origin, Records};
+pub use self::pattern::{Matches, Pattern, Skip};
+pub use self::pattern_evaluator::Match;
 pub use self::process::{Context, Process, Timer};
 pub use self::record::{Record, Timed, batches, records, schema};
 pub use self::side_output::Side;
@@ -72,3 +77,8 @@ pub mod derived {
 #[cfg(doctest)]
 #[doc = include_str!("../../../../../docs/streaming-rust.md")]
 struct Tutorial;
+
+/// Runs the example of the page on patterns as a doctest.
+#[cfg(doctest)]
+#[doc = include_str!("../../../../../docs/streaming-patterns.md")]
+struct Patterns;

@@ -419,7 +419,7 @@ fn a_sink_that_keeps_its_rows_refuses_those_that_change_and_says_what_to_write()
         message,
         "totals requires append-only input, but GROUP BY shop over the unbounded source sales produces updates; also \
          group by a window, such as TUMBLE(ts, INTERVAL '1' MINUTE); or write to a sink that accepts updates: one \
-         with operation = 'op', which adds a column with the kind of change, or kafka with key = 'shop'"
+         with operation = 'op', which adds a column with the kind of change, or kafka or postgres with key = 'shop'"
     );
     let message = refused(
         "SELECT a.shop, b.amount FROM sales a LEFT JOIN sales b ON a.city = b.city",

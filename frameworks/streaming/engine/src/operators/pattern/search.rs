@@ -1,0 +1,162 @@
+//! The search in many partitions at once. Partitions advance in rounds, so that each condition is evaluated for a whole
+//! batch of rows or threads.
+
+use std::sync::Arc;
+
+use arrow_array::{RecordBatch, TimestampMillisecondArray};
+
+use super::attempt::Scratch;
+use super::partition::Pause;
+use super::rows::{Path, Row, Run, View};
+use super::{Evaluator, PatternMatcher, Scope};
+use crate::batch::{END, ROWS_MAX, row_text};
+use crate::operators::{OperatorError, Output};
+use crate::plan::Variables;
+
+const ABANDONED: &str = "a pattern was not tried from a row, because it had more than 1000 partial matches";
+
+/// Buffers that are reused between searches.
+#[derive(Debug, Default)]
+pub(super) struct Buffers {
+    scratch: Scratch,
+    /// For each variable, the threads that wait for its match condition, as slot and index.
+    tests: Vec<Vec<(u32, usize)>>,
+    /// The matches that are not yet emitted: slot, start, and path in `runs`.
+    matches: Vec<(u32, usize, Path)>,
+    runs: Vec<Run>,
+}
+
+fn members(variables: Variables) -> impl Iterator<Item = usize> {
+    (0..(Variables::BITS - variables.leading_zeros()) as usize).filter(move |variable| variables >> variable & 1 == 1)
+}
+
+impl<E: Evaluator> PatternMatcher<E> {
+    /// Searches the partitions `slots` up to the watermark, and emits their matches.
+    pub(super) fn search(&mut self, slots: &[u32], output: &mut Output) -> Result<(), OperatorError> {
+        self.release(slots)?;
+        let mut active = slots.to_vec();
+        while !active.is_empty() {
+            for slot in std::mem::take(&mut active) {
+                if self.search_partition(slot, output)? {
+                    active.push(slot);
+                }
+            }
+            members(self.rules.match_conditions).try_for_each(|variable| self.test_threads(variable))?;
+        }
+        self.emit(output)?;
+        for &slot in slots {
+            let partition = &mut self.partitions[slot as usize];
+            self.row_count -= partition.trim(self.rules.lookback);
+            // Deadlines only increase, so a partition with a timer gets its next one when that fires.
+            let deadline = partition.deadline(&self.rules);
+            if deadline < END && partition.timer <= self.watermark {
+                partition.timer = deadline;
+                self.timers.entry(deadline).or_default().push(slot);
+            }
+        }
+        Ok(())
+    }
+
+    /// Releases the rows up to the watermark, and evaluates their row conditions.
+    fn release(&mut self, slots: &[u32]) -> Result<(), OperatorError> {
+        let (records, evaluator) = (&self.records, &self.evaluator);
+        let ties = |one: &Row, other: &Row| evaluator.compare_ties(records.get(one.record), records.get(other.record));
+        let mut released = Vec::with_capacity(slots.len());
+        for &slot in slots {
+            let positions = self.partitions[slot as usize].release(self.watermark, ties);
+            released.extend(positions.map(|position| (slot as usize, position)));
+        }
+        for rows in released.chunks(ROWS_MAX) {
+            let view = |&(slot, start): &(usize, usize)| View {
+                start,
+                ..self.partitions[slot].view(&self.records, Path::EMPTY, Variables::MAX)
+            };
+            let views: Vec<View<'_>> = rows.iter().map(view).collect();
+            let mut satisfied = vec![!self.rules.row_conditions; rows.len()];
+            for variable in members(self.rules.row_conditions) {
+                let results = self.evaluator.test(variable, Scope::Row, &views)?;
+                for (satisfied, result) in satisfied.iter_mut().zip(&results) {
+                    *satisfied |= Variables::from(result) << variable;
+                }
+            }
+            for (&(slot, position), satisfied) in rows.iter().zip(satisfied) {
+                self.partitions[slot].rows[position].variables = satisfied;
+            }
+        }
+        Ok(())
+    }
+
+    /// Searches a partition as far as possible. Returns true if it waits for match conditions.
+    fn search_partition(&mut self, slot: u32, output: &mut Output) -> Result<bool, OperatorError> {
+        loop {
+            let (partition, buffers) = (&mut self.partitions[slot as usize], &mut self.buffers);
+            match partition.search(&self.rules, self.first_variables, self.watermark, &mut buffers.scratch) {
+                Pause::Waiting => return Ok(false),
+                Pause::Testing(variables) => {
+                    buffers.tests.resize(Variables::BITS as usize, Vec::new());
+                    for (thread, variable) in partition.attempt.waiting_for(variables, &self.rules.automaton) {
+                        buffers.tests[variable].push((slot, thread));
+                    }
+                    return Ok(true);
+                }
+                Pause::Matched(path) => {
+                    let (start, path) = partition.take_match(path, self.rules.skip, &self.records, &mut buffers.runs);
+                    buffers.matches.push((slot, start, path));
+                    if buffers.matches.len() == ROWS_MAX {
+                        self.emit(output)?;
+                    }
+                }
+                Pause::Abandoned(time) => {
+                    let mut columns = self.groups.columns(&[slot]);
+                    columns.push(Arc::new(TimestampMillisecondArray::from(vec![time])));
+                    let names = self.keys.iter().chain([&self.time]);
+                    let names = names.map(|column| self.input.field(*column).name());
+                    let row = RecordBatch::try_from_iter(names.zip(columns)).map_err(OperatorError::arrow)?;
+                    output.warn(ABANDONED, 1, row_text(&row, 0..row.num_columns(), 0));
+                }
+            }
+        }
+    }
+
+    /// Evaluates the match condition of a variable for the threads that wait for it.
+    fn test_threads(&mut self, variable: usize) -> Result<(), OperatorError> {
+        let Some(tests) = self.buffers.tests.get_mut(variable) else {
+            return Ok(());
+        };
+        for tests in tests.chunks(ROWS_MAX) {
+            let view = |&(slot, thread): &(u32, usize)| {
+                let partition = &self.partitions[slot as usize];
+                let path = Path {
+                    last_run: partition.attempt.threads[thread].last_run,
+                    rows: partition.attempt.rows,
+                };
+                partition.view(&self.records, path, 1 << variable)
+            };
+            let views: Vec<View<'_>> = tests.iter().map(view).collect();
+            let results = self.evaluator.test(variable, Scope::Match, &views)?;
+            for (&(slot, thread), result) in tests.iter().zip(&results) {
+                self.partitions[slot as usize].attempt.threads[thread].is_rejected = !result;
+            }
+        }
+        tests.clear();
+        Ok(())
+    }
+
+    fn emit(&mut self, output: &mut Output) -> Result<(), OperatorError> {
+        let Buffers { matches, runs, .. } = &mut self.buffers;
+        if matches.is_empty() {
+            return Ok(());
+        }
+        let view = |&(slot, start, path): &(u32, usize, Path)| View {
+            start,
+            runs,
+            ..self.partitions[slot as usize].view(&self.records, path, 0)
+        };
+        let views: Vec<View<'_>> = matches.iter().map(view).collect();
+        let slots: Vec<u32> = matches.iter().map(|(slot, ..)| *slot).collect();
+        self.evaluator.emit(self.groups.columns(&slots), &views, output)?;
+        matches.clear();
+        runs.clear();
+        Ok(())
+    }
+}
