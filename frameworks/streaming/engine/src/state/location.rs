@@ -59,26 +59,8 @@ impl StoreLocation {
 
 #[cfg(feature = "s3")]
 fn bucket(name: &str, prefix: &Path) -> Result<Arc<dyn ObjectStore>, object_store::Error> {
-    use object_store::aws::AmazonS3Builder;
-    use object_store::prefix::PrefixStore;
-
-    // The program that uses this library may already have installed a crypto provider.
-    let _ = rustls::crypto::ring::default_provider().install_default();
-    let retry = object_store::RetryConfig {
-        // After this timeout, the caller reports the failure and retries.
-        retry_timeout: std::time::Duration::from_secs(5),
-        ..object_store::RetryConfig::default()
-    };
-    let ca_bundle = std::env::var_os("AWS_CA_BUNDLE").filter(|file| !file.is_empty());
-    let bucket = AmazonS3Builder::from_env()
-        .with_bucket_name(name)
-        .with_retry(retry)
-        // Not every S3-compatible store supports bulk deletes.
-        .with_disable_bulk_delete(true)
-        .with_http_connector(super::s3_client::S3Connector {
-            ca_bundle: ca_bundle.map(PathBuf::from),
-        });
-    Ok(Arc::new(PrefixStore::new(bucket.build()?, prefix.clone())))
+    let bucket = super::s3_client::builder(name).build()?;
+    Ok(Arc::new(object_store::prefix::PrefixStore::new(bucket, prefix.clone())))
 }
 
 #[cfg(not(feature = "s3"))]

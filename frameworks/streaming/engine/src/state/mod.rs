@@ -20,7 +20,7 @@ mod manifest_file;
 mod permissions;
 mod restore;
 #[cfg(feature = "s3")]
-mod s3_client;
+pub(crate) mod s3_client;
 pub mod store;
 mod written;
 

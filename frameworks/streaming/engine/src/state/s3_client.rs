@@ -1,5 +1,5 @@
-//! The HTTP client for S3, with an idle timeout. The default client of `object_store` limits the total duration of a
-//! request regardless of its size, and accepts no certificate verifier.
+//! The S3 client of the snapshot store and of the `files` connector. Its HTTP client has an idle timeout. The default one
+//! of `object_store` limits the total duration of a request regardless of its size, and accepts no certificate verifier.
 
 use std::io;
 use std::path::PathBuf;
@@ -10,10 +10,11 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{TryStreamExt as _, stream};
 use http_body_util::{BodyExt as _, StreamBody};
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody, HttpService,
 };
-use object_store::{ClientConfigKey, ClientOptions};
+use object_store::{ClientConfigKey, ClientOptions, RetryConfig};
 use proffer_identity::trust::Trust;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
@@ -24,10 +25,49 @@ const CHUNK_BYTES: usize = 16 << 10;
 /// of chunks, up to this factor.
 const UPLOAD_FACTOR_MAX: usize = 10;
 
+/// After this timeout, a request is no longer retried. Its caller reports the failure, and then retries.
+pub(crate) const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Configures the client of a bucket from the usual `AWS_*` environment variables.
+pub(crate) fn builder(bucket: &str) -> AmazonS3Builder {
+    // The program that uses this library may already have installed a crypto provider.
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    let retry = RetryConfig {
+        retry_timeout: RETRY_TIMEOUT,
+        ..RetryConfig::default()
+    };
+    AmazonS3Builder::from_env()
+        .with_bucket_name(bucket)
+        .with_retry(retry)
+        // Not every S3-compatible store supports bulk deletes.
+        .with_disable_bulk_delete(true)
+        .with_http_connector(S3Connector::from_env())
+}
+
+/// Creates an HTTP client with the settings of `builder`, for requests that `object_store` lacks.
+pub(crate) fn http_client(builder: &AmazonS3Builder) -> object_store::Result<HttpClient> {
+    let keys = [
+        ClientConfigKey::AllowHttp,
+        ClientConfigKey::AllowInvalidCertificates,
+        ClientConfigKey::ConnectTimeout,
+        ClientConfigKey::ProxyCaCertificate,
+        ClientConfigKey::ProxyExcludes,
+        ClientConfigKey::ProxyUrl,
+        ClientConfigKey::Timeout,
+    ];
+    let mut options = ClientOptions::new();
+    for key in keys {
+        if let Some(value) = builder.get_config_value(&AmazonS3ConfigKey::Client(key)) {
+            options = options.with_config(key, value);
+        }
+    }
+    S3Connector::from_env().connect(&options)
+}
+
 #[derive(Debug)]
-pub(super) struct S3Connector {
+struct S3Connector {
     /// A PEM file with CA certificates to trust instead of those of the host.
-    pub(super) ca_bundle: Option<PathBuf>,
+    ca_bundle: Option<PathBuf>,
 }
 
 impl HttpConnector for S3Connector {
@@ -39,6 +79,13 @@ impl HttpConnector for S3Connector {
 }
 
 impl S3Connector {
+    fn from_env() -> S3Connector {
+        let ca_bundle = std::env::var_os("AWS_CA_BUNDLE").filter(|file| !file.is_empty());
+        S3Connector {
+            ca_bundle: ca_bundle.map(PathBuf::from),
+        }
+    }
+
     fn client(&self, options: &ClientOptions) -> Result<Client, Box<dyn std::error::Error + Send + Sync>> {
         let value = |key| options.get_config_value(&key);
         let flag = |key| ["1", "true", "on", "yes", "y"].contains(&&*value(key).unwrap_or_default().to_lowercase());
@@ -152,7 +199,6 @@ fn timed_out(limit: Duration) -> HttpError {
 mod tests {
     use object_store::ObjectStoreExt as _;
     use object_store::PutPayload;
-    use object_store::aws::AmazonS3Builder;
     use rustls::pki_types::pem::PemObject as _;
     use rustls::pki_types::{CertificateDer, PrivateKeyDer};
     use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};

@@ -36,7 +36,7 @@ impl Pattern {
     pub(super) fn parse(text: &str) -> Result<Pattern, &'static str> {
         let path = Path::new(text);
         if !path.is_absolute() {
-            return Err("an absolute path, optionally with the wildcards *, ? and **");
+            return Err("an absolute path or s3://BUCKET/PREFIX, optionally with the wildcards *, ? and **");
         }
         let mut segments = Vec::new();
         for component in path.components() {
@@ -86,6 +86,26 @@ impl Pattern {
         let mut directory = PathBuf::from("/");
         directory.extend(names);
         directory
+    }
+
+    /// Returns true if the pattern matches the key of an object, whose components are separated by slashes.
+    #[cfg(feature = "s3")]
+    pub(super) fn matches_key(&self, key: &str) -> bool {
+        let names: Vec<&str> = key.split('/').collect();
+        // Element `n` is true if the segments so far match the first `n` names.
+        let mut matched: Vec<bool> = (0..=names.len()).map(|n| n == 0).collect();
+        for segment in &self.segments {
+            let mut next = vec![*segment == Segment::AnyDepth && matched[0]];
+            for (n, name) in names.iter().enumerate() {
+                next.push(match segment {
+                    Segment::Literal(literal) => matched[n] && literal == name,
+                    Segment::Wildcard(pattern) => matched[n] && matches(pattern, name),
+                    Segment::AnyDepth => matched[n + 1] || (next[n] && !name.starts_with('.')),
+                });
+            }
+            matched = next;
+        }
+        matched[names.len()]
     }
 
     pub(super) fn find(&self) -> GlobMatches {

@@ -14,15 +14,16 @@ use flate2::read::MultiGzDecoder;
 use super::compressed::is_gzip;
 use super::copytruncate::find_copy;
 use super::fingerprint::Fingerprint;
-use super::source_file::SourceFile;
+use super::random_access::Cursor;
+use super::source_file::{OpenFile, SourceFile};
 use crate::batch::ROWS_MAX;
 use crate::connect::{ConnectError, Progress, ReadResult, Rejected, Split};
 use crate::format::{ArrayLines, DecodeError, Decoding, LinePosition, LineReader};
 
 /// The number of bytes to read before yielding, however few rows they contain.
-const BYTES_PER_READ: u64 = 4 << 20;
+pub(super) const BYTES_PER_READ: u64 = 4 << 20;
 /// A tailed file whose name no longer matches the source's pattern is closed after it has not grown for this long.
-const CLOSE_AFTER_IDLE: Duration = Duration::from_secs(10);
+pub(super) const CLOSE_AFTER_IDLE: Duration = Duration::from_secs(10);
 /// With more open files than this, read-ahead buffers are released after each read.
 const READ_AHEAD_FILES_MAX: usize = 16;
 /// A read-ahead buffer with this many bytes is never released, because it holds part of a long line.
@@ -74,6 +75,8 @@ enum Input {
     Plain(File),
     /// A file that is still empty, so its encoding cannot be detected yet.
     Empty(File),
+    /// An S3 object that needs no conversion. It cannot be tailed.
+    Object(Cursor),
     /// A compressed or UTF-16 file, converted to UTF-8 while it is read. It cannot be tailed.
     Converted(Box<dyn Read + Send>),
     /// A JSON array, converted to one line per element. Its line numbers differ from those of the file.
@@ -84,6 +87,7 @@ impl fmt::Debug for Input {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Input::Plain(file) | Input::Empty(file) => f.debug_tuple("Plain").field(file).finish(),
+            Input::Object(object) => object.fmt(f),
             Input::Converted(_) | Input::Array(_) => f.write_str("Converted"),
         }
     }
@@ -93,22 +97,29 @@ impl fmt::Debug for Input {
 const HEAD_BYTES: usize = 256;
 
 impl Input {
-    fn new(file: File, path: &Path, decoding: &Decoding) -> io::Result<Input> {
+    fn new(file: OpenFile, path: &Path, decoding: &Decoding) -> io::Result<Input> {
         let mut head = [0; HEAD_BYTES];
-        let length = file.read_at(&mut head, 0)?;
+        let length = match &file {
+            OpenFile::Local(file) => file.read_at(&mut head, 0)?,
+            OpenFile::Object(object) => object.at(0).read(&mut head)?,
+        };
         let head = &head[..length];
         let compressed = is_gzip(path);
         let utf16 = head.starts_with(b"\xff\xfe") || head.starts_with(b"\xfe\xff");
         if !compressed && !utf16 && !decoding.is_array(head) {
-            return Ok(match head.is_empty() {
-                true => Input::Empty(file),
-                false => Input::Plain(file),
+            return Ok(match file {
+                OpenFile::Local(file) if head.is_empty() => Input::Empty(file),
+                OpenFile::Local(file) => Input::Plain(file),
+                OpenFile::Object(object) => Input::Object(object),
             });
         }
-        let bytes: Box<dyn Read + Send> = match compressed {
-            true => Box::new(MultiGzDecoder::new(file)),
-            false => Box::new(file),
+        let mut bytes: Box<dyn Read + Send> = match file {
+            OpenFile::Local(file) => Box::new(file),
+            OpenFile::Object(object) => Box::new(object),
         };
+        if compressed {
+            bytes = Box::new(MultiGzDecoder::new(bytes));
+        }
         // This transcodes only if there is a UTF-16 byte order mark.
         let text = DecodeReaderBytesBuilder::new().utf8_passthru(true).build(bytes);
         let mut text = BufReader::new(text);
@@ -122,6 +133,10 @@ impl Input {
     fn skip_to(&mut self, to: u64) -> io::Result<()> {
         match self {
             Input::Plain(file) | Input::Empty(file) => file.seek(SeekFrom::Start(to)).map(drop),
+            Input::Object(object) => {
+                *object = object.at(to);
+                Ok(())
+            }
             Input::Converted(input) | Input::Array(input) => {
                 match io::copy(&mut input.by_ref().take(to), &mut io::sink())? == to {
                     true => Ok(()),
@@ -134,6 +149,7 @@ impl Input {
     fn reader(&mut self) -> &mut dyn Read {
         match self {
             Input::Plain(file) | Input::Empty(file) => file,
+            Input::Object(object) => object,
             Input::Converted(input) | Input::Array(input) => input,
         }
     }
@@ -287,14 +303,8 @@ impl FileLines {
     }
 
     fn handle_vanished(&mut self) -> Result<(), ConnectError> {
-        let error = self
-            .source_file
-            .vanished_error(&format!("{} bytes", self.reader.lines.mark().offset));
-        if self.bounded {
-            return Err(error);
-        }
-        // A log was rotated and removed while the job was not reading it.
-        tracing::warn!(error = %error, "stopped following a file that no longer exists");
+        self.source_file
+            .vanished(self.reader.lines.mark().offset, self.bounded)?;
         self.ended = true;
         Ok(())
     }

@@ -21,6 +21,7 @@ use parquet::file::properties::WriterProperties;
 use super::parquet_footer::Footer;
 use super::parquet_pages::Pages;
 use super::parquet_types::{convert, sql_type};
+use super::random_access::Cursor;
 use super::source_file::SourceFile;
 use crate::batch::{DataType, Field, ROWS_MAX, RecordBatch, Schema, SchemaRef, TimeUnit, batch_with_rows, type_name};
 use crate::connect::{BoxError, ConnectError, OptionError, Progress, ReadResult, Rejected, Split};
@@ -29,6 +30,7 @@ use crate::format::{Columns, DecodeError, check_types};
 /// The columns of a file, with the SQL types that hold their values.
 pub(crate) fn parquet_fields(file: &File) -> Result<Fields, BoxError> {
     catch_panic(|| {
+        let file = &Cursor::new(file.try_clone()?);
         let footer = Footer::read(file)?;
         let column = |(root, field): (usize, &FieldRef)| {
             let (bytes, text) = (sql_type(field, &DataType::Binary), sql_type(field, &DataType::Utf8));
@@ -40,10 +42,10 @@ pub(crate) fn parquet_fields(file: &File) -> Result<Fields, BoxError> {
 }
 
 /// Returns true if the first rows of the top-level column with index `root` convert to `data_type`.
-fn sample_converts(file: &File, footer: &Footer, root: usize, data_type: &DataType) -> Result<bool, BoxError> {
+fn sample_converts(file: &Cursor, footer: &Footer, root: usize, data_type: &DataType) -> Result<bool, BoxError> {
     const BATCHES_MAX: usize = 16;
     let mut failed = Vec::new();
-    for batch in reader(file.try_clone()?, footer, &[root].into(), 0)?.take(BATCHES_MAX) {
+    for batch in reader(file.clone(), footer, &[root].into(), 0)?.take(BATCHES_MAX) {
         convert(batch?.column(0), &footer.fields[root], data_type, &mut failed)?;
     }
     Ok(failed.is_empty())
@@ -51,7 +53,7 @@ fn sample_converts(file: &File, footer: &Footer, root: usize, data_type: &DataTy
 
 /// Opens a reader for the top-level columns with the indices `roots`. It skips the first `rows` rows.
 fn reader(
-    file: File,
+    file: Cursor,
     footer: &Footer,
     roots: &BTreeSet<usize>,
     rows: u64,
@@ -130,7 +132,7 @@ impl ParquetRows {
             rows,
             ended: false,
         };
-        match file.source_file.open()? {
+        match file.source_file.open_cursor()? {
             Some(opened) => file.reader = Some(file.open_reader(opened)?),
             None if bounded => return Err(file.source_file.vanished_error(&format!("{rows} rows"))),
             None => file.ended = true,
@@ -138,7 +140,7 @@ impl ParquetRows {
         Ok(file)
     }
 
-    fn open_reader(&mut self, file: File) -> Result<ParquetRecordBatchReader, ConnectError> {
+    fn open_reader(&mut self, file: Cursor) -> Result<ParquetRecordBatchReader, ConnectError> {
         let (columns, rows) = (&self.columns, self.rows);
         let opened = catch_panic(|| {
             let footer = Footer::read(&file)?;
@@ -257,7 +259,7 @@ impl Split for ParquetRows {
         let mut reader = match self.reader.take() {
             Some(reader) => reader,
             // Reopen after an error.
-            None => match self.source_file.open()? {
+            None => match self.source_file.open_cursor()? {
                 Some(file) => self.open_reader(file)?,
                 None => return Err(self.source_file.vanished_error(&format!("{} rows", self.rows))),
             },
@@ -341,6 +343,12 @@ impl ParquetBuffer {
     /// The approximate file size.
     pub(super) fn bytes(&self) -> u64 {
         (self.writer.bytes_written() + self.writer.in_progress_size()) as u64
+    }
+
+    /// The approximate memory that the writer takes.
+    #[cfg(feature = "s3")]
+    pub(super) fn memory_bytes(&self) -> u64 {
+        (self.writer.bytes_written() + self.writer.memory_size()) as u64
     }
 
     /// Returns the complete file.

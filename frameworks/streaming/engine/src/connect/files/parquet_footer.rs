@@ -1,7 +1,6 @@
 //! The footer of a Parquet file: its metadata and schema, including logical types that Arrow lacks.
 
-use std::fs::File;
-use std::os::unix::fs::FileExt;
+use std::io::Read as _;
 use std::sync::Arc;
 
 use arrow_schema::{FieldRef, Fields};
@@ -12,6 +11,7 @@ use parquet::file::metadata::{ParquetMetaData, ParquetMetaDataReader};
 use parquet::schema::types::{ColumnDescPtr, SchemaDescriptor, Type, TypePtr};
 
 use super::parquet_types::LogicalText;
+use super::random_access::Cursor;
 use crate::batch::{DataType, EVENT_TIME};
 
 const MAGIC: &[u8] = b"PAR1";
@@ -29,7 +29,7 @@ pub(super) struct Footer {
 
 impl Footer {
     /// Reads the footer. The error is [`ParquetError::EOF`] if the file does not end with one.
-    pub(super) fn read(file: &File) -> Result<Footer> {
+    pub(super) fn read(file: &Cursor) -> Result<Footer> {
         let mut bytes = footer_bytes(file)?;
         let metadata = ParquetMetaDataReader::decode_metadata(&bytes).or_else(|error| {
             let repaired = FooterRepair {
@@ -66,12 +66,12 @@ impl Footer {
     }
 }
 
-fn footer_bytes(file: &File) -> Result<Vec<u8>> {
+fn footer_bytes(file: &Cursor) -> Result<Vec<u8>> {
     let missing =
         || ParquetError::EOF("no Parquet footer found: the file is incomplete or in another format".to_owned());
-    let end = file.metadata()?.len().checked_sub(TAIL_BYTES).ok_or_else(missing)?;
+    let end = file.size()?.checked_sub(TAIL_BYTES).ok_or_else(missing)?;
     let mut tail = [0; TAIL_BYTES as usize];
-    file.read_exact_at(&mut tail, end)?;
+    file.at(end).read_exact(&mut tail)?;
     let [a, b, c, d, magic @ ..] = tail;
     if magic == *b"PARE" {
         return Err(ParquetError::General("encrypted files are not supported".to_owned()));
@@ -79,9 +79,7 @@ fn footer_bytes(file: &File) -> Result<Vec<u8>> {
     let length = u32::from_le_bytes([a, b, c, d]);
     let start = end.checked_sub(length.into()).filter(|_| magic == MAGIC);
     let start = start.ok_or_else(missing)?;
-    let mut bytes = vec![0; length as usize];
-    file.read_exact_at(&mut bytes, start)?;
-    Ok(bytes)
+    Ok(file.read_range(start, length as usize)?)
 }
 
 /// Replaces each INTERVAL by its 12 raw bytes, because the decoder would drop the months.

@@ -1,25 +1,45 @@
 //! The page reader for Parquet. It decompresses Zstandard pages in pure Rust, so that the feature `parquet` needs no C
 //! library, and leaves other codecs to the `parquet` crate.
 
-use std::fs::File;
-use std::io::Read;
+use std::io::{BufReader, Read};
 use std::ops::Range;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use parquet::arrow::arrow_reader::RowGroups;
 use parquet::basic::Compression;
 use parquet::column::page::{Page, PageIterator, PageMetadata, PageReader};
 use parquet::errors::{ParquetError, Result};
 use parquet::file::metadata::{ParquetMetaData, RowGroupMetaData};
-use parquet::file::reader::SerializedPageReader;
+use parquet::file::reader::{ChunkReader, Length, SerializedPageReader};
 use ruzstd::decoding::StreamingDecoder;
+
+use super::random_access::Cursor;
 
 /// The maximum size of a decompressed page.
 const PAGE_BYTES_MAX: u64 = 1 << 30;
 
+impl Length for Cursor {
+    fn len(&self) -> u64 {
+        self.size().unwrap_or(0)
+    }
+}
+
+impl ChunkReader for Cursor {
+    type T = BufReader<Cursor>;
+
+    fn get_read(&self, start: u64) -> Result<BufReader<Cursor>> {
+        Ok(BufReader::new(self.at(start)))
+    }
+
+    fn get_bytes(&self, start: u64, length: usize) -> Result<Bytes> {
+        Ok(self.read_range(start, length)?.into())
+    }
+}
+
 /// All row groups of a file.
 pub(super) struct Pages {
-    pub(super) file: Arc<File>,
+    pub(super) file: Arc<Cursor>,
     pub(super) metadata: Arc<ParquetMetaData>,
 }
 
@@ -48,7 +68,7 @@ impl RowGroups for Pages {
 
 /// The chunks of one column, one for each row group.
 struct ColumnChunks {
-    file: Arc<File>,
+    file: Arc<Cursor>,
     metadata: Arc<ParquetMetaData>,
     column: usize,
     groups: Range<usize>,
@@ -83,7 +103,7 @@ impl Iterator for ColumnChunks {
 
 impl PageIterator for ColumnChunks {}
 
-struct ZstdPageReader(SerializedPageReader<File>);
+struct ZstdPageReader(SerializedPageReader<Cursor>);
 
 impl Iterator for ZstdPageReader {
     type Item = Result<Page>;

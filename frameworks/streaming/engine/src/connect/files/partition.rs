@@ -10,14 +10,34 @@ use arrow_select::take::take_record_batch;
 use crate::batch::{RecordBatch, SchemaRef};
 use crate::connect::{OptionError, Options};
 
-/// The partition columns, with their names.
+/// The directory name of a missing value in Hive, Spark and Flink.
+const HIVE_NULL: &str = "__HIVE_DEFAULT_PARTITION__";
+
+/// The spelling of values in directory names.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Escaping {
+    /// For local directories: names are ASCII, and NULL is `NULL`.
+    Ascii,
+    /// For S3, as Spark reads it: names are UTF-8, and NULL and the empty string are [`HIVE_NULL`].
+    Hive,
+}
+
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Partitions(Vec<(usize, String)>);
+pub(super) struct Partitions {
+    /// The index and name of each partition column.
+    columns: Vec<(usize, String)>,
+    escaping: Escaping,
+}
 
 impl Partitions {
-    pub(super) fn parse(schema: &SchemaRef, options: &mut Options) -> Result<Partitions, OptionError> {
+    pub(super) fn parse(
+        schema: &SchemaRef,
+        escaping: Escaping,
+        options: &mut Options,
+    ) -> Result<Partitions, OptionError> {
         let Some(names) = options.text("partition_by") else {
-            return Ok(Partitions(Vec::new()));
+            let columns = Vec::new();
+            return Ok(Partitions { columns, escaping });
         };
         let columns = names.split(',').map(str::trim).map(|name| {
             let index = schema.fields().iter().position(|field| field.name() == name);
@@ -33,20 +53,20 @@ impl Partitions {
         };
         let expected = || format!("comma-separated column names out of {}", names().join(", "));
         columns
-            .map(Partitions)
+            .map(|columns| Partitions { columns, escaping })
             .ok_or_else(|| OptionError::new("partition_by", expected()))
     }
 
     /// Splits a batch by partition directory.
     pub(super) fn split(&self, batch: &RecordBatch) -> Vec<(PathBuf, RecordBatch)> {
-        if self.0.is_empty() {
+        if self.columns.is_empty() {
             return vec![(PathBuf::new(), batch.clone())];
         }
         let options = FormatOptions::new()
-            .with_null("NULL")
+            .with_null(if self.escaping == Escaping::Hive { "" } else { "NULL" })
             .with_timestamp_format(Some("%Y-%m-%dT%H:%M:%S%.f"));
         let texts: Vec<_> = self
-            .0
+            .columns
             .iter()
             .map(|(column, name)| (name, ArrayFormatter::try_new(batch.column(*column), &options)))
             .collect();
@@ -56,7 +76,7 @@ impl Partitions {
                 let value = texts
                     .as_ref()
                     .map_or(String::new(), |texts| texts.value(row).to_string());
-                format!("{}={}", escaped(name), escaped(&value))
+                format!("{}={}", self.escaping.escape(name), self.escaping.escape(&value))
             });
             let directory = names.collect::<Vec<_>>().join("/");
             rows.entry(directory).or_default().push(row as u32);
@@ -73,21 +93,41 @@ impl Partitions {
     }
 }
 
-/// Percent-encodes a value for use in a path. A result of 100 bytes or more is cut off there, and ends with a hash.
-fn escaped(text: &str) -> String {
-    let mut escaped = String::new();
-    for byte in text.bytes() {
-        match byte {
-            b'/' | b'%' | b'=' | b'\\' | b'*' | b'?' | 0..0x20 | 0x7f.. => escaped.push_str(&format!("%{byte:02X}")),
-            _ => escaped.push(char::from(byte)),
+impl Escaping {
+    /// Percent-encodes a value for use in a path. A result of 100 bytes or more is cut off there, and ends with a hash.
+    fn escape(self, text: &str) -> String {
+        let is_hive = self == Escaping::Hive;
+        match text {
+            "" if is_hive => return HIVE_NULL.to_owned(),
+            // DuckDB reads this word as NULL.
+            _ if is_hive && text.eq_ignore_ascii_case("null") => {
+                return format!("%{:02X}{}", text.as_bytes()[0], &text[1..]);
+            }
+            _ => {}
         }
-        if escaped.len() >= 100 {
-            // The hash keeps truncated values distinct.
-            let hash = crate::key::hash_bytes(text.as_bytes());
-            return format!("{escaped}~{hash:016x}");
+        let mut escaped = String::new();
+        for character in text.chars() {
+            let is_special = match character {
+                '/' | '%' | '=' | '\\' | '*' | '?' | '\0'..' ' | '\x7f' => true,
+                ':' | '#' | '[' | ']' | '{' | '}' => is_hive,
+                _ => !is_hive && !character.is_ascii(),
+            };
+            let mut buffer = [0; 4];
+            let bytes = character.encode_utf8(&mut buffer).as_bytes();
+            for byte in &bytes[..if is_special { bytes.len() } else { 1 }] {
+                match is_special {
+                    true => escaped.push_str(&format!("%{byte:02X}")),
+                    false => escaped.push(character),
+                }
+                if escaped.len() >= 100 {
+                    // The hash keeps truncated values distinct.
+                    let hash = crate::key::hash_bytes(text.as_bytes());
+                    return format!("{escaped}~{hash:016x}");
+                }
+            }
         }
+        escaped
     }
-    escaped
 }
 
 #[cfg(test)]
@@ -110,7 +150,7 @@ mod tests {
         let batch = RecordBatch::try_from_iter(columns).unwrap();
         let parse = |names: &str| {
             let mut options = Options::new([("partition_by".to_owned(), names.to_owned())]);
-            Partitions::parse(&batch.schema(), &mut options)
+            Partitions::parse(&batch.schema(), Escaping::Ascii, &mut options)
         };
         let found = parse("land").unwrap().split(&batch);
         let found: Vec<_> = found

@@ -1,11 +1,9 @@
-//! The exactly-once file sink. Rows are staged in a hidden file, which is renamed when its snapshot is committed.
+//! The exactly-once sink for a local directory. Rows are staged in a hidden file, which is renamed when its snapshot is
+//! committed.
 //!
 //! ```text
 //! DIRECTORY/.NAME.ATTEMPT.part ── commit ──▶ DIRECTORY/NAME
-//! NAME = JOB.SINK.STARTED.INDEX.NUMBER[.UID].json
 //! ```
-//! The job's random [uid](crate::job_id) keeps jobs with the same name from replacing or removing each other's files.
-//! STARTED is the time when the sink was opened, INDEX identifies the worker, and NUMBER counts its files.
 //!
 //! An *epoch* is the interval between two snapshots, and an *attempt* is one run of the job's workers. A file can span
 //! several epochs. At the end of each, the sink stores the file's length in the snapshot, in a *commit handle*. The
@@ -17,14 +15,16 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::parquet::{self, ParquetBuffer};
-use super::partition::Partitions;
+use super::encoder::{FileEncoder, SinkFormat};
+use super::file_names::FileNames;
+use super::parquet::ParquetBuffer;
+use super::partition::{Escaping, Partitions};
 use super::staged::{HandleEntry, StagedFile, io_error, read_handle, sync_directory, write_handle};
 use crate::batch::{RecordBatch, SchemaRef};
 use crate::connect::{ConnectError, OptionError, Options, Sink, SinkContext};
-use crate::format::{Encoder, Encoding, Records};
-use crate::job_id;
 use crate::modes::Mode;
+
+pub(super) const PATH_EXPECTED: &str = "the absolute path of a directory, or s3://BUCKET/PREFIX";
 
 /// A Parquet file is built in memory, and rolled at this size.
 const PARQUET_BYTES_MAX: u64 = 32 << 20;
@@ -35,7 +35,7 @@ const DEFAULT_MODE: Mode = Mode::AtMost(0o644);
 #[derive(Debug)]
 pub(in crate::connect) struct SinkConfig {
     directory: PathBuf,
-    content: Content,
+    format: SinkFormat,
     partitions: Partitions,
     /// The rolling policy: a file is closed when it reaches this age (checked at the end of each epoch) or this size.
     roll_after: Duration,
@@ -43,69 +43,46 @@ pub(in crate::connect) struct SinkConfig {
     mode: Mode,
 }
 
-#[derive(Debug)]
-enum Content {
-    Lines(Encoding),
-    Parquet(SchemaRef),
-}
-
 impl SinkConfig {
-    pub(in crate::connect) fn parse(schema: &SchemaRef, options: &mut Options) -> Result<SinkConfig, OptionError> {
-        let expected = "the absolute path of a directory";
-        let directory = PathBuf::from(options.required("path", expected)?);
+    pub(super) fn parse(
+        path: &str,
+        schema: &SchemaRef,
+        format: SinkFormat,
+        options: &mut Options,
+    ) -> Result<SinkConfig, OptionError> {
+        let directory = PathBuf::from(path);
         if !directory.is_absolute() {
-            return Err(OptionError::new("path", expected));
+            return Err(OptionError::new("path", PATH_EXPECTED));
         }
         let roll_bytes = options.parsed("roll_bytes", "a number of bytes")?.unwrap_or(128 << 20);
-        let partitions = Partitions::parse(schema, options)?;
-        let mode = options
-            .text("mode")
-            .map_or(Ok(DEFAULT_MODE), |text| parse_mode(&text))?;
-        if options.take_if("format", "parquet") {
-            return Ok(SinkConfig {
-                directory,
-                content: Content::Parquet(parquet::columns(&schema.into())?.wanted().clone()),
-                partitions,
-                roll_after: Duration::ZERO,
-                roll_bytes: roll_bytes.min(PARQUET_BYTES_MAX),
-                mode,
-            });
-        }
-        let roll_ms = options.parsed("roll_ms", "a number of milliseconds")?.unwrap_or(0);
+        let (roll_ms, roll_bytes) = match format {
+            SinkFormat::Parquet(_) => (None, roll_bytes.min(PARQUET_BYTES_MAX)),
+            SinkFormat::Appending(..) => (options.parsed("roll_ms", "a number of milliseconds")?, roll_bytes),
+        };
+        let mode = options.text("mode");
         Ok(SinkConfig {
             directory,
-            content: Content::Lines(Encoding::parse_lines(schema, options)?),
-            partitions,
-            roll_after: Duration::from_millis(roll_ms),
+            format,
+            partitions: Partitions::parse(schema, Escaping::Ascii, options)?,
+            roll_after: Duration::from_millis(roll_ms.unwrap_or(0)),
             roll_bytes,
-            mode,
+            mode: mode.map_or(Ok(DEFAULT_MODE), |text| parse_mode(&text))?,
         })
     }
 
-    pub(in crate::connect) fn open(self, context: &SinkContext) -> FileSink {
-        let started = proffer_units::unix_time::now();
-        let (job, uid) = job_id::split(&context.job);
-        let name_prefix = format!("{}.{}.", sanitize(job), sanitize(&context.sink));
-        let (extension, encoder) = match &self.content {
-            Content::Lines(encoding) => (encoding.extension(), Some(encoding.encoder())),
-            Content::Parquet(_) => ("parquet", None),
-        };
-        FileSink {
-            stem: format!("{name_prefix}{}.{}", started.as_millis(), context.index),
-            name_prefix,
-            uid: uid.map(|uid| format!(".{uid}")).unwrap_or_default(),
-            extension,
-            attempt: context.attempt,
+    pub(super) fn open(self, context: &SinkContext) -> Result<FileSink, ConnectError> {
+        let encoder = self.format.encoder()?;
+        Ok(FileSink {
+            names: FileNames::new(context, "", encoder.extension()),
             encoder,
+            attempt: context.attempt,
             config: self,
             open_files: BTreeMap::new(),
             rolled: Vec::new(),
-            number: 0,
-            records: Records::default(),
             restored: BTreeMap::new(),
             ended: false,
             has_directory: false,
-        }
+        })
     }
 }
 
@@ -115,37 +92,17 @@ fn parse_mode(text: &str) -> Result<Mode, OptionError> {
     bits.ok_or_else(|| OptionError::new("mode", "an octal mode from '0600' to '0666', without execute bits"))
 }
 
-/// Replaces the characters that are unsafe in file names.
-fn sanitize(name: &str) -> String {
-    let sanitize = |c: char| {
-        if c.is_alphanumeric() || matches!(c, '-' | '_') {
-            c
-        } else {
-            '_'
-        }
-    };
-    name.chars().map(sanitize).collect()
-}
-
 /// Writes rows to files with a two-phase commit.
 #[derive(Debug)]
-pub(in crate::connect) struct FileSink {
+pub(super) struct FileSink {
     config: SinkConfig,
-    /// The file name prefix of this job and sink.
-    name_prefix: String,
-    /// A dot and the job's uid, or empty.
-    uid: String,
-    stem: String,
-    extension: &'static str,
+    encoder: FileEncoder,
+    names: FileNames,
     attempt: u64,
-    /// `None` for Parquet.
-    encoder: Option<Box<dyn Encoder>>,
     /// The open file of each partition.
     open_files: BTreeMap<PathBuf, StagedFile>,
     /// The files that were rolled in this epoch.
     rolled: Vec<StagedFile>,
-    number: u64,
-    records: Records,
     /// Files that earlier attempts staged and the restored snapshot lists, by hidden path.
     restored: BTreeMap<PathBuf, HandleEntry>,
     ended: bool,
@@ -159,25 +116,21 @@ impl FileSink {
         if self.open_files.contains_key(partition) {
             return Ok(());
         }
-        let name = format!("{}.{}{}.{}", self.stem, self.number, self.uid, self.extension);
-        self.number += 1;
+        let name = self.names.next_name();
         let mut staged = StagedFile::create(
             &self.config.directory.join(partition),
             &name,
             self.attempt,
             self.config.mode,
         )?;
-        match (&self.config.content, &mut self.encoder) {
-            (Content::Parquet(schema), _) => staged.parquet = Some(ParquetBuffer::new(schema)?),
-            (Content::Lines(encoding), Some(encoder)) if encoding.has_header() => {
-                self.records.clear();
-                encoder.header(&mut self.records);
-                if let Err(error) = staged.append(self.records.bytes()) {
+        match &self.encoder {
+            FileEncoder::Parquet(schema) => staged.parquet = Some(ParquetBuffer::new(schema)?),
+            FileEncoder::Appending(encoder) => {
+                if let Err(error) = staged.append(&encoder.header) {
                     staged.remove();
                     return Err(error);
                 }
             }
-            _ => {}
         }
         self.open_files.insert(partition.to_owned(), staged);
         Ok(())
@@ -193,10 +146,8 @@ impl FileSink {
         let previous_length = staged.bytes();
         if let Some(parquet) = &mut staged.parquet {
             parquet.write(batch)?;
-        } else if let Some(encoder) = &mut self.encoder {
-            self.records.clear();
-            encoder.encode(batch, &mut self.records);
-            staged.append(self.records.bytes())?;
+        } else if let FileEncoder::Appending(encoder) = &mut self.encoder {
+            staged.append(encoder.encode(batch)?)?;
         }
         Ok(previous_length)
     }
@@ -224,16 +175,9 @@ impl FileSink {
     /// Returns true if `path` is a staged file of this sink from an earlier attempt.
     fn is_stale_staged_file(&self, path: &Path) -> bool {
         let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-        let rest = name
+        let attempt = name
             .strip_prefix('.')
-            .and_then(|name| name.strip_prefix(&*self.name_prefix));
-        // The uid follows STARTED.INDEX.NUMBER. For a job without a uid, that field is the extension.
-        let field = rest
-            .and_then(|rest| rest.split('.').nth(3))
-            .map(|field| format!(".{field}"));
-        let uid = field.filter(|field| job_id::split(field).1.is_some());
-        let attempt = rest
-            .filter(|_| uid.unwrap_or_default() == self.uid)
+            .and_then(|name| self.names.strip_own_prefix(name))
             .and_then(|rest| rest.strip_suffix(".part"))
             .and_then(|rest| rest.rsplit_once('.'));
         attempt.is_some_and(|(_, attempt)| attempt.parse().is_ok_and(|attempt: u64| attempt < self.attempt))

@@ -1,4 +1,4 @@
-//! The file source. Each file that matches a glob pattern is a *split*: a unit of input that one worker reads. A
+//! The source of local files. Each file that matches a glob pattern is a *split*: a unit of input that one worker reads. A
 //! bounded source reads each file to its end, and an unbounded source tails it.
 //!
 //! A rotated log keeps its identity, so reading continues under its new name, even if that name no longer matches the
@@ -16,13 +16,12 @@ use parking_lot::{Mutex, MutexGuard};
 use super::arrivals::ArrivalTracker;
 use super::compressed::{Classification, CompressedLogs, is_gzip};
 use super::copytruncate::CopyTracker;
+use super::decoder::FileDecoder;
 use super::file_id::FileId;
 use super::glob::{GlobMatches, Pattern};
-use super::lines::{FileLines, stored_fingerprint};
-use super::parquet::{self, ParquetRows};
+use super::lines::stored_fingerprint;
 use super::source_file::SourceFile;
 use crate::connect::{ConnectError, Discovered, OptionError, Options, Outlook, Progress, ReadResult, Source, Split};
-use crate::format::{Columns, Decoding};
 
 /// The pause after a directory listing, as a multiple of the time that the listing took. Listing thus takes at most 2 %
 /// of the time.
@@ -32,33 +31,28 @@ const LISTING_PAUSE_FACTOR: u32 = 50;
 pub(in crate::connect) struct SourceConfig {
     pattern: Pattern,
     path: String,
-    content: Content,
+    decoder: FileDecoder,
     /// True if files are listed once, and read only to their current end.
     bounded: bool,
 }
 
-#[derive(Debug)]
-enum Content {
-    Lines(Decoding),
-    Parquet(Columns),
-}
-
 impl SourceConfig {
-    pub(in crate::connect) fn parse(columns: &Columns, options: &mut Options) -> Result<SourceConfig, OptionError> {
-        let path = options.required("path", "the path of a file, or a pattern with * ? and **")?;
+    pub(super) fn parse(
+        path: String,
+        decoder: FileDecoder,
+        options: &mut Options,
+    ) -> Result<SourceConfig, OptionError> {
         Ok(SourceConfig {
             pattern: Pattern::parse(&path).map_err(|expected| OptionError::new("path", expected))?,
             path,
-            content: match options.take_if("format", "parquet") {
-                true => Content::Parquet(parquet::columns(columns)?),
-                false => Content::Lines(Decoding::parse_lines(columns, options)?),
-            },
+            decoder,
             bounded: options.flag("bounded", false)?,
         })
     }
 
-    pub(in crate::connect) fn open(self) -> FileSource {
-        FileSource {
+    pub(super) fn open(mut self) -> Result<FileSource, ConnectError> {
+        self.decoder.load_schema()?;
+        Ok(FileSource {
             config: self,
             listing: SharedListing::default(),
             restored_splits: Vec::new(),
@@ -70,7 +64,7 @@ impl SourceConfig {
             compressed: CompressedLogs::default(),
             copies: CopyTracker::default(),
             last_warning: String::new(),
-        }
+        })
     }
 }
 
@@ -116,7 +110,7 @@ impl SharedListing {
 
 /// Discovers and opens the files of a source.
 #[derive(Debug)]
-pub(in crate::connect) struct FileSource {
+pub(super) struct FileSource {
     config: SourceConfig,
     listing: SharedListing,
     /// The splits that were unfinished in the restored snapshot. They are read to their end even if their names no
@@ -187,11 +181,7 @@ impl Source for FileSource {
             return Ok(Box::new(SkippedCopy));
         }
         let source_file = SourceFile::new(identity, self.listing.clone());
-        let SourceConfig { content, bounded, .. } = &self.config;
-        Ok(match content {
-            Content::Lines(decoding) => Box::new(FileLines::open(source_file, decoding, *bounded, position)?),
-            Content::Parquet(columns) => Box::new(ParquetRows::open(source_file, columns, *bounded, position)?),
-        })
+        self.config.decoder.open(source_file, self.config.bounded, position)
     }
 }
 
@@ -234,7 +224,8 @@ impl FileSource {
             }
         }
         self.arrivals.update(&uncompressed);
-        let may_be_copied = matches!(self.config.content, Content::Lines(_)) && self.config.pattern.may_match_copies();
+        let may_be_copied =
+            matches!(self.config.decoder, FileDecoder::Lines(_)) && self.config.pattern.may_match_copies();
         let undecided = match may_be_copied {
             true => self.copies.classify(&uncompressed),
             false => HashSet::new(),

@@ -1,4 +1,4 @@
-//! A handle to a source file that survives renames, and the classification of its read errors.
+//! A handle to a source's file or S3 object, and the classification of its read errors.
 
 use std::fs::File;
 use std::io;
@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::file_id::FileId;
+use super::random_access::Cursor;
 use super::source::SharedListing;
 use crate::connect::{BoxError, ConnectError};
 
@@ -16,20 +17,40 @@ const CORRUPT_TIMEOUT: Duration = Duration::from_secs(2);
 /// [`CORRUPT_TIMEOUT`], because the file's writer may be slow.
 const INCOMPLETE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A file's identity, with its last known path.
+/// A file or object, with its last known path or its URL.
 #[derive(Debug)]
 pub(super) struct SourceFile {
-    identity: FileId,
-    listing: SharedListing,
+    storage: Storage,
     pub(super) path: PathBuf,
+}
+
+#[derive(Debug)]
+enum Storage {
+    /// A local file, which keeps its identity when it is renamed.
+    Local(FileId, SharedListing),
+    /// An immutable object.
+    Object(Cursor),
+}
+
+#[derive(Debug)]
+pub(super) enum OpenFile {
+    Local(File),
+    Object(Cursor),
 }
 
 impl SourceFile {
     pub(super) fn new(identity: FileId, listing: SharedListing) -> SourceFile {
         SourceFile {
-            identity,
-            listing,
+            storage: Storage::Local(identity, listing),
             path: PathBuf::new(),
+        }
+    }
+
+    #[cfg_attr(not(feature = "s3"), expect(dead_code, reason = "only S3 has objects"))]
+    pub(super) fn object(url: String, contents: Cursor) -> SourceFile {
+        SourceFile {
+            storage: Storage::Object(contents),
+            path: url.into(),
         }
     }
 
@@ -59,8 +80,12 @@ impl SourceFile {
     }
 
     fn decode_failure(&self, message: &str, error: BoxError, timeout: Duration, bounded: bool) -> ConnectError {
-        let metadata = std::fs::metadata(&self.path);
-        match metadata.is_ok_and(|metadata| self.listing.failing_for(self.identity.split(), &metadata) >= timeout) {
+        let is_permanent = match &self.storage {
+            Storage::Local(identity, listing) => std::fs::metadata(&self.path)
+                .is_ok_and(|metadata| listing.failing_for(identity.split(), &metadata) >= timeout),
+            Storage::Object(_) => true,
+        };
+        match is_permanent {
             true => self.mismatch_error(message, error, bounded),
             false => self.io_error(error),
         }
@@ -76,17 +101,27 @@ impl SourceFile {
         }
     }
 
+    /// Opens the file for random access. Returns `None` if it no longer exists.
+    pub(super) fn open_cursor(&mut self) -> Result<Option<Cursor>, ConnectError> {
+        Ok(self.open()?.map(|opened| match opened {
+            OpenFile::Local(file) => Cursor::new(file),
+            OpenFile::Object(contents) => contents,
+        }))
+    }
+
     /// Opens the file under its current name. Returns `None` if it no longer exists.
-    pub(super) fn open(&mut self) -> Result<Option<File>, ConnectError> {
-        let listed_path = self.listing.get(&self.identity.split());
-        let identity = self.identity.clone();
+    pub(super) fn open(&mut self) -> Result<Option<OpenFile>, ConnectError> {
+        let (identity, listed_path) = match &self.storage {
+            Storage::Local(identity, listing) => (identity.clone(), listing.get(&identity.split())),
+            Storage::Object(contents) => return Ok(Some(OpenFile::Object(contents.clone()))),
+        };
         for path in listed_path
             .into_iter()
             .chain(std::iter::once_with(|| identity.find()).flatten())
         {
             self.path = path;
             match self.open_path() {
-                Ok((id, file)) if id == self.identity => return Ok(Some(file)),
+                Ok((id, file)) if id == identity => return Ok(Some(OpenFile::Local(file))),
                 // The path now refers to another file.
                 Ok(_) => {}
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -109,25 +144,37 @@ impl SourceFile {
 
     /// The error for a file that vanished before it was read to its end. `read` says how much of it was read.
     pub(super) fn vanished_error(&self, read: &str) -> ConnectError {
-        ConnectError::permanent_msg(format!(
-            "file {} no longer exists; only {read} of it were read",
-            self.identity.split()
-        ))
+        let name = match &self.storage {
+            Storage::Local(identity, _) => identity.split(),
+            Storage::Object(_) => self.path.display().to_string(),
+        };
+        ConnectError::permanent_msg(format!("file {name} no longer exists; only {read} of it were read"))
     }
 
-    /// Returns true if the source's pattern still matches a name of this file.
-    pub(super) fn is_matched(&mut self) -> bool {
-        match self.listing.get(&self.identity.split()) {
-            Some(path) => {
-                self.path = path;
-                true
-            }
-            None => false,
+    /// Handles a file that vanished after `offset` bytes. That is an error only for a `bounded` source.
+    pub(super) fn vanished(&self, offset: u64, bounded: bool) -> Result<(), ConnectError> {
+        let error = self.vanished_error(&format!("{offset} bytes"));
+        if bounded {
+            return Err(error);
         }
+        // A log was rotated and removed while the job was not reading it.
+        tracing::warn!(error = %error, "stopped following a file that no longer exists");
+        Ok(())
     }
 
-    /// The approximate number of open files of the source.
+    /// Returns true if the source's pattern still matches a name of this local file.
+    pub(super) fn is_matched(&mut self) -> bool {
+        let Storage::Local(identity, listing) = &self.storage else {
+            return false;
+        };
+        listing.get(&identity.split()).map(|path| self.path = path).is_some()
+    }
+
+    /// The approximate number of open local files of the source.
     pub(super) fn open_files(&self) -> usize {
-        self.listing.open_file_count()
+        match &self.storage {
+            Storage::Local(_, listing) => listing.open_file_count(),
+            Storage::Object(_) => 0,
+        }
     }
 }

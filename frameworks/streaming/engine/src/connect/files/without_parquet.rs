@@ -8,7 +8,7 @@ use crate::format::Columns;
 pub(super) fn columns(_: &Columns) -> Result<Columns, OptionError> {
     Err(OptionError::new(
         "format",
-        "one of json, csv and raw: this program was built without Parquet",
+        "another format: this program was built without the feature parquet",
     ))
 }
 
@@ -44,6 +44,11 @@ impl ParquetBuffer {
     }
 
     pub(super) fn bytes(&self) -> u64 {
+        match *self {}
+    }
+
+    #[cfg(feature = "s3")]
+    pub(super) fn memory_bytes(&self) -> u64 {
         match *self {}
     }
 

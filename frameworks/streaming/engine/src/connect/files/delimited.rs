@@ -1,0 +1,94 @@
+//! Length-delimited Protobuf files, as Java's `writeDelimitedTo` writes them: each message follows its length, a varint.
+
+use super::framed::{FrameError, Framing, Position, Step, Window};
+use crate::connect::{ReadResult, Rejected};
+use crate::format::{Batcher, DecodeError, Decoding, Records};
+
+/// A message is smaller than 2 GiB, so its length takes at most 5 bytes.
+const PREFIX_BYTES_MAX: usize = 5;
+
+/// Appends messages with their lengths.
+pub(super) fn write(messages: &Records, output: &mut Vec<u8>) {
+    for message in messages.iter() {
+        let mut length = message.len();
+        while length >= 0x80 {
+            output.push(length as u8 | 0x80);
+            length >>= 7;
+        }
+        output.push(length as u8);
+        output.extend_from_slice(message);
+    }
+}
+
+/// Returns the size of a length prefix and its value, or `None` if it does not end within `bytes`.
+fn read_prefix(bytes: &[u8]) -> Option<(u64, u64)> {
+    let last = bytes.iter().position(|byte| *byte < 0x80)?;
+    let digits = bytes[..=last].iter().rev();
+    let length = digits.fold(0, |length, byte| length << 7 | u64::from(byte & 0x7f));
+    Some((last as u64 + 1, length))
+}
+
+#[derive(Debug)]
+pub(super) struct DelimitedReader {
+    batcher: Batcher,
+    record_bytes_max: usize,
+}
+
+impl DelimitedReader {
+    pub(super) fn new(decoding: &Decoding) -> DelimitedReader {
+        DelimitedReader {
+            batcher: Batcher::new(decoding),
+            record_bytes_max: decoding.record_bytes_max(),
+        }
+    }
+}
+
+impl Framing for DelimitedReader {
+    fn step(
+        &mut self,
+        name: &str,
+        window: &mut Window,
+        position: &mut Position,
+        _: usize,
+        result: &mut ReadResult,
+    ) -> Result<Step, FrameError> {
+        let offset = position.offset;
+        let location = || format!("{name}:{offset}");
+        // The format has no marker at which reading could continue after a wrong length.
+        let mut reject_rest = |window: &mut Window, reason: &str| {
+            let error = DecodeError::new(format!("{reason}; the rest of the file is skipped"));
+            let beginning = window.get(offset, Rejected::RECORD_BYTES_MAX)?;
+            result.rejected.push(Rejected::new(&error, location(), beginning));
+            Ok(Step::EndOfFile)
+        };
+        let prefix = window.get(offset, PREFIX_BYTES_MAX)?;
+        let (start, length) = match read_prefix(prefix) {
+            Some((prefix_bytes, length)) if length <= i32::MAX as u64 => (offset + prefix_bytes, length),
+            None if prefix.is_empty() => return Ok(Step::EndOfData),
+            // The prefix is incomplete, so the message starts after the end of the file.
+            None if prefix.len() < PREFIX_BYTES_MAX => (window.size + 1, 0),
+            _ => return reject_rest(window, "invalid length prefix"),
+        };
+        let is_complete = start + length <= window.size;
+        if !is_complete && window.is_final {
+            return reject_rest(window, "the file ends inside a message");
+        }
+        if length > self.record_bytes_max as u64 && !position.skipping {
+            let beginning = window.get(start, Rejected::RECORD_BYTES_MAX.min(length as usize))?;
+            self.batcher.too_long(beginning, location, result);
+            position.skipping = true;
+        } else if is_complete && !position.skipping {
+            self.batcher
+                .record(window.get(start, length as usize)?, location, result);
+        }
+        if !is_complete {
+            return Ok(Step::EndOfData);
+        }
+        *position = Position::frame(start + length);
+        Ok(Step::Records(1))
+    }
+
+    fn finish(&mut self, result: &mut ReadResult) {
+        self.batcher.finish(result);
+    }
+}

@@ -1,0 +1,254 @@
+//! The reader of one file of binary records. A [`Framing`] finds the records in the file's *frames*: the blocks of an
+//! Avro container, or length-delimited Protobuf messages. An unbounded source follows the file frame by frame.
+
+use std::time::Instant;
+use std::{fmt, io};
+
+use super::compressed::is_gzip;
+use super::lines::{BYTES_PER_READ, CLOSE_AFTER_IDLE};
+use super::random_access::Cursor;
+use super::source_file::SourceFile;
+use crate::connect::{ConnectError, Progress, ReadResult, Split};
+use crate::format::DecodeError;
+use crate::state::codec::Reader;
+
+const READ_AHEAD_BYTES: usize = 128 << 10;
+const POSITION_VERSION: u8 = 1;
+
+/// The position of the next record.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Position {
+    /// The offset of the frame in the file.
+    pub(super) offset: u64,
+    /// The number of the frame's records that were read.
+    pub(super) records: u64,
+    /// True inside data that was already reported as a dead letter.
+    pub(super) skipping: bool,
+}
+
+impl Position {
+    /// The start of the frame at `offset`.
+    pub(super) fn frame(offset: u64) -> Position {
+        Position {
+            offset,
+            ..Position::default()
+        }
+    }
+
+    fn encode(self) -> Vec<u8> {
+        let (offset, records) = (self.offset.to_le_bytes(), self.records.to_le_bytes());
+        [&[POSITION_VERSION][..], &offset, &records, &[u8::from(self.skipping)]].concat()
+    }
+
+    fn decode(bytes: &[u8]) -> Option<Position> {
+        let mut reader = Reader(bytes.strip_prefix(&[POSITION_VERSION])?);
+        let position = Position {
+            offset: reader.u64()?,
+            records: reader.u64()?,
+            skipping: reader.u8()? == 1,
+        };
+        reader.is_empty().then_some(position)
+    }
+}
+
+/// A file with a read-ahead buffer.
+#[derive(Debug)]
+pub(super) struct Window {
+    file: Cursor,
+    pub(super) size: u64,
+    /// True if no data after `size` will be read.
+    pub(super) is_final: bool,
+    start: u64,
+    buffer: Vec<u8>,
+}
+
+impl Window {
+    pub(super) fn new(file: Cursor) -> io::Result<Window> {
+        Ok(Window {
+            size: file.size()?,
+            file,
+            is_final: true,
+            start: 0,
+            buffer: Vec::new(),
+        })
+    }
+
+    /// Returns the `length` bytes at `offset`, or fewer at the end of the file.
+    pub(super) fn get(&mut self, offset: u64, length: usize) -> io::Result<&[u8]> {
+        let available = usize::try_from(self.size.saturating_sub(offset)).unwrap_or(usize::MAX);
+        let length = length.min(available);
+        if offset < self.start || offset + length as u64 > self.start + self.buffer.len() as u64 {
+            let read_ahead = length.max(READ_AHEAD_BYTES).min(available);
+            self.buffer = self.file.read_range(offset, read_ahead)?;
+            self.start = offset;
+        }
+        Ok(&self.buffer[(offset - self.start) as usize..][..length])
+    }
+}
+
+/// The outcome of [`Framing::step`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Step {
+    /// This many records were decoded or rejected.
+    Records(usize),
+    /// The file has no further complete frame.
+    EndOfData,
+    /// No later frame can be found, even if the file grows.
+    EndOfFile,
+}
+
+/// An error that makes a whole file, or a frame, unreadable.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum FrameError {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error("the file ends inside its header")]
+    #[cfg_attr(not(feature = "avro"), expect(dead_code, reason = "only Avro has a header"))]
+    Truncated,
+    #[error(transparent)]
+    Invalid(#[from] DecodeError),
+}
+
+/// The layout of records in a file.
+pub(super) trait Framing: fmt::Debug + Send {
+    /// Decodes up to `rows_max` records of one frame, and advances `position`. A damaged frame becomes a dead letter,
+    /// whose location starts with `name`.
+    fn step(
+        &mut self,
+        name: &str,
+        window: &mut Window,
+        position: &mut Position,
+        rows_max: usize,
+        result: &mut ReadResult,
+    ) -> Result<Step, FrameError>;
+
+    /// Flushes the buffered rows into `result`.
+    fn finish(&mut self, result: &mut ReadResult);
+}
+
+/// Reads one file of binary records.
+#[derive(Debug)]
+pub(super) struct FramedRecords {
+    source_file: SourceFile,
+    bounded: bool,
+    is_draining: bool,
+    /// `None` after the end.
+    framing: Option<Box<dyn Framing>>,
+    /// `None` after the end, and after an error.
+    window: Option<Window>,
+    position: Position,
+    /// The size at which a followed file had no further frame, and since when.
+    idle: Option<(u64, Instant)>,
+}
+
+impl FramedRecords {
+    pub(super) fn open(
+        source_file: SourceFile,
+        framing: Box<dyn Framing>,
+        bounded: bool,
+        position: Option<&[u8]>,
+    ) -> Result<FramedRecords, ConnectError> {
+        let position = position.map_or(Some(Position::default()), Position::decode);
+        Ok(FramedRecords {
+            position: position.ok_or_else(|| {
+                ConnectError::permanent_msg("failed to restore a file source: its stored position has another format")
+            })?,
+            source_file,
+            bounded,
+            is_draining: false,
+            framing: Some(framing),
+            window: None,
+            idle: None,
+        })
+    }
+
+    /// Opens the file. Returns `None` if a followed file no longer exists.
+    fn open_window(&mut self) -> Result<Option<Window>, ConnectError> {
+        let Some(file) = self.source_file.open_cursor()? else {
+            let vanished = self.source_file.vanished(self.position.offset, self.bounded);
+            return vanished.map(|()| None);
+        };
+        let (source_file, path) = (&self.source_file, &self.source_file.path);
+        if is_gzip(path) {
+            let hint = "only line-based formats can be compressed with gzip";
+            return Err(source_file.mismatch_error("unsupported compression", hint, self.bounded));
+        }
+        let window = Window::new(file);
+        window.map(Some).map_err(|error| source_file.io_error(error))
+    }
+
+    fn read_frames(
+        &mut self,
+        window: &mut Window,
+        rows_max: usize,
+        result: &mut ReadResult,
+    ) -> Result<Step, FrameError> {
+        let Some(framing) = &mut self.framing else {
+            return Ok(Step::EndOfFile);
+        };
+        (window.size, window.is_final) = (window.file.size()?, self.bounded || self.is_draining);
+        if window.size < self.position.offset {
+            return Err(DecodeError::new("the file is shorter than the part that was already read").into());
+        }
+        if !window.is_final && self.idle.is_some_and(|(size, _)| size == window.size) {
+            return Ok(Step::EndOfData);
+        }
+        self.idle = None;
+        let name = self.source_file.path.to_string_lossy();
+        let (start, mut rows) = (self.position.offset, 0);
+        let step = loop {
+            match framing.step(&name, window, &mut self.position, rows_max - rows, result) {
+                Ok(Step::Records(count)) => rows += count,
+                other => break other,
+            }
+            if rows >= rows_max || self.position.offset - start >= BYTES_PER_READ {
+                break Ok(Step::Records(rows));
+            }
+        };
+        framing.finish(result);
+        result.bytes += self.position.offset - start;
+        step
+    }
+
+    /// Returns true if more frames may be appended to a file that was read to its end.
+    fn is_followed(&mut self, window: &mut Window) -> bool {
+        window.buffer = Vec::new();
+        let (_, since) = *self.idle.get_or_insert((window.size, Instant::now()));
+        !window.is_final && (since.elapsed() < CLOSE_AFTER_IDLE || self.source_file.is_matched())
+    }
+}
+
+impl Split for FramedRecords {
+    fn read(&mut self, rows_max: usize, result: &mut ReadResult) -> Result<Progress, ConnectError> {
+        if self.window.is_none() && self.framing.is_some() {
+            self.window = self.open_window()?;
+        }
+        let Some(mut window) = self.window.take() else {
+            self.framing = None;
+            return Ok(Progress::End);
+        };
+        let progress = match self.read_frames(&mut window, rows_max, result) {
+            Ok(Step::Records(_)) => Progress::More,
+            Ok(Step::EndOfData) if self.is_followed(&mut window) => Progress::Waiting,
+            Ok(Step::EndOfData | Step::EndOfFile) => {
+                self.framing = None;
+                return Ok(Progress::End);
+            }
+            Err(FrameError::Io(error)) => return Err(self.source_file.io_error(error)),
+            Err(error @ FrameError::Truncated) => return Err(self.source_file.incomplete_error(error, self.bounded)),
+            Err(FrameError::Invalid(error)) => {
+                return Err(self.source_file.mismatch_error("unreadable", error, self.bounded));
+            }
+        };
+        self.window = Some(window);
+        Ok(progress)
+    }
+
+    fn drain(&mut self) {
+        self.is_draining = true;
+    }
+
+    fn position(&self) -> Vec<u8> {
+        self.position.encode()
+    }
+}

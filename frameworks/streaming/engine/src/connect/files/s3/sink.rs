@@ -1,0 +1,311 @@
+//! The exactly-once S3 sink. Each object is built in memory, [staged](super::upload) when it is full or its epoch ends,
+//! and published when the epoch's snapshot is committed.
+//!
+//! An object's name has the attempt after its STARTED field. So the sweep after a restart can tell the abandoned
+//! uploads of earlier attempts from those that other workers are staging now.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{StreamExt as _, stream};
+use object_store::path::Path;
+use tokio::sync::Semaphore;
+
+use super::super::encoder::{FileEncoder, SinkFormat};
+use super::super::file_names::FileNames;
+use super::super::parquet::ParquetBuffer;
+use super::super::partition::{Escaping, Partitions};
+use super::client::{ClientConfig, configuration_error, parse_path};
+use super::task::{Task, background};
+use super::upload::{CommitHandle, Upload, Uploader};
+use crate::batch::{RecordBatch, SchemaRef};
+use crate::connect::network::Background;
+use crate::connect::{ConnectError, OptionError, Options, Sink, SinkContext};
+use crate::state::s3_client;
+
+const OBJECT_BYTES_MAX: u64 = 32 << 20;
+/// The memory of all open objects, above which the largest ones are closed.
+const OPEN_BYTES_MAX: u64 = 64 << 20;
+/// The memory of all unfinished uploads, above which the sink applies backpressure.
+const UPLOAD_BYTES_MAX: u64 = 64 << 20;
+/// The memory that an object is assumed to take besides its data. It bounds the number of small objects.
+const OVERHEAD_BYTES: u64 = 16 << 10;
+const CONCURRENT_REQUESTS_MAX: usize = 8;
+/// How long the first call of a recovery step waits for a store that has not failed. The cleanup of a cancelled job
+/// makes only that one call.
+const RECOVERY_WAIT: Duration = Duration::from_secs(5);
+
+#[derive(Debug)]
+pub(in crate::connect) struct SinkConfig {
+    bucket: String,
+    /// Empty, or with a slash at its end.
+    prefix: String,
+    client: ClientConfig,
+    format: SinkFormat,
+    partitions: Partitions,
+    roll_bytes: u64,
+    ignore_missing_uploads: bool,
+}
+
+impl SinkConfig {
+    pub(in super::super) fn parse(
+        path: &str,
+        schema: &SchemaRef,
+        format: SinkFormat,
+        options: &mut Options,
+    ) -> Result<SinkConfig, OptionError> {
+        let (bucket, prefix) = parse_path(path)?;
+        let roll_bytes = options.parsed("roll_bytes", "a number of bytes")?;
+        Ok(SinkConfig {
+            bucket,
+            prefix: prefix.parts().map(|part| format!("{}/", part.as_ref())).collect(),
+            client: ClientConfig::parse(options)?,
+            format,
+            partitions: Partitions::parse(schema, Escaping::Hive, options)?,
+            roll_bytes: roll_bytes.unwrap_or(OBJECT_BYTES_MAX).min(OBJECT_BYTES_MAX),
+            ignore_missing_uploads: options.flag("s3.ignore_missing_uploads", false)?,
+        })
+    }
+
+    pub(in super::super) fn open(self, context: &SinkContext) -> Result<Box<dyn Sink>, ConnectError> {
+        let encoder = self.format.encoder()?;
+        Ok(Box::new(S3Sink {
+            uploader: self.uploader(&self.bucket)?,
+            names: FileNames::new(context, &format!("-{}", context.attempt), encoder.extension()),
+            encoder,
+            attempt: context.attempt,
+            config: self,
+            open_objects: BTreeMap::new(),
+            uploading: VecDeque::new(),
+            uploading_bytes: 0,
+            permits: Arc::new(Semaphore::new(CONCURRENT_REQUESTS_MAX)),
+            staged: Vec::new(),
+            committing: None,
+            sweeping: None,
+            background: background()?,
+        }))
+    }
+
+    fn uploader(&self, bucket: &str) -> Result<Uploader, ConnectError> {
+        Ok(Uploader {
+            client: self.client.client(bucket)?,
+            bucket: bucket.to_owned(),
+        })
+    }
+}
+
+/// An object that is being built in memory.
+#[derive(Debug, Default)]
+struct OpenObject {
+    bytes: Vec<u8>,
+    parquet: Option<ParquetBuffer>,
+}
+
+impl OpenObject {
+    fn append(&mut self, encoder: &mut FileEncoder, batch: &RecordBatch) -> Result<(), ConnectError> {
+        match (encoder, &mut self.parquet) {
+            (FileEncoder::Parquet(_), Some(parquet)) => parquet.write(batch),
+            (FileEncoder::Parquet(schema), parquet) => parquet.insert(ParquetBuffer::new(schema)?).write(batch),
+            (FileEncoder::Appending(encoder), _) => {
+                if self.bytes.is_empty() {
+                    self.bytes.extend_from_slice(&encoder.header);
+                }
+                self.bytes.extend_from_slice(encoder.encode(batch)?);
+                Ok(())
+            }
+        }
+    }
+
+    fn size(&self) -> u64 {
+        self.bytes.len() as u64 + self.parquet.as_ref().map_or(0, ParquetBuffer::bytes)
+    }
+
+    fn memory_bytes(&self) -> u64 {
+        OVERHEAD_BYTES + self.bytes.len() as u64 + self.parquet.as_ref().map_or(0, ParquetBuffer::memory_bytes)
+    }
+
+    fn finish(self) -> Result<Vec<u8>, ConnectError> {
+        self.parquet.map_or(Ok(self.bytes), ParquetBuffer::finish)
+    }
+}
+
+#[derive(Debug)]
+struct S3Sink {
+    config: SinkConfig,
+    encoder: FileEncoder,
+    uploader: Uploader,
+    names: FileNames,
+    attempt: u64,
+    /// The open object of each partition.
+    open_objects: BTreeMap<PathBuf, OpenObject>,
+    /// The unfinished uploads with their memory, oldest first.
+    uploading: VecDeque<(u64, Task<Upload>)>,
+    uploading_bytes: u64,
+    permits: Arc<Semaphore>,
+    /// The objects that were staged in this epoch.
+    staged: Vec<Upload>,
+    /// The handle that is being committed. The result has the URLs of the objects whose uploads are missing.
+    committing: Option<(Vec<u8>, Task<Vec<String>>)>,
+    sweeping: Option<Task<()>>,
+    background: Background,
+}
+
+impl S3Sink {
+    /// Closes the open object of a partition, and starts its upload.
+    fn roll(&mut self, partition: &std::path::Path) -> Result<(), ConnectError> {
+        let Some(object) = self.open_objects.remove(partition) else {
+            return Ok(());
+        };
+        let mut bytes = object.finish()?;
+        bytes.shrink_to_fit();
+        let name = partition.join(self.names.next_name());
+        let key = Path::parse(format!("{}{}", self.config.prefix, name.display()));
+        let key = key.map_err(|error| ConnectError::permanent("invalid object key", error))?;
+        let memory_bytes = OVERHEAD_BYTES + bytes.len() as u64;
+        let (uploader, permits) = (self.uploader.clone(), Arc::clone(&self.permits));
+        let task = Task::spawn(&self.background, |retries| async move {
+            let _permit = permits.acquire().await;
+            uploader.stage(key, bytes.into(), &retries).await
+        });
+        self.uploading.push_back((memory_bytes, task));
+        self.uploading_bytes += memory_bytes;
+        Ok(())
+    }
+
+    /// Rolls the largest objects until the others fit into [`OPEN_BYTES_MAX`].
+    fn limit_memory(&mut self) -> Result<(), ConnectError> {
+        let mut total: u64 = self.open_objects.values().map(OpenObject::memory_bytes).sum();
+        if total <= OPEN_BYTES_MAX {
+            return Ok(());
+        }
+        let size = |(partition, object): (&PathBuf, &OpenObject)| (object.memory_bytes(), partition.clone());
+        let mut by_size: Vec<_> = self.open_objects.iter().map(size).collect();
+        by_size.sort_unstable();
+        while let Some((bytes, partition)) = by_size.pop().filter(|_| total > OPEN_BYTES_MAX) {
+            self.roll(&partition)?;
+            total -= bytes;
+        }
+        Ok(())
+    }
+
+    /// Collects finished uploads. Fails while the unfinished ones take more than `bytes_max`.
+    fn collect_uploads(&mut self, bytes_max: u64) -> Result<(), ConnectError> {
+        while let Some((bytes, task)) = self.uploading.front().filter(|_| self.uploading_bytes > bytes_max) {
+            self.staged.push(task.poll(Duration::ZERO)?);
+            self.uploading_bytes -= bytes;
+            self.uploading.pop_front();
+        }
+        Ok(())
+    }
+
+    fn start_commit(&self, handle: CommitHandle) -> Result<Task<Vec<String>>, ConnectError> {
+        // The job's `path` may have changed since the snapshot.
+        let uploader = match handle.bucket == self.config.bucket {
+            true => self.uploader.clone(),
+            false => self.config.uploader(&handle.bucket)?,
+        };
+        Ok(Task::spawn(&self.background, |retries| async move {
+            let completions = stream::iter(handle.uploads).map(|upload| uploader.complete(upload, &retries));
+            let missing = completions.buffer_unordered(CONCURRENT_REQUESTS_MAX);
+            missing.filter_map(std::future::ready).collect().await
+        }))
+    }
+
+    fn start_sweep(&self) -> Result<Task<()>, ConnectError> {
+        let builder = self.config.client.builder(&self.config.bucket)?;
+        let http = s3_client::http_client(&builder).map_err(configuration_error)?;
+        let (uploader, prefix) = (self.uploader.clone(), self.config.prefix.clone());
+        let (names, current) = (self.names.clone(), self.attempt);
+        let is_stale = move |name: &str| {
+            let started = names.strip_own_prefix(name).and_then(|rest| rest.split('.').next());
+            let attempt = started.and_then(|started| started.split_once('-')?.1.parse::<u64>().ok());
+            attempt.is_some_and(|attempt| attempt < current)
+        };
+        Ok(Task::spawn(&self.background, |retries| async move {
+            uploader.abort_stale(&http, &prefix, is_stale, &retries).await;
+        }))
+    }
+}
+
+impl Sink for S3Sink {
+    fn write(&mut self, batch: &RecordBatch) -> Result<(), ConnectError> {
+        // Only this step can fail with a retriable error, so no row is written twice.
+        self.collect_uploads(UPLOAD_BYTES_MAX)?;
+        if batch.num_rows() == 0 {
+            return Ok(());
+        }
+        for (partition, rows) in self.config.partitions.split(batch) {
+            let object = self.open_objects.entry(partition.clone()).or_default();
+            object.append(&mut self.encoder, &rows)?;
+            if object.size() >= self.config.roll_bytes {
+                self.roll(&partition)?;
+            }
+        }
+        self.limit_memory()
+    }
+
+    fn prepare(&mut self, _epoch: u64) -> Result<Option<Vec<u8>>, ConnectError> {
+        while let Some(partition) = self.open_objects.keys().next().cloned() {
+            self.roll(&partition)?;
+        }
+        self.collect_uploads(0)?;
+        let handle = CommitHandle {
+            attempt: self.attempt,
+            bucket: self.config.bucket.clone(),
+            uploads: std::mem::take(&mut self.staged),
+        };
+        Ok((!handle.uploads.is_empty()).then(|| handle.encode()))
+    }
+
+    fn commit(&mut self, bytes: &[u8]) -> Result<(), ConnectError> {
+        let mut timeout = Duration::ZERO;
+        let (_, task) = match &mut self.committing {
+            Some(committing) if committing.0 == bytes => committing,
+            _ => {
+                let handle = CommitHandle::decode(bytes).ok_or_else(|| {
+                    ConnectError::permanent_msg(
+                        "failed to publish objects: the commit handle is not that of an S3 sink",
+                    )
+                })?;
+                if handle.attempt != self.attempt {
+                    timeout = RECOVERY_WAIT;
+                }
+                let task = self.start_commit(handle)?;
+                self.committing.insert((bytes.to_vec(), task))
+            }
+        };
+        let missing = task.poll(timeout)?;
+        self.committing = None;
+        match missing.first() {
+            Some(url) if !self.config.ignore_missing_uploads => Err(ConnectError::permanent_msg(format!(
+                "neither {url} nor its upload exists: either the object was removed after its commit, or the upload \
+                 was aborted and its rows are lost; set s3.ignore_missing_uploads = 'true' to continue without it"
+            ))),
+            _ => {
+                for url in &missing {
+                    tracing::warn!(url, "continuing without a committed object whose upload is missing");
+                }
+                Ok(())
+            }
+        }
+    }
+
+    fn sweep(&mut self) -> Result<(), ConnectError> {
+        match &self.sweeping {
+            Some(task) => task.poll(Duration::ZERO)?,
+            None => {
+                let task = self.start_sweep()?;
+                self.sweeping.insert(task).poll(RECOVERY_WAIT)?;
+            }
+        }
+        self.sweeping = None;
+        Ok(())
+    }
+
+    /// Incomplete uploads are billed, and nothing else would end them.
+    fn needs_cleanup(&self) -> bool {
+        true
+    }
+}

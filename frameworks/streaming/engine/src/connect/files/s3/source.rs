@@ -1,0 +1,182 @@
+//! The S3 source. Each object that matches the `path` is a split, and is read once from start to end. Every worker
+//! lists the objects itself, and reads only the splits that are assigned to it.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio::sync::Semaphore;
+
+use super::super::decoder::FileDecoder;
+use super::client::{ClientConfig, parse_path};
+use super::listing::{KeyFilter, Lister, Listing, OBJECTS_MAX};
+use super::object::ObjectId;
+use super::split::{ObjectSplit, SharedReaders};
+use super::task::background;
+use crate::connect::{ConnectError, Discovered, OptionError, Options, Source, SourceContext, Split};
+
+/// The number of objects that one worker reads at a time.
+const READERS_MAX: usize = 4;
+const LIST_INTERVAL_MS_DEFAULT: u64 = 5_000;
+const LIST_INTERVAL_MS_MIN: u64 = 100;
+
+#[derive(Debug)]
+pub(in crate::connect) struct SourceConfig {
+    path: String,
+    bucket: String,
+    filter: KeyFilter,
+    client: ClientConfig,
+    decoder: FileDecoder,
+    bounded: bool,
+    list_interval: Duration,
+}
+
+impl SourceConfig {
+    pub(in super::super) fn parse(
+        path: String,
+        decoder: FileDecoder,
+        options: &mut Options,
+    ) -> Result<SourceConfig, OptionError> {
+        let (bucket, key) = parse_path(&path)?;
+        let expected = "a number of milliseconds, at least 100";
+        let interval_ms = options.parsed("list_interval_ms", expected)?;
+        let interval_ms = interval_ms.unwrap_or(LIST_INTERVAL_MS_DEFAULT);
+        if interval_ms < LIST_INTERVAL_MS_MIN {
+            return Err(OptionError::new("list_interval_ms", expected));
+        }
+        Ok(SourceConfig {
+            path,
+            bucket,
+            filter: KeyFilter::parse(key.as_ref())?,
+            client: ClientConfig::parse(options)?,
+            decoder,
+            bounded: options.flag("bounded", false)?,
+            list_interval: Duration::from_millis(interval_ms),
+        })
+    }
+
+    pub(in super::super) fn open(mut self, context: &SourceContext) -> Result<Box<dyn Source>, ConnectError> {
+        self.decoder.load_schema()?;
+        let lister = Arc::new(Lister {
+            client: self.client.client(&self.bucket)?,
+            bucket: self.bucket,
+            filter: self.filter,
+            retries: Default::default(),
+            latest: Default::default(),
+            refresh: Default::default(),
+        });
+        let background = Arc::new(background()?);
+        let listing = Arc::clone(&lister).run(self.list_interval, self.bounded);
+        background.handle().spawn(listing);
+        Ok(Box::new(S3Source {
+            path: self.path,
+            client: self.client,
+            shared: Arc::new(SharedReaders {
+                decoder: self.decoder,
+                bounded: self.bounded,
+                lister,
+                permits: Arc::new(Semaphore::new(READERS_MAX)),
+                waker: context.waker.clone(),
+                background,
+            }),
+            restored_splits: Vec::new(),
+            has_restored_input: false,
+            listed_at: Instant::now(),
+            draining_since: None,
+            missing: None,
+        }))
+    }
+}
+
+#[derive(Debug)]
+struct S3Source {
+    path: String,
+    client: ClientConfig,
+    shared: Arc<SharedReaders>,
+    /// The splits that were unfinished in the restored snapshot. They are read even if they no longer match.
+    restored_splits: Vec<String>,
+    /// True if the job had found objects before it was restarted.
+    has_restored_input: bool,
+    /// The start of the listing that the last discovery returned.
+    listed_at: Instant,
+    draining_since: Option<Instant>,
+    missing: Option<String>,
+}
+
+impl S3Source {
+    /// The latest listing, unless it began before the job started to drain.
+    fn current_listing(&self) -> Option<Arc<Listing>> {
+        let is_current = |listing: &Arc<Listing>| self.draining_since.is_none_or(|since| listing.started_at >= since);
+        self.shared.lister.latest().filter(is_current)
+    }
+}
+
+impl Source for S3Source {
+    fn begun(&mut self, splits: &[&str]) {
+        self.restored_splits = splits.iter().map(|split| (*split).to_owned()).collect();
+    }
+
+    fn read_before(&mut self, positions: &[(&str, &[u8])]) {
+        self.has_restored_input = !positions.is_empty();
+    }
+
+    fn discover(&mut self) -> Result<Discovered, ConnectError> {
+        let lister = &self.shared.lister;
+        let listing = match (lister.retries.failure(), self.current_listing()) {
+            (Some(failure), _) => return Err(failure.to_error()),
+            (None, listing) => listing.ok_or(ConnectError::Busy)?,
+        };
+        if listing.splits.len() > OBJECTS_MAX {
+            let message = format!("{} matches more than {OBJECTS_MAX} objects", self.path);
+            return Err(ConnectError::permanent_msg(message));
+        }
+        let is_empty = listing.splits.is_empty() && !self.has_restored_input;
+        self.missing = is_empty.then(|| format!("no object matches {} yet", self.path));
+        if let Some(what) = self.missing.clone().filter(|_| self.shared.bounded) {
+            self.missing = None;
+            return Err(ConnectError::Again { what, source: None });
+        }
+        self.listed_at = listing.started_at;
+        let unlisted = self.restored_splits.iter();
+        let unlisted = unlisted.filter(|split| !listing.splits.contains(*split));
+        Ok(Discovered {
+            splits: listing.splits.iter().chain(unlisted).cloned().collect(),
+            complete: self.shared.bounded,
+        })
+    }
+
+    fn prepare_last_look(&mut self) -> bool {
+        let lister = &self.shared.lister;
+        if self.draining_since.is_none() && !self.shared.bounded {
+            self.draining_since = Some(Instant::now());
+            lister.refresh.notify_one();
+        }
+        // `discover` reports a failure.
+        self.current_listing().is_some() || lister.retries.failure().is_some()
+    }
+
+    fn missing(&self) -> Option<String> {
+        self.missing.clone()
+    }
+
+    fn listed_at(&self) -> Option<Instant> {
+        Some(self.listed_at)
+    }
+
+    fn describe(&self, split: &str) -> String {
+        format!(
+            "object {}",
+            ObjectId::parse(split).map_or(split.to_owned(), |id| id.url())
+        )
+    }
+
+    fn open(&mut self, split: &str, position: Option<&[u8]>) -> Result<Box<dyn Split>, ConnectError> {
+        let id = ObjectId::parse(split);
+        let id = id.ok_or_else(|| ConnectError::permanent_msg(format!("invalid S3 split name {split:?}")))?;
+        // The job's `path` may have changed since the snapshot.
+        let client = match id.bucket == self.shared.lister.bucket {
+            true => self.shared.lister.client.clone(),
+            false => self.client.client(&id.bucket)?,
+        };
+        Ok(Box::new(ObjectSplit::new(id, client, &self.shared, position)))
+    }
+}
