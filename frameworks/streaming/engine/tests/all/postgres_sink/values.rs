@@ -186,3 +186,67 @@ fn a_value_that_does_not_fit_is_reported_and_never_truncated() {
     job.end().unwrap();
     assert_eq!(postgres.run("TABLE codes"), "1|abc\n");
 }
+
+/// A PostgreSQL type and a literal of it, a SQL type, and the value after the sink has written it to `text`.
+const READ_VALUES: &[[&str; 4]] = &[
+    ["boolean", "t", "BOOLEAN", "true"],
+    ["smallint", "-2", "BIGINT", "-2"],
+    ["bigint", "5", "DECIMAL(4, 1)", "5.0"],
+    ["oid", "4294967295", "BIGINT", "4294967295"],
+    ["positive", "7", "INT", "7"],
+    ["real", "0.1", "DOUBLE", "0.1"],
+    ["real", "-Infinity", "DOUBLE", "-Infinity"],
+    ["numeric", "NaN", "DOUBLE", "NaN"],
+    ["numeric", "-0.00001250", "VARCHAR", "-0.00001250"],
+    ["numeric", "1e9", "INT", "1000000000"],
+    ["numeric", "12345.675", "DECIMAL(7, 2)", "12345.68"],
+    ["mood", "sad", "VARCHAR", "sad"],
+    ["citext", "Ab", "VARCHAR", "Ab"],
+    ["xml", "<a/>", "VARCHAR", "<a/>"],
+    ["inet", "192.0.2.1", "VARCHAR", "192.0.2.1"],
+    ["inet", "2001:db8::1/64", "VARCHAR", "2001:db8::1/64"],
+    ["cidr", "192.0.2.1", "VARCHAR", "192.0.2.1/32"],
+    ["jsonb", r#"{"a": 1, "b": 2}"#, "ROW<a INT>", r#"{"a":1}"#],
+    ["bytea", r"\x00ff", "BYTES", r"\x00ff"],
+    ["date", "infinity", "DATE", "9999-12-31"],
+    ["date", "1999-12-31", "TIMESTAMP", "1999-12-31 00:00:00+00"],
+    ["timestamp", "-infinity", "TIMESTAMP", "0001-01-01 00:00:00+00"],
+    [
+        "timestamptz",
+        "1999-12-31 23:59:59.9999+01",
+        "TIMESTAMP",
+        "1999-12-31 22:59:59.999+00",
+    ],
+    ["time", "24:00", "TIME", "24:00:00"],
+    ["timetz", "01:00+02", "TIME", "23:00:00"],
+    ["interval", "1 month -29 days 1 second", "BIGINT", "86401000000"],
+    ["integer[]", "{}", "ARRAY<INT>", "{}"],
+    ["integer[]", "{{1,2},{3,NULL}}", "ARRAY<ARRAY<INT>>", "[[1,2],[3,null]]"],
+    ["numeric[]", "{1.5}", "ARRAY<DECIMAL(3, 2)>", "{1.50}"],
+    ["mood[]", "{sad}", "ARRAY<VARCHAR>", "{sad}"],
+    ["date[]", "{2000-02-29}", "ARRAY<DATE>", "{2000-02-29}"],
+];
+
+#[test]
+fn every_readable_type_is_copied_to_another_table() {
+    let Some(postgres) = Postgres::start() else { return };
+    let list = |item: fn(usize, &[&str; 4]) -> String| {
+        let items = READ_VALUES.iter().enumerate().map(|(index, value)| item(index, value));
+        items.collect::<Vec<_>>().join(", ")
+    };
+    postgres.run(&format!(
+        "CREATE EXTENSION citext; CREATE TYPE mood AS ENUM ('sad'); CREATE DOMAIN positive AS int CHECK (VALUE > 0);
+         CREATE TABLE input (id int PRIMARY KEY, {}); INSERT INTO input VALUES (1, {}); CREATE TABLE output (id int, {})",
+        list(|index, value| format!("c{index} {}", value[0])),
+        list(|_, value| format!("'{}'", value[1])),
+        list(|index, _| format!("c{index} text")),
+    ));
+    run(&format!(
+        "CREATE TABLE input (id INT PRIMARY KEY, {}) WITH ({options}, table = 'input', bounded = true);
+         CREATE SINK output WITH ({options}, table = 'output') AS SELECT * FROM input",
+        list(|index, value| format!("c{index} {}", value[2])),
+        options = postgres.options()
+    ));
+    let expected: Vec<&str> = READ_VALUES.iter().map(|value| value[3]).collect();
+    assert_eq!(postgres.run("TABLE output"), format!("1|{}\n", expected.join("|")));
+}
