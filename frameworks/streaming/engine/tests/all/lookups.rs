@@ -31,6 +31,35 @@ fn explain_names_the_lookup() {
         "{plan}"
     );
     assert!(plan.contains("users: lookup table http (id BIGINT"), "{plan}");
+    for query in [
+        "SELECT n FROM orders JOIN (SELECT id, region, UPPER(name) AS n FROM users WHERE id > 0) AS u USING (id, region)",
+        "SELECT (SELECT name FROM users u WHERE u.id = o.id AND u.region = o.region) FROM orders o",
+        "SELECT name FROM orders o JOIN users u ON u.id = o.id AND u.region = 'eu'",
+    ] {
+        assert!(explain(query).expect(query).contains("async lookup join"), "{query}");
+    }
+}
+
+#[test]
+#[cfg(feature = "postgres")]
+fn the_example_of_the_manual_has_two_lookups() {
+    let page = include_str!("../../../../../docs/streaming-lookups.md");
+    let script = page.split("```").nth(1).unwrap().strip_prefix("sql").unwrap();
+    let plan = sql::plan(script).unwrap();
+    assert_eq!(plan.explain().matches("async lookup join").count(), 2);
+    plan.graph().unwrap();
+}
+
+#[test]
+fn a_job_finishes_if_only_an_unused_view_joins_a_table_with_dead_letters() {
+    let script = format!(
+        "CREATE TABLE users (id INT PRIMARY KEY) WITH ({HTTP}, dead_letter = 'dead');
+         CREATE SINK dead WITH (connector = 'blackhole');
+         CREATE VIEW unused AS SELECT id FROM (SELECT 1 AS id) AS one JOIN users USING (id);
+         CREATE SINK out WITH (connector = 'blackhole') AS SELECT 1 AS n"
+    );
+    let sinks = crate::sql_run::run(&script, 2);
+    assert_eq!((sinks["out"].len(), sinks["dead"].len()), (1, 0));
 }
 
 #[test]

@@ -95,7 +95,8 @@ fn parse_headers(options: &mut Options) -> Result<Vec<(HeaderName, Secret)>, Opt
         option: "headers_env",
         name,
     };
-    let sources: [(&str, fn(String) -> Secret); 3] = [
+    type Source = fn(String) -> Secret;
+    let sources: [(&str, Source); 3] = [
         ("headers.", Secret::Literal),
         ("headers_file.", file),
         ("headers_env.", variable),
