@@ -162,6 +162,9 @@ fn infer_from_sample(path: &Path) -> Result<Declaration, PeekError> {
     if head[..length] == *b"PAR1" {
         return parquet(&file);
     }
+    if head[..length] == *b"Obj\x01" {
+        return avro(&file);
+    }
     let is_gzip = head.starts_with(&[0x1f, 0x8b]);
     if is_gzip && path.extension().is_none_or(|extension| extension != "gz") {
         return Err(PeekError::Unknown(
@@ -275,6 +278,22 @@ fn parquet(file: &File) -> Result<Declaration, PeekError> {
     Ok(Declaration {
         options: vec![("format", "parquet".to_owned())],
         ..Declaration::of_fields(fields.iter().map(|field| -> &crate::batch::Field { field }))
+    })
+}
+
+#[cfg(not(feature = "avro"))]
+fn avro(_: &File) -> Result<Declaration, PeekError> {
+    Err(PeekError::Unknown(
+        "this program was built without the feature `avro`".to_owned(),
+    ))
+}
+
+#[cfg(feature = "avro")]
+fn avro(file: &File) -> Result<Declaration, PeekError> {
+    let schema = crate::connect::files::avro_schema(file).map_err(|error| PeekError::Unknown(error.to_string()))?;
+    Ok(Declaration {
+        options: vec![("format", "avro".to_owned())],
+        ..Declaration::of_fields(&schema.columns())
     })
 }
 

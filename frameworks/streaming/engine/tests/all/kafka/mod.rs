@@ -5,6 +5,8 @@ mod apache;
 mod broker;
 mod exactly_once;
 mod example;
+#[cfg(all(feature = "avro", feature = "protobuf"))]
+mod schemas;
 mod security;
 mod sink;
 mod source;
