@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use proffer_errors::with_causes;
 use proffer_stream_engine::dataflow::STALL_PREFIX;
 use proffer_stream_engine::local::{Handle, Local, LocalError, Outcome};
-use proffer_stream_engine::peek::PeekError;
+use proffer_stream_engine::peek::{PeekError, peek_topic};
 use proffer_stream_engine::sql;
 use proffer_streaming::scheduler::JobSpec;
 use tokio::signal::unix::{SignalKind, signal};
@@ -53,16 +53,21 @@ pub(super) fn plan(spec: &JobSpec) -> Result<(), Failure> {
     print(&format!("{}\n", tree.trim_end()))
 }
 
-/// Prints the statement that declares a file as a source.
-pub(super) fn peek(file: &Path) -> Result<(), Failure> {
+/// Prints the statement that declares a file or a Kafka topic as a source.
+pub(super) fn peek(input: &Path, options: &[(String, String)]) -> Result<(), Failure> {
     let failed = |error: PeekError| {
         let kind = match &error {
             PeekError::Io(_) => FailureKind::NotFound,
             PeekError::Unknown(_) => FailureKind::Rejected,
         };
-        Failure::new(kind, format!("{}: {error}", file.display()))
+        Failure::new(kind, format!("{}: {error}", input.display()))
     };
-    print(&proffer_stream_engine::peek::peek(file).map_err(failed)?)
+    let statement = match input.to_str().filter(|url| url.starts_with("kafka://")) {
+        Some(url) => peek_topic(url, options).map_err(Failure::rejected)?,
+        None if options.is_empty() => proffer_stream_engine::peek::peek(input).map_err(failed)?,
+        None => return Err(Failure::rejected("--option applies only to kafka://HOST:PORT/TOPIC")),
+    };
+    print(&statement)
 }
 
 /// Runs a script until its input ends. On an interrupt it emits the results of the input read so far.

@@ -35,10 +35,14 @@ pub(crate) enum StreamCommand {
     },
     /// Show the query plan of a script, without a cluster.
     Plan(SpecArgs),
-    /// Print the statement that declares a file as a source, with its columns.
+    /// Print the statement that declares a file or a Kafka topic as a source, with its columns.
     Peek {
-        /// Text, CSV, JSON or Parquet file.
-        file: std::path::PathBuf,
+        /// Text, CSV, JSON, Parquet or Avro file, or `kafka://HOST:PORT/TOPIC`.
+        #[arg(value_name = "FILE|TOPIC")]
+        input: std::path::PathBuf,
+        /// Option of a topic's source, such as `registry=URL`; can be repeated.
+        #[arg(long = "option", value_name = "NAME=VALUE", value_parser = crate::commands::name_and_value)]
+        options: Vec<(String, String)>,
     },
     /// Run a script in this process, without a cluster.
     Try(local::TryArgs),
@@ -211,7 +215,7 @@ pub(crate) async fn run(command: StreamCommand) -> Result<(), Failure> {
             }
         }
         StreamCommand::Plan(spec) => local::plan(&spec.read_unchecked()?),
-        StreamCommand::Peek { file } => local::peek(&file),
+        StreamCommand::Peek { input, options } => local::peek(&input, &options),
         StreamCommand::Try(args) => local::run(&args).await,
         StreamCommand::Ls { target, output } => {
             let all = target.find().await?.request("GET", "/v1/jobs", None).await?;
