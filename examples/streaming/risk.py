@@ -63,7 +63,7 @@ def prepare(directory: Path) -> tuple[RandomForestClassifier, list[Payment]]:
     forest = RandomForestClassifier(n_estimators=30, max_depth=8, random_state=0)
     forest.fit(rows, [int(payment.is_fraud) for payment in history])
     directory.mkdir(parents=True, exist_ok=True)
-    (directory / "risk.onnx").write_bytes(to_onnx(forest, rows[:1], options={"zipmap": False}).SerializeToString())
+    (directory / "risk.onnx").write_bytes(to_onnx(forest, rows[:1]).SerializeToString())
 
     payments = generate(seed=2)
     with (directory / "payments.csv").open("w") as file:

@@ -13,6 +13,8 @@ mod output;
 mod runtime;
 #[cfg(feature = "models")]
 mod session;
+#[cfg(feature = "models")]
+mod zipmap;
 
 #[cfg(feature = "models")]
 pub(crate) use self::declaration::declare;

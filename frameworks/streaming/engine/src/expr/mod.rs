@@ -32,8 +32,10 @@ pub(crate) use self::call::{integer_value, unit, unit_names};
 pub use self::function::{Change, Comparison, Ends, Function, Math, Part, Set, Step, Unit};
 use self::kernel::Operand;
 pub use self::matcher::Matcher;
+#[cfg(feature = "models")]
+pub(crate) use self::scalar_function::Implementation;
+pub(crate) use self::scalar_function::coerce_arguments;
 pub use self::scalar_function::{FunctionError, ScalarFunction};
-pub(crate) use self::scalar_function::{Implementation, coerce_arguments};
 pub use self::types::common_type;
 pub(crate) use self::types::is_number;
 pub use self::value::{INTERVAL, Value, type_name};

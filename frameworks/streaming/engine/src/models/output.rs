@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use arrow_array::{ArrayRef, Float64Array, Int64Array, ListArray, StringArray};
 use arrow_buffer::OffsetBuffer;
-use ort::value::{DynValue, DynValueTypeMarker, Outlet, TensorElementType, ValueType};
+use ort::value::{DynValue, Outlet, TensorElementType, ValueType};
 
 use super::declaration::Declaration;
 use crate::batch::{DataType, type_name};
@@ -37,15 +37,8 @@ impl Output {
             returns: declaration.returns.clone(),
             class_index: declaration.class_index,
         };
-        match outlet.dtype() {
-            ValueType::Tensor { shape, .. } if let [_, width @ 1..=i64::MAX] = shape[..] => {
-                output.check_width(width as usize)?
-            }
-            // The number of classes is not in the type of a ZipMap, but a classifier has at least two.
-            ValueType::Sequence(_) if output.class_index.is_none() && output.returns == DataType::Float64 => {
-                return Err(output.ambiguous("a probability for each class"));
-            }
-            _ => {}
+        if let Some(&[_, width @ 1..=i64::MAX]) = outlet.dtype().tensor_shape().map(|shape| &shape[..]) {
+            output.check_width(width as usize)?;
         }
         Ok(output)
     }
@@ -57,18 +50,13 @@ impl Output {
                 "its output `{}` has {width} values for each row, so class_index must be less than {width}",
                 self.name
             )),
-            None if width != 1 && !self.returns.is_nested() => {
-                Err(self.ambiguous(&format!("{width} values for each row")))
-            }
+            None if width != 1 && !self.returns.is_nested() => Err(format!(
+                "its output `{}` has {width} values for each row; select one with the option `class_index`, or \
+                 declare RETURNS ARRAY<DOUBLE>",
+                self.name
+            )),
             _ => Ok(()),
         }
-    }
-
-    fn ambiguous(&self, contents: &str) -> String {
-        format!(
-            "its output `{}` has {contents}; select one with the option `class_index`, or declare RETURNS ARRAY<DOUBLE>",
-            self.name
-        )
     }
 
     pub(super) fn column(&self, value: &DynValue, rows: usize) -> Result<ArrayRef, FunctionError> {
@@ -98,16 +86,12 @@ impl Output {
 
 /// Returns true if an output converts to a SQL type.
 fn converts(output: &ValueType, to: &DataType) -> bool {
-    use TensorElementType::{Float32, Float64, Int32, Int64};
-    let is_double = matches!(to, DataType::Float64 | DataType::List(_));
-    match output {
-        ValueType::Tensor { ty, .. } => match ty {
-            Float32 | Float64 => is_double,
-            Int32 | Int64 => *to == DataType::Int64,
-            TensorElementType::String => *to == DataType::Utf8,
-            _ => false,
-        },
-        ValueType::Sequence(element) => is_double && matches!(**element, ValueType::Map { value: Float32, .. }),
+    match output.tensor_type() {
+        Some(TensorElementType::Float32 | TensorElementType::Float64) => {
+            matches!(to, DataType::Float64 | DataType::List(_))
+        }
+        Some(TensorElementType::Int32 | TensorElementType::Int64) => *to == DataType::Int64,
+        Some(TensorElementType::String) => *to == DataType::Utf8,
         _ => false,
     }
 }
@@ -120,40 +104,12 @@ fn integers(value: &DynValue) -> ort::Result<Vec<i64>> {
 }
 
 /// Returns the number of rows, and their values in row-major order.
-fn doubles(value: &DynValue) -> Result<(usize, Vec<f64>), FunctionError> {
-    let (shape, values) = match value.dtype() {
-        ValueType::Sequence(_) => return zip_map(value),
-        ValueType::Tensor {
-            ty: TensorElementType::Float32,
-            ..
-        } => value
-            .try_extract_tensor::<f32>()
-            .map(|(shape, values)| (shape, widened(values)))?,
-        _ => value
-            .try_extract_tensor::<f64>()
-            .map(|(shape, values)| (shape, values.to_vec()))?,
+fn doubles(value: &DynValue) -> ort::Result<(usize, Vec<f64>)> {
+    let values = match value.dtype().tensor_type() {
+        Some(TensorElementType::Float32) => widened(value.try_extract_tensor::<f32>()?.1),
+        _ => value.try_extract_tensor::<f64>()?.1.to_vec(),
     };
-    Ok((shape.first().map_or(1, |rows| *rows as usize), values))
-}
-
-/// Reads the output of ZipMap: for each row, a map from class to probability, in ascending order of the classes.
-fn zip_map(value: &DynValue) -> Result<(usize, Vec<f64>), FunctionError> {
-    let maps = value.try_extract_sequence::<DynValueTypeMarker>()?;
-    let mut values = Vec::new();
-    for map in &maps {
-        match map.dtype() {
-            ValueType::Map {
-                key: TensorElementType::String,
-                ..
-            } => values.extend(probabilities(map.try_extract_key_values::<String, f32>()?)),
-            _ => values.extend(probabilities(map.try_extract_key_values::<i64, f32>()?)),
-        }
-    }
-    Ok((maps.len(), values))
-}
-
-fn probabilities<Class>(entries: Vec<(Class, f32)>) -> impl Iterator<Item = f64> {
-    entries.into_iter().map(|(_, probability)| probability.into())
+    Ok((value.shape().first().map_or(1, |rows| *rows as usize), values))
 }
 
 fn widened<Narrow: Copy, Wide: From<Narrow>>(values: &[Narrow]) -> Vec<Wide> {

@@ -18,7 +18,7 @@ use sha2::{Digest, Sha256};
 use super::declaration::Declaration;
 use super::inputs::Inputs;
 use super::output::Output;
-use super::runtime;
+use super::{runtime, zipmap};
 use crate::encoding::text::hex;
 use crate::expr::{FunctionError, Implementation};
 
@@ -97,6 +97,7 @@ impl Session {
                 return Err(format!("{path} has the checksum sha256:{found}; {hint}").into());
             }
         }
+        let bytes = zipmap::remove(&bytes).unwrap_or(bytes);
         let environment = runtime::environment()?;
         let load = || -> ort::Result<_> {
             let mut builder = ort::session::Session::builder(&environment)?.with_intra_threads(1)?;

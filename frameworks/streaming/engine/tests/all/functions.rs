@@ -257,6 +257,27 @@ fn an_error_a_panic_or_a_wrong_result_fails_the_job() {
 }
 
 #[test]
+fn a_pattern_can_call_functions_and_fails_with_them() {
+    sql::register_function(unary("pattern_square", squares)).unwrap();
+    sql::register_function(unary("pattern_fails", |_| Err("no licence".into()))).unwrap();
+    let matches = |define: &str, measure: &str| {
+        let declarations = format!(
+            "CREATE SOURCE t (n BIGINT, at AS TO_TIMESTAMP_LTZ(n, 0), WATERMARK FOR at AS at - INTERVAL '1' MINUTE)
+             WITH (connector = 'generator', kind = 'sequence', rows = 4);
+             CREATE FUNCTION f(x BIGINT) RETURN pattern_{define}(x);"
+        );
+        let query = format!(
+            "SELECT v FROM t MATCH_RECOGNIZE (ORDER BY at MEASURES pattern_{measure}(B.n) AS v
+             PATTERN (A B) WITHIN INTERVAL '1' MINUTE DEFINE B AS f(B.n) - f(A.n) = 5) AS m"
+        );
+        try_rows(&script(&declarations, &query), 1, None, |_| ())
+    };
+    assert_eq!(matches("square", "square").unwrap(), ["9"]);
+    assert!(matches("fails", "square").unwrap_err().contains("no licence"));
+    assert!(matches("square", "fails").unwrap_err().contains("no licence"));
+}
+
+#[test]
 fn only_a_deterministic_function_can_be_applied_to_a_changelog() {
     sql::register_function(unary("unsure", squares)).unwrap();
     sql::register_function(unary("sure", squares).deterministic()).unwrap();

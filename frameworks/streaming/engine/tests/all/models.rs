@@ -248,12 +248,6 @@ fn a_model_that_cannot_run_fails_the_job_before_the_first_row() {
         ),
         ("DOUBLE", "forest", ", output = 'label'", "select one of its outputs"),
         ("DOUBLE", "forest", "", "has 3 values for each row; select one with"),
-        (
-            "DOUBLE",
-            "forest_zipmap",
-            "",
-            "select one with the option `class_index`",
-        ),
         ("DOUBLE", "forest", ", class_index = 3", "must be less than 3"),
     ] {
         check(trained.model("m", returns, file, options), "a, b, c, d", expected);
@@ -269,10 +263,15 @@ fn a_failed_inference_fails_the_job() {
     let trained = trained!();
     let encoded = trained.model("m", "DOUBLE", "encoded", "");
     let encoded = encoded.replace(FEATURES, "a DOUBLE, channel VARCHAR");
-    let zipmap = trained.model("m", "DOUBLE", "forest_zipmap", ", class_index = 3");
+    let zipmap = |options| trained.model("m", "DOUBLE", "forest_zipmap", options);
     for (model, arguments, expected) in [
         (encoded, "a, 'unknown'", "model `m`: inference failed"),
-        (zipmap, "a, b, c, d", "class_index must be less than 3"),
+        (
+            zipmap(", class_index = 3"),
+            "a, b, c, d",
+            "class_index must be less than 3",
+        ),
+        (zipmap(""), "a, b, c, d", "select one with the option `class_index`"),
     ] {
         let script = trained.script(&model, &format!("SELECT id FROM s WHERE PREDICT(m, {arguments}) > 0"));
         let error = try_rows(&script, 1, None, |_| ()).unwrap_err();
