@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{TryStreamExt as _, stream};
 use http_body_util::{BodyExt as _, StreamBody};
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::aws::AmazonS3Builder;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody, HttpService,
 };
@@ -36,32 +36,15 @@ pub(crate) fn builder(bucket: &str) -> AmazonS3Builder {
         retry_timeout: RETRY_TIMEOUT,
         ..RetryConfig::default()
     };
+    let ca_bundle = std::env::var_os("AWS_CA_BUNDLE").filter(|file| !file.is_empty());
     AmazonS3Builder::from_env()
         .with_bucket_name(bucket)
         .with_retry(retry)
         // Not every S3-compatible store supports bulk deletes.
         .with_disable_bulk_delete(true)
-        .with_http_connector(S3Connector::from_env())
-}
-
-/// Creates an HTTP client with the settings of `builder`, for requests that `object_store` lacks.
-pub(crate) fn http_client(builder: &AmazonS3Builder) -> object_store::Result<HttpClient> {
-    let keys = [
-        ClientConfigKey::AllowHttp,
-        ClientConfigKey::AllowInvalidCertificates,
-        ClientConfigKey::ConnectTimeout,
-        ClientConfigKey::ProxyCaCertificate,
-        ClientConfigKey::ProxyExcludes,
-        ClientConfigKey::ProxyUrl,
-        ClientConfigKey::Timeout,
-    ];
-    let mut options = ClientOptions::new();
-    for key in keys {
-        if let Some(value) = builder.get_config_value(&AmazonS3ConfigKey::Client(key)) {
-            options = options.with_config(key, value);
-        }
-    }
-    S3Connector::from_env().connect(&options)
+        .with_http_connector(S3Connector {
+            ca_bundle: ca_bundle.map(PathBuf::from),
+        })
 }
 
 #[derive(Debug)]
@@ -79,13 +62,6 @@ impl HttpConnector for S3Connector {
 }
 
 impl S3Connector {
-    fn from_env() -> S3Connector {
-        let ca_bundle = std::env::var_os("AWS_CA_BUNDLE").filter(|file| !file.is_empty());
-        S3Connector {
-            ca_bundle: ca_bundle.map(PathBuf::from),
-        }
-    }
-
     fn client(&self, options: &ClientOptions) -> Result<Client, Box<dyn std::error::Error + Send + Sync>> {
         let value = |key| options.get_config_value(&key);
         let flag = |key| ["1", "true", "on", "yes", "y"].contains(&&*value(key).unwrap_or_default().to_lowercase());

@@ -1,5 +1,10 @@
 //! Exactly-once tests from files to files: despite restarts, the output equals a batch computation.
 
+#[cfg(all(feature = "avro", feature = "protobuf"))]
+mod binary;
+#[cfg(any(feature = "s3", all(feature = "avro", feature = "protobuf")))]
+pub(crate) mod reader;
+
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::fs;

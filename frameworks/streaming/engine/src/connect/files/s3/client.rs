@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, AwsCredential};
+use object_store::aws::{AmazonS3, AmazonS3ConfigKey, AwsCredential};
 use object_store::path::Path;
 use object_store::{ClientConfigKey, RetryConfig, StaticCredentialProvider};
 
@@ -58,8 +58,8 @@ impl ClientConfig {
         })
     }
 
-    /// Reads the credentials. Sends no request.
-    pub(super) fn builder(&self, bucket: &str) -> Result<AmazonS3Builder, ConnectError> {
+    /// Creates the client of a bucket. Reads the credentials, but sends no request.
+    pub(super) fn client(&self, bucket: &str) -> Result<AmazonS3, ConnectError> {
         // Few retries, so that a failure is reported early. The caller retries without a limit.
         let retry = RetryConfig {
             max_retries: 2,
@@ -88,17 +88,9 @@ impl ClientConfig {
             }
             builder = builder.with_credentials(Arc::new(StaticCredentialProvider::new(credential)));
         }
-        Ok(builder)
+        let client = builder.build();
+        client.map_err(|error| ConnectError::permanent("invalid S3 configuration", error.to_string()))
     }
-
-    /// Creates the client of a bucket. Sends no request.
-    pub(super) fn client(&self, bucket: &str) -> Result<AmazonS3, ConnectError> {
-        self.builder(bucket)?.build().map_err(configuration_error)
-    }
-}
-
-pub(super) fn configuration_error(error: object_store::Error) -> ConnectError {
-    ConnectError::permanent("invalid S3 configuration", error.to_string())
 }
 
 fn is_endpoint(url: &reqwest::Url) -> bool {

@@ -7,8 +7,8 @@ mod object;
 mod sink;
 mod source;
 mod split;
+mod staging;
 mod task;
-mod upload;
 
 pub(in crate::connect) use self::sink::SinkConfig;
 pub(in crate::connect) use self::source::SourceConfig;

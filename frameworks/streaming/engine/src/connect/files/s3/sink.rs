@@ -1,8 +1,8 @@
-//! The exactly-once S3 sink. Each object is built in memory, [staged](super::upload) when it is full or its epoch ends,
+//! The exactly-once S3 sink. Each object is built in memory, [staged](super::staging) when it is full or its epoch ends,
 //! and published when the epoch's snapshot is committed.
 //!
 //! An object's name has the attempt after its STARTED field. So the sweep after a restart can tell the abandoned
-//! uploads of earlier attempts from those that other workers are staging now.
+//! objects of earlier attempts from those that other workers are staging now.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
@@ -17,14 +17,15 @@ use super::super::encoder::{FileEncoder, SinkFormat};
 use super::super::file_names::FileNames;
 use super::super::parquet::ParquetBuffer;
 use super::super::partition::{Escaping, Partitions};
-use super::client::{ClientConfig, configuration_error, parse_path};
+use super::client::{ClientConfig, parse_path};
+use super::staging::{CommitHandle, StagedObject, Stager};
 use super::task::{Task, background};
-use super::upload::{CommitHandle, Upload, Uploader};
 use crate::batch::{RecordBatch, SchemaRef};
 use crate::connect::network::Background;
 use crate::connect::{ConnectError, OptionError, Options, Sink, SinkContext};
-use crate::state::s3_client;
 
+/// Readers of a whole bucket skip names with a leading underscore.
+const STAGING_PREFIX_DEFAULT: &str = "_staging";
 const OBJECT_BYTES_MAX: u64 = 32 << 20;
 /// The memory of all open objects, above which the largest ones are closed.
 const OPEN_BYTES_MAX: u64 = 64 << 20;
@@ -40,13 +41,13 @@ const RECOVERY_WAIT: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub(in crate::connect) struct SinkConfig {
     bucket: String,
-    /// Empty, or with a slash at its end.
-    prefix: String,
+    prefix: Path,
+    /// The directory of staged objects.
+    staging: Path,
     client: ClientConfig,
     format: SinkFormat,
     partitions: Partitions,
     roll_bytes: u64,
-    ignore_missing_uploads: bool,
 }
 
 impl SinkConfig {
@@ -58,21 +59,26 @@ impl SinkConfig {
     ) -> Result<SinkConfig, OptionError> {
         let (bucket, prefix) = parse_path(path)?;
         let roll_bytes = options.parsed("roll_bytes", "a number of bytes")?;
+        let expected = "a non-empty prefix in the bucket, without empty, `.` or `..` components";
+        let staging = options.text("s3.staging_prefix");
+        let staging = Path::parse(staging.as_deref().unwrap_or(STAGING_PREFIX_DEFAULT)).ok();
+        let staging = staging.filter(|staging| !staging.as_ref().is_empty());
+        let staging = staging.ok_or_else(|| OptionError::new("s3.staging_prefix", expected))?;
         Ok(SinkConfig {
             bucket,
-            prefix: prefix.parts().map(|part| format!("{}/", part.as_ref())).collect(),
+            staging: staging.parts().chain(prefix.parts()).collect(),
+            prefix,
             client: ClientConfig::parse(options)?,
             format,
             partitions: Partitions::parse(schema, Escaping::Hive, options)?,
             roll_bytes: roll_bytes.unwrap_or(OBJECT_BYTES_MAX).min(OBJECT_BYTES_MAX),
-            ignore_missing_uploads: options.flag("s3.ignore_missing_uploads", false)?,
         })
     }
 
     pub(in super::super) fn open(self, context: &SinkContext) -> Result<Box<dyn Sink>, ConnectError> {
         let encoder = self.format.encoder()?;
         Ok(Box::new(S3Sink {
-            uploader: self.uploader(&self.bucket)?,
+            stager: self.stager(&self.bucket)?,
             names: FileNames::new(context, &format!("-{}", context.attempt), encoder.extension()),
             encoder,
             attempt: context.attempt,
@@ -88,8 +94,8 @@ impl SinkConfig {
         }))
     }
 
-    fn uploader(&self, bucket: &str) -> Result<Uploader, ConnectError> {
-        Ok(Uploader {
+    fn stager(&self, bucket: &str) -> Result<Stager, ConnectError> {
+        Ok(Stager {
             client: self.client.client(bucket)?,
             bucket: bucket.to_owned(),
         })
@@ -135,19 +141,19 @@ impl OpenObject {
 struct S3Sink {
     config: SinkConfig,
     encoder: FileEncoder,
-    uploader: Uploader,
+    stager: Stager,
     names: FileNames,
     attempt: u64,
     /// The open object of each partition.
     open_objects: BTreeMap<PathBuf, OpenObject>,
     /// The unfinished uploads with their memory, oldest first.
-    uploading: VecDeque<(u64, Task<Upload>)>,
+    uploading: VecDeque<(u64, Task<StagedObject>)>,
     uploading_bytes: u64,
     permits: Arc<Semaphore>,
     /// The objects that were staged in this epoch.
-    staged: Vec<Upload>,
-    /// The handle that is being committed. The result has the URLs of the objects whose uploads are missing.
-    committing: Option<(Vec<u8>, Task<Vec<String>>)>,
+    staged: Vec<StagedObject>,
+    /// The handle that is being committed.
+    committing: Option<(Vec<u8>, Task<()>)>,
     sweeping: Option<Task<()>>,
     background: Background,
 }
@@ -160,14 +166,19 @@ impl S3Sink {
         };
         let mut bytes = object.finish()?;
         bytes.shrink_to_fit();
-        let name = partition.join(self.names.next_name());
-        let key = Path::parse(format!("{}{}", self.config.prefix, name.display()));
-        let key = key.map_err(|error| ConnectError::permanent("invalid object key", error))?;
+        let name = self.names.next_name();
+        let key =
+            |text: String| Path::parse(text).map_err(|error| ConnectError::permanent("invalid object key", error));
+        let object = StagedObject {
+            staging_key: key(format!("{}/{name}.part", self.config.staging))?,
+            final_key: key(format!("{}/{}", self.config.prefix, partition.join(name).display()))?,
+        };
         let memory_bytes = OVERHEAD_BYTES + bytes.len() as u64;
-        let (uploader, permits) = (self.uploader.clone(), Arc::clone(&self.permits));
+        let (stager, permits) = (self.stager.clone(), Arc::clone(&self.permits));
         let task = Task::spawn(&self.background, |retries| async move {
             let _permit = permits.acquire().await;
-            uploader.stage(key, bytes.into(), &retries).await
+            stager.stage(&object.staging_key, bytes.into(), &retries).await;
+            object
         });
         self.uploading.push_back((memory_bytes, task));
         self.uploading_bytes += memory_bytes;
@@ -200,32 +211,30 @@ impl S3Sink {
         Ok(())
     }
 
-    fn start_commit(&self, handle: CommitHandle) -> Result<Task<Vec<String>>, ConnectError> {
+    fn start_commit(&self, handle: CommitHandle) -> Result<Task<()>, ConnectError> {
         // The job's `path` may have changed since the snapshot.
-        let uploader = match handle.bucket == self.config.bucket {
-            true => self.uploader.clone(),
-            false => self.config.uploader(&handle.bucket)?,
+        let stager = match handle.bucket == self.config.bucket {
+            true => self.stager.clone(),
+            false => self.config.stager(&handle.bucket)?,
         };
         Ok(Task::spawn(&self.background, |retries| async move {
-            let completions = stream::iter(handle.uploads).map(|upload| uploader.complete(upload, &retries));
-            let missing = completions.buffer_unordered(CONCURRENT_REQUESTS_MAX);
-            missing.filter_map(std::future::ready).collect().await
+            let publish = |object| stager.publish(object, &retries);
+            let objects = stream::iter(handle.objects);
+            objects.for_each_concurrent(CONCURRENT_REQUESTS_MAX, publish).await;
         }))
     }
 
-    fn start_sweep(&self) -> Result<Task<()>, ConnectError> {
-        let builder = self.config.client.builder(&self.config.bucket)?;
-        let http = s3_client::http_client(&builder).map_err(configuration_error)?;
-        let (uploader, prefix) = (self.uploader.clone(), self.config.prefix.clone());
+    fn start_sweep(&self) -> Task<()> {
+        let (stager, directory) = (self.stager.clone(), self.config.staging.clone());
         let (names, current) = (self.names.clone(), self.attempt);
         let is_stale = move |name: &str| {
             let started = names.strip_own_prefix(name).and_then(|rest| rest.split('.').next());
             let attempt = started.and_then(|started| started.split_once('-')?.1.parse::<u64>().ok());
             attempt.is_some_and(|attempt| attempt < current)
         };
-        Ok(Task::spawn(&self.background, |retries| async move {
-            uploader.abort_stale(&http, &prefix, is_stale, &retries).await;
-        }))
+        Task::spawn(&self.background, |retries| async move {
+            stager.sweep(&directory, is_stale, &retries).await;
+        })
     }
 }
 
@@ -254,9 +263,9 @@ impl Sink for S3Sink {
         let handle = CommitHandle {
             attempt: self.attempt,
             bucket: self.config.bucket.clone(),
-            uploads: std::mem::take(&mut self.staged),
+            objects: std::mem::take(&mut self.staged),
         };
-        Ok((!handle.uploads.is_empty()).then(|| handle.encode()))
+        Ok((!handle.objects.is_empty()).then(|| handle.encode()))
     }
 
     fn commit(&mut self, bytes: &[u8]) -> Result<(), ConnectError> {
@@ -276,27 +285,16 @@ impl Sink for S3Sink {
                 self.committing.insert((bytes.to_vec(), task))
             }
         };
-        let missing = task.poll(timeout)?;
+        task.poll(timeout)?;
         self.committing = None;
-        match missing.first() {
-            Some(url) if !self.config.ignore_missing_uploads => Err(ConnectError::permanent_msg(format!(
-                "neither {url} nor its upload exists: either the object was removed after its commit, or the upload \
-                 was aborted and its rows are lost; set s3.ignore_missing_uploads = 'true' to continue without it"
-            ))),
-            _ => {
-                for url in &missing {
-                    tracing::warn!(url, "continuing without a committed object whose upload is missing");
-                }
-                Ok(())
-            }
-        }
+        Ok(())
     }
 
     fn sweep(&mut self) -> Result<(), ConnectError> {
         match &self.sweeping {
             Some(task) => task.poll(Duration::ZERO)?,
             None => {
-                let task = self.start_sweep()?;
+                let task = self.start_sweep();
                 self.sweeping.insert(task).poll(RECOVERY_WAIT)?;
             }
         }
@@ -304,7 +302,7 @@ impl Sink for S3Sink {
         Ok(())
     }
 
-    /// Incomplete uploads are billed, and nothing else would end them.
+    /// Staged objects are billed, and nothing else would publish or delete them.
     fn needs_cleanup(&self) -> bool {
         true
     }
