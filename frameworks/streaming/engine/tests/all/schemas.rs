@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use proffer_stream_engine::batch::{DataType, Field, Schema};
 use proffer_stream_engine::connect::{DELETES, Options, ReadResult};
 use proffer_stream_engine::format::{BATCH_BYTES_MAX, Batcher, Columns, Decoding, WriterSchema};
@@ -9,6 +11,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::Index;
 use proptest::test_runner::RngSeed;
+use prost::Message as _;
 
 use crate::memory::texts;
 
@@ -195,6 +198,32 @@ fn mutated_schemas_decode_or_reject_their_records() {
             let result = decode(format, &schema, &columns_of(&schema), &[record]);
             prop_assert_eq!(result.batches.len() + result.rejected.len(), 1);
         }
+    });
+}
+
+#[test]
+fn mutated_descriptors_decode_or_reject_their_records() {
+    let text =
+        "syntax = 'proto2'; message R { enum E { X = 0; } optional string op = 1 [default = 'a']; optional R after = 2;
+        oneof choice { bytes n = 3; bytes ts = 4; } repeated E a = 7 [packed = true]; map<string, bool> m = 8; }";
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join("r.proto"), text).unwrap();
+    let descriptor = protox::Compiler::new([directory.path()])
+        .unwrap()
+        .open_file("r.proto")
+        .unwrap()
+        .file_descriptor_set();
+    let descriptor = descriptor.file[0].encode_to_vec();
+    let decode = |descriptor: &[u8]| {
+        let schema = WriterSchema::compile("PROTOBUF", &STANDARD.encode(descriptor), &[]);
+        decode("protobuf", &schema, &columns_of(&schema), &[PROTOBUF_RECORD])
+    };
+    assert_eq!(decode(&descriptor).batches.len(), 1);
+    proptest!(config(1_024), |(changes in vec((any::<Index>(), 0..20_u8), 1..3))| {
+        let mut mutated = descriptor.clone();
+        changes.iter().for_each(|(at, byte)| *at.get_mut(&mut mutated) = *byte);
+        let result = decode(&mutated);
+        prop_assert_eq!(result.batches.len() + result.rejected.len(), 1);
     });
 }
 

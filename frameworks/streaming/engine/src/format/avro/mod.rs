@@ -12,7 +12,10 @@ mod encode;
 mod schema;
 
 pub(super) use self::connect_schema::ConnectRecords;
-pub(crate) use self::datum::{read_long, write_long};
+#[cfg(any(feature = "avro", feature = "protobuf"))]
+pub(crate) use self::datum::read_long;
+#[cfg(any(feature = "avro", all(feature = "protobuf", feature = "kafka")))]
+pub(crate) use self::datum::write_long;
 pub(super) use self::decode::RecordReader;
 pub(super) use self::derive::derive_schema;
 pub(super) use self::encode::RecordWriter;

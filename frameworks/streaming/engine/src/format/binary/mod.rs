@@ -73,6 +73,7 @@ pub(super) struct BinaryOptions {
     /// The type of all records, once it is loaded or derived.
     pub(super) record_type: Option<RecordType>,
     /// The text of that type's schema.
+    #[cfg_attr(not(any(feature = "avro", feature = "kafka")), allow(dead_code))]
     pub(super) text: Option<Arc<str>>,
 }
 

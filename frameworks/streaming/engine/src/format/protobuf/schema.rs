@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use prost_reflect::{FileDescriptor, MessageDescriptor};
+use prost_reflect::{Cardinality, FileDescriptor, Kind, MessageDescriptor};
 use protox::file::{File, FileResolver, GoogleFileResolver};
 use protox::{Compiler, Error};
 
@@ -37,9 +37,34 @@ pub(in crate::format) fn compile(
     let pool = compiled
         .map_err(|error| DecodeError::new(format!("invalid Protobuf schema: {error}")))?
         .descriptor_pool();
+    if let Some(entry) = pool
+        .all_messages()
+        .find(|message| message.is_map_entry() && !is_valid_entry(message))
+    {
+        let name = entry.full_name();
+        return Err(DecodeError::new(format!(
+            "invalid Protobuf schema: {name} is not a valid map entry"
+        )));
+    }
     Ok(pool
         .get_file_by_name(MAIN)
         .expect("the file was compiled under this name"))
+}
+
+/// The compiler does not check a map entry that is spelled out, and `prost-reflect` panics on an invalid one.
+fn is_valid_entry(entry: &MessageDescriptor) -> bool {
+    let single = |number| {
+        entry
+            .get_field(number)
+            .filter(|field| field.cardinality() != Cardinality::Repeated)
+    };
+    let is_key = |kind| {
+        !matches!(
+            kind,
+            Kind::Float | Kind::Double | Kind::Bytes | Kind::Enum(_) | Kind::Message(_)
+        )
+    };
+    single(1).is_some_and(|key| is_key(key.kind())) && single(2).is_some()
 }
 
 struct Resolver {
