@@ -17,6 +17,7 @@ pub(crate) struct Flink {
 pub(crate) struct Run {
     /// The rows of its SELECT statements, with spaces between the values. A row that is not an insertion starts with
     /// `-U`, `+U` or `-D`.
+    #[allow(dead_code, reason = "only the tests read them")]
     pub(crate) rows: Vec<String>,
     /// The CPU time of the whole process while the script ran.
     pub(crate) processor_seconds: f64,

@@ -13,7 +13,7 @@ use proffer_stream_engine::sql;
 
 use crate::flink::Flink;
 
-const ROWS: f64 = 2e6;
+const ROWS: f64 = 4e5;
 const KEYS: f64 = 1e5;
 
 /// A fall and then a rise of the price. No two rows are exactly the interval apart, because Flink excludes such a match.
@@ -21,7 +21,7 @@ const QUERY: &str = "SELECT * FROM ticks MATCH_RECOGNIZE (
     PARTITION BY symbol ORDER BY ts
     MEASURES A.price AS top, B.price AS bottom, C.price AS rebound
     AFTER MATCH SKIP PAST LAST ROW
-    PATTERN (A B C) WITHIN INTERVAL '10' MINUTE
+    PATTERN (A B C) WITHIN INTERVAL '20' MINUTE
     DEFINE B AS B.price < A.price, C AS C.price > A.price)";
 
 pub(crate) fn run(scale: f64) {
@@ -47,7 +47,7 @@ pub(crate) fn run(scale: f64) {
     println!("ratio    {:7.3} (aim: at most 0.1)", ours / theirs);
 }
 
-/// Writes rows with distinct times: two in every 7 ms, so that no two are exactly 10 minutes apart.
+/// Writes rows with distinct times: two in every 7 ms, so that no two are exactly 20 minutes apart.
 fn write_ticks(path: &Path, rows: u64, keys: u64) {
     let mut file = BufWriter::new(File::create(path).unwrap());
     for row in 0..rows {
@@ -89,7 +89,7 @@ fn flink_script(input: &Path, output: &Path) -> String {
 }
 
 /// The sorted lines of the committed files in a directory.
-fn lines(directory: &Path) -> Vec<String> {
+pub(crate) fn lines(directory: &Path) -> Vec<String> {
     let mut lines = Vec::new();
     for entry in fs::read_dir(directory).unwrap().map(Result::unwrap) {
         if entry.path().is_file() && !entry.file_name().to_string_lossy().starts_with(['.', '_']) {

@@ -146,6 +146,16 @@ fn matches_have_an_event_time_for_windows_and_further_patterns() {
 }
 
 #[test]
+fn matches_can_be_joined_and_used_in_subqueries() {
+    let rises = "MATCH_RECOGNIZE (PARTITION BY k ORDER BY ts MEASURES B.v AS top PATTERN (A B) DEFINE B AS v > A.v)";
+    let rows = || [5, 3, 4, 9, 1, 2].into_iter().zip(0..);
+    let joined = format!("WITH c AS (SELECT * FROM t) SELECT m.top, t.ts FROM t JOIN c {rises} AS m ON m.top = t.v");
+    assert_eq!(query(&joined, rows()), ["2 5000", "4 2000"]);
+    let filtered = format!("SELECT v FROM t WHERE EXISTS (SELECT * FROM t {rises} AS m WHERE m.top = t.v)");
+    assert_eq!(query(&filtered, rows()), ["2", "4"]);
+}
+
+#[test]
 fn explain_shows_the_pattern_and_marks_unbounded_state() {
     let explain = |clause: &str| {
         let query = format!("SELECT * FROM t MATCH_RECOGNIZE (PARTITION BY k ORDER BY ts MEASURES B.v AS v {clause})");

@@ -85,6 +85,18 @@ fn unsupported_parts_are_rejected_with_a_reason() {
 }
 
 #[test]
+fn updating_input_is_rejected() {
+    let error = sql::plan(
+        "CREATE TABLE t (k BIGINT PRIMARY KEY, ts TIMESTAMP, WATERMARK FOR ts AS ts)
+         WITH (connector = 'files', path = '/t.json');
+         CREATE SINK o WITH (connector = 'blackhole') AS
+         SELECT * FROM t MATCH_RECOGNIZE (PARTITION BY k ORDER BY ts PATTERN (A B))",
+    );
+    let message = error.unwrap_err().message;
+    assert!(message.starts_with("o.pattern requires append-only input"), "{message}");
+}
+
+#[test]
 fn mutated_clauses_are_planned_or_rejected_without_a_panic() {
     let valid = "( SELECT * FROM t ) AS s MATCH_RECOGNIZE ( PARTITION BY k ORDER BY ts , v MEASURES SUM ( A.v ) AS a , \
                  COUNT ( B.* ) AS b AFTER MATCH SKIP TO B PATTERN ( A +? ( B | C {2,3} ) * B ) WITHIN INTERVAL '1' HOUR \

@@ -6,7 +6,7 @@ use std::time::Duration;
 use proffer_stream_engine::plan::Plan;
 use proffer_stream_engine::sql;
 use proffer_stream_engine::typed::{
-    Collected, Destination, Job, JobError, Match, Origin, Pattern, Record, Skip, Timestamp, Window,
+    Collected, Destination, Job, JobError, Match, Origin, Pattern, Record, Side, Skip, Timestamp, Window,
 };
 
 use crate::restarts::{self, all_bids, on_any_number_of_workers, torment};
@@ -153,6 +153,30 @@ fn an_invalid_pattern_in_rust_is_rejected_before_the_job_runs() {
     assert!(message(|| Pattern::any("a").repeat(..), Skip::PastLast).contains("without any row"));
     assert!(message(dip, Skip::ToFirst("start")).contains("cannot skip to the first row"));
     assert!(message(dip, Skip::ToLast("flat")).contains("no variable `flat`"));
+}
+
+#[test]
+fn late_records_go_to_their_side_output() {
+    const LATE: Side<Tick> = Side::named("late");
+    let late = Collected::new();
+    let into = late.clone();
+    let job = Job::new("late", move |flow| {
+        let tick = |price: i64| Tick {
+            symbol: "a".to_owned(),
+            price,
+            at: Timestamp::from_secs(price),
+        };
+        let pairs = flow
+            .source("ticks", Origin::rows((1..30_000).chain([-7]).map(tick)))
+            .key_by(|tick| tick.symbol.clone())
+            .matches(Pattern::any("pair").repeat(2..=2))
+            .late(LATE)
+            .select(|symbol, _| symbol.clone());
+        let prices = pairs.side(LATE).map(|tick| tick.price);
+        prices.sink("late", Destination::collect(&into));
+    });
+    job.run(1).unwrap();
+    assert_eq!(late.sorted(), [-7]);
 }
 
 #[test]
