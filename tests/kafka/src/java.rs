@@ -21,10 +21,12 @@ const FLAGS: [&str; 6] = [
     "-Dorg.slf4j.simpleLogger.showDateTime=true",
 ];
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Java {
     pub(crate) jars: PathBuf,
-    class_path: String,
+    classes: PathBuf,
+    /// The class path after `classes`.
+    libs: String,
 }
 
 /// A JVM. It is killed when this is dropped, and halts when the test's process dies.
@@ -42,8 +44,8 @@ impl Java {
             return None;
         };
         let libs = format!("{}/libs/*", jars.display());
-        let class_path = format!("{}:{libs}", compile(&jars, &libs).display());
-        Some(Java { jars, class_path })
+        let classes = compile(&jars, &libs);
+        Some(Java { jars, classes, libs })
     }
 
     /// Runs a main class that does not read its input.
@@ -51,9 +53,30 @@ impl Java {
         self.spawn_with_output(&[&["Launcher", main_class], args].concat(), append(log).into(), log)
     }
 
+    /// Runs a main class of the jars in `directory`, without Kafka's.
+    pub(crate) fn spawn_application(
+        &self,
+        directory: &Path,
+        flags: &[String],
+        main_class: &str,
+        log: &Path,
+    ) -> Process {
+        let java = Java {
+            libs: format!("{}/*", directory.display()),
+            ..self.clone()
+        };
+        let args: Vec<_> = flags
+            .iter()
+            .map(String::as_str)
+            .chain(["Launcher", main_class])
+            .collect();
+        java.spawn_with_output(&args, append(log).into(), log)
+    }
+
     pub(crate) fn spawn_with_output(&self, args: &[&str], output: Stdio, log: &Path) -> Process {
         let mut command = Command::new("java");
-        command.args(FLAGS).args(["-cp", &self.class_path]).args(args);
+        let class_path = format!("{}:{}", self.classes.display(), self.libs);
+        command.args(FLAGS).args(["-cp", &class_path]).args(args);
         command.stdin(Stdio::piped()).stdout(output).stderr(append(log));
         Process {
             child: command.spawn().expect("java is installed"),

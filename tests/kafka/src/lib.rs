@@ -26,6 +26,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Ports lie below the ephemeral range, so that no connection takes one while its broker is down.
 const FIRST_PORT: usize = 19_000;
 const PORTS_PER_BROKER: usize = 100;
+const REGISTRY_PORT: u16 = 19_981;
 /// The listeners of every broker. Tests add others.
 const CONTROLLER: usize = 0;
 const PLAINTEXT: usize = 1;
@@ -170,6 +171,34 @@ impl Kafka {
     /// The value for `plugin.path` of Kafka Connect.
     pub fn plugin_path(&self) -> PathBuf {
         self.java.jars.join("plugins")
+    }
+
+    /// The directory that `fetch-jars --avro` fills.
+    pub fn avro_path(&self) -> PathBuf {
+        self.java.jars.join("avro")
+    }
+
+    /// The loopback address of this cluster.
+    pub fn host(&self) -> Ipv4Addr {
+        self.config.host
+    }
+
+    /// Starts Apicurio Registry with its in-memory storage, and waits for it. Returns its process and its URL.
+    pub fn start_apicurio(&self) -> (Process, String) {
+        let directory = self.avro_path().join("registry");
+        assert!(directory.exists(), "run tests/kafka/fetch-jars --avro");
+        let (host, log) = (self.host(), self.directory().join("registry.log"));
+        let properties = [
+            format!("-Dquarkus.http.host={host}"),
+            format!("-Dquarkus.http.port={REGISTRY_PORT}"),
+        ];
+        let main_class = "io.quarkus.runner.GeneratedMain";
+        let mut process = self.java.spawn_application(&directory, &properties, main_class, &log);
+        wait_for("the start of the registry", || {
+            process.assert_running();
+            std::net::TcpStream::connect((host, REGISTRY_PORT)).ok()
+        });
+        (process, format!("http://{host}:{REGISTRY_PORT}"))
     }
 
     /// Runs a main class of Kafka's jars. Its output is appended to `NAME.log` in [`Kafka::directory`].

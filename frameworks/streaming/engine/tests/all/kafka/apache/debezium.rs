@@ -1,8 +1,10 @@
 //! Debezium's PostgreSQL connector in Kafka Connect: the table that a job computes equals the table of the database.
 
+#[cfg(all(feature = "avro", feature = "protobuf"))]
+mod avro;
+
 use std::fmt::Write as _;
 use std::fs;
-use std::net::Ipv4Addr;
 
 use proffer_test_kafka::{Kafka, Process, Record, wait_for};
 
@@ -103,7 +105,7 @@ fn a_job_computes_the_table_of_the_database() {
         topic("bare", TABLES[0]),
     ];
     topics.iter().for_each(|topic| kafka.create_topic(topic, 1));
-    let mut connect = start_connect(&kafka, host, postgres.port);
+    let mut connect = start_connect(&kafka, &postgres);
     let mut wait_for_records = |what: &str, are_there: &dyn Fn(&[Record]) -> bool| {
         wait_for(what, || {
             connect.assert_running();
@@ -134,17 +136,7 @@ fn a_job_computes_the_table_of_the_database() {
     let records = kafka.consume(&topics[0]);
     assert!(records.iter().any(|record| has(record, "__debezium_unavailable_value")));
 
-    let expected = |table: &str, columns: &str| {
-        let path = kafka.directory().join("expected.json");
-        fs::write(&path, postgres.run(&export(table))).unwrap();
-        let source = format!("connector = 'files', path = '{}', bounded = TRUE", path.display());
-        let rows = rows(&script(columns, "id", &source), 1);
-        assert_eq!(
-            rows.len().to_string(),
-            postgres.run(&format!("SELECT count(*) FROM {table}")).trim()
-        );
-        rows
-    };
+    let expected = |table: &str, columns: &str| expected_rows(&kafka, &postgres, table, columns);
     let computed =
         |columns: &str, key: &str, source: String| rows(&script(columns, key, &(source + ", end = 'latest'")), 2);
     let default_identity = expected(TABLES[0], "*");
@@ -178,6 +170,17 @@ fn a_job_computes_the_table_of_the_database() {
     let kept = records.into_iter().filter(|record| !has(record, r#""op":"d""#));
     kafka.produce("compacted", kept.map(with_registry_prefix));
     assert_eq!(computed("*", "id", source("compacted")), default_identity, "compacted");
+}
+
+/// The rows that the database has.
+fn expected_rows(kafka: &Kafka, postgres: &Postgres, table: &str, columns: &str) -> Vec<String> {
+    let path = kafka.directory().join("expected.json");
+    fs::write(&path, postgres.run(&export(table))).unwrap();
+    let source = format!("connector = 'files', path = '{}', bounded = TRUE", path.display());
+    let rows = rows(&script(columns, "id", &source), 1);
+    let count = postgres.run(&format!("SELECT count(*) FROM {table}"));
+    assert_eq!(rows.len().to_string(), count.trim());
+    rows
 }
 
 /// The name of the column of a type.
@@ -296,53 +299,63 @@ fn script(selected: &str, key: &str, source: &str) -> String {
 }
 
 /// Runs two connectors: `schemas` has the default settings, and `bare` writes no schemas.
-fn start_connect(kafka: &Kafka, host: Ipv4Addr, port: u16) -> Process {
-    let directory = kafka.directory();
-    let file = |name: &str, properties: String| {
-        let path = directory.join(format!("{name}.properties"));
-        fs::write(&path, properties).unwrap();
-        path.to_str().unwrap().to_owned()
-    };
+fn start_connect(kafka: &Kafka, postgres: &Postgres) -> Process {
     let converter = "org.apache.kafka.connect.json.JsonConverter";
     let worker = format!(
-        "bootstrap.servers={}
-         key.converter={converter}
+        "key.converter={converter}
          value.converter={converter}
-         offset.storage.file.filename={}/connect.offsets
          plugin.path={}
-         plugin.discovery=service_load
-         listeners=http://{host}:19983",
-        kafka.bootstrap(),
-        directory.display(),
+         plugin.discovery=service_load",
         kafka.plugin_path().display(),
     );
-    let connector = |name: &str, more: &str| {
-        let properties = format!(
-            "name={name}
-             connector.class=io.debezium.connector.postgresql.PostgresConnector
-             database.hostname={host}
-             database.port={port}
-             database.user=postgres
-             database.dbname=postgres
-             plugin.name=pgoutput
-             topic.prefix={name}
-             slot.name={name}
-             publication.name={name}
-             {more}"
-        );
-        file(name, properties)
-    };
     let bare = format!(
         "value.converter={converter}
          value.converter.schemas.enable=false
          table.include.list=public.{}",
         TABLES[0]
     );
-    let files = [
-        file("connect", worker),
-        connector("schemas", ""),
-        connector("bare", &bare),
-    ];
-    let main_class = "org.apache.kafka.connect.cli.ConnectStandalone";
-    kafka.java("connect", main_class, &files.each_ref().map(String::as_str))
+    let connectors = [("schemas", ""), ("bare", &bare)].map(|(name, more)| connector(kafka, postgres, name, more));
+    start_worker(kafka, &worker, &connectors)
+}
+
+/// Runs Kafka Connect with further properties, and with the files of some connectors.
+fn start_worker(kafka: &Kafka, more: &str, connectors: &[String]) -> Process {
+    let properties = format!(
+        "bootstrap.servers={}
+         offset.storage.file.filename={}/connect.offsets
+         listeners=http://{}:19983
+         {more}",
+        kafka.bootstrap(),
+        kafka.directory().display(),
+        kafka.host(),
+    );
+    let worker = properties_file(kafka, "connect", &properties);
+    let files: Vec<_> = [&worker].into_iter().chain(connectors).map(String::as_str).collect();
+    kafka.java("connect", "org.apache.kafka.connect.cli.ConnectStandalone", &files)
+}
+
+/// Writes the file of a connector, and returns its path.
+fn connector(kafka: &Kafka, postgres: &Postgres, name: &str, more: &str) -> String {
+    let properties = format!(
+        "name={name}
+         connector.class=io.debezium.connector.postgresql.PostgresConnector
+         database.hostname={}
+         database.port={}
+         database.user=postgres
+         database.dbname=postgres
+         plugin.name=pgoutput
+         topic.prefix={name}
+         slot.name={name}
+         publication.name={name}
+         {more}",
+        kafka.host(),
+        postgres.port,
+    );
+    properties_file(kafka, name, &properties)
+}
+
+fn properties_file(kafka: &Kafka, name: &str, properties: &str) -> String {
+    let path = kafka.directory().join(format!("{name}.properties"));
+    fs::write(&path, properties).unwrap();
+    path.to_str().unwrap().to_owned()
 }

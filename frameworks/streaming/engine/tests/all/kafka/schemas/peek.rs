@@ -77,6 +77,16 @@ fn columns_come_from_the_schemas_of_the_records() {
         )
     );
 
+    let path = directory.path().join("orders.avro");
+    let values = "[dict(id=1, shop='a', legacy=0)]";
+    peers.eval::<()>(&format!("write_avro_file({path:?}, {ORDER_V1:?}, {values})"));
+    let statement = proffer_stream_engine::peek::peek(&path).unwrap();
+    let columns = "CREATE SOURCE orders (\n  id INT,\n  shop VARCHAR,\n  legacy DOUBLE\n)";
+    assert!(
+        statement.starts_with(columns) && statement.contains("format = 'avro'"),
+        "{statement}"
+    );
+
     peers.eval::<()>("setattr(Registry, 'failure', 503)");
     assert!(peek(&peers, "orders", &registry).contains("the schema registry at URL: it returned 503"));
 }

@@ -15,6 +15,7 @@ import tempfile
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
+from typing import ClassVar
 from urllib.parse import unquote, urlsplit
 
 import fastavro
@@ -52,7 +53,7 @@ class Registry(BaseHTTPRequestHandler):
 
     schemas, subjects, requests = [], {}, []
     # A registry returns Protobuf as text, even if a client has registered a descriptor.
-    sources = {}
+    sources: ClassVar = {}
     login = None
     # A status for all responses, or "drop" to close connections.
     failure = None
@@ -156,6 +157,11 @@ def write_bare_avro(text, values):
     return [output.getvalue() for output in outputs]
 
 
+def write_avro_file(path, text, values):
+    with open(path, "wb") as file:
+        fastavro.writer(file, json.loads(text), values)
+
+
 def read_bare_avro(text, records):
     return [show(fastavro.schemaless_reader(io.BytesIO(bytes.fromhex(record)), json.loads(text))) for record in records]
 
@@ -201,7 +207,7 @@ def show_message(message):
 
 
 def show(value):
-    text = lambda other: other.hex() if isinstance(other, bytes) else str(other)  # noqa: E731
+    text = lambda other: other.hex() if isinstance(other, bytes) else str(other)
     return json.dumps(value, default=text, ensure_ascii=False, separators=(",", ":"), sort_keys=True)
 
 

@@ -152,6 +152,14 @@ fn https_and_a_login_work_and_the_password_is_never_shown() {
 }
 
 #[test]
+fn the_example_of_the_manual_is_valid() {
+    let manual = include_str!("../../../../../../../docs/streaming-schemas.md");
+    let example = manual.split("```").find_map(|block| block.strip_prefix("sql\n"));
+    let plan = sql::plan(example.unwrap()).unwrap_or_else(|error| panic!("{error}"));
+    assert!(plan.graph().unwrap().find("large_orders").is_some());
+}
+
+#[test]
 fn invalid_options_are_refused_when_the_job_is_planned() {
     let kafka = "connector = 'kafka', brokers = '127.0.0.1:1', topic = 't'";
     let error = |script: String| {
