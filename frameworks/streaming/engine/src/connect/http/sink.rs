@@ -34,7 +34,7 @@ pub(in crate::connect) struct SinkConfig {
 
 impl SinkConfig {
     pub(in crate::connect) fn parse(schema: &SchemaRef, options: &mut Options) -> Result<SinkConfig, OptionError> {
-        let url = parse_url(&options.required("url", URL_SYNTAX)?)?;
+        let url = parse_url(&without_user_info(options.required("url", URL_SYNTAX)?))?;
         Ok(SinkConfig {
             encoding: Encoding::parse_lines(schema, options)?,
             client: ClientConfig::parse(&url, options)?,
@@ -78,6 +78,15 @@ impl SinkConfig {
             batch_number: 0,
             _background: Background::start("http", sender.run(outgoing))?,
         })
+    }
+}
+
+/// Stored jobs may have a user name and password in their URL. These have never authenticated a request.
+fn without_user_info(url: String) -> String {
+    let parsed: Option<Uri> = url.parse().ok();
+    match parsed.and_then(|parsed| Some(parsed.authority()?.as_str().rsplit_once('@')?.0.to_owned())) {
+        Some(user_info) => url.replacen(&format!("//{user_info}@"), "//", 1),
+        None => url,
     }
 }
 

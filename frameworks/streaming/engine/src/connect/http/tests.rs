@@ -155,7 +155,7 @@ fn serve(stream: &mut BufReader<std::net::TcpStream>, status: &str) -> (Vec<Stri
 #[test]
 fn a_batch_is_retried_until_accepted_and_carries_its_epoch() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let url = format!("http://{}/in?a=b", listener.local_addr().unwrap());
+    let url = format!("http://ignored:too@{}/in?a=b", listener.local_addr().unwrap());
     let context = SinkContext {
         job: "job".to_owned(),
         attempt: 3,
