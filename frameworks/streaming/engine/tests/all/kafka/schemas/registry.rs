@@ -8,8 +8,8 @@ use proffer_stream_engine::sql;
 
 use super::avro::{ORDER_V1, ORDER_V2, orders};
 use super::{Peers, read_rows, wait_for};
-use crate::postgres_server::pem;
 use crate::sql_run::start;
+use proffer_test_postgres::pem;
 
 /// Waits for a reported problem that contains `text`, and returns it.
 fn wait_for_problem(handle: &Handle, text: &str) -> String {

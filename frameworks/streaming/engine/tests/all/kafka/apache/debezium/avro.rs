@@ -5,9 +5,9 @@ use proffer_test_kafka::{Kafka, Process, wait_for};
 
 use super::{LAST, TABLES, changes, connector, create, enlarge, expected_rows, inserts, script, start_worker, topic};
 use crate::kafka::schemas::{Peers, check_interoperability};
-use crate::postgres_server::Postgres;
 use crate::sql_run::{rows, start};
 use crate::updates::left;
+use proffer_test_postgres::Postgres;
 
 #[test]
 #[ignore = "starts four JVMs, and needs tests/kafka/fetch-jars --avro"]
