@@ -26,11 +26,13 @@ enum Readers {
     Registry(SchemaCache<RegisteredSchema>),
 }
 
+/// The encoded indexes of a Protobuf message. They are empty for Avro.
+type MessageIndexes = Box<[u8]>;
+
 #[derive(Debug)]
 struct RegisteredSchema {
     schema: WriterSchema,
-    /// The readers by their message indexes.
-    readers: Vec<(Box<[u8]>, Result<Reader, DecodeError>)>,
+    readers: Vec<(MessageIndexes, Result<Reader, DecodeError>)>,
 }
 
 #[derive(Debug)]

@@ -166,8 +166,8 @@ fn invalid_options_are_refused_when_the_job_is_planned() {
         let graph = sql::plan(&script).map_err(|error| error.to_string());
         graph
             .and_then(|plan| plan.graph().map_err(|error| with_causes(&error)))
-            .err()
-            .expect(&script)
+            .map(drop)
+            .expect_err(&script)
     };
     for (options, expected) in [
         ("format = 'avro'", "the URL of a schema registry; or schema"),
