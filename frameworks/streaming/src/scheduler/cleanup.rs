@@ -1,6 +1,8 @@
 //! Cleanup tasks, which end the open Kafka transactions of jobs whose workers were killed and are not restarted:
 //! cancelled jobs, failed jobs, and jobs whose stop timed out.
 //!
+//! A cleanup also publishes or deletes staged S3 objects.
+//!
 //! An open Kafka transaction blocks all `read_committed` consumers of its partitions. Only a task of the job has the
 //! credentials to end the transaction. A cleanup takes the next number in the job's sequence of *attempts*
 //! (executions), which keeps the old workers from committing another snapshot. After that, the cleanup needs nothing
@@ -165,7 +167,7 @@ fn report_failure(context: &mut Context<Message>, cleanup: &Cleanup, why: &str) 
     tracing::warn!(
         job,
         why,
-        "cleanup failed: Kafka transactions may stay open until they time out"
+        "cleanup failed: Kafka transactions may stay open until they time out, and staged S3 objects may remain"
     );
     context.report("job-cleanup-failed", job, why);
 }

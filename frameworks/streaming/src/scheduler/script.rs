@@ -61,7 +61,7 @@ pub(super) fn program(versions: &Versions) -> Program {
     }
 }
 
-/// Returns true if a script has a transactional Kafka sink.
+/// Returns true if a script has a sink whose staged output needs a cleanup: a transactional Kafka sink, or files in S3.
 pub(super) fn has_transactions(script: &str) -> bool {
     let is_transactional = |node: &Node| {
         let Kind::Sink(sink) = &node.kind else { return false };
@@ -70,9 +70,32 @@ pub(super) fn has_transactions(script: &str) -> bool {
                 .get(key)
                 .is_some_and(|actual| actual.eq_ignore_ascii_case(value))
         };
-        has_option("connector", "kafka") && !has_option("guarantee", "at-least-once")
+        let is_in_s3 = sink.options.get("path").is_some_and(|path| path.starts_with("s3://"));
+        is_in_s3 || has_option("connector", "kafka") && !has_option("guarantee", "at-least-once")
     };
     sql::plan_accepted(script)
         .or_else(|_| sql::plan(script))
         .is_ok_and(|plan| plan.nodes.iter().any(is_transactional))
+}
+
+#[cfg(all(test, feature = "kafka", feature = "s3"))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_kafka_transactions_and_s3_objects_need_a_cleanup() {
+        let kafka = "connector = 'kafka', brokers = '127.0.0.1:9', topic = 't'";
+        for (sink, expected) in [
+            (kafka, true),
+            (&format!("{kafka}, guarantee = 'at-least-once'"), false),
+            ("connector = 'files', path = 's3://bucket/out'", true),
+            ("connector = 'files', path = '/srv/out'", false),
+        ] {
+            let script = format!(
+                "CREATE SOURCE s (n BIGINT) WITH (connector = 'generator', kind = 'sequence');
+                 CREATE SINK o WITH ({sink}) AS SELECT n FROM s;"
+            );
+            assert_eq!(has_transactions(&script), expected, "{sink}");
+        }
+    }
 }
