@@ -1,7 +1,5 @@
 //! A PostgreSQL server with logical replication, on a loopback address. The superuser is `postgres`.
 
-#![cfg_attr(not(feature = "postgres"), allow(dead_code))]
-
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, TcpListener};
 use std::os::unix::fs::{PermissionsExt as _, chown};
