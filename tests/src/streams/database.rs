@@ -125,12 +125,14 @@ pub(super) fn write_lots(psql: &Command, lots: u64, interval: Duration) -> anyho
     Ok(())
 }
 
-/// Fails if `status`, or any file below the directories, contains the password.
+/// Fails if `status`, or any file below the directories, contains the password. An agent's journal is exempt:
+/// it stores the secrets of its tasks, and only root can read it.
 pub(super) fn check_secrecy(status: &str, directories: &[&Path]) -> anyhow::Result<()> {
     ensure!(!status.contains(PASSWORD), "{status}");
     let mut grep = Command::new("grep");
     let found = grep
-        .args(["-rlsF", "--devices=skip", "--exclude=proffer*", PASSWORD])
+        .args(["-rlsF", "--devices=skip", "--exclude=proffer*", "--exclude=journal"])
+        .arg(PASSWORD)
         .args(directories)
         .output()?;
     ensure!(found.stdout.is_empty(), "{}", String::from_utf8_lossy(&found.stdout));
