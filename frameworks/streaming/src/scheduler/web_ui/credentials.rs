@@ -15,9 +15,11 @@ pub(super) fn hide(script: &str) -> String {
         let is_secret = ["password", "secret", "jaas", "headers."]
             .iter()
             .any(|part| key.contains(part));
+        // These options name a file or a variable. The name of a header is arbitrary, and its value is literal.
+        let is_reference = (key.ends_with("_file") || key.ends_with("_env")) && !key.contains("headers.");
         shown.extend([before, "="]);
         rest = after;
-        if !is_url && (!is_secret || key.ends_with("_file") || key.ends_with("_env")) {
+        if !is_url && (!is_secret || is_reference) {
             continue;
         }
         let value = skip_comments(after);
@@ -113,6 +115,14 @@ mod tests {
         assert_eq!(
             hide(r#"("headers"."X-Key" = '§')"#),
             r#"("headers"."X-Key" = 'hidden')"#
+        );
+    }
+
+    #[test]
+    fn a_header_is_hidden_whatever_its_name() {
+        assert_eq!(
+            hide("(headers.x_env = '§', headers.key_file = '§', headers_env.x = 'NAME', password_env = 'NAME')"),
+            "(headers.x_env = 'hidden', headers.key_file = 'hidden', headers_env.x = 'NAME', password_env = 'NAME')"
         );
     }
 
