@@ -14,6 +14,8 @@ pub(crate) const TABLE_FORMAT: &str = "table";
 pub(crate) const ROWS_OPTION: &str = "rows";
 /// The option that makes all workers write to a PostgreSQL table with a key.
 pub(crate) const PARALLEL_OPTION: &str = "parallel";
+/// The prefix of a `path` in object storage.
+pub(crate) const S3_SCHEME: &str = "s3://";
 
 /// Validates connector options at planning time, without I/O.
 pub(crate) trait Connectors: fmt::Debug + Sync {
@@ -82,6 +84,14 @@ pub(crate) fn routing_key(schema: &SchemaRef, options: &BTreeMap<String, String>
         },
         _ => None,
     }
+}
+
+/// Returns true if a sink with these validated options stages output in another system, which a cancelled job must
+/// clean up: open Kafka transactions, or objects in S3.
+pub fn needs_cleanup(options: &BTreeMap<String, String>) -> bool {
+    let has_option = |key: &str, value: &str| options.get(key).is_some_and(|text| text.eq_ignore_ascii_case(value));
+    let is_in_s3 = options.get("path").is_some_and(|path| path.starts_with(S3_SCHEME));
+    is_in_s3 || has_option("connector", "kafka") && !has_option("guarantee", "at-least-once")
 }
 
 /// Returns true if a sink is configured to write every change, even for bounded input.

@@ -47,7 +47,7 @@ fn is_needed(record: &Record, now: Millis) -> bool {
         .ended_ms
         .is_some_and(|ended| now.saturating_sub(ended) < TIMEOUT_MS);
     let has_run = record.attempt.is_some() && record.outcome != Some(Outcome::Finished);
-    is_recent && has_run && record.spec().sql.as_deref().is_none_or(super::script::has_transactions)
+    is_recent && has_run && record.spec().sql.as_deref().is_none_or(super::script::needs_cleanup)
 }
 
 impl Streaming {

@@ -4,6 +4,7 @@
 //! it as long as it keeps its state.
 
 use proffer_sdk::proto::Rejection;
+use proffer_stream_engine::connect;
 use proffer_stream_engine::plan::{Kind, Node};
 use proffer_stream_engine::sql::{self, PlannerVersion};
 
@@ -61,21 +62,13 @@ pub(super) fn program(versions: &Versions) -> Program {
     }
 }
 
-/// Returns true if a script has a sink whose staged output needs a cleanup: a transactional Kafka sink, or files in S3.
-pub(super) fn has_transactions(script: &str) -> bool {
-    let is_transactional = |node: &Node| {
-        let Kind::Sink(sink) = &node.kind else { return false };
-        let has_option = |key: &str, value: &str| {
-            sink.options
-                .get(key)
-                .is_some_and(|actual| actual.eq_ignore_ascii_case(value))
-        };
-        let is_in_s3 = sink.options.get("path").is_some_and(|path| path.starts_with("s3://"));
-        is_in_s3 || has_option("connector", "kafka") && !has_option("guarantee", "at-least-once")
-    };
+/// Returns true if a script has a sink whose staged output needs a cleanup.
+pub(super) fn needs_cleanup(script: &str) -> bool {
+    let has_staged_output =
+        |node: &Node| matches!(&node.kind, Kind::Sink(sink) if connect::needs_cleanup(&sink.options));
     sql::plan_accepted(script)
         .or_else(|_| sql::plan(script))
-        .is_ok_and(|plan| plan.nodes.iter().any(is_transactional))
+        .is_ok_and(|plan| plan.nodes.iter().any(has_staged_output))
 }
 
 #[cfg(all(test, feature = "kafka", feature = "s3"))]
@@ -95,7 +88,7 @@ mod tests {
                 "CREATE SOURCE s (n BIGINT) WITH (connector = 'generator', kind = 'sequence');
                  CREATE SINK o WITH ({sink}) AS SELECT n FROM s;"
             );
-            assert_eq!(has_transactions(&script), expected, "{sink}");
+            assert_eq!(needs_cleanup(&script), expected, "{sink}");
         }
     }
 }

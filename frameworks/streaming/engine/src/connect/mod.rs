@@ -32,7 +32,7 @@ pub(crate) use self::registry::BuiltinConnectors;
 pub use self::registry::{check_sink, check_source, open_sink, open_source};
 pub use self::sink::{Sink, SinkContext};
 pub use self::source::{Discovered, Outlook, Progress, Source, SourceContext, Split, Waker};
-pub use crate::capabilities::{Accepts, accepts, asks_for_changes, has_end};
+pub use crate::capabilities::{Accepts, accepts, asks_for_changes, has_end, needs_cleanup};
 pub use crate::changes::DELETES;
 pub use crate::options::{OptionError, Options};
 pub use crate::read_result::{ReadResult, Rejected};

@@ -43,9 +43,8 @@ use self::encoder::SinkFormat;
 pub(crate) use self::parquet::parquet_fields;
 use super::{ConnectError, OptionError, Options, Sink, SinkContext, Source, SourceContext};
 use crate::batch::SchemaRef;
+use crate::capabilities::S3_SCHEME;
 use crate::format::Columns;
-
-const S3_SCHEME: &str = "s3://";
 
 #[derive(Debug)]
 pub(super) enum SourceConfig {
