@@ -113,7 +113,11 @@ impl Expr {
         let Ok(row) = RecordBatch::try_new_with_options(Arc::new(Schema::empty()), Vec::new(), &row) else {
             return self;
         };
-        let value = Value::from_array(&self.evaluate(&row), 0);
+        // A failing call stays in the plan, and reports its error when it runs.
+        let Ok(value) = self.try_evaluate(&row) else {
+            return self;
+        };
+        let value = Value::from_array(&value, 0);
         let nullable = value == Value::Null;
         Expr::new(Kind::Literal(value), self.data_type, nullable)
     }
@@ -211,8 +215,8 @@ impl Expr {
         })
     }
 
-    /// Like [`Expr::try_evaluate`], for an expression that calls no [`ScalarFunction`]. If one fails, all rows are NULL,
-    /// so operators must not use this.
+    /// Like [`Expr::try_evaluate`], for an expression that calls no [`ScalarFunction`]. If one fails, all rows are NULL.
+    #[deprecated(note = "use `try_evaluate`, which reports a failed function")]
     pub fn evaluate(&self, batch: &RecordBatch) -> ArrayRef {
         self.try_evaluate(batch)
             .unwrap_or_else(|_| new_null_array(&self.data_type, batch.num_rows()))

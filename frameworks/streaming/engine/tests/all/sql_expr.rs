@@ -482,7 +482,7 @@ proptest! {
         let first = batch(&rows, &plan.nodes[0].schema);
         let last = plan.nodes.iter().fold(first, |batch, node| match &node.kind {
             Kind::Project(exprs) => {
-                let columns = exprs.iter().map(|expr| expr.evaluate(&batch)).collect();
+                let columns = exprs.iter().map(|expr| expr.try_evaluate(&batch).unwrap()).collect();
                 RecordBatch::try_new(Arc::clone(&node.schema), columns).unwrap()
             }
             _ => batch,

@@ -247,13 +247,15 @@ impl Expr {
         library(Library::Assert(message), vec![self], DataType::Boolean)
     }
 
-    /// The message of an assertion among the conjuncts of a condition that a row of the batch violates.
+    /// The message of an assertion among the conjuncts of a condition that a row of the batch violates. The
+    /// caller has evaluated the whole condition, and has reported a failed function.
     pub(crate) fn failed_assertion(&self, batch: &RecordBatch) -> Option<&str> {
         use arrow_array::cast::AsArray;
         match self.as_call()? {
             (Function::And, parts) => parts.iter().find_map(|part| part.failed_assertion(batch)),
             (Function::Library(Library::Assert(message)), _) => {
-                (self.evaluate(batch).as_boolean().true_count() < batch.num_rows()).then_some(message)
+                let holds = self.try_evaluate(batch).ok()?;
+                (holds.as_boolean().true_count() < batch.num_rows()).then_some(message)
             }
             _ => None,
         }
