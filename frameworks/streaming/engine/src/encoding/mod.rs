@@ -1,4 +1,4 @@
-//! Text and JSON encodings of SQL values, shared by the record formats and the SQL functions.
+//! Text, JSON and integer encodings, shared by the record formats and the SQL functions.
 
 pub(crate) mod cells;
 pub(crate) mod json_nested;
@@ -8,3 +8,4 @@ pub(crate) mod json_write;
 pub(crate) mod patterns;
 pub(crate) mod rows;
 pub(crate) mod text;
+pub(crate) mod varint;

@@ -6,6 +6,8 @@
 
 use std::collections::HashSet;
 
+use crate::encoding::varint;
+
 const MODEL_GRAPH: u64 = 7;
 const GRAPH_NODE: u64 = 1;
 const GRAPH_OUTPUT: u64 = 12;
@@ -78,11 +80,11 @@ fn fields(mut message: &[u8]) -> Option<Vec<Field<'_>>> {
     let mut fields = Vec::new();
     while !message.is_empty() {
         let start = message;
-        let tag = read_varint(&mut message)?;
+        let tag = varint::read(&mut message)?;
         let payload = match tag & 7 {
-            0 => read_varint(&mut message).map(|_| &[][..])?,
+            0 => varint::read(&mut message).map(|_| &[][..])?,
             1 => message.split_off(..8).map(|_| &[][..])?,
-            2 => read_varint(&mut message).and_then(|length| message.split_off(..usize::try_from(length).ok()?))?,
+            2 => varint::read(&mut message).and_then(|length| message.split_off(..usize::try_from(length).ok()?))?,
             5 => message.split_off(..4).map(|_| &[][..])?,
             _ => return None,
         };
@@ -95,27 +97,10 @@ fn fields(mut message: &[u8]) -> Option<Vec<Field<'_>>> {
     Some(fields)
 }
 
-fn read_varint(bytes: &mut &[u8]) -> Option<u64> {
-    let mut value = 0;
-    for shift in (0..64).step_by(7) {
-        let byte = bytes.split_off_first()?;
-        value |= u64::from(byte & 0x7f) << shift;
-        if byte & 0x80 == 0 {
-            return Some(value);
-        }
-    }
-    None
-}
-
 /// Writes a length-delimited field.
 fn write(number: u64, payload: &[u8], message: &mut Vec<u8>) {
-    for mut value in [number << 3 | 2, payload.len() as u64] {
-        while value >= 0x80 {
-            message.push(value as u8 | 0x80);
-            value >>= 7;
-        }
-        message.push(value as u8);
-    }
+    varint::write(number << 3 | 2, message);
+    varint::write(payload.len() as u64, message);
     message.extend(payload);
 }
 

@@ -63,7 +63,7 @@ pub(crate) enum Access {
     Aggregate(Aggregate),
 }
 
-/// Where the search resumes after a match. It resumes at the second row if the target is missing or is the first row.
+/// The `AFTER MATCH SKIP` strategy. The search resumes at the second row if the target is missing or is the first row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Skip {
     PastLastRow,

@@ -55,8 +55,8 @@ pub struct Pattern<T> {
     variables: Vec<Variable<T>>,
 }
 
-/// Where the search resumes after a match. It resumes at the second record of the match if the target is missing, or is
-/// the first record.
+/// The skip strategy after a match. The search resumes at the second record of the match if the target is missing, or
+/// is the first record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub enum Skip {

@@ -13,6 +13,8 @@ use std::fmt;
 use serde::de::{self, DeserializeOwned, DeserializeSeed, IntoDeserializer, Visitor};
 use serde::ser::{self, Serialize};
 
+use crate::encoding::varint;
+
 const END: u8 = 0;
 const UNIT: u8 = 1;
 const FALSE: u8 = 2;
@@ -64,17 +66,9 @@ pub(super) fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, FormatError> 
 struct Writer<'a>(&'a mut Vec<u8>);
 
 impl Writer<'_> {
-    fn varint(&mut self, mut number: u64) {
-        while number >= 0x80 {
-            self.0.push(number as u8 | 0x80);
-            number >>= 7;
-        }
-        self.0.push(number as u8);
-    }
-
     fn length_prefixed(&mut self, tag: u8, bytes: &[u8]) {
         self.0.push(tag);
-        self.varint(bytes.len() as u64);
+        varint::write(bytes.len() as u64, self.0);
         self.0.extend_from_slice(bytes);
     }
 
@@ -128,13 +122,13 @@ impl<'w, 'a> ser::Serializer for &'w mut Writer<'a> {
     fn serialize_i64(self, value: i64) -> Written {
         let negative = value < 0;
         self.0.push(if negative { NEGATIVE } else { UNSIGNED });
-        self.varint(if negative { !value } else { value } as u64);
+        varint::write(if negative { !value } else { value } as u64, self.0);
         Ok(())
     }
 
     fn serialize_u64(self, value: u64) -> Written {
         self.0.push(UNSIGNED);
-        self.varint(value);
+        varint::write(value, self.0);
         Ok(())
     }
 
@@ -312,17 +306,10 @@ impl<'a> Reader<'a> {
     }
 
     fn varint(&mut self) -> Result<u64, FormatError> {
-        let mut number = 0;
-        for shift in (0..64).step_by(7) {
-            let byte = self.take(1)?[0];
-            number |= u64::from(byte & 0x7f) << shift;
-            if byte < 0x80 {
-                return Ok(number);
-            }
-        }
-        Err(FormatError(
-            "the stored state has an integer of more than 64 bits".to_owned(),
-        ))
+        varint::read(&mut self.0).ok_or_else(|| match self.0.len() < varint::BYTES_MAX {
+            true => truncated(),
+            false => FormatError("the stored state has an integer of more than 64 bits".to_owned()),
+        })
     }
 
     fn length_prefixed(&mut self) -> Result<&'a [u8], FormatError> {

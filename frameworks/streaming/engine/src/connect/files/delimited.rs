@@ -2,6 +2,7 @@
 
 use super::framed::{FrameError, Framing, Position, Step, Window};
 use crate::connect::{ReadResult, Rejected};
+use crate::encoding::varint;
 use crate::format::{Batcher, DecodeError, Decoding, Records};
 
 /// A message is smaller than 2 GiB, so its length takes at most 5 bytes.
@@ -10,22 +11,16 @@ const PREFIX_BYTES_MAX: usize = 5;
 /// Appends messages with their lengths.
 pub(super) fn write(messages: &Records, output: &mut Vec<u8>) {
     for message in messages.iter() {
-        let mut length = message.len();
-        while length >= 0x80 {
-            output.push(length as u8 | 0x80);
-            length >>= 7;
-        }
-        output.push(length as u8);
+        varint::write(message.len() as u64, output);
         output.extend_from_slice(message);
     }
 }
 
 /// Returns the size of a length prefix and its value, or `None` if it does not end within `bytes`.
 fn read_prefix(bytes: &[u8]) -> Option<(u64, u64)> {
-    let last = bytes.iter().position(|byte| *byte < 0x80)?;
-    let digits = bytes[..=last].iter().rev();
-    let length = digits.fold(0, |length, byte| length << 7 | u64::from(byte & 0x7f));
-    Some((last as u64 + 1, length))
+    let mut rest = bytes;
+    let length = varint::read(&mut rest)?;
+    Some(((bytes.len() - rest.len()) as u64, length))
 }
 
 #[derive(Debug)]

@@ -13,6 +13,7 @@ use parquet::schema::types::{ColumnDescPtr, SchemaDescriptor, Type, TypePtr};
 use super::parquet_types::LogicalText;
 use super::random_access::Cursor;
 use crate::batch::{DataType, EVENT_TIME};
+use crate::encoding::varint;
 
 const MAGIC: &[u8] = b"PAR1";
 /// The size of the end of a file: the four-byte footer length, and the magic number.
@@ -154,15 +155,10 @@ impl FooterRepair<'_> {
     }
 
     fn varint(&mut self) -> Option<u64> {
-        let mut value = 0;
-        for shift in (0..64).step_by(7) {
-            let byte = self.byte()?;
-            value |= u64::from(byte & 0x7f) << shift;
-            if byte < 0x80 {
-                return Some(value);
-            }
-        }
-        None
+        let mut rest = self.bytes.get(self.offset..)?;
+        let value = varint::read(&mut rest)?;
+        self.offset = self.bytes.len() - rest.len();
+        Some(value)
     }
 
     fn skip_bytes(&mut self, count: u64) -> Option<()> {

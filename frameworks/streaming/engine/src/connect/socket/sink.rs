@@ -6,6 +6,7 @@
 use std::io;
 use std::time::Duration;
 
+use proffer_units::backoff::Backoff;
 use tokio::io::AsyncWriteExt;
 
 use crate::batch::{RecordBatch, SchemaRef};
@@ -70,12 +71,11 @@ struct Sender {
 impl Sender {
     async fn run(mut self, mut outgoing: OutboxReceiver<Records>) {
         while let Some(records) = outgoing.next().await {
-            let mut backoff = RETRY_BACKOFF;
+            let mut backoff = Backoff::doubling(RETRY_BACKOFF, RETRY_BACKOFF_MAX);
             while let Err(error) = self.send(records.bytes()).await {
                 self.stream = None;
                 outgoing.record_error(format!("failed to send to {}", self.address), &error);
-                tokio::time::sleep(backoff).await;
-                backoff = (backoff * 2).min(RETRY_BACKOFF_MAX);
+                tokio::time::sleep(backoff.next_delay()).await;
             }
             outgoing.delivered();
         }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use proffer_units::backoff::Backoff;
 use tokio::io::AsyncReadExt;
 use tokio::sync::{Semaphore, mpsc};
 
@@ -128,24 +129,23 @@ struct Receiver {
 
 impl Receiver {
     async fn run(self) {
-        let mut backoff = RETRY_BACKOFF;
+        let mut backoff = Backoff::doubling(RETRY_BACKOFF, RETRY_BACKOFF_MAX);
         for connection in 0.. {
             let outcome = match self.config.listen {
                 true => self.listen().await,
                 false => self.connect(connection).await,
             };
-            backoff = match outcome {
+            match outcome {
                 Ok(()) if self.config.bounded => return,
-                Ok(()) => RETRY_BACKOFF,
+                Ok(()) => backoff.reset(),
                 Err(error) => {
                     let verb = if self.config.listen { "listen on" } else { "connect to" };
                     self.last_error
                         .set(Some((format!("failed to {verb} {}", self.config.address), error)));
                     self.waker.wake();
-                    (backoff * 2).min(RETRY_BACKOFF_MAX)
                 }
-            };
-            tokio::time::sleep(backoff).await;
+            }
+            tokio::time::sleep(backoff.next_delay()).await;
         }
     }
 

@@ -2,6 +2,7 @@
 
 use super::schema::{Schema, Temporal, Type, TypeId};
 use crate::encoding::cells::Cell;
+use crate::encoding::varint;
 use crate::format::binary::{DEPTH_MAX, Invalid, JsonText, MICROS_PER_DAY, unscaled};
 
 /// Nulls and empty records take no bytes, so the input's size does not bound their number. A record may have this many
@@ -12,26 +13,13 @@ const VALUES_PER_BYTE: usize = 8;
 /// Reads a zigzag varint.
 #[inline]
 pub(crate) fn read_long(input: &mut &[u8]) -> Option<i64> {
-    let mut zigzag = 0;
-    for (index, &byte) in input.iter().take(10).enumerate() {
-        zigzag |= u64::from(byte & 0x7f) << (7 * index);
-        if byte < 0x80 && (index < 9 || byte < 2) {
-            *input = &input[index + 1..];
-            return Some((zigzag >> 1) as i64 ^ -((zigzag & 1) as i64));
-        }
-    }
-    None
+    varint::read(input).map(|zigzag| (zigzag >> 1) as i64 ^ -((zigzag & 1) as i64))
 }
 
 /// Appends a zigzag varint.
 #[inline]
 pub(crate) fn write_long(value: i64, output: &mut Vec<u8>) {
-    let mut zigzag = ((value << 1) ^ (value >> 63)) as u64;
-    while zigzag >= 0x80 {
-        output.push(zigzag as u8 | 0x80);
-        zigzag >>= 7;
-    }
-    output.push(zigzag as u8);
+    varint::write(((value << 1) ^ (value >> 63)) as u64, output);
 }
 
 /// The treatment of logical types.

@@ -34,7 +34,7 @@ const UPLOAD_BYTES_MAX: u64 = 64 << 20;
 /// The memory that an object is assumed to take besides its data. It bounds the number of small objects.
 const OVERHEAD_BYTES: u64 = 16 << 10;
 const CONCURRENT_REQUESTS_MAX: usize = 8;
-/// How long the first call of a recovery step waits for a store that has not failed. The cleanup of a cancelled job
+/// The timeout for the first call of a recovery step, while the store has not failed. The cleanup of a cancelled job
 /// makes only that one call.
 const RECOVERY_WAIT: Duration = Duration::from_secs(5);
 

@@ -14,7 +14,7 @@ use crate::connect::ConnectError;
 use crate::connect::network::Background;
 use crate::connect::retry::retry;
 
-/// How often a blocking wait checks for a failure.
+/// The interval at which a blocking wait checks for a failure.
 const WAIT_STEP: Duration = Duration::from_millis(10);
 
 /// A failed request.

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use hyper::Uri;
 use parking_lot::Mutex;
+use proffer_units::backoff::Backoff;
 
 use self::client::{Client, RegistryError};
 use crate::connect::network::Background;
@@ -19,7 +20,7 @@ use crate::connect::tls::Tls;
 use crate::connect::{ConnectError, OptionError, Options};
 use crate::format::{SchemaDefinition, WriterSchema};
 
-/// How long a request may be pending before that is reported.
+/// The delay after which a pending request is reported.
 const PENDING_MAX: Duration = Duration::from_secs(3);
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(5);
@@ -101,15 +102,14 @@ impl<T: Clone + Send + 'static> Request<T> {
         let result = Arc::new(Mutex::new(None));
         let (client, shared) = (Arc::new(Client::new(registry)?), Arc::clone(&result));
         let retry = async move {
-            let mut backoff = RETRY_BACKOFF;
+            let mut backoff = Backoff::doubling(RETRY_BACKOFF, RETRY_BACKOFF_MAX);
             loop {
                 let attempt = attempt(Arc::clone(&client));
                 let outcome = attempt.await;
                 if shared.lock().insert(outcome).is_ok() {
                     return;
                 }
-                tokio::time::sleep(backoff).await;
-                backoff = (backoff * 2).min(RETRY_BACKOFF_MAX);
+                tokio::time::sleep(backoff.next_delay()).await;
             }
         };
         Ok(Request {

@@ -22,7 +22,7 @@ use crate::connect::ConnectError;
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 /// The minimum interval of chunks that only advance the LSN.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
-/// How long rows may wait for a chunk while the stream never pauses.
+/// The maximum delay before rows are flushed as a chunk, if the stream never pauses.
 const FLUSH_DELAY_MAX: Duration = Duration::from_millis(500);
 /// The interval of catalog checks, which find the DDL that causes no message.
 const CATALOG_INTERVAL: Duration = Duration::from_secs(5);

@@ -16,7 +16,7 @@ use super::slot::Slot;
 use super::walsender::{ExportedSnapshot, Walsender};
 use crate::connect::ConnectError;
 
-/// How long the creation of a slot may take before the wait is reported.
+/// The delay after which a pending creation of a slot is reported.
 const SLOT_REPORT_DELAY: Duration = Duration::from_secs(5);
 
 impl Session<'_> {

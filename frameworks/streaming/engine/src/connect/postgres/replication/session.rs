@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use proffer_units::backoff::Backoff;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_postgres::Client;
@@ -45,17 +46,16 @@ pub(super) struct Session<'a> {
 /// Reads until the source ends. Every error is reported and retried, because an operator may repair even a permanent
 /// one.
 pub(super) async fn run(config: Arc<SourceConfig>, mut output: Output, control: watch::Receiver<Control>) {
-    let mut backoff = BACKOFF_MIN;
+    let mut backoff = Backoff::doubling(BACKOFF_MIN, BACKOFF_MAX);
     loop {
         let start = output.position.clone();
         let read = async { Session::open(&config, &mut output, control.clone()).await?.read().await };
         let Err(error) = read.await else { return };
         output.report(&error).await;
-        backoff = match output.position == start {
-            true => (backoff * 2).min(BACKOFF_MAX),
-            false => BACKOFF_MIN,
-        };
-        sleep(backoff).await;
+        if output.position != start {
+            backoff.reset();
+        }
+        sleep(backoff.next_delay()).await;
     }
 }
 
