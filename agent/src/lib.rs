@@ -24,5 +24,5 @@ mod monitor;
 pub mod spec;
 pub mod storage;
 
-pub use agent::{Error, Stop, main_with, run};
+pub use agent::{Error, NOT_ENFORCED_FILE, Stop, main_with, run};
 pub use config::{Args, Config};

@@ -7,23 +7,24 @@ mod schedulers;
 
 use std::collections::BTreeSet;
 use std::fs::File;
+use std::ops::RangeInclusive;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use proffer_files::modes;
+use proffer_files::{atomic, modes};
 use proffer_master::access::administrator;
 use proffer_proto::permissions::shell_word;
 use rustix::process::Signal;
 
 use crate::credentials::{Contexts, DEFAULT_MASTER, LOCAL};
 use crate::exit::Failure;
-use crate::local::{ClusterOptions, LocalCluster, program_for_all};
+use crate::local::{ClusterOptions, LocalCluster, program_for_all, rootless};
 use crate::preflight;
 use addresses::Subnet;
-use schedulers::Schedulers;
+use schedulers::{SchedulerOptions, Schedulers};
 
-const DEFAULT_DIRECTORY: &str = "/var/tmp/proffer-dev";
+const ROOT_DIRECTORY: &str = "/var/tmp/proffer-dev";
 /// Default user of the schedulers' tasks, because agents reject root tasks.
 const TASK_USER: &str = "nobody";
 const AGENT_START_TIMEOUT: Duration = Duration::from_secs(30);
@@ -31,8 +32,10 @@ const AGENT_START_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Debug, clap::Args)]
 pub(crate) struct DevArgs {
     /// Directory for the state of the cluster. The next `proffer dev` continues from there.
-    #[arg(long, default_value = DEFAULT_DIRECTORY, value_name = "PATH")]
-    pub(crate) dir: PathBuf,
+    ///
+    /// The default is `~/.local/state/proffer/dev`, or `/var/tmp/proffer-dev` for root.
+    #[arg(long, value_name = "PATH")]
+    pub(crate) dir: Option<PathBuf>,
     /// Address of the first master; further masters use the next ports.
     #[arg(long, default_value = "127.0.0.1:5050", value_name = "IP:PORT")]
     pub(crate) listen: String,
@@ -45,6 +48,9 @@ pub(crate) struct DevArgs {
     /// Resources of each agent, such as `cpus:2;mem:1024`; by default an even share of the machine.
     #[arg(long)]
     pub(crate) resources: Option<String>,
+    /// Ports that the agents divide among themselves, for tasks that accept any port.
+    #[arg(long, default_value = "31000-31999", value_name = "FIRST-LAST", value_parser = agents::parse_ports)]
+    pub(crate) ports: RangeInclusive<u16>,
     /// Allow tasks that run as root.
     #[arg(long)]
     pub(crate) allow_root_tasks: bool,
@@ -57,39 +63,53 @@ pub(crate) struct DevArgs {
     /// Directory of local images: `NAME:TAG.tar` from `docker save`, OCI layouts `NAME/`, and `.aci` files.
     #[arg(long, value_name = "DIR")]
     pub(crate) image_dir: Option<PathBuf>,
+    /// File that receives the addresses of the masters once the cluster is ready.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) address_file: Option<PathBuf>,
+    /// Also stop when standard input closes, so that the cluster does not outlive the program that started it.
+    #[arg(long)]
+    pub(crate) until_eof: bool,
     /// More flags for every agent, such as `-- --host-volumes /srv`; see `proffer agent --help`.
     #[arg(last = true, value_name = "AGENT_FLAGS")]
     pub(crate) agent_flags: Vec<String>,
 }
 
 impl DevArgs {
-    fn has_services(&self) -> bool {
-        cfg!(feature = "services") && !self.no_schedulers
+    /// Without root there is no DNS server: tasks could not reach it on port 53, and it would answer other users.
+    fn has_dns(&self) -> bool {
+        cfg!(feature = "services") && !self.no_schedulers && !preflight::is_rootless()
+    }
+
+    /// Returns the default user of the schedulers' tasks, or `None` if tasks may run as root.
+    fn task_user(&self) -> Option<&'static str> {
+        let is_container_root = preflight::is_rootless() && rustix::process::geteuid().is_root();
+        (!self.allow_root_tasks && !is_container_root).then_some(TASK_USER)
     }
 }
 
 /// Starts the cluster and runs until it is interrupted.
 pub(crate) async fn run(args: &DevArgs) -> Result<(), Failure> {
-    let missing = preflight::check();
-    if !missing.is_empty() {
-        let text = format!("this machine cannot isolate tasks:{}", preflight::describe(&missing));
-        return Err(Failure::unsupported(text));
-    }
-    let started = Instant::now();
-    modes::create_directory(&args.dir, modes::PUBLIC_DIRECTORY)
-        .map_err(|error| Failure::failed(format!("cannot create {}: {error}", args.dir.display())))?;
-    let _lock = lock_against_cleanup(&args.dir);
+    preflight::check_unless_rootless()?;
+    let (started, is_rootless) = (Instant::now(), preflight::is_rootless());
+    let (directory, is_default) = create_directory(args.dir.as_deref(), is_rootless)?;
+    let _lock = lock_against_cleanup(&directory);
     #[cfg(feature = "streaming")]
-    let _store_lock = lock_against_cleanup(create_snapshot_store()?);
-    let subnet = Subnet::open(&args.dir, args.dir == Path::new(DEFAULT_DIRECTORY))?;
-    let program = program_for_all(&args.dir)?;
+    let _store_lock = match is_rootless {
+        true => None,
+        false => lock_against_cleanup(create_snapshot_store()?),
+    };
+    let subnet = Subnet::open(&directory, is_default)?;
+    let program = match is_rootless {
+        true => std::env::current_exe()?,
+        false => program_for_all(&directory)?,
+    };
     let options = ClusterOptions {
         program: program.clone(),
-        directory: args.dir.clone(),
+        directory: directory.clone(),
         masters: usize::from(args.masters),
         master_listen: args.listen.clone(),
         master_args: Vec::new(),
-        agents: agents::options(args, &subnet),
+        agents: agents::options(args, &subnet)?,
         environment: Vec::new(),
         has_key: true,
         own_process_group: true,
@@ -98,11 +118,20 @@ pub(crate) async fn run(args: &DevArgs) -> Result<(), Failure> {
     let mut schedulers = match args.no_schedulers {
         true => None,
         false => {
-            let user = (!args.allow_root_tasks).then_some(TASK_USER);
-            Some(Schedulers::start(&cluster.masters(), &program, &args.dir, user, subnet.dns()).await?)
+            let options = SchedulerOptions {
+                program: &program,
+                directory: &directory,
+                user: args.task_user(),
+                dns: args.has_dns().then(|| subnet.dns()),
+                is_rootless,
+            };
+            Some(Schedulers::start(&cluster.masters(), options).await?)
         }
     };
     let leader = cluster.leader(Duration::from_secs(10)).await?;
+    if is_rootless {
+        eprintln!("{}", rootless::notice(&cluster.not_enforced()?));
+    }
     eprintln!("{} shows the cluster", cluster.pages(leader));
     eprintln!("ready after {} ms", started.elapsed().as_millis());
     for (index, address) in cluster.master_addresses().iter().enumerate() {
@@ -118,10 +147,10 @@ pub(crate) async fn run(args: &DevArgs) -> Result<(), Failure> {
     for (name, address) in schedulers.iter().flat_map(Schedulers::addresses) {
         eprintln!("  {name} {address}");
     }
-    if args.has_services() {
+    if args.has_dns() {
         eprintln!("  dns     {}", subnet.dns());
     }
-    eprintln!("  state   {}", args.dir.display());
+    eprintln!("  state   {}", directory.display());
     let token = cluster.master_work_directory(0).join(administrator::FILE);
     if token.exists() {
         eprintln!("  token   {} (for curl and other programs)", token.display());
@@ -136,7 +165,14 @@ pub(crate) async fn run(args: &DevArgs) -> Result<(), Failure> {
         eprintln!("  for other commands: export PROFFER_MASTER={}", shell_word(&masters));
     }
     eprintln!("try `proffer run{flag} -- echo hello` in another terminal; Ctrl-C stops the cluster and its tasks");
-    watch(&mut cluster, &mut schedulers).await?;
+    if let Some(path) = &args.address_file {
+        atomic::write_atomically(path, &masters)
+            .map_err(|error| Failure::failed(format!("cannot write {}: {error}", path.display())))?;
+    }
+    tokio::select! {
+        result = watch(&mut cluster, &mut schedulers) => result?,
+        () = end_of_input(), if args.until_eof => {}
+    }
     eprintln!("stopping");
     if let Some(schedulers) = schedulers {
         schedulers.stop().await;
@@ -145,6 +181,29 @@ pub(crate) async fn run(args: &DevArgs) -> Result<(), Failure> {
     let members = agents::with_state(&cluster).await;
     cluster.stop_keeping(&members).await;
     Ok(())
+}
+
+/// Creates the cluster's directory. Returns it, and whether it is the default one.
+fn create_directory(chosen: Option<&Path>, is_rootless: bool) -> Result<(PathBuf, bool), Failure> {
+    let default = match is_rootless {
+        true => rootless::state_path("dev"),
+        false => Ok(ROOT_DIRECTORY.into()),
+    };
+    let is_default = chosen.is_none() || chosen == default.as_deref().ok();
+    let directory = chosen.map_or(default, |chosen| Ok(chosen.to_owned()))?;
+    match is_rootless {
+        true => rootless::create_private_directory(&directory)?,
+        false => modes::create_directory(&directory, modes::PUBLIC_DIRECTORY)
+            .map_err(|error| Failure::failed(format!("cannot create {}: {error}", directory.display())))?,
+    }
+    Ok((directory, is_default))
+}
+
+/// Waits until standard input closes. It has a thread of its own, because the runtime's shutdown would wait for the read.
+async fn end_of_input() {
+    let (sender, closed) = tokio::sync::oneshot::channel();
+    std::thread::spawn(move || sender.send(std::io::copy(&mut std::io::stdin(), &mut std::io::sink())));
+    let _ = closed.await;
 }
 
 /// Creates the default snapshot store of streaming jobs, whose workers may run as any user.

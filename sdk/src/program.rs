@@ -60,6 +60,7 @@ mod args;
 mod authorization;
 mod config;
 mod handle;
+mod peer_user;
 mod run;
 mod standby;
 mod term;

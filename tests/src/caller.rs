@@ -53,6 +53,11 @@ impl Caller {
         })
     }
 
+    /// Runs its commands with another `proffer` binary.
+    pub fn with_program(self, program: PathBuf) -> Self {
+        Self { program, ..self }
+    }
+
     pub fn token(&self) -> Option<&str> {
         self.token.as_deref()
     }
@@ -89,6 +94,7 @@ impl Caller {
         command.env(CREDENTIAL_VARIABLE, self.token().unwrap_or_default());
         if self.token.is_none() {
             command.env_remove("XDG_RUNTIME_DIR").current_dir("/");
+            command.env_remove("XDG_STATE_HOME").env_remove("HOME");
             if rustix::process::geteuid().is_root() {
                 command.uid(NOBODY).gid(NOBODY);
             }

@@ -7,12 +7,11 @@
 //! The supervisor writes no state or exit file. It kills all its descendants and exits when the program exits, when the
 //! agent requests it or dies, or when the container terminates.
 
-use std::ffi::CStr;
-
 use proffer_shim::plan::Plan;
-use proffer_shim::record::{Process, Report, Stage, Text, number};
+use proffer_shim::record::{Process, Report, Stage};
 
 use crate::child::{self, ChildLaunch, InheritedDescriptors};
+use crate::rootless;
 use crate::startup::{read_plan, stage_report};
 use crate::supervise::{self, supervise};
 use crate::syscalls::{self, Descriptor, Errno};
@@ -27,9 +26,42 @@ pub(crate) fn fork(
     own_pid_namespace: Descriptor,
     report_pipe: Descriptor,
 ) -> Result<i64, Errno> {
+    syscalls::join(container, libc::CLONE_NEWPID)?;
+    let forked = fork_and_report(report_pipe, Process::default());
+    if forked != Ok(0) && syscalls::join(own_pid_namespace, libc::CLONE_NEWPID).is_err() {
+        // The starter is stuck in the container's pid namespace, where all its later forks would land. Exit, so that
+        // the agent launches a new starter.
+        syscalls::exit(1);
+    }
+    forked
+}
+
+/// Like [`fork`], for a rootless agent. Nobody can return from a container's user namespace, so a helper process joins
+/// it, forks the supervisor and exits. The agent reaps the helper too.
+pub(crate) fn fork_rootless(container: Descriptor, report_pipe: Descriptor) -> Result<i64, Errno> {
+    if !rootless::has_user_namespaces() {
+        return fork_and_report(report_pipe, Process::default());
+    }
+    let forked = syscalls::fork(libc::CLONE_PARENT);
+    if forked != Ok(0) {
+        return forked;
+    }
+    let helper = syscalls::current_process().unwrap_or_default();
+    let joined = syscalls::join(container, libc::CLONE_NEWUSER | libc::CLONE_NEWPID);
+    match joined.and_then(|()| fork_and_report(report_pipe, helper)) {
+        Ok(0) => return Ok(0),
+        Ok(_) => {}
+        Err(errno) => {
+            let _ = syscalls::write(report_pipe, &stage_report(helper, Stage::Supervisor, errno).to_bytes());
+        }
+    }
+    syscalls::exit(0)
+}
+
+/// Forks the supervisor. The report names `helper` in place of a task.
+fn fork_and_report(report_pipe: Descriptor, helper: Process) -> Result<i64, Errno> {
     let [barrier_read, barrier_write] = syscalls::pair(true)?;
-    let joined = syscalls::join(container, libc::CLONE_NEWPID);
-    let forked = joined.and_then(|()| syscalls::fork(libc::CLONE_PARENT));
+    let forked = syscalls::fork(libc::CLONE_PARENT);
     if forked == Ok(0) {
         syscalls::close(barrier_write);
         // Blocks until the parent closes its end.
@@ -42,15 +74,14 @@ pub(crate) fn fork(
             pid: pid as u32,
             start_time: 0,
         };
-        let _ = syscalls::write(report_pipe, &stage_report(supervisor, Stage::Supervisor, 0).to_bytes());
+        let report = Report {
+            task: helper,
+            ..stage_report(supervisor, Stage::Supervisor, 0)
+        };
+        let _ = syscalls::write(report_pipe, &report.to_bytes());
     }
     syscalls::close(barrier_read);
     syscalls::close(barrier_write);
-    if joined.is_ok() && syscalls::join(own_pid_namespace, libc::CLONE_NEWPID).is_err() {
-        // The starter is stuck in the container's pid namespace, where all its later forks would land. Exit, so that
-        // the agent launches a new starter.
-        syscalls::exit(1);
-    }
     forked
 }
 
@@ -100,29 +131,5 @@ fn kill_all(plan: &Plan<'_>) {
     if !plan.cgroup_kill().is_empty() && syscalls::write_file(plan.cgroup_kill(), b"1").is_ok() {
         return;
     }
-    let Ok(Process { pid, .. }) = syscalls::current_process() else {
-        return;
-    };
-    let mut path = Text::<64>::default();
-    path.push(b"/proc/").number(pid.into());
-    path.push(b"/task/").number(pid.into()).push(b"/children\0");
-    let mut buffer = [0; 4096];
-    let Ok(path) = CStr::from_bytes_with_nul(path.as_bytes()) else {
-        return;
-    };
-    // Children that are missed, or are adopted later, are killed after the next one is reaped.
-    let Ok(children) = syscalls::read_file(path, &mut buffer) else {
-        return;
-    };
-    for child in children.split(|byte| *byte == b' ').filter_map(number) {
-        let mut path = Text::<64>::default();
-        path.push(b"/proc/").number(child).push(b"\0");
-        let Ok(path) = CStr::from_bytes_with_nul(path.as_bytes()) else {
-            continue;
-        };
-        if let Ok(process) = syscalls::open(path, libc::O_DIRECTORY, 0) {
-            syscalls::kill(process);
-            syscalls::close(process);
-        }
-    }
+    supervise::kill_children();
 }

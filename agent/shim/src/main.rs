@@ -1,6 +1,6 @@
 //! The shim, the program that starts and supervises containers for the agent.
 //!
-//! Usage: `proffer-shim [--capabilities=HEX]`, with a socket to the agent as standard input.
+//! Usage: `proffer-shim [--capabilities=HEX | --rootless=MODE]`, with a socket to the agent as standard input.
 //!
 //! The program is static and single-threaded, and does not allocate. It executes *launch plans*, the agent's lists of
 //! setup steps for a container, with raw system calls. It has three kinds of processes:
@@ -18,6 +18,7 @@
 //! A program that enters a running container has a special supervisor ([`enter`]) inside the container's pid namespace.
 //!
 //! `proffer-shim --users` creates a user namespace, and waits until the agent has opened it ([`user_namespace`]).
+//! `proffer-shim --probe` tests what a [`rootless`] agent can do on this host.
 //!
 //! There is no `std` runtime (`no_main`). The program installs no signal handlers and prints nothing. A failed step is
 //! reported as an errno.
@@ -27,6 +28,7 @@ mod child;
 mod console;
 mod enter;
 mod log_rotation;
+mod rootless;
 mod sandboxing;
 mod starter;
 mod startup;
@@ -37,7 +39,10 @@ mod volumes;
 
 use std::ffi::CStr;
 
-use proffer_shim::plan::{CAPABILITIES_ARGUMENT, FORMAT_MARK, USERS_ARGUMENT};
+use proffer_shim::plan::{
+    CAPABILITIES_ARGUMENT, FORMAT_MARK, PROBE_ARGUMENT, ROOTLESS_NAMESPACES_ARGUMENT, ROOTLESS_PLAIN_ARGUMENT,
+    USERS_ARGUMENT,
+};
 use proffer_shim::record::Report;
 use syscalls::Descriptor;
 
@@ -60,8 +65,12 @@ pub unsafe extern "C" fn main(count: libc::c_int, arguments: *const *const libc:
         // SAFETY: `count` is greater than one.
         unsafe { CStr::from_ptr(*arguments.add(1)) }
     });
-    if argument.is_some_and(|argument| argument.to_bytes() == USERS_ARGUMENT.as_bytes()) {
-        user_namespace::create_and_wait();
+    match argument.and_then(|argument| argument.to_str().ok()) {
+        Some(USERS_ARGUMENT) => user_namespace::create_and_wait(),
+        Some(PROBE_ARGUMENT) => rootless::probe(),
+        Some(ROOTLESS_NAMESPACES_ARGUMENT) => rootless::enable(true),
+        Some(ROOTLESS_PLAIN_ARGUMENT) => rootless::enable(false),
+        _ => {}
     }
     starter::run(argument.and_then(capabilities))
 }

@@ -18,7 +18,7 @@ use proffer_shim::record::{Process, Stage};
 use crate::child::InheritedDescriptors;
 use crate::startup::{INPUT, install_descriptors, map_plan, stage_report};
 use crate::syscalls::{self, Descriptor, Errno};
-use crate::{REPORT, enter, supervise};
+use crate::{REPORT, enter, rootless, supervise};
 
 /// Serves orders until the agent closes the socket. If `capabilities` is given, the bounding set is reduced to it once,
 /// instead of in every child. The bounding set limits executed programs, not the starter itself.
@@ -33,6 +33,7 @@ pub(crate) fn run(capabilities: Option<u64>) -> ! {
         let _ = syscalls::bound_capabilities(mask);
     }
     let own_pid_namespace = syscalls::open(c"/proc/self/ns/pid", libc::O_RDONLY, 0);
+    let ids = rootless::has_user_namespaces().then(rootless::Ids::current);
     let mut kind = [0];
     while let Ok(Some(files)) = syscalls::receive(INPUT, &mut kind) {
         match (kind[0], files.as_slice()) {
@@ -42,17 +43,20 @@ pub(crate) fn run(capabilities: Option<u64>) -> ! {
                     streams: [input, output, errors],
                     ..InheritedDescriptors::NONE
                 };
-                match own_pid_namespace
-                    .and_then(|own_pid_namespace| enter::fork(container, own_pid_namespace, report_pipe))
-                {
+                let forked = match rootless::is_enabled() {
+                    true => enter::fork_rootless(container, report_pipe),
+                    false => own_pid_namespace.and_then(|own| enter::fork(container, own, report_pipe)),
+                };
+                match forked {
                     Ok(0) => enter::run(plan, report_pipe, inherited),
                     forked => report_fork_failure(report_pipe, forked),
                 }
             }
             (kind, &[input, report_pipe]) => {
-                let namespace = if kind == ORDER_HOST_PIDS { 0 } else { libc::CLONE_NEWPID };
-                match syscalls::fork(libc::CLONE_PARENT | namespace) {
-                    Ok(0) => supervisor(input, report_pipe, kind == ORDER_WAIT),
+                let pids = if kind == ORDER_HOST_PIDS { 0 } else { libc::CLONE_NEWPID };
+                let users = ids.map_or(0, |_| libc::CLONE_NEWUSER);
+                match syscalls::fork(libc::CLONE_PARENT | pids | users) {
+                    Ok(0) => supervisor(input, report_pipe, kind == ORDER_WAIT, ids),
                     forked => report_fork_failure(report_pipe, forked),
                 }
             }
@@ -70,10 +74,11 @@ fn report_fork_failure(report_pipe: Descriptor, forked: Result<i64, Errno>) {
     }
 }
 
-/// Runs a supervisor. `input` is the plan, or the socket over which it arrives.
-fn supervisor(input: Descriptor, report_pipe: Descriptor, is_preforked: bool) -> ! {
+/// Runs a supervisor. `input` is the plan, or the socket over which it arrives. `ids` are to be mapped in its new user
+/// namespace, if it has one.
+fn supervisor(input: Descriptor, report_pipe: Descriptor, is_preforked: bool, ids: Option<rootless::Ids>) -> ! {
     let shim = syscalls::current_process().unwrap_or_default();
-    match start(input, report_pipe, is_preforked, shim) {
+    match start(input, report_pipe, is_preforked, shim, ids) {
         Ok((plan, state_dir, signals)) => supervise::run(&plan, state_dir, signals, shim),
         Err((stage, errno)) => {
             let _ = syscalls::write(REPORT, &stage_report(shim, stage, errno).to_bytes());
@@ -88,9 +93,12 @@ fn start(
     report_pipe: Descriptor,
     is_preforked: bool,
     shim: Process,
+    ids: Option<rootless::Ids>,
 ) -> Result<(Plan<'static>, Descriptor, Descriptor), (Stage, Errno)> {
     install_descriptors(input, report_pipe).map_err(|errno| (Stage::Plan, errno))?;
     syscalls::close_from(3);
+    ids.map_or(Ok(()), rootless::Ids::map)
+        .map_err(|errno| (Stage::Clone, errno))?;
     let signals = supervise::detach().map_err(|errno| (Stage::Watch, errno))?;
     if is_preforked {
         let _ = syscalls::write(REPORT, &stage_report(shim, Stage::Supervisor, 0).to_bytes());

@@ -116,7 +116,10 @@ pub(crate) fn detach() -> Result<Descriptor, Errno> {
     // SAFETY: plain system calls with numbers; the signal set is initialised before it is used.
     unsafe {
         libc::setsid();
-        check(libc::prctl(libc::PR_SET_DUMPABLE, 0, 0, 0, 0))?;
+        // A rootless agent could not take the descriptors of a process that is not dumpable.
+        if !crate::rootless::is_enabled() {
+            check(libc::prctl(libc::PR_SET_DUMPABLE, 0, 0, 0, 0))?;
+        }
         check(libc::prctl(libc::PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0))?;
         libc::umask(0);
         let mut set: libc::sigset_t = std::mem::zeroed();
@@ -274,8 +277,43 @@ pub(crate) fn kill_all(plan: &Plan<'_>) {
         }
     }
     let killed = !plan.cgroup_kill().is_empty() && syscalls::write_file(plan.cgroup_kill(), b"1").is_ok();
-    if !killed && !plan.cgroup_procs().is_empty() {
-        kill_cgroup_members(plan.cgroup_procs());
+    if killed {
+        return;
+    }
+    match plan.cgroup_procs().is_empty() {
+        true => kill_children(),
+        false => kill_cgroup_members(plan.cgroup_procs()),
+    }
+}
+
+/// The fallback without cgroups. The supervisor is a subreaper, so every descendant becomes its child in the end.
+pub(crate) fn kill_children() {
+    let Ok(Process { pid, .. }) = syscalls::current_process() else {
+        return;
+    };
+    let mut path = Text::<64>::default();
+    path.push(b"/proc/").number(pid.into());
+    path.push(b"/task/").number(pid.into()).push(b"/children\0");
+    let mut buffer = [0; 4096];
+    let Ok(path) = CStr::from_bytes_with_nul(path.as_bytes()) else {
+        return;
+    };
+    // Children that are missed, or are adopted later, are killed after the next one is reaped.
+    let Ok(children) = syscalls::read_file(path, &mut buffer) else {
+        return;
+    };
+    // A pid without its trailing space was cut off.
+    let children = children.split_inclusive(|byte| *byte == b' ');
+    for child in children.filter_map(|child| number(child.strip_suffix(b" ")?)) {
+        let mut path = Text::<64>::default();
+        path.push(b"/proc/").number(child).push(b"\0");
+        let Ok(path) = CStr::from_bytes_with_nul(path.as_bytes()) else {
+            continue;
+        };
+        if let Ok(process) = syscalls::open(path, libc::O_DIRECTORY, 0) {
+            syscalls::kill(process);
+            syscalls::close(process);
+        }
     }
 }
 

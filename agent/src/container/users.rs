@@ -20,6 +20,17 @@ pub(crate) fn find(name: &str, default: Option<&str>) -> Result<User, Error> {
     users.next().ok_or_else(|| Error::Unknown(name.to_owned()))
 }
 
+/// Returns this process's user and its name. In a container the user may be unknown, and its name is then its number.
+pub(crate) fn own() -> (String, User) {
+    let (uid, gid) = (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw());
+    let (passwd, number) = (read("/etc/passwd").unwrap_or_default(), uid.to_string());
+    let line = passwd.lines().find(|line| line.split(':').nth(2) == Some(&number));
+    let name = line.and_then(|line| line.split(':').next()).unwrap_or(&number);
+    let groups = rustix::process::getgroups().unwrap_or_default();
+    let groups = groups.into_iter().map(|group| group.as_raw()).collect();
+    (name.to_owned(), User { uid, gid, groups })
+}
+
 fn lookup(name: &str, passwd: &str, group: &str) -> Option<User> {
     let line = passwd
         .lines()

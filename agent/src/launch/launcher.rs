@@ -172,6 +172,9 @@ impl Launcher {
 
     /// Returns the pid of the started program.
     fn run(&self, launch: &mut Launch, gate: oneshot::Receiver<()>) -> Result<u32, LaunchFailure> {
+        if self.config.policy.rootless {
+            check_rootless(&launch.request)?;
+        }
         let needs_pull = launch.stage < Stage::Start && self.images.is_missing(&launch.request.task);
         let log = if needs_pull { self.pull_image(launch)? } else { None };
         self.advance(launch, stage_after_pull(&launch.request));
@@ -302,8 +305,27 @@ impl Launcher {
 
     /// Sums the resources of an executor and its tasks.
     fn total_resources(&self, shares: &[ResourceShare]) -> Result<Resources, String> {
-        task_spec::sum(shares, self.config.pids_max, &self.config.policy.devices)
+        task_spec::sum(shares, self.config.pids_max, &self.containerizer.unit_resources())
     }
+}
+
+fn needs_root(feature: &str) -> LaunchFailure {
+    invalid(format!(
+        "container: a task with {feature} needs an agent that runs as root, and this one is rootless"
+    ))
+}
+
+/// Rejects what only root can set up, before anything is pulled or created.
+fn check_rootless(request: &LaunchRequest) -> Result<(), LaunchFailure> {
+    let task = request.task.container.as_deref();
+    let field = if crate::container::images::has_image(task) {
+        "an image"
+    } else if task.is_some_and(|container| container.hostname.is_some()) {
+        "a host name"
+    } else {
+        return Ok(());
+    };
+    Err(needs_root(field))
 }
 
 fn stage_after_pull(request: &LaunchRequest) -> Stage {

@@ -15,20 +15,23 @@ use super::image::{self, Image, ImageServiceReport};
 use super::job::{self, Job};
 use super::{SERVICE, Step, announce, failed, with_timeout};
 use crate::exit::Failure;
-use crate::local::{AgentOptions, ClusterOptions, LocalCluster, cgroups_left, copy_for_all};
+use crate::local::{AgentOptions, ClusterOptions, LocalCluster, cgroups_left, copy_for_all, rootless};
+use crate::preflight;
 
 pub(crate) const MASTERS: usize = 3;
 const AGENTS: u16 = 2;
 const INSTANCES: u32 = 3;
 const PORTS_PER_AGENT: u16 = 20;
-/// Unix user of all tasks.
+/// Unix user of all tasks, if the demo runs as root.
 const USER: &str = "nobody";
 
 /// A cluster with its frameworks.
 pub(crate) struct DemoCluster {
     directory: PathBuf,
     program: PathBuf,
+    /// `None` without root, and once it is deployed.
     image: Option<Image>,
+    pub(crate) is_rootless: bool,
     pub(crate) cluster: LocalCluster,
     services: Option<proffer_services::Handle>,
     streaming: Option<proffer_streaming::scheduler::Handle>,
@@ -41,13 +44,26 @@ pub(crate) struct WebService {
 
 impl DemoCluster {
     pub(crate) async fn start(directory: Option<PathBuf>) -> Result<Self, Failure> {
-        let directory =
-            directory.unwrap_or_else(|| PathBuf::from(format!("/var/tmp/proffer-demo-{}", std::process::id())));
-        // Tasks run as another user and must be able to execute the program, wherever it was built.
-        let program = directory.join("bin").join("proffer");
+        let (name, is_rootless) = (format!("demo-{}", std::process::id()), preflight::is_rootless());
+        let directory = match (directory, is_rootless) {
+            (Some(directory), _) => directory,
+            (None, true) => rootless::state_path(&name)?,
+            (None, false) => PathBuf::from(format!("/var/tmp/proffer-{name}")),
+        };
+        // Tasks may run as another user, who must be able to execute the program, wherever it was built. Without root
+        // the copy only identifies the demo's processes, and a private parent keeps other users out.
+        let program = directory.join(if is_rootless {
+            "program/bin/proffer"
+        } else {
+            "bin/proffer"
+        });
+        if is_rootless {
+            rootless::create_private_directory(&directory)?;
+        }
         let copied = std::env::current_exe().and_then(|executable| copy_for_all(&executable, &program));
         copied.step(&format!("copy the program to {}", program.display()))?;
-        let image = Image::build(program.clone(), &directory)?;
+        let image = (!is_rootless).then(|| Image::build(program.clone(), &directory));
+        let image = image.transpose()?;
         let first_port = free_ports(AGENTS * PORTS_PER_AGENT)?;
         let agents = (0..AGENTS)
             .map(|index| agent(first_port + index * PORTS_PER_AGENT, &directory))
@@ -70,10 +86,14 @@ impl DemoCluster {
             started.elapsed().as_millis(),
             directory.display()
         ));
+        if is_rootless {
+            announce(rootless::notice(&cluster.not_enforced()?));
+        }
         Ok(DemoCluster {
             directory,
             program,
-            image: Some(image),
+            image,
+            is_rootless,
             cluster,
             services: None,
             streaming: None,
@@ -94,6 +114,7 @@ impl DemoCluster {
     pub(crate) async fn deploy_web(&mut self) -> Result<WebService, Failure> {
         let mut config = proffer_services::Config::new(self.masters(), self.directory.join("services"));
         config.program.user = Some(USER.to_owned());
+        config.program.own_user_only = self.is_rootless;
         let handle = proffer_services::run(config)
             .await
             .step("start the service framework")?;
@@ -121,8 +142,10 @@ impl DemoCluster {
 
     /// Deploys the service that runs from an image.
     pub(crate) async fn deploy_image(&mut self) -> Result<ImageServiceReport, Failure> {
-        let image = self.image.take().expect("the image service is deployed only once");
-        image.deploy(self.remote()).await
+        match self.image.take() {
+            Some(image) => image.deploy(self.remote()).await,
+            None => Ok(ImageServiceReport::default()),
+        }
     }
 
     /// Starts the streaming framework with a job over the service's access logs.
@@ -210,13 +233,13 @@ fn leaked_resources(program: &Path, cgroups: &str) -> Vec<String> {
 
 fn agent(first_port: u16, directory: &Path) -> AgentOptions {
     let last_port = first_port + PORTS_PER_AGENT - 1;
+    // The job reads the access logs in the service's sandboxes.
+    let mut args = vec!["--shared-sandboxes".to_owned()];
+    let images = image::directory(directory);
+    args.extend(images.is_dir().then(|| format!("--image-dir={}", images.display())));
     AgentOptions {
         resources: Some(format!("cpus:2;mem:1024;disk:4096;ports:[{first_port}-{last_port}]")),
-        args: vec![
-            format!("--image-dir={}", image::directory(directory).display()),
-            // The job reads the access logs in the service's sandboxes.
-            "--shared-sandboxes".to_owned(),
-        ],
+        args,
         ..AgentOptions::default()
     }
 }

@@ -21,6 +21,7 @@ pub(super) struct Image {
 }
 
 /// Measurements of the deployed service.
+#[derive(Default)]
 pub(super) struct ImageServiceReport {
     pub(super) image_bytes: u64,
     /// Time from deployment to readiness, including unpacking the image.

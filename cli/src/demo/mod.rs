@@ -2,7 +2,8 @@
 //!
 //! The demo starts three masters. It deploys a web service, and a second service from an image that it builds. A SQL
 //! streaming job follows the web service's access logs. Under load, the demo kills the leading master, an instance and
-//! a worker, and tries to bind forbidden ports. Then it compares the counts.
+//! a worker, and tries to bind forbidden ports. Then it compares the counts. Without root it skips the image and the
+//! ports.
 
 mod burst;
 mod cluster;
@@ -29,7 +30,7 @@ use crate::exit::Failure;
 use crate::preflight;
 use cluster::DemoCluster;
 use job::Job;
-use summary::Summary;
+use summary::{DemoStep, Summary};
 
 /// Name of the web service under load.
 const SERVICE: &str = "web";
@@ -58,11 +59,7 @@ pub(crate) struct DemoArgs {
 /// # Errors
 /// The machine lacks a requirement, a step failed, or the counts do not match.
 pub(crate) async fn run(args: &DemoArgs) -> Result<(), Failure> {
-    let missing = preflight::check();
-    if !missing.is_empty() {
-        let text = format!("the demo cannot run on this machine:{}", preflight::describe(&missing));
-        return Err(Failure::unsupported(text));
-    }
+    preflight::check_unless_rootless()?;
     // From here on, Ctrl-C causes an orderly shutdown.
     let mut interrupts = signal(SignalKind::interrupt())?;
     let mut demo = DemoCluster::start(args.dir.clone()).await?;
@@ -116,7 +113,10 @@ async fn run_scenario(demo: &mut DemoCluster, args: &DemoArgs) -> Result<Summary
     let worker_gap_ms = kill_worker(demo, &job).await?;
     progress_until(&load, &job, args.requests * 3 / 4).await?;
     let replacement_ms = wait_for_replacement(demo, &victim).await?;
-    let denied = try_forbidden_ports(demo).await?;
+    let denied = match demo.is_rootless {
+        true => Binds::default(),
+        false => try_forbidden_ports(demo).await?,
+    };
     progress_until(&load, &job, args.requests).await?;
     let report = load.finish().await;
     let elapsed = started.elapsed();
@@ -163,6 +163,10 @@ async fn run_scenario(demo: &mut DemoCluster, args: &DemoArgs) -> Result<Summary
         request_p99_ms: report.latency_us(0.99) as f64 / 1e3,
         requests_per_second: report.answered as f64 / elapsed.as_secs_f64(),
         left_behind: Vec::new(),
+        skipped: match demo.is_rootless {
+            true => vec![DemoStep::Image, DemoStep::Ports],
+            false => Vec::new(),
+        },
     })
 }
 
@@ -286,6 +290,7 @@ fn unix_ms(instant: Instant) -> f64 {
 }
 
 /// Binds that were tried and denied.
+#[derive(Default)]
 struct Binds {
     tried: u64,
     denied: u64,
@@ -294,7 +299,7 @@ struct Binds {
 /// Makes every instance try to bind ports that were not allocated to it.
 async fn try_forbidden_ports(demo: &DemoCluster) -> Result<Binds, Failure> {
     let endpoints = demo.web_endpoints();
-    let mut binds = Binds { tried: 0, denied: 0 };
+    let mut binds = Binds::default();
     for endpoint in &endpoints {
         for port in [80, 5050, endpoint.port ^ 1] {
             let address = format!("{}:{}", endpoint.host, endpoint.port);

@@ -64,11 +64,14 @@ pub(crate) struct Summary {
     pub(crate) requests_per_second: f64,
     /// Processes and cgroups that were not cleaned up.
     pub(crate) left_behind: Vec<String>,
+    /// Steps that need root and did not run. Their measurements are zero.
+    pub(crate) skipped: Vec<DemoStep>,
 }
 
 /// A step of the demo, and a row of its summary table.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum DemoStep {
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum DemoStep {
     Launches,
     Service,
     Image,
@@ -85,11 +88,12 @@ enum DemoStep {
 struct StepRow {
     title: &'static str,
     result: String,
-    passed: bool,
+    /// `ok`, `FAILED` or `skipped`.
+    outcome: &'static str,
 }
 
 columns!(row: StepRow {
-    "" => if row.passed { "ok" } else { "FAILED" },
+    "" => row.outcome,
     "STEP" => row.title,
     "RESULT" => row.result,
 });
@@ -97,7 +101,8 @@ columns!(row: StepRow {
 impl Summary {
     /// Returns the messages of the checks that failed.
     pub(crate) fn failed_checks(&self) -> Vec<String> {
-        let failed = self.checks().into_iter().filter(|(_, passed, _)| !passed);
+        let checks = self.checks().into_iter();
+        let failed = checks.filter(|(step, passed, _)| !passed && !self.skipped.contains(step));
         failed.map(|(_, _, title)| title.to_owned()).collect()
     }
 
@@ -183,13 +188,14 @@ impl Summary {
     }
 
     fn rows(&self) -> Vec<StepRow> {
-        let row = |step, title, result| StepRow {
-            title,
-            result,
-            passed: self
-                .checks()
-                .iter()
-                .all(|(check_step, passed, _)| *check_step != step || *passed),
+        let row = |step, title, result| {
+            let failed = self.checks().iter().any(|(other, passed, _)| *other == step && !passed);
+            let (outcome, result) = match (self.skipped.contains(&step), failed) {
+                (true, _) => ("skipped", "needs root".to_owned()),
+                (false, true) => ("FAILED", result),
+                (false, false) => ("ok", result),
+            };
+            StepRow { title, result, outcome }
         };
         let left = match &self.left_behind[..] {
             [] => "no process and no cgroup is left".to_owned(),

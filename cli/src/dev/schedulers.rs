@@ -4,7 +4,9 @@ use std::net::SocketAddrV4;
 use std::path::Path;
 use std::time::Duration;
 
+use proffer_files::modes;
 use proffer_sdk::operator::OperatorClient;
+use proffer_sdk::program::Config;
 use proffer_sdk::{CREDENTIAL_VARIABLE, Masters};
 use rustix::process::Signal;
 use tokio::time::Instant;
@@ -32,6 +34,20 @@ const NAMES: &[&str] = &[
 /// The default role of services. The role `*` cannot have persistent volumes.
 const SERVICES_ROLE: &str = "services";
 
+/// The settings of the schedulers.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct SchedulerOptions<'a> {
+    /// The tasks' user must be able to execute it.
+    pub(super) program: &'a Path,
+    pub(super) directory: &'a Path,
+    /// The default user of tasks; `None` if they may run as root.
+    pub(super) user: Option<&'a str>,
+    /// The address of the DNS server of services, if there is one.
+    pub(super) dns: Option<SocketAddrV4>,
+    /// If true, the schedulers share neither files nor their open paths with other users.
+    pub(super) is_rootless: bool,
+}
+
 /// The running schedulers; they are killed when this is dropped.
 pub(super) struct Schedulers(Vec<Scheduler>);
 
@@ -43,22 +59,28 @@ struct Scheduler {
 }
 
 impl Schedulers {
-    /// Starts the schedulers and waits until they have subscribed. Tasks run as `user`, who must be able to execute
-    /// `program`. The DNS server of services listens on `dns`.
-    pub(super) async fn start(
-        masters: &Masters,
-        program: &Path,
-        directory: &Path,
-        user: Option<&str>,
-        dns: SocketAddrV4,
-    ) -> Result<Self, Failure> {
+    /// Starts the schedulers and waits until they have subscribed.
+    pub(super) async fn start(masters: &Masters, options: SchedulerOptions<'_>) -> Result<Self, Failure> {
+        let SchedulerOptions {
+            program,
+            directory,
+            user,
+            dns,
+            is_rootless,
+        } = options;
         let mut started = Vec::new();
         let tokens = access::tokens(masters, NAMES, user).await?;
         for (name, token) in NAMES.iter().copied().zip(tokens) {
             let mut args = vec![name.to_owned(), format!("--master={masters}")];
             args.extend(user.map(|user| format!("--user={user}")));
             if name == "services" {
-                args.extend([format!("--role={SERVICES_ROLE}"), format!("--dns={dns}")]);
+                args.push(format!("--role={SERVICES_ROLE}"));
+                args.extend(dns.map(|dns| format!("--dns={dns}")));
+            }
+            if name == "streaming" && is_rootless {
+                let store = std::path::absolute(directory.join("streams"))?;
+                modes::create_directory(&store, modes::PRIVATE_DIRECTORY)?;
+                args.push(format!("--store={}", store.display()));
             }
             if name == "jobs" {
                 args.push(format!("--work-dir={}", directory.join(name).display()));
@@ -67,7 +89,10 @@ impl Schedulers {
                 name: name.to_owned(),
                 program: program.to_owned(),
                 args,
-                environment: vec![(CREDENTIAL_VARIABLE.to_owned(), token)],
+                environment: vec![
+                    (CREDENTIAL_VARIABLE.to_owned(), token),
+                    (Config::OWN_USER_ONLY_VARIABLE.to_owned(), is_rootless.to_string()),
+                ],
                 directory: directory.join(name),
             })?;
             started.push((name, process));

@@ -15,7 +15,7 @@ use rustix::process::Signal;
 
 use super::ports::ReservedPort;
 use super::process::{LocalError, LocalProcess, ProcessSpec};
-use crate::ui_url;
+use crate::{preflight, ui_url};
 
 /// How long a process may take to start serving.
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -63,7 +63,7 @@ pub struct AgentOptions {
     pub args: Vec<String>,
 }
 
-/// A running local cluster; its processes are killed when it is dropped.
+/// A running local cluster; its processes are killed when it is dropped. Its agents are rootless if this process is.
 #[derive(Debug)]
 pub struct LocalCluster {
     options: ClusterOptions,
@@ -216,6 +216,12 @@ impl LocalCluster {
             CREDENTIAL_VARIABLE.to_owned(),
             self.join_token.clone().unwrap_or_default(),
         ));
+        // The agents share the host, so each would offer the same devices and cores.
+        for name in ["PROFFER_AGENT_CDI_SPEC_DIRS", "PROFFER_AGENT_MODULE_DIR"] {
+            if std::env::var_os(name).is_none() {
+                environment.insert(0, (name.to_owned(), String::new()));
+            }
+        }
         Ok(ProcessSpec {
             name: format!("agent-{index}"),
             program: self.options.program.clone(),
@@ -232,6 +238,13 @@ impl LocalCluster {
     /// The directory of an agent's state; its sandboxes are under it.
     pub fn agent_work_directory(&self, index: usize) -> PathBuf {
         agent_directory(&self.options.directory, index).join("work")
+    }
+
+    /// Returns the isolators that the first agent of a rootless cluster does not enforce.
+    pub fn not_enforced(&self) -> Result<Vec<String>, LocalError> {
+        let path = runtime_directory(&self.options.directory, 0).join(proffer_agent::NOT_ENFORCED_FILE);
+        let text = std::fs::read_to_string(&path).map_err(LocalError::file("read", &path))?;
+        Ok(text.lines().map(str::to_owned).collect())
     }
 
     /// The name prefix of the agents' cgroups.
@@ -363,6 +376,10 @@ fn agent_directory(directory: &Path, index: usize) -> PathBuf {
     directory.join(format!("agent-{index}"))
 }
 
+fn runtime_directory(directory: &Path, index: usize) -> PathBuf {
+    agent_directory(directory, index).join("run")
+}
+
 /// Derives the prefix from the directory, so that a restarted cluster finds its containers.
 fn cgroup_prefix(directory: &Path) -> String {
     let bytes = directory.as_os_str().as_encoded_bytes();
@@ -382,7 +399,10 @@ fn agent_args(options: &ClusterOptions, index: usize, masters: &[String], listen
         format!("--master={}", masters.join(",")),
         format!("--listen={listen}"),
         format!("--work-dir={}", directory.join("work").display()),
-        format!("--runtime-dir={}", directory.join("run").display()),
+        format!(
+            "--runtime-dir={}",
+            runtime_directory(&options.directory, index).display()
+        ),
         format!("--cgroup-root={}-{index}", cgroup_prefix(&options.directory)),
         // Tasks keep shared files in the cluster's directory.
         format!("--writable={}", shared.display()),
@@ -394,5 +414,14 @@ fn agent_args(options: &ClusterOptions, index: usize, masters: &[String], listen
         args.push(format!("--attributes={attributes}"));
     }
     args.extend(agent.args.iter().cloned());
+    if preflight::is_rootless() {
+        // Tasks run as the agent's user, who may be the root of an unprivileged container.
+        let as_root = rustix::process::geteuid().is_root().then_some("--allow-root-tasks");
+        for flag in std::iter::once("--rootless").chain(as_root) {
+            if !args.iter().any(|arg| arg.split('=').next() == Some(flag)) {
+                args.push(flag.to_owned());
+            }
+        }
+    }
     args
 }

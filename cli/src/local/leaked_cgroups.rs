@@ -3,17 +3,19 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-/// Returns the cgroups whose names begin with `prefix`, at the top of every hierarchy.
+/// Returns the cgroups whose names begin with `prefix`, at the top of every hierarchy and of its delegated part.
 pub fn cgroups_left(prefix: &str) -> Vec<PathBuf> {
     let mounts = std::fs::read_to_string("/proc/self/mounts").unwrap_or_default();
-    let hierarchies: BTreeSet<&str> = mounts
+    let mut hierarchies: BTreeSet<PathBuf> = mounts
         .lines()
         .filter_map(|line| {
             let mut fields = line.split(' ').skip(1);
             let directory = fields.next()?;
-            fields.next()?.starts_with("cgroup").then_some(directory)
+            fields.next()?.starts_with("cgroup").then(|| directory.into())
         })
         .collect();
+    let delegated = proffer_agent::container::cgroups::delegated();
+    hierarchies.extend(delegated.v1.into_iter().map(|(_, top)| top).chain(delegated.v2));
     let groups = hierarchies
         .into_iter()
         .flat_map(|hierarchy| std::fs::read_dir(hierarchy).into_iter().flatten().flatten());

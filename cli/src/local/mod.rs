@@ -9,6 +9,7 @@ mod image;
 mod leaked_cgroups;
 mod ports;
 mod process;
+pub(crate) mod rootless;
 
 pub use cluster::{AgentOptions, ClusterOptions, LocalCluster};
 pub use executable::{copy_for_all, is_open_to_all, program_for_all};

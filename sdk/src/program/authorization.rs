@@ -23,7 +23,7 @@ use serde_json::json;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use super::Config;
+use super::{Config, peer_user};
 use crate::caller::{AtOpenPath, Caller};
 use crate::calls::CallError;
 use crate::credential::Credential;
@@ -134,7 +134,12 @@ impl Guard {
         let peer = request.extensions().get::<ConnectInfo<SocketAddr>>();
         let peer = peer.map(|ConnectInfo(address)| *address);
         let is_local = peer.is_some_and(|peer| peer.ip().to_canonical().is_loopback());
-        path == "/health" || (is_local || self.0.config.opens_to_hosts) && self.0.open_paths.iter().any(is_under)
+        let config = &self.0.config;
+        let is_admitted = || match config.own_user_only {
+            true => is_local && peer.is_some_and(|peer| peer_user::is_own(peer, config.control.port())),
+            false => is_local || config.opens_to_hosts,
+        };
+        path == "/health" || self.0.open_paths.iter().any(is_under) && is_admitted()
     }
 
     /// Resolves a token to its principal, through the masters.

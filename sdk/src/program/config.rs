@@ -31,11 +31,18 @@ pub struct Config {
     /// If true, callers on other hosts may also use the paths that need no credential (see
     /// [`LeadershipTerm::open`](super::LeadershipTerm::open)). If false, only callers on this host may.
     pub opens_to_hosts: bool,
+    /// If true, only processes of this Unix user may use the paths that need no credential. It is false unless the
+    /// variable [`Config::OWN_USER_ONLY_VARIABLE`] is `true`.
+    pub own_user_only: bool,
     /// True if the scheduler authorizes each request itself. See [`Framework::shared`].
     pub is_shared: bool,
 }
 
 impl Config {
+    /// The environment variable with the default of [`own_user_only`](Self::own_user_only). A rootless `proffer dev`
+    /// sets it for its schedulers.
+    pub const OWN_USER_ONLY_VARIABLE: &str = "PROFFER_OWN_USER_ONLY";
+
     /// Creates the default configuration: the role `*`, a failover timeout of one week, and an ephemeral control port
     /// on the loopback interface.
     ///
@@ -57,6 +64,7 @@ impl Config {
             control: SocketAddr::from(([127, 0, 0, 1], 0)),
             takes_turns: true,
             opens_to_hosts: false,
+            own_user_only: std::env::var_os(Self::OWN_USER_ONLY_VARIABLE).is_some_and(|value| value == "true"),
             is_shared: false,
         }
     }

@@ -103,7 +103,10 @@ impl<P: Program> Standby<P> {
         };
         let (mut driver, remote) = self.program.begin(&mut term).await?;
         let guard = Guard::new(
-            self.config.clone(),
+            Config {
+                control: self.control,
+                ..self.config.clone()
+            },
             term.open_paths,
             driver.framework_info(),
             driver.publisher(),

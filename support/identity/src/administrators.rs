@@ -16,14 +16,30 @@ const ROOT_LINK_DIRECTORY: &str = "/run/proffer/administrators";
 const PACKAGED_TOKEN_FILE: &str = "/var/lib/proffer/master/admin";
 const LOOPBACK_HOSTS: [&str; 3] = ["127.0.0.1", "localhost", "[::1]"];
 
-/// Returns the link directory, or `None` for a non-root user without `XDG_RUNTIME_DIR`.
-fn directory() -> Option<PathBuf> {
-    let is_root = fs::metadata("/proc/self").is_ok_and(|process| process.uid() == 0);
-    if is_root {
+/// Returns the link directory, or `None` for a non-root user who has neither a runtime nor a state directory.
+pub fn directory() -> Option<PathBuf> {
+    if own_uid() == Some(0) {
         return Some(ROOT_LINK_DIRECTORY.into());
     }
-    let runtime_dir = std::env::var_os("XDG_RUNTIME_DIR").filter(|path| !path.is_empty())?;
-    Some(Path::new(&runtime_dir).join("proffer/administrators"))
+    let runtime = own_directory("XDG_RUNTIME_DIR").map(|runtime| runtime.join("proffer"));
+    Some(runtime.or_else(state_directory)?.join("administrators"))
+}
+
+/// Returns Proffer's directory below `XDG_STATE_HOME`, which defaults to `~/.local/state`. It may not exist yet.
+pub fn state_directory() -> Option<PathBuf> {
+    let default = || Some(own_directory("HOME")?.join(".local/state"));
+    Some(own_directory("XDG_STATE_HOME").or_else(default)?.join("proffer"))
+}
+
+/// Returns the absolute path in a variable, unless it belongs to another user, as it may after `su`.
+fn own_directory(variable: &str) -> Option<PathBuf> {
+    let path = PathBuf::from(std::env::var_os(variable)?);
+    let is_foreign = fs::metadata(&path).is_ok_and(|directory| Some(directory.uid()) != own_uid());
+    (path.is_absolute() && !is_foreign).then_some(path)
+}
+
+fn own_uid() -> Option<u32> {
+    fs::metadata("/proc/self").ok().map(|process| process.uid())
 }
 
 /// Links a master's token file under each of its addresses (`host:port`), and removes dangling links.
@@ -31,7 +47,7 @@ fn directory() -> Option<PathBuf> {
 /// # Errors
 /// The links cannot be created. Clients then need the path of the file.
 pub fn link(file: &Path, addresses: &[String]) -> io::Result<()> {
-    let missing = || io::Error::new(io::ErrorKind::NotFound, "XDG_RUNTIME_DIR is not set");
+    let missing = || io::Error::new(io::ErrorKind::NotFound, "this user has no runtime or home directory");
     link_in(&directory().ok_or_else(missing)?, file, addresses)
 }
 

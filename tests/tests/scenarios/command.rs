@@ -114,13 +114,15 @@ async fn the_demo_holds() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_root_the_demo_says_what_is_missing() -> anyhow::Result<()> {
+async fn without_root_and_a_home_directory_the_demo_says_what_is_missing() -> anyhow::Result<()> {
     require_isolation!();
     let program = built("proffer-under-test")?;
     let output = Command::new("setpriv")
         .args(["--reuid=65534", "--regid=65534", "--clear-groups"])
         .arg(&program)
         .arg("demo")
+        .env("HOME", "/")
+        .env_remove("XDG_STATE_HOME")
         .output()
         .await;
     let Ok(output) = output else {
@@ -134,7 +136,7 @@ async fn without_root_the_demo_says_what_is_missing() -> anyhow::Result<()> {
     }
     ensure!(output.status.code() == Some(6), "{:?}: {said}", output.status);
     ensure!(
-        said.contains("missing: root") && said.contains("how to get it: run it with sudo"),
+        said.contains("no home directory") && said.contains("set HOME or XDG_STATE_HOME"),
         "{said}"
     );
     Ok(())

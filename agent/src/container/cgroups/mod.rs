@@ -6,6 +6,7 @@
 //! isolation.
 
 mod cpu;
+mod delegation;
 mod hierarchy;
 mod io;
 mod memory;
@@ -20,6 +21,8 @@ use std::fmt;
 use std::sync::Arc;
 
 pub use cpu::Cpu;
+pub use delegation::delegated;
+pub(crate) use delegation::enable_controllers;
 pub use hierarchy::{Hierarchy, Version};
 pub use io::Io;
 pub use memory::Memory;

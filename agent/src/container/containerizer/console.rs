@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use proffer_shim::plan::CONSOLE;
 use proffer_shim::record::Acknowledgement;
+use rustix::fs::{FileType, Mode, OFlags};
 use rustix::io::Errno;
 use rustix::process::{PidfdGetfdFlags, Signal, pidfd_getfd};
 
@@ -84,6 +85,26 @@ fn duplicate_fd(container: &Container, number: i32) -> io::Result<Option<OwnedFd
     match pidfd_getfd(supervisor, number, PidfdGetfdFlags::empty()) {
         Ok(fd) => Ok(Some(fd)),
         Err(Errno::BADF | Errno::SRCH) => Ok(None),
+        Err(Errno::PERM | Errno::NOSYS) => reopen_pipe(container, number),
+        Err(errno) => Err(errno.into()),
+    }
+}
+
+/// Opens a supervisor's pipe for writing through `/proc`, for a rootless agent to which seccomp or Yama denies
+/// pidfd_getfd(2). A terminal cannot be opened that way.
+fn reopen_pipe(container: &Container, number: i32) -> io::Result<Option<OwnedFd>> {
+    let path = format!("/proc/{}/fd/{number}", container.supervisor_pid());
+    let flags = OFlags::WRONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
+    let opened = rustix::fs::open(path, flags, Mode::empty());
+    // Checked after the open, to rule out pid reuse.
+    if container.supervisor_exits_within(0)? {
+        return Ok(None);
+    }
+    match opened {
+        Ok(pipe) if FileType::from_raw_mode(rustix::fs::fstat(&pipe)?.st_mode).is_fifo() => Ok(Some(pipe)),
+        Ok(_) => Err(io::Error::other("a terminal needs pidfd_getfd, which this host denies")),
+        // The descriptors of a process that is exiting belong to root.
+        Err(Errno::NOENT | Errno::NXIO | Errno::SRCH | Errno::ACCESS) => Ok(None),
         Err(errno) => Err(errno.into()),
     }
 }

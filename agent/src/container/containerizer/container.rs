@@ -36,6 +36,7 @@ pub(super) struct Container {
 #[derive(Debug)]
 struct Processes {
     shim: OwnedFd,
+    shim_pid: u32,
     /// The pidfd of the main process; `None` if that process exited before the pidfd was opened.
     task: Option<OwnedFd>,
     task_pid: u32,
@@ -51,6 +52,7 @@ impl Container {
         (shim, task): (Process, Process),
         reports: Option<File>,
     ) -> io::Result<Option<Self>> {
+        let shim_pid = shim.pid;
         let shim = match &reports {
             // The supervisor is a child of this process, so its pid cannot be reused until it is reaped.
             Some(_) => open_pidfd(shim)?,
@@ -59,6 +61,7 @@ impl Container {
         let Some(shim) = shim else { return Ok(None) };
         let processes = Processes {
             shim,
+            shim_pid,
             task: open_verified(task)?,
             task_pid: task.pid,
             reports,
@@ -85,6 +88,10 @@ impl Container {
 
     pub(super) fn task_pid(&self) -> u32 {
         self.processes.as_ref().map_or(0, |processes| processes.task_pid)
+    }
+
+    pub(super) fn supervisor_pid(&self) -> u32 {
+        self.processes.as_ref().map_or(0, |processes| processes.shim_pid)
     }
 
     /// Returns the supervisor's pidfd.

@@ -15,8 +15,8 @@ use std::thread;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use proffer_shim::plan::{CAPABILITIES_ARGUMENT, ORDER_ENTER, ORDER_HOST_PIDS, ORDER_OWN_PIDS, ORDER_WAIT};
-use proffer_shim::record::Report;
+use proffer_shim::plan::{ORDER_ENTER, ORDER_HOST_PIDS, ORDER_OWN_PIDS, ORDER_WAIT};
+use proffer_shim::record::{Process, Report};
 use rustix::io::Errno;
 use rustix::net::{
     AddressFamily, SendAncillaryBuffer, SendAncillaryMessage, SendFlags, SocketFlags, SocketType, sendmsg, socketpair,
@@ -26,8 +26,8 @@ use rustix::pipe::{PipeFlags, pipe_with};
 #[derive(Debug)]
 pub(super) struct StarterSettings {
     pub(super) program: PathBuf,
-    /// The capability bounding set shared by all containers.
-    pub(super) capabilities: Option<u64>,
+    /// The shim's argument: the rootless mode, or the capability bounding set shared by all containers.
+    pub(super) argument: Option<String>,
     /// A detached mount (the shared `/dev`) that the starter inherits. Launch plans may attach copies of it.
     pub(super) shared_mount: Option<OwnedFd>,
 }
@@ -147,10 +147,12 @@ pub(super) fn read_report(reports: &mut File) -> io::Result<Report> {
 
 /// Reaps a supervisor that is about to exit.
 pub(super) fn wait_for_supervisor(report: &Report) {
-    if let Some(pid) = i32::try_from(report.shim.pid)
-        .ok()
-        .and_then(rustix::process::Pid::from_raw)
-    {
+    wait_for_child(report.shim);
+}
+
+/// Reaps a child that is about to exit. Does nothing for pid 0.
+pub(super) fn wait_for_child(child: Process) {
+    if let Some(pid) = i32::try_from(child.pid).ok().and_then(rustix::process::Pid::from_raw) {
         let _ = rustix::process::waitpid(Some(pid), rustix::process::WaitOptions::empty());
     }
 }
@@ -168,7 +170,7 @@ impl StarterProcess {
         let (socket, input) = socketpair(AddressFamily::UNIX, kind, SocketFlags::CLOEXEC, None)?;
         Ok(StarterProcess {
             socket,
-            _process: ReapOnDrop(spawn(settings, &input)?),
+            _process: ReapOnDrop(retry_while_busy(|| spawn(settings, &input))?),
         })
     }
 }
@@ -189,27 +191,25 @@ fn send(socket: BorrowedFd<'_>, kind: u8, files: &[BorrowedFd<'_>]) -> Result<()
     sendmsg(socket, &[IoSlice::new(&[kind])], &mut control, SendFlags::NOSIGNAL).map(drop)
 }
 
-fn spawn(settings: &StarterSettings, input: &OwnedFd) -> io::Result<Child> {
-    // A child that another thread is spawning may briefly hold the freshly written binary open for writing.
+/// Retries an execution of the shim. A child that another thread is spawning may briefly hold the freshly written binary
+/// open for writing.
+pub(super) fn retry_while_busy<T>(mut execute: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     for _ in 0..100 {
-        match spawn_once(settings, input) {
+        match execute() {
             Err(error) if error.kind() == io::ErrorKind::ExecutableFileBusy => {
                 thread::sleep(Duration::from_millis(2));
             }
             result => return result,
         }
     }
-    spawn_once(settings, input)
+    execute()
 }
 
 /// Uses no `Command` option that forces a `fork`, whose cost grows with the agent's memory.
-fn spawn_once(settings: &StarterSettings, input: &OwnedFd) -> io::Result<Child> {
+fn spawn(settings: &StarterSettings, input: &OwnedFd) -> io::Result<Child> {
     let shared = settings.shared_mount.as_ref().map(OwnedFd::try_clone).transpose()?;
-    let capabilities = settings
-        .capabilities
-        .map(|bounding_set| format!("{CAPABILITIES_ARGUMENT}{bounding_set:x}"));
     Command::new(&settings.program)
-        .args(capabilities)
+        .args(&settings.argument)
         .env_clear()
         .stdin(input.try_clone()?)
         .stdout(Stdio::null())

@@ -9,7 +9,7 @@ use proffer_network::Network;
 use proffer_proto::{permissions, v1};
 
 use super::{Launcher, invalid};
-use crate::container::images;
+use crate::container::{images, users};
 use crate::core::{LaunchFailure, LaunchRequest, ResourceShare, Start, to_duration};
 use crate::launch::failure::unauthorized;
 use crate::launch::{task_confinement, task_environment, task_spec, task_volumes};
@@ -101,9 +101,11 @@ impl Launcher {
             let prepared = self.images.get(container);
             prepared.unwrap_or_else(|| self.images.provisional())
         });
-        let (user_name, user) = match &image {
-            Some(image) => (image.settings.user_name.as_str(), image.user()),
-            None => {
+        let own_user = config.policy.rootless.then(users::own);
+        let (user_name, user) = match (&image, &own_user) {
+            (Some(image), _) => (image.settings.user_name.as_str(), image.user()),
+            (None, Some((name, user))) => (name.as_str(), user.clone()),
+            (None, None) => {
                 let user_name = user_name.unwrap_or(&framework.user);
                 (user_name, self.host_user(user_name)?)
             }
@@ -148,7 +150,7 @@ impl Launcher {
             user_name,
             root_allowed: config.allow_root_tasks,
             confinement: &confinement,
-            devices: &config.policy.devices,
+            devices: &self.containerizer.unit_resources(),
             executor_id: task.executor.as_ref().map(|executor| executor.executor_id.as_str()),
             executor_resources: total.as_ref(),
             executor_variables: &variables,

@@ -7,7 +7,7 @@ use proffer_errors::with_causes;
 use proffer_network::{DEFAULT, Network, Request};
 use proffer_proto::networks::IF_EXPOSED_LABEL;
 
-use super::{Launch, Launcher, failed, invalid};
+use super::{Launch, Launcher, failed, invalid, needs_root};
 use crate::container::images::Images;
 use crate::container::networks;
 use crate::core::{Input, LaunchFailure, LaunchRequest, Start};
@@ -62,6 +62,9 @@ pub(super) fn uses_plugins(launch: &LaunchRequest) -> bool {
 impl Launcher {
     pub(super) fn join_networks(&self, launch: &LaunchRequest) -> Result<(), LaunchFailure> {
         for (container, request) in requests(launch, &self.images)? {
+            if self.config.policy.rootless {
+                return Err(needs_root("a network of its own"));
+            }
             let connected = self.networks.connect(container.as_str(), &request);
             let forwarded = connected.and_then(|_| {
                 let default = request.networks.iter().filter(|network| network.name == DEFAULT);

@@ -3,7 +3,7 @@
 
 use std::ffi::{CStr, CString};
 use std::io;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::path::Path;
 
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, RenameFlags};
@@ -37,12 +37,24 @@ pub(crate) fn remove(directory: &Path) -> io::Result<()> {
 fn open_subdirectory(parent: impl AsFd, name: &CStr) -> rustix::io::Result<OwnedFd> {
     use std::os::unix::ffi::OsStrExt;
     let path = Path::new(std::ffi::OsStr::from_bytes(name.to_bytes()));
+    if !rustix::process::geteuid().is_root() {
+        make_accessible(parent.as_fd(), path);
+    }
     resolve(
         parent,
         path,
         OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW,
         Mode::empty(),
     )
+}
+
+/// Without root, the modes that a task has given its directories apply to the agent too.
+fn make_accessible(parent: impl AsFd, path: &Path) {
+    let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::NOFOLLOW;
+    if let Ok(directory) = resolve(parent, path, flags, Mode::empty()) {
+        // If this fails, so does the removal.
+        let _ = rustix::fs::chmod(format!("/proc/self/fd/{}", directory.as_raw_fd()), Mode::RWXU);
+    }
 }
 
 fn empty(root: &OwnedFd, directory: &OwnedFd, depth: usize, moved: &mut u64) -> io::Result<()> {
