@@ -103,3 +103,33 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     );
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+    use proffer_sdk::testing::LocalCluster;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn tasks_finish_on_a_real_cluster_and_a_failure_is_reported() -> anyhow::Result<()> {
+        // Outside of this repository, `LocalCluster::start()` finds the installed program.
+        let program = std::env::current_exe()?.with_file_name("../proffer-under-test");
+        if !program.exists() {
+            proffer_skip::skip!("proffer-under-test is not built; `cargo test --workspace` builds it");
+            return Ok(());
+        }
+        let cluster = LocalCluster::builder().program(program).start().await?;
+        let args = |seconds| Args {
+            master: cluster.masters(),
+            seconds,
+            ..Args::parse_from(["sleeper"])
+        };
+
+        run(args(0.0)).await?;
+        // `sleep` rejects a negative time.
+        let failure = run(args(-1.0)).await.unwrap_err().to_string();
+        assert!(failure.contains("TASK_FAILED"), "{failure}");
+        Ok(())
+    }
+}

@@ -1,14 +1,17 @@
-//! Test doubles for frameworks and executors: a scripted master, a scripted agent, and builders for offers and updates.
+//! Test support for frameworks and executors: a scripted master, a scripted agent, builders for offers and updates, and
+//! a local cluster of real processes.
 
 mod fake_agent;
 mod fake_master;
 mod fake_state;
+mod local_cluster;
 mod mailbox;
 
 use std::ops::RangeInclusive;
 
 pub use fake_agent::FakeAgent;
 pub use fake_master::FakeMaster;
+pub use local_cluster::{LocalCluster, LocalClusterBuilder, LocalClusterError};
 use proffer_proto::v1::{
     AgentId, FrameworkId, Offer, OfferId, OperationId, OperationState, OperationStatus, Resource, TaskId, TaskState,
     TaskStatus, Uuid, resource, value,
