@@ -34,6 +34,8 @@ use full_disk::FullDisk;
 
 /// The maximum number of events per batch.
 const EVENTS_MAX: usize = 256;
+/// The length of the queue to the master at which messages that need not arrive are dropped.
+const QUEUED_BEFORE_DROPPING: usize = 4096;
 /// How long a leaving agent waits for the cleanup of its containers.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -467,13 +469,12 @@ impl Driver {
         let Some(stream) = self.stream.as_ref().filter(|stream| stream.session == session) else {
             return;
         };
-        let must_deliver = matches!(message.body, Some(agent_message::Body::ExecutorExited(_)));
-        if stream.outbound.try_send(message).is_err() {
+        let queued = stream.outbound.max_capacity() - stream.outbound.capacity();
+        if queued >= QUEUED_BEFORE_DROPPING && is_droppable(&message) {
             tracing::debug!("dropped a message, because the master reads too slowly");
-            if must_deliver {
-                // Reconnect, so that the next `Register` conveys the exit.
-                self.stream = None;
-            }
+        } else if stream.outbound.try_send(message).is_err() && self.core.is_registered() {
+            // Reconnect, so that the next registration conveys what the message would have.
+            self.stream = None;
         }
     }
 
@@ -497,6 +498,15 @@ impl Driver {
         });
         (number, stream)
     }
+}
+
+/// Returns true for messages that are repeated, implied by a later one, or delivered at most once.
+fn is_droppable(message: &AgentMessage) -> bool {
+    use agent_message::Body::{Conditions, ExecutorMessage, Freed, Pong};
+    matches!(
+        message.body,
+        Some(Conditions(_) | ExecutorMessage(_) | Freed(_) | Pong(_))
+    )
 }
 
 /// Returns true for messages that do not depend on the journal.

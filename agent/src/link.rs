@@ -12,7 +12,7 @@ use proffer_http::tls::HANDSHAKE_TIMEOUT;
 use proffer_proto::api::agent_link_client::AgentLinkClient;
 use proffer_proto::limits::LINK_MESSAGE_BYTES_MAX;
 use proffer_proto::link::{AgentMessage, MasterMessage, Ping, master_message};
-use proffer_proto::metadata::CLUSTER;
+use proffer_proto::metadata::{CLUSTER, RETRIES_UPDATES};
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::{Channel, Endpoint};
@@ -27,9 +27,9 @@ const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(3);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout for the response to `Register`.
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(15);
-/// The capacity of the send queue. Messages that do not fit are dropped; the agent resends those that must arrive, such
-/// as status updates.
-const OUTBOUND_MAX: usize = 4096;
+/// The capacity of the send queue, which is allocated on demand. It must hold one status update for every task. If it
+/// overflows, the agent registers again.
+const OUTBOUND_MAX: usize = 1 << 20;
 
 struct Disconnect {
     failure: MasterFailure,
@@ -168,6 +168,12 @@ async fn receive(
     let master_cluster = master_cluster
         .and_then(|master_cluster| master_cluster.to_str().ok())
         .map(str::to_owned);
+    if response.metadata().contains_key(RETRIES_UPDATES) {
+        let input = Event::Input(Input::MasterRetriesUpdates(session));
+        if events.send(input).await.is_err() {
+            return Disconnect::unreachable("the agent is stopping");
+        }
+    }
     let mut messages = response.into_inner();
     loop {
         let message: MasterMessage = match proffer_http::timeout(timeout, messages.message()).await {

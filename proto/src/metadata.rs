@@ -4,3 +4,6 @@
 pub const CLUSTER: &str = "proffer-cluster";
 /// The leader's `host:port`, in the rejection by a master that is not the leader.
 pub const LEADER: &str = "proffer-leader";
+/// Present in the response to an agent's stream if the master retries unacknowledged status updates. The agent then
+/// does not retry them.
+pub const RETRIES_UPDATES: &str = "proffer-retries-updates";

@@ -109,6 +109,9 @@ pub enum Input {
     /// The cluster ID of the master that accepts the agent's registration. This input arrives before the master's
     /// acceptance message.
     Cluster(String),
+    /// The master on the stream with this number retries unacknowledged updates, so the agent need not. This input
+    /// arrives before the master's acceptance message.
+    MasterRetriesUpdates(u64),
     /// A message from the master, on the stream with this number.
     Message(u64, MasterMessage),
     /// The result of a launch: the program's pid, or the failure.
@@ -124,6 +127,8 @@ pub enum Input {
     /// A container or pod has joined these networks. Arrives before its program starts.
     Joined(ContainerId, Vec<v1::NetworkInfo>),
     Attributes(Vec<v1::Attribute>),
+    /// The current amounts of the resources of devices and modules. Zero withdraws a resource.
+    Discovered(BTreeMap<String, f64>),
     /// The result of a check of the task in this container.
     Checked(ContainerId, checks::CheckKind, checks::CheckResult),
     /// The result of a command in the task in this container.
@@ -263,6 +268,8 @@ pub struct Core {
     /// The cluster ID; unset until a master has sent it.
     cluster: Option<String>,
     session: Session,
+    /// True if the master of the current session retries unacknowledged updates.
+    master_retries_updates: bool,
     frameworks: BTreeMap<String, v1::FrameworkInfo>,
     tasks: BTreeMap<TaskName, Task>,
     executors: BTreeMap<ExecutorName, Executor>,
@@ -308,6 +315,9 @@ impl Core {
             Input::Connected(session) => register::connected(self, now, session, effects),
             Input::Disconnected(session) => register::disconnected(self, now, session, effects),
             Input::Cluster(id) => register::cluster(self, id, effects),
+            Input::MasterRetriesUpdates(session) => {
+                self.master_retries_updates |= self.session == Session::Registering(session);
+            }
             Input::Message(session, message) => self.message(now, session, message, effects),
             Input::Launched(container, result) => match self.containers.get(&container).cloned() {
                 Some(Owner::Task(name)) => container_events::launched(self, now, &name, &container, result, effects),
@@ -338,6 +348,7 @@ impl Core {
             },
             Input::BindsRefused(container, refused) => refused_binds::report(self, now, &container, refused, effects),
             Input::Attributes(attributes) => register::attributes(self, attributes, effects),
+            Input::Discovered(amounts) => register::discovered(self, &amounts, effects),
             Input::Joined(container, infos) => self.joined(container, infos),
             Input::DiskExceeded(container) => match self.containers.get(&container).cloned() {
                 Some(Owner::Task(name)) => terminate::disk_exceeded(self, now, &name, effects),

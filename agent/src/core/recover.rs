@@ -64,6 +64,7 @@ impl Core {
             id: saved.agent.id,
             cluster: saved.agent.cluster,
             session: Session::None,
+            master_retries_updates: false,
             frameworks: saved.frameworks,
             containers: task_containers.chain(executor_containers).collect(),
             networks: BTreeMap::new(),

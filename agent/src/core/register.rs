@@ -6,7 +6,9 @@
 
 mod size_limit;
 
-use proffer_proto::link::{Register, Registered, Rejected, agent_message};
+use std::collections::BTreeMap;
+
+use proffer_proto::link::{self, Register, Registered, Rejected, agent_message};
 use proffer_proto::v1;
 use proffer_proto::v1::agent_info::{Capability, capability};
 
@@ -26,6 +28,7 @@ pub(crate) const CAPABILITIES: [capability::Type; 5] = [
 /// Sends `Register` on a new stream.
 pub(super) fn connected(core: &mut Core, now: Timestamp, session: u64, effects: &mut Vec<Effect>) {
     core.session = Session::None;
+    core.master_retries_updates = false;
     core.unreported.clear();
     status_updates::remove_all_muted(core, now, effects);
     let has_terminating_tasks = !core.executors.is_empty() || core.tasks.values().any(|task| task.muted);
@@ -88,6 +91,30 @@ pub(super) fn attributes(core: &mut Core, attributes: Vec<v1::Attribute>, effect
         tracing::info!("the agent's attributes have changed; registering again");
         core.session = Session::None;
         effects.push(Effect::Close(session));
+    }
+}
+
+/// Replaces the resources of devices and modules, and reports a change to the master.
+pub(super) fn discovered(core: &mut Core, amounts: &BTreeMap<String, f64>, effects: &mut Vec<Effect>) {
+    // The master reads no other message before it has accepted the registration. The amounts are reported periodically.
+    if matches!(core.session, Session::Registering(_)) {
+        return;
+    }
+    let resource = |(name, amount): (&String, &f64)| v1::Resource {
+        name: name.clone(),
+        r#type: v1::value::Type::Scalar.into(),
+        scalar: Some(v1::value::Scalar { value: *amount }),
+        ..v1::Resource::default()
+    };
+    let mut total = core.settings.agent.resources.clone();
+    total.retain(|resource| !amounts.contains_key(&resource.name));
+    total.extend(amounts.iter().filter(|(_, amount)| **amount > 0.0).map(resource));
+    if total == core.settings.agent.resources {
+        return;
+    }
+    core.settings.agent.resources.clone_from(&total);
+    if let Session::Registered(session) = core.session {
+        effects.push(send(session, agent_message::Body::Resources(link::Resources { total })));
     }
 }
 

@@ -1,4 +1,8 @@
-//! Reliable delivery of status updates: in order, at least once, one in flight per task, retried with backoff.
+//! Reliable delivery of status updates: in order, at least once, one in flight per task.
+//!
+//! An update is sent once in each session, because the stream loses nothing and the master retries the update to the
+//! scheduler. It is repeated only to report a newer state of its task. Older masters do not retry, so with them the
+//! agent retries with backoff.
 //!
 //! A *muted* task is being killed without status updates, because its framework was removed or this agent was marked as
 //! gone.
@@ -19,6 +23,8 @@ use crate::storage::checkpoint::state::remember_uuid;
 const IMAGE_LABEL: &str = "image_digest";
 const RETRY_MIN: Duration = Duration::from_secs(10);
 const RETRY_MAX: Duration = Duration::from_secs(60);
+/// How long a newer state waits for the acknowledgement of the update in flight, which usually makes a repeat needless.
+const LATEST_STATE_DELAY: Duration = Duration::from_secs(1);
 
 /// The contents of a status update, before IDs and the timestamp are added.
 #[derive(Clone, Default)]
@@ -80,10 +86,11 @@ pub(super) fn push(core: &mut Core, now: Timestamp, name: &TaskName, draft: Stat
 
 /// Tells the master that a task's resources are free. This message arrives before the task's terminal update, which
 /// must first be written to the journal.
-pub(super) fn report_resources_freed(core: &Core, name: &TaskName, effects: &mut Vec<Effect>) {
-    let Session::Registered(session) = core.session else {
+pub(super) fn report_resources_freed(core: &mut Core, name: &TaskName, effects: &mut Vec<Effect>) {
+    let (Session::Registered(session), Some(task)) = (core.session, core.tasks.get_mut(name)) else {
         return;
     };
+    task.delivery.is_freed = true;
     let freed = Freed {
         framework_id: name.framework.as_str().into(),
         task_id: name.task.as_str().into(),
@@ -137,10 +144,14 @@ pub(super) fn push_status(
         false => Effect::Write(record),
     });
     task.updates.push_back(status);
-    // A terminal state frees resources at the master, so resend the update in flight with it as `latest_state`.
-    if task.updates.len() == 1 || state.is_terminal() {
+    // A terminal state frees resources at the master, so the update in flight is resent with it as `latest_state`.
+    // After `Freed` that can wait.
+    let is_urgent = state.is_terminal() && !(core.master_retries_updates && task.delivery.is_freed);
+    if task.updates.len() == 1 || is_urgent {
         task.delivery = Delivery::default();
         send_head(core, now, name, effects);
+    } else if core.master_retries_updates && task.delivery.reported_state != task.latest {
+        task.delivery.retry_at.get_or_insert(now.after(LATEST_STATE_DELAY));
     }
     core.set_timer(name);
 }
@@ -241,7 +252,9 @@ fn send_head(core: &mut Core, now: Timestamp, name: &TaskName, effects: &mut Vec
         .min(RETRY_MAX);
     task.delivery = Delivery {
         attempts: task.delivery.attempts + 1,
-        retry_at: Some(now.after(backoff)),
+        retry_at: (!core.master_retries_updates).then(|| now.after(backoff)),
+        reported_state: task.latest,
+        is_freed: false,
     };
 }
 

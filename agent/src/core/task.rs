@@ -100,6 +100,10 @@ pub struct Termination {
 pub(super) struct Delivery {
     pub(super) attempts: u32,
     pub(super) retry_at: Option<Timestamp>,
+    /// The `latest_state` that it was last sent with.
+    pub(super) reported_state: v1::TaskState,
+    /// True if `Freed` was sent after it.
+    pub(super) is_freed: bool,
 }
 
 impl Termination {

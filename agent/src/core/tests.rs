@@ -22,6 +22,7 @@ struct Counter(u8, u8);
 
 mod executors;
 mod lifecycle;
+mod status_updates;
 
 impl IdGenerator for Counter {
     fn update(&mut self) -> [u8; 16] {
@@ -162,6 +163,7 @@ impl World {
         }
         let body = match verb {
             "attach" => return Input::Connected(1),
+            "master-retries" => return Input::MasterRetriesUpdates(1),
             "detach" => return Input::Disconnected(1),
             "tick" => return Input::Tick,
             "leave" => return Input::Leave,

@@ -1,14 +1,15 @@
-//! Invariants that hold after every step of the master. Only tests and the simulator check them, because the checks are
+//! Invariants that hold after every step of the master, or batch of steps. Only tests and the simulator check them, because the checks are
 //! too slow for production.
 
 use std::collections::BTreeSet;
 
 use proffer_proto::resources::Resources;
 
-use crate::allocation::{agent_usage, inverse_offers, optimistic, revocable};
+use crate::allocation::{admission, agent_usage, inverse_offers, optimistic, revocable};
 use crate::calls::LeaderState;
 use crate::calls::pending_calls::Pending;
 use crate::cluster::frameworks::StreamState;
+use crate::cluster::pending_updates;
 use crate::master::Master;
 use crate::state::agent::Phase;
 
@@ -31,6 +32,8 @@ pub fn check(master: &Master) -> Result<(), String> {
     revocable::check(leader)?;
     inverse_offers::check(leader)?;
     check_tasks(leader)?;
+    pending_updates::check(leader)?;
+    admission::check(leader)?;
     check_matches_registry(master, leader)?;
     check_layouts(master, leader)?;
     check_streams(leader)?;

@@ -5,9 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use proffer_proto::link::agent_message::Body as FromAgent;
 use proffer_proto::registry as wire;
 use proffer_proto::registry::change::Body;
 use proffer_proto::v1::FrameworkId;
+use proffer_proto::v1::scheduler::call::Type as CallType;
 
 use crate::allocation::{self, Allocation, evacuation, gangs, offer_hoarding, offers, quota, revocable};
 use crate::calls::view::{View, ViewContext};
@@ -16,7 +18,7 @@ use crate::calls::{
     pending_calls, publish, request_forwarding, scheduler,
 };
 use crate::cluster::frameworks::{self, StreamState};
-use crate::cluster::{Cluster, agents, drain, maintenance, proposals, update_replay};
+use crate::cluster::{Cluster, agents, drain, maintenance, pending_updates, proposals, update_replay};
 use crate::state::caller::Caller;
 use crate::state::config::{Config, PlantedBug};
 use crate::state::effect::{Answer, Effect, Effects};
@@ -131,8 +133,9 @@ impl Master {
     /// Returns the delay before the driver should send the next `Input::Probe`, which advances the clock for offer
     /// timeouts. Returns `None` if no probe is needed.
     pub fn next_probe(&self) -> Option<Duration> {
-        let leader = self.leader.as_deref().filter(|leader| !leader.offers.is_empty())?;
-        leader.offer_clock.next_probe(&self.config)
+        let leader = self.leader.as_deref()?;
+        let is_needed = !leader.offers.is_empty() || !leader.throttled.is_empty();
+        leader.offer_clock.next_probe(&self.config).filter(|_| is_needed)
     }
 
     /// Returns a read-only view of the cluster, or `None` on followers. This is cheap at any size.
@@ -149,6 +152,40 @@ impl Master {
 
     /// Applies one input, and appends its effects in the order in which they must be carried out.
     pub fn step(&mut self, now: Timestamp, input: Input, effects: &mut Effects) {
+        self.finish_batch(self.now, effects);
+        self.apply(now, input, effects);
+        self.run_cycle(effects);
+    }
+
+    /// Like [`step`](Self::step), but may postpone the allocation cycle until [`finish_batch`](Self::finish_batch).
+    /// Resources that a batch frees on one agent then merge into one offer, and one event carries many offers.
+    pub fn step_batched(&mut self, now: Timestamp, input: Input, effects: &mut Effects) {
+        if !is_batchable(&input) {
+            return self.step(now, input, effects);
+        }
+        self.apply(now, input, effects);
+        let Some((leader, mut step)) = self.handler_args(effects) else {
+            return;
+        };
+        if allocation::may_postpone(leader) {
+            leader.is_cycle_postponed = true;
+            operator_events::publish(leader, &mut step);
+        } else {
+            self.run_cycle(effects);
+        }
+    }
+
+    /// Runs the allocation cycle if [`step_batched`](Self::step_batched) has postponed it. The driver must call this
+    /// before it waits for inputs.
+    pub fn finish_batch(&mut self, now: Timestamp, effects: &mut Effects) {
+        if self.leader.as_ref().is_some_and(|leader| leader.is_cycle_postponed) {
+            self.now = self.now.max(now);
+            self.run_cycle(effects);
+        }
+    }
+
+    /// Handles an input, without the allocation cycle.
+    fn apply(&mut self, now: Timestamp, input: Input, effects: &mut Effects) {
         self.now = match input {
             // These inputs discard all timers, so the time may go back.
             Input::BecameLeader { .. } | Input::ClockJumped => now,
@@ -172,6 +209,12 @@ impl Master {
             pending_calls::resume_deferred(leader, &mut step);
             request_forwarding::fail_disconnected(leader, &mut step);
             drain::advance(leader, &mut step);
+        }
+    }
+
+    fn run_cycle(&mut self, effects: &mut Effects) {
+        if let Some((leader, mut step)) = self.handler_args(effects) {
+            leader.is_cycle_postponed = false;
             allocation::run(leader, &mut step);
             operator_events::publish(leader, &mut step);
             arm_timer(leader, &mut step);
@@ -262,6 +305,24 @@ impl Master {
     }
 }
 
+/// Returns true for the frequent inputs that do not rely on a completed allocation cycle. The ACCEPT of a gang does,
+/// because older gangs have the first claim to freed resources.
+fn is_batchable(input: &Input) -> bool {
+    match input {
+        Input::AgentMessage { message, .. } => matches!(
+            message.body,
+            Some(FromAgent::StatusUpdate(_) | FromAgent::Freed(_) | FromAgent::Pong(_))
+        ),
+        Input::SchedulerCall { call, .. } => match call.r#type() {
+            CallType::Accept => call.accept.as_ref().is_some_and(|accept| accept.gang.is_none()),
+            CallType::Decline | CallType::Acknowledge => true,
+            _ => false,
+        },
+        Input::State { .. } | Input::Probe => true,
+        _ => false,
+    }
+}
+
 /// Sets the driver's timer if an earlier wake-up is needed.
 fn arm_timer(leader: &mut LeaderState, step: &mut Step<'_>) {
     allocation::set_timers(leader, step);
@@ -281,6 +342,9 @@ fn tick(leader: &mut LeaderState, step: &mut Step<'_>) {
             Timer::Heartbeat(framework) => frameworks::send_heartbeat(leader, step, framework),
             Timer::FrameworkTimeout(framework) => frameworks::check_timeout(leader, step, framework),
             Timer::Offers => offers::expire(leader, step),
+            // The allocation cycle follows.
+            Timer::Admission => {}
+            Timer::UpdateRetry(framework) => pending_updates::retry(leader, step, framework),
             Timer::HoardingPenalty(framework) => offer_hoarding::start_trial(leader, step, framework),
             Timer::Gang(gang) => gangs::cancel_unplaced(leader, step, gang),
             Timer::GangScan => gangs::request_full_scan(leader),

@@ -166,7 +166,7 @@ impl Master {
                 framework::Phase::Disconnected { recovered: true } => counts.recovered += 1,
                 framework::Phase::Disconnected { recovered: false } => counts.disconnected += 1,
             }
-            if leader.framework_allocations[slot].hoarding.penalized_until().is_some() || framework.is_lagging {
+            if leader.framework_allocations[slot].hoarding.penalized_until().is_some() || leader.is_behind(slot) {
                 counts.held_back += 1;
                 metrics.held_back.push(framework.id.clone());
             }

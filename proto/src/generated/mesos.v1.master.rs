@@ -1657,7 +1657,7 @@ pub mod response {
                 Gang = 25,
                 /// `holders` use the resources as revocable. If they are being preempted, they are free by `until`.
                 Lent = 26,
-                /// Its scheduler is not keeping up with its events.
+                /// It has too many unread events, unanswered offers, unreported launches or unacknowledged updates.
                 FrameworkBehind = 27,
             }
             impl Kind {

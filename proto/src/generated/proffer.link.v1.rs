@@ -428,7 +428,9 @@ impl ::prost::Name for ShutdownExecutor {
         "/proffer.link.v1.ShutdownExecutor".into()
     }
 }
-/// The head of a task's update queue, resent until it is acknowledged. `status.uuid` is always set.
+/// The head of a task's update queue. `status.uuid` is always set. If the master's response has the gRPC metadata
+/// `proffer-retries-updates`, the agent sends it once on each stream, and again only to report a newer `latest_state`.
+/// Otherwise the agent retries it until it is acknowledged.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StatusUpdate {
     #[prost(message, required, tag = "1")]

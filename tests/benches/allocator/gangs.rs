@@ -61,7 +61,10 @@ struct Cluster {
 impl Cluster {
     fn new(agents: u64, seed: u64) -> Self {
         let mut cluster = Cluster {
-            master: Master::new(Config::default()),
+            master: Master::new(Config {
+                backlog_max: u64::MAX,
+                ..Config::default()
+            }),
             effects: Effects::new(),
             now: 0,
             index: 0,

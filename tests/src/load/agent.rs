@@ -1,7 +1,8 @@
 //! A simulated agent for load tests: its tasks and its unacknowledged status updates.
 //!
 //! A task whose command is `sleep SECONDS` finishes after that time; any other runs until it is killed. As on a real
-//! agent, each task has one update in flight, which is retried until it is acknowledged.
+//! agent, each task has one update in flight. The agent retries it only if the master does not, or if the fleet acts as
+//! older agents.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, HashMap, VecDeque};
@@ -16,6 +17,8 @@ use super::fleet::Ledger;
 
 const RETRY_MIN: Duration = Duration::from_secs(10);
 const RETRY_MAX: Duration = Duration::from_secs(60);
+/// How long a terminal state waits for the acknowledgement of the update in flight.
+const LATEST_STATE_DELAY: Duration = Duration::from_secs(1);
 
 /// The effect of a master's message on the agent's connection.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -36,6 +39,8 @@ pub(super) struct Agent {
     ends: BinaryHeap<Reverse<(Instant, (String, String))>>,
     /// The earliest time at which an update may need a retry.
     retries_from: Option<Instant>,
+    /// True if this agent must retry its updates on the current stream.
+    retries: bool,
     uuids: Uuids,
     ledger: Arc<Ledger>,
 }
@@ -57,6 +62,7 @@ impl Agent {
             tasks: HashMap::new(),
             ends: BinaryHeap::new(),
             retries_from: None,
+            retries: true,
             uuids: Uuids::new(),
             ledger,
         }
@@ -74,6 +80,11 @@ impl Agent {
         }))
     }
 
+    /// Handles the master's response to a new stream.
+    pub(super) fn attached(&mut self, master_retries_updates: bool) {
+        self.retries = self.ledger.resends || !master_retries_updates;
+    }
+
     /// Handles a message from the master, and appends replies to `out`.
     pub(super) fn handle(&mut self, now: Instant, message: MasterMessage, out: &mut Vec<AgentMessage>) -> LinkChange {
         use master_message::Body;
@@ -82,7 +93,7 @@ impl Agent {
                 self.info.id = Some(registered.agent_id);
                 for (name, task) in &mut self.tasks {
                     task.attempts = 0;
-                    task.send_head(now, &name.0, out);
+                    task.send_head(now, &name.0, self.retries, out);
                 }
                 self.plan_retries();
                 let interval = Duration::try_from_secs_f64(registered.ping_interval_seconds);
@@ -116,16 +127,12 @@ impl Agent {
                 continue;
             }
             self.ledger.freed.put(self.number, now);
-            out.push(message(agent_message::Body::Freed(link::Freed {
-                framework_id: v1::FrameworkId { value: name.0.clone() },
-                task_id: v1::TaskId { value: name.1.clone() },
-            })));
             self.change(now, &name, TaskState::TaskFinished, out);
         }
         if self.retries_from.is_some_and(|at| at <= now) {
             for (name, task) in &mut self.tasks {
                 if task.retry_at.is_some_and(|at| at <= now) {
-                    task.send_head(now, &name.0, out);
+                    task.send_head(now, &name.0, self.retries, out);
                 }
             }
             self.plan_retries();
@@ -162,6 +169,12 @@ impl Agent {
             return;
         }
         task.wire.state = state.into();
+        if state.is_terminal() {
+            out.push(message(agent_message::Body::Freed(link::Freed {
+                framework_id: task.wire.framework_id.clone(),
+                task_id: task.wire.task_id.clone(),
+            })));
+        }
         let uuid = self.uuids.next();
         self.ledger.made(&name.1, state, uuid);
         task.updates.push_back(v1::TaskStatus {
@@ -173,12 +186,14 @@ impl Agent {
             uuid: Some(uuid.to_vec()),
             ..Default::default()
         });
-        // A terminal state piggybacks on the update in flight, which frees the task's resources.
-        if task.updates.len() == 1 || state.is_terminal() {
+        // A second update is terminal. Its state piggybacks on the update in flight, which after `Freed` can wait.
+        if task.updates.len() == 1 || self.retries {
             task.attempts = 0;
-            task.send_head(now, &name.0, out);
-            self.retries_from = self.retries_from.into_iter().chain(task.retry_at).min();
+            task.send_head(now, &name.0, self.retries, out);
+        } else {
+            task.retry_at = Some(now + LATEST_STATE_DELAY);
         }
+        self.retries_from = self.retries_from.into_iter().chain(task.retry_at).min();
     }
 
     fn acknowledge(&mut self, now: Instant, acknowledge: link::Acknowledge, out: &mut Vec<AgentMessage>) {
@@ -197,7 +212,7 @@ impl Agent {
             return;
         }
         (task.attempts, task.retry_at) = (0, None);
-        task.send_head(now, &name.0, out);
+        task.send_head(now, &name.0, self.retries, out);
         self.retries_from = self.retries_from.into_iter().chain(task.retry_at).min();
     }
 
@@ -248,7 +263,7 @@ impl Task {
         }
     }
 
-    fn send_head(&mut self, now: Instant, framework: &str, out: &mut Vec<AgentMessage>) {
+    fn send_head(&mut self, now: Instant, framework: &str, retries: bool, out: &mut Vec<AgentMessage>) {
         let Some(head) = self.updates.front() else {
             self.retry_at = None;
             return;
@@ -256,7 +271,7 @@ impl Task {
         out.push(update(framework, head.clone(), self.wire.state()));
         let wait = RETRY_MIN.saturating_mul(1 << self.attempts.min(10)).min(RETRY_MAX);
         self.attempts += 1;
-        self.retry_at = Some(now + wait);
+        self.retry_at = retries.then(|| now + wait);
     }
 }
 
@@ -353,6 +368,32 @@ mod tests {
                 uuid,
             })),
         }
+    }
+
+    #[tokio::test]
+    async fn a_short_task_takes_three_messages_if_the_master_retries() {
+        let mut agent = Agent::new(0, v1::AgentInfo::default(), Arc::default());
+        let (mut out, now) = (Vec::new(), Instant::now());
+        agent.attached(true);
+        agent.handle(now, registered(), &mut out);
+        agent.handle(now, launch("sleep 3"), &mut out);
+        let running = states(&mut out);
+        agent.tick(now + Duration::from_secs(3), &mut out);
+        assert!(matches!(
+            out[..],
+            [AgentMessage {
+                body: Some(agent_message::Body::Freed(_))
+            }]
+        ));
+        agent.handle(
+            now + Duration::from_secs(3),
+            acknowledge(running[0].1.clone()),
+            &mut out,
+        );
+        agent.tick(now + RETRY_MAX, &mut out);
+        assert_eq!(out.len(), 2);
+        assert_eq!(states(&mut out)[0].0, TaskState::TaskFinished);
+        assert_eq!(agent.due(), None);
     }
 
     #[tokio::test]

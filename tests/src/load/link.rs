@@ -14,6 +14,7 @@ use proffer_http::tls::{Connector, HANDSHAKE_TIMEOUT};
 use proffer_identity::{Machine, client};
 use proffer_master::transport::CoalescingStream;
 use proffer_proto::api::agent_link_client::AgentLinkClient;
+use proffer_proto::metadata::RETRIES_UPDATES;
 use rustls::ClientConfig;
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
@@ -136,17 +137,20 @@ async fn attach(
     }
     let attached = tokio::time::timeout(REGISTER_TIMEOUT, client.attach(ReceiverStream::new(sending))).await;
     let mut messages = match attached {
-        Ok(Ok(response)) => response.into_inner(),
+        Ok(Ok(response)) => {
+            agent.attached(response.metadata().contains_key(RETRIES_UPDATES));
+            response.into_inner()
+        }
         Ok(Err(status)) => return MasterFailure::from_status(&status),
         Err(_) => return MasterFailure::Unreachable,
     };
     let mut registration = Registration { ledger, counted: false };
-    let mut patience = REGISTER_TIMEOUT;
+    let mut timeout = REGISTER_TIMEOUT;
     let mut out = Vec::new();
     let mut heard = Instant::now();
     let end = loop {
         let due = agent.due().filter(|_| registration.counted);
-        let wake = (heard + patience).min(due.unwrap_or(heard + patience));
+        let wake = (heard + timeout).min(due.unwrap_or(heard + timeout));
         let message = tokio::time::timeout_at(wake, messages.message()).await;
         let now = Instant::now();
         match message {
@@ -155,7 +159,7 @@ async fn attach(
                 match agent.handle(now, message, &mut out) {
                     LinkChange::None => {}
                     LinkChange::Registered(interval) => {
-                        patience = (interval * 3).clamp(Duration::from_secs(1), Duration::from_secs(3600));
+                        timeout = (interval * 3).clamp(Duration::from_secs(1), Duration::from_secs(3600));
                         *round = ledger.attached(*round);
                         registration.counted = true;
                     }
@@ -164,9 +168,10 @@ async fn attach(
             }
             Ok(Ok(None)) => break MasterFailure::Unreachable,
             Ok(Err(status)) => break MasterFailure::from_status(&status),
-            Err(_) if now >= heard + patience => break MasterFailure::Unreachable,
+            Err(_) if now >= heard + timeout => break MasterFailure::Unreachable,
             Err(_) => agent.tick(now, &mut out),
         }
+        ledger.sent(out.len());
         for message in out.drain(..) {
             // A closed stream ends the session anyway.
             if outbound.send(message).await.is_err() {

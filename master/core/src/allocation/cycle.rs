@@ -1,11 +1,11 @@
-//! The allocation cycle, which runs at the end of every step of the master. It offers free resources, rescinds offers
+//! The allocation cycle, which runs after every input of the master, or batch of inputs. It offers free resources, rescinds offers
 //! that a framework holds for too long (*hoarded* offers), and preempts revocable resources.
 //!
 //! The functions that rescind or preempt only free resources, and return true if they did. This module then offers the
 //! resources again.
 
 use crate::allocation::offers::{self, NewOffers};
-use crate::allocation::{Allocation, evacuation, gangs, offer_hoarding, optimistic, quota, revocable};
+use crate::allocation::{Allocation, admission, evacuation, gangs, offer_hoarding, optimistic, quota, revocable};
 use crate::state::step::Step;
 use crate::state::timers::Timer;
 use crate::state::{scheduler_events, send};
@@ -13,9 +13,16 @@ use crate::state::{scheduler_events, send};
 /// Larger batches are split into several events, because schedulers limit the message size.
 const OFFERS_IN_EVENT_MAX: usize = 512;
 
+/// Returns true if more inputs may be handled before the next cycle.
+pub(crate) fn may_postpone(allocation: &Allocation) -> bool {
+    // The next ACCEPT may name an optimistic copy whose offer has ended. The cycle decides whether that is still valid.
+    !optimistic::has_detached_copies(allocation)
+}
+
 /// Serves waiting gangs (tasks that must launch together) first, then all frameworks in policy order. Then reassigns
 /// hoarded and revocable resources to the frameworks that wait for them.
 pub(crate) fn run(allocation: &mut Allocation, step: &mut Step<'_>) {
+    admission::resume_frameworks(allocation, step);
     evacuation::update_inverse_offers(allocation, step);
     quota::relax_limits(allocation, step);
     revocable::prepare(allocation, step);
@@ -49,10 +56,14 @@ pub(crate) fn run(allocation: &mut Allocation, step: &mut Step<'_>) {
 /// Turns the allocator's decisions into offers.
 fn make_offers(allocation: &mut Allocation, step: &mut Step<'_>, new_offers: &mut NewOffers) {
     let mut decisions = std::mem::take(&mut allocation.decisions);
-    allocation.allocator.allocate(&mut decisions);
-    for decision in decisions.drain(..) {
+    let sequences = admission::allocate(allocation, step, &mut decisions);
+    for (decision, sequence) in decisions.drain(..).zip(sequences) {
         let (recipient, agent, is_trial) = (decision.framework_role, decision.agent, decision.consumed_priority);
         let number = offers::create(allocation, step, recipient, agent, decision.resources, is_trial);
+        allocation
+            .offers
+            .entry(number)
+            .and_modify(|offer| offer.sequence = sequence);
         offers::announce(allocation, number, &allocation.offers[&number], new_offers);
         optimistic::share(allocation, step, number, new_offers);
     }
@@ -60,16 +71,17 @@ fn make_offers(allocation: &mut Allocation, step: &mut Step<'_>, new_offers: &mu
 }
 
 fn send_offers(allocation: &Allocation, step: &mut Step<'_>, new_offers: NewOffers) {
-    for (framework, mut offers) in new_offers {
-        while !offers.is_empty() {
-            let rest = offers.split_off(offers.len().min(OFFERS_IN_EVENT_MAX));
-            send::event(allocation, step, framework, scheduler_events::offers(offers));
-            offers = rest;
+    for (framework, offers) in new_offers {
+        let mut offers = offers.into_iter();
+        while offers.len() > OFFERS_IN_EVENT_MAX {
+            let part = offers.by_ref().take(OFFERS_IN_EVENT_MAX).collect();
+            send::event(allocation, step, framework, scheduler_events::offers(part));
         }
+        send::event(allocation, step, framework, scheduler_events::offers(offers.collect()));
     }
 }
 
-/// Sets the timers for filter expiry and for offer deadlines.
+/// Sets the timers for filter expiry, offer deadlines and admission control.
 pub(crate) fn set_timers(allocation: &mut Allocation, step: &Step<'_>) {
     match allocation.allocator.next_expiry() {
         Some(deadline) if allocation.timers.at(Timer::Filters) != Some(deadline) => {
@@ -81,4 +93,5 @@ pub(crate) fn set_timers(allocation: &mut Allocation, step: &Step<'_>) {
     if let Some(deadline) = offer_hoarding::next_check(allocation, step) {
         allocation.timers.set_if_earlier(Timer::Offers, deadline);
     }
+    admission::set_timer(allocation, step);
 }

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use proffer_proto::resources::Resources;
 use proffer_proto::v1;
 
+use crate::allocation::admission::Backlog;
 use crate::allocation::demand::Demand;
 use crate::allocation::offer_hoarding::{self, HoardingRecord};
 use crate::allocation::offer_preferences::{self, SubscriptionOptions};
@@ -18,6 +19,7 @@ use crate::state::slots::{FrameworkRoleSlot, FrameworkSlot};
 pub(crate) struct FrameworkAllocation {
     pub(crate) offers: BTreeSet<OfferNumber>,
     pub(crate) hoarding: HoardingRecord,
+    pub(crate) backlog: Backlog,
     pub(crate) options: SubscriptionOptions,
     /// The demand declared by REQUEST, if any.
     pub(crate) demand: Option<Demand>,
@@ -92,7 +94,7 @@ pub(crate) fn refresh_preferences(allocation: &mut Allocation, slot: FrameworkSl
 /// Activates or deactivates the framework's roles in the allocator.
 pub(crate) fn update_active(allocation: &mut Allocation, slot: FrameworkSlot) {
     let framework = &allocation.base.frameworks[slot];
-    let wants_offers = framework.stream().is_some() && !framework.is_lagging && !framework.removing;
+    let wants_offers = framework.stream().is_some() && !allocation.is_behind(slot) && !framework.removing;
     for framework_role in framework.framework_roles.values() {
         let state = &allocation.base.framework_roles[*framework_role];
         let active = wants_offers && state.subscribed && !state.suppressed;

@@ -5,6 +5,7 @@ use proffer_proto::link::{self};
 use proffer_proto::resources::Resources;
 use proffer_proto::v1::{self, TaskState};
 
+use crate::allocation::admission::{self, Work};
 use crate::allocation::gangs::BackfillLease;
 use crate::allocation::{Allocation, task_resources};
 use crate::state::config::PlantedBug;
@@ -58,7 +59,7 @@ impl Launcher {
         let mut launcher = Launcher::new(allocation, framework, agent, framework_role, Resources::new());
         let mut batch = link::Launch::default();
         for info in infos {
-            let resources = Resources::from_wire(&info.resources).unwrap_or_default();
+            let resources = Resources::from_wire(&info.resources).unwrap_or_default().unallocate();
             batch
                 .tasks
                 .push(launcher.launch_task(allocation, info, resources, None));
@@ -66,7 +67,7 @@ impl Launcher {
         launcher.send(allocation, step, batch);
     }
 
-    /// Allocates a task's resources and records the task. The caller sends it to the agent.
+    /// Allocates a task's resources, which have no allocation role yet, and records the task. The caller sends it to the agent.
     pub(crate) fn launch_task(
         &mut self,
         allocation: &mut Allocation,
@@ -77,8 +78,7 @@ impl Launcher {
         if !self.remaining.try_subtract(&resources) {
             self.remaining = Resources::new();
         }
-        let resources = resources.allocate(&self.role);
-        info.resources = resources.to_wire();
+        info.resources = resources.clone().allocate(&self.role).to_wire();
         let framework = &allocation.frameworks[self.framework];
         let command_user = info.command.as_ref().and_then(|command| command.user.clone());
         let task = v1::Task {
@@ -104,18 +104,25 @@ impl Launcher {
             self.framework,
             self.agent,
             self.framework_role,
-            (task, resources.unallocate()),
+            (task, resources),
             backfill,
         );
         info
     }
 
-    pub(crate) fn send(&mut self, allocation: &Allocation, step: &mut Step<'_>, launch: link::Launch) {
+    pub(crate) fn send(&mut self, allocation: &mut Allocation, step: &mut Step<'_>, launch: link::Launch) {
         if launch.tasks.is_empty() {
             return;
         }
         self.launched = true;
         if let Some(connection) = allocation.agents[self.agent].connection() {
+            // The tasks share one number, so the first report confirms the whole message.
+            let sequence = admission::on_sent(allocation, step, self.framework, Work::Launch, launch.tasks.len());
+            for info in &launch.tasks {
+                if let Some(task) = allocation.frameworks[self.framework].tasks.get(&info.task_id) {
+                    allocation.tasks[task].launch_sequence = sequence;
+                }
+            }
             let framework = &allocation.frameworks[self.framework];
             let deny_root = step.registry.access.denies_root(framework.caller.as_ref());
             let launch = link::Launch {

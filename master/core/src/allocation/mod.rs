@@ -3,6 +3,7 @@
 //! The `cluster` and `calls` modules report changes to this module, for example with [`deactivate_agent`]. This module
 //! never needs to know why a change happened.
 
+pub(crate) mod admission;
 pub(crate) mod agent_usage;
 pub mod allocator;
 mod cycle;
@@ -22,7 +23,7 @@ pub(crate) mod quota;
 pub(crate) mod revocable;
 pub(crate) mod task_resources;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use proffer_proto::domain;
 
@@ -48,7 +49,7 @@ use parked_resources::ParkedResources;
 use quota::RecoveredCapacity;
 use revocable::RevocableState;
 
-pub(crate) use cycle::{run, set_timers};
+pub(crate) use cycle::{may_postpone, run, set_timers};
 
 /// The allocation state. It contains the [`BaseState`] and dereferences to it.
 #[derive(Debug, Default)]
@@ -59,6 +60,8 @@ pub(crate) struct Allocation {
     pub(crate) framework_allocations: SideTable<FrameworkSlot, FrameworkAllocation>,
     pub(crate) offers: BTreeMap<OfferNumber, Offer>,
     pub(crate) offer_clock: OfferClock,
+    /// The frameworks whose offers [`admission`] control has paused.
+    pub(crate) throttled: BTreeSet<FrameworkSlot>,
     /// Resources that are withheld from offers, for a pending operation or a waiting gang.
     pub(crate) parked: BTreeMap<ParkedNumber, ParkedResources>,
     pub(crate) gangs: Gangs,
@@ -105,6 +108,11 @@ impl Allocation {
 
     pub(crate) fn allocator(&self) -> &HierarchicalAllocator {
         &self.allocator
+    }
+
+    /// Returns true if the framework's offers are paused, by backpressure on its stream or by admission control.
+    pub(crate) fn is_behind(&self, framework: FrameworkSlot) -> bool {
+        self.frameworks[framework].is_lagging || self.throttled.contains(&framework)
     }
 
     pub(crate) fn offers_on(&self, agent: AgentSlot) -> impl Iterator<Item = &Offer> {

@@ -32,6 +32,10 @@ impl OfferClock {
         self.reading
     }
 
+    pub(crate) fn reading(&self) -> Duration {
+        self.reading
+    }
+
     /// Counts a probe that has arrived.
     pub(crate) fn advance(&mut self, config: &Config) {
         self.reading += interval(config);

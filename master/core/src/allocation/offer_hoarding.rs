@@ -286,12 +286,12 @@ pub(super) fn find_hoarded(allocation: &mut Allocation, step: &Step<'_>, demand_
     if !is_contended(allocation) {
         return HoardedOffers::default();
     }
-    let mut has_aged = false;
+    let mut newly_aged = BTreeSet::new();
     while let Some((number, offer)) = oldest_unaged(allocation)
         && offers::is_held_for(allocation, step, offer, timeout)
     {
+        newly_aged.insert(offer.agent);
         allocation.hoarding.newest_aged = *number;
-        has_aged = true;
     }
     let hoarding = &mut allocation.hoarding;
     let first = allocation.offers.first_key_value().map(|(number, _)| *number);
@@ -301,39 +301,57 @@ pub(super) fn find_hoarded(allocation: &mut Allocation, step: &Step<'_>, demand_
         return HoardedOffers::default();
     }
     let trial_ended = hoarding.next_trial_end.is_some_and(|time| time <= step.now);
-    if !has_aged && !trial_ended && (!hoarding.demand_changed || step.now < hoarding.next_scan) {
-        return HoardedOffers::default();
+    if trial_ended || (hoarding.demand_changed && step.now >= hoarding.next_scan) {
+        hoarding.demand_changed = false;
+        hoarding.next_scan = step.now.plus(timeout / 4);
+        hoarding.next_trial_end = None;
+        let aged = allocation.offers.range(..=hoarding.newest_aged);
+        let agents = aged.map(|(_, offer)| offer.agent).collect();
+        return collect_hoarded(allocation, step, &agents);
     }
-    hoarding.demand_changed = false;
-    hoarding.next_scan = step.now.plus(timeout / 4);
-    collect_hoarded(allocation, step)
+    // Older offers were uncontended at the last scan, and stay so until demand changes.
+    collect_hoarded(allocation, step, &newly_aged)
 }
 
-fn collect_hoarded(allocation: &mut Allocation, step: &Step<'_>) -> HoardedOffers {
+/// Collects the hoarded offers on these agents.
+fn collect_hoarded(allocation: &mut Allocation, step: &Step<'_>, agents: &BTreeSet<AgentSlot>) -> HoardedOffers {
+    if agents.is_empty() {
+        return HoardedOffers::default();
+    }
+    let aged = ..=allocation.hoarding.newest_aged;
     let mut by_agent: BTreeMap<AgentSlot, Vec<OfferNumber>> = BTreeMap::new();
-    let mut holders: BTreeSet<FrameworkSlot> = BTreeSet::new();
-    let mut next_trial_end: Option<Timestamp> = None;
-    for (number, offer) in allocation.offers.range(..=allocation.hoarding.newest_aged) {
-        match offer.rescindable_after {
-            // Backfill offers are preempted by their gang.
-            _ if offer.backfill.is_some() => {}
-            Some(until) if !offers::is_held_for(allocation, step, offer, until.since(offer.created_at)) => {
+    let mut next_trial_end = allocation.hoarding.next_trial_end;
+    for agent in agents {
+        for number in allocation.agent_usage[*agent].offers.range(aged) {
+            let offer = &allocation.offers[number];
+            if is_hoarded(allocation, step, offer) {
+                by_agent.entry(*agent).or_default().push(*number);
+            } else if let Some(until) = offer.rescindable_after.filter(|_| offer.backfill.is_none()) {
                 let until = match until > step.now {
                     true => until,
                     false => offer_clock::next_reading(step.config, step.now),
                 };
                 next_trial_end = Some(next_trial_end.map_or(until, |first| first.min(until)));
             }
-            _ => {
-                by_agent.entry(offer.agent).or_default().push(*number);
-                holders.insert(offer.framework);
-            }
         }
     }
     allocation.hoarding.next_trial_end = next_trial_end;
-    let framework_roles = |slot: &FrameworkSlot| allocation.frameworks[*slot].framework_roles.values().copied();
-    let holders = holders.iter().flat_map(framework_roles).collect();
-    HoardedOffers { by_agent, holders }
+    let holders = allocation.frameworks.iter().filter(|(slot, _)| {
+        let mut numbers = allocation.framework_allocations[*slot].offers.range(aged);
+        numbers.any(|number| is_hoarded(allocation, step, &allocation.offers[number]))
+    });
+    let holders = holders.flat_map(|(_, framework)| framework.framework_roles.values().copied());
+    HoardedOffers {
+        by_agent,
+        holders: holders.collect(),
+    }
+}
+
+/// Returns true if an aged offer is hoarded. A trial offer may be held longer, and a backfill offer is preempted by its
+/// gang.
+fn is_hoarded(allocation: &Allocation, step: &Step<'_>, offer: &Offer) -> bool {
+    let is_over = |until: Timestamp| offers::is_held_for(allocation, step, offer, until.since(offer.created_at));
+    offer.backfill.is_none() && offer.rescindable_after.is_none_or(is_over)
 }
 
 /// Rescinds the hoarded offers of the next contended agent. Returns false if there is none.

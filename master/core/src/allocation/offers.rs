@@ -10,6 +10,7 @@ use std::time::Duration;
 use proffer_proto::resources::Resources;
 use proffer_proto::v1;
 
+use crate::allocation::admission::{self, Work};
 use crate::allocation::gangs::BackfillLease;
 use crate::allocation::{Allocation, agent_usage, evacuation, inverse_offers, offer_hoarding, optimistic, revocable};
 use crate::state::config::PlantedBug;
@@ -26,6 +27,8 @@ pub(crate) struct Offer {
     pub(crate) agent: AgentSlot,
     /// The resources, without an allocation role.
     pub(crate) resources: Resources,
+    /// Its sequence number in the framework's backlog, or 0 if it does not count there.
+    pub(crate) sequence: u64,
     pub(crate) created_at: Timestamp,
     /// The reading of the offer clock when the offer was made. That clock excludes delays in the master.
     pub(crate) clock_reading: Duration,
@@ -70,6 +73,7 @@ pub(crate) fn create(
         framework_role,
         agent,
         resources,
+        sequence: 0,
         created_at: step.now,
         clock_reading: allocation.offer_clock.start(allowance),
         deadline: step.config.offer_timeout.map(|timeout| step.now.plus(timeout)),
@@ -136,8 +140,9 @@ pub(crate) fn parse_number(allocation: &Allocation, id: &v1::OfferId) -> Option<
 /// Splits an offer id into its incarnation and its number, which must be in canonical form.
 fn parse_id(id: &v1::OfferId) -> Option<(&str, OfferNumber)> {
     let (incarnation, number) = id.value.rsplit_once("-O")?;
-    let parsed = number.parse::<u64>().ok()?;
-    (parsed.to_string() == number).then_some((incarnation, OfferNumber(parsed)))
+    let is_canonical = number == "0" || !number.starts_with(['0', '+']);
+    let parsed = number.parse::<u64>().ok().filter(|_| is_canonical)?;
+    Some((incarnation, OfferNumber(parsed)))
 }
 
 pub(crate) fn find(allocation: &Allocation, framework: FrameworkSlot, id: &v1::OfferId) -> OfferLookup {
@@ -177,10 +182,16 @@ pub(crate) fn consume_accepted(
 ) -> Vec<Offer> {
     let taken: Vec<Offer> = numbers.iter().filter_map(|number| take(allocation, *number)).collect();
     for (number, offer) in numbers.iter().zip(&taken) {
-        release(allocation, offer);
-        offer_hoarding::on_answered(allocation, step, *number, offer);
+        release_answered(allocation, step, *number, offer);
     }
     taken
+}
+
+/// Frees the resources of a removed offer that the framework has accepted or declined.
+pub(crate) fn release_answered(allocation: &mut Allocation, step: &mut Step<'_>, number: OfferNumber, offer: &Offer) {
+    release(allocation, offer);
+    offer_hoarding::on_answered(allocation, step, number, offer);
+    admission::on_answered(allocation, step, offer.framework, Work::Offer, offer.sequence);
 }
 
 /// Queues an offer to be sent at the end of the step.
@@ -239,6 +250,7 @@ pub(crate) fn withdraw_framework(allocation: &mut Allocation, step: &mut Step<'_
         }
     }
     optimistic::withdraw(allocation, slot);
+    admission::reset(allocation, slot);
     for agent in inverse_offers::withdraw(allocation, slot) {
         revocable::mark_dirty(allocation, agent);
     }

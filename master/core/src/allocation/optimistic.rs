@@ -246,6 +246,7 @@ fn create_copy(
         framework_role,
         agent: copy.agent,
         resources: copy.resources.clone(),
+        sequence: 0,
         created_at: step.now,
         clock_reading: offer.clock_reading,
         deadline: offer.deadline,
@@ -308,6 +309,10 @@ pub(crate) fn detach_copies(allocation: &mut Allocation, offer: OfferNumber) {
             optimistic.detached.insert(number, copy);
         }
     }
+}
+
+pub(super) fn has_detached_copies(allocation: &Allocation) -> bool {
+    !allocation.optimistic.detached.is_empty()
 }
 
 /// Declines a copy. Does nothing if the id is not a copy.

@@ -49,7 +49,7 @@ pub(crate) fn insert(
         holds_resources: false,
         record: TaskRecord::new(message),
         reported_by_agent,
-        pending: None,
+        launch_sequence: 0,
         acknowledged: None,
         kill: None,
         backfill: None,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use proffer_proto::{Rejection, v1};
 
 use crate::allocation::offers::{self, OfferLookup};
-use crate::allocation::{offer_hoarding, optimistic, revocable};
+use crate::allocation::{optimistic, revocable};
 use crate::calls::LeaderState;
 use crate::state::call_error::CallError;
 use crate::state::effect::Answer;
@@ -33,8 +33,7 @@ pub(crate) fn decline(
             let until = step.now.plus(filter_duration.max(step.config.decline_pause));
             for number in open {
                 if let Some(offer) = offers::take(leader, number) {
-                    offers::release(leader, &offer);
-                    offer_hoarding::on_answered(leader, step, number, &offer);
+                    offers::release_answered(leader, step, number, &offer);
                     revocable::on_answered(leader, step, offer.framework_role, offer.agent, false);
                     offers::add_filter(leader, (offer.framework_role, offer.agent), offer.resources, until);
                 }

@@ -265,7 +265,7 @@ fn inactive_role_reason(leader: &LeaderState, slot: FrameworkRoleSlot) -> Kind {
         Kind::FrameworkAway
     } else if !framework_role.subscribed {
         Kind::RoleLeft
-    } else if !framework_role.suppressed && framework.is_lagging {
+    } else if !framework_role.suppressed && leader.is_behind(framework_role.framework) {
         Kind::FrameworkBehind
     } else {
         Kind::Suppressed

@@ -43,6 +43,8 @@ pub(crate) struct LeaderState {
     pub(crate) subscribers: Subscribers,
     pub(crate) access: Access,
     pub(crate) forwarded: ForwardedRequests,
+    /// True if a batch of inputs has changed the state since the last allocation cycle.
+    pub(crate) is_cycle_postponed: bool,
 }
 
 crate::state::deref_to!(LeaderState, cluster: Cluster);

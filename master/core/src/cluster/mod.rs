@@ -10,6 +10,7 @@ pub(crate) mod maintenance;
 pub(crate) mod operation_status;
 pub(crate) mod orphans;
 pub(crate) mod pending_accept;
+pub(crate) mod pending_updates;
 pub(crate) mod proposals;
 pub(crate) mod reconcile;
 pub(crate) mod resource_layout;
@@ -31,6 +32,7 @@ use deferred::{Continuation, Deferred, Queues};
 use drain::Draining;
 use frameworks::StreamState;
 use maintenance::Maintenance;
+use pending_updates::PendingUpdates;
 use proposals::Proposal;
 use update_replay::UpdateReplay;
 
@@ -53,6 +55,8 @@ pub(crate) struct Cluster {
     pub(crate) ready_continuations: VecDeque<(v1::AgentId, Continuation)>,
     /// Work that waits for a framework's pending change.
     framework_queues: Queues<FrameworkSlot, frameworks::Deferred>,
+    /// The status updates that each framework has not acknowledged.
+    pending_updates: BTreeMap<FrameworkSlot, PendingUpdates>,
     /// Task statuses that are waiting to be sent, subject to backpressure.
     replays: BTreeMap<FrameworkSlot, UpdateReplay>,
     /// Agents that are draining, or are drained and about to be marked gone.

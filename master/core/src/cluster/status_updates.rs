@@ -1,29 +1,34 @@
 //! Task status updates and their acknowledgements.
 //!
-//! An agent's update has a uuid, and the agent retries it until it is acknowledged. The master forwards updates to the
-//! scheduler, and acknowledgements to the agent. If the agent retries an update that the scheduler has already
-//! acknowledged, the master acknowledges it itself. Updates that the master generates have no uuid and are sent once; a
-//! scheduler that misses one must reconcile.
+//! An agent's update has a uuid, and must be acknowledged. The master forwards updates to the scheduler, and
+//! acknowledgements to the agent. An agent sends an update once on each connection, and the master retries it: see
+//! [`pending_updates`]. Older agents retry too, but their duplicates are not forwarded. If an agent repeats an update
+//! that the scheduler has already acknowledged, the master acknowledges it itself.
+//!
+//! Updates that the master generates have no uuid and are sent once; a scheduler that misses one must reconcile.
 
 use proffer_proto::Rejection;
 use proffer_proto::link::master_message::Body as ToAgent;
 use proffer_proto::link::{self};
 use proffer_proto::v1::task_status::Reason;
 use proffer_proto::v1::{TaskId, TaskState, TaskStatus, scheduler};
-use prost::Message as _;
 
+use crate::allocation::admission::{self, Work};
 use crate::allocation::{gangs, task_resources};
-use crate::cluster::{Cluster, orphans, tasks};
+use crate::cluster::pending_updates::{self, UpdateKey};
+use crate::cluster::{Cluster, agents, orphans, tasks};
 use crate::state::call_error::CallError;
 use crate::state::config::PlantedBug;
 use crate::state::effect::Answer;
 use crate::state::input::RequestId;
-use crate::state::slots::{AgentSlot, FrameworkSlot};
+use crate::state::send;
+use crate::state::slots::{AgentSlot, FrameworkSlot, TaskSlot};
 use crate::state::step::Step;
 use crate::state::task::BackfillState;
-use crate::state::{scheduler_events, send};
 
 const UUID_BYTES: usize = 16;
+/// The maximum number of unacknowledged updates, for one agent and framework, whose tasks the master does not track.
+const UNTRACKED_MAX: usize = 1000;
 
 /// Handles a status update. It is the task's oldest unacknowledged update on the agent, and also carries the task's
 /// latest state.
@@ -43,6 +48,8 @@ pub(crate) fn status_update(cluster: &mut Cluster, step: &mut Step<'_>, agent: A
     let Some(slot) = found.filter(|slot| cluster.tasks[*slot].agent == agent) else {
         return handle_unknown_task(cluster, step, framework, agent, status);
     };
+    let launch = cluster.tasks[slot].launch_sequence;
+    admission::on_answered(cluster, step, framework, Work::Launch, launch);
     let task = &mut cluster.tasks[slot];
     task.reported_by_agent = true;
     task.advance(latest);
@@ -51,7 +58,7 @@ pub(crate) fn status_update(cluster: &mut Cluster, step: &mut Step<'_>, agent: A
         // The agent does not know that the kill was a preemption.
         status.reason = Some(Reason::ContainerPreempted as i32);
     }
-    // Always forward a terminal update: only its acknowledgement completes the task.
+    // Only the scheduler's acknowledgement of a terminal update completes the task.
     let non_terminal_uuid = status.uuid.as_ref().filter(|_| !status.state().is_terminal());
     let should_forward = match non_terminal_uuid.filter(|uuid| task.is_acknowledged(uuid)) {
         // The scheduler has already acknowledged this update. Its acknowledgement is in flight to the agent, or was
@@ -65,7 +72,6 @@ pub(crate) fn status_update(cluster: &mut Cluster, step: &mut Step<'_>, agent: A
         }
         None => {
             task.record.mark_sent(Some(status.state), status.uuid.clone());
-            task.pending = Some(status.encode_to_vec().into());
             true
         }
     };
@@ -74,7 +80,7 @@ pub(crate) fn status_update(cluster: &mut Cluster, step: &mut Step<'_>, agent: A
         task_resources::release(cluster, slot);
     }
     if should_forward {
-        send::event(cluster, step, framework, scheduler_events::update(status));
+        pending_updates::forward(cluster, step, framework, UpdateKey::Task(slot), status);
     }
     gangs::task_state_changed(cluster, step, slot);
 }
@@ -110,7 +116,7 @@ pub(crate) fn on_resources_freed(cluster: &mut Cluster, agent: AgentSlot, freed:
 /// Handles an update for a task that is not active on this agent. If the task has completed, the agent missed the
 /// acknowledgement, which is resent. Any other update goes to the framework.
 fn handle_unknown_task(
-    cluster: &Cluster,
+    cluster: &mut Cluster,
     step: &mut Step<'_>,
     framework: FrameworkSlot,
     agent: AgentSlot,
@@ -122,7 +128,12 @@ fn handle_unknown_task(
         }
         return;
     }
-    send::event(cluster, step, framework, scheduler_events::update(status));
+    if pending_updates::count_untracked(cluster, framework, agent) >= UNTRACKED_MAX {
+        // The agent's next registration lists these tasks, so that they are tracked.
+        return agents::disconnect(cluster, step, agent);
+    }
+    let key = UpdateKey::Untracked(agent, status.task_id.clone());
+    pending_updates::forward(cluster, step, framework, key, status);
 }
 
 pub(crate) fn acknowledge(
@@ -132,14 +143,23 @@ pub(crate) fn acknowledge(
     request: RequestId,
     call: scheduler::call::Acknowledge,
 ) {
-    match check_acknowledge(cluster, framework, &call) {
+    let agent = cluster.agent_ids.get(&call.agent_id).copied();
+    if let Some(agent) = agent.filter(|_| pending_updates::has_untracked(cluster, framework)) {
+        let key = UpdateKey::Untracked(agent, call.task_id.clone());
+        if pending_updates::acknowledge(cluster, step, framework, &key, &call.uuid) {
+            step.effects.answer(request, Answer::Accepted);
+            return send_acknowledgement(cluster, step, framework, agent, call.task_id, call.uuid);
+        }
+    }
+    let task = cluster.frameworks[framework].tasks.get(&call.task_id);
+    match check_acknowledge(cluster, task, &call) {
         Ok(()) => step.effects.answer(request, Answer::Accepted),
         Err(error) => return step.effects.answer(request, error.within("acknowledge").into()),
     }
-    let Some(&agent) = cluster.agent_ids.get(&call.agent_id) else {
-        return;
-    };
-    let task = cluster.frameworks[framework].tasks.get(&call.task_id);
+    let Some(agent) = agent else { return };
+    if let Some(task) = task {
+        pending_updates::acknowledge(cluster, step, framework, &UpdateKey::Task(task), &call.uuid);
+    }
     if let Some(task) = task.map(|task| &cluster.tasks[task])
         && task.is_acknowledged(&call.uuid)
         && task.record.unacknowledged() != Some(&call.uuid)
@@ -151,13 +171,13 @@ pub(crate) fn acknowledge(
         // The agent will resend the update when it reconnects.
         return;
     }
-    send_acknowledgement(cluster, step, framework, agent, call.task_id, call.uuid.clone());
+    let uuid = call.uuid.as_slice().try_into().ok();
+    send_acknowledgement(cluster, step, framework, agent, call.task_id, call.uuid);
     let Some(task) = task else { return };
     let state = &mut cluster.tasks[task];
     let is_terminal = state.record.sent_state().is_some_and(TaskState::is_terminal);
-    state.pending = None;
     state.record.acknowledge();
-    state.acknowledged = call.uuid.try_into().ok();
+    state.acknowledged = uuid;
     if is_terminal {
         tasks::complete(cluster, step, task);
     }
@@ -167,7 +187,7 @@ pub(crate) fn acknowledge(
 /// elected.
 fn check_acknowledge(
     cluster: &Cluster,
-    framework: FrameworkSlot,
+    task: Option<TaskSlot>,
     call: &scheduler::call::Acknowledge,
 ) -> Result<(), CallError> {
     if call.uuid.len() != UUID_BYTES {
@@ -175,9 +195,7 @@ fn check_acknowledge(
         let accepted = "the 16 bytes of the update's `status.uuid`";
         return Err(Rejection::new("uuid", problem, accepted).into());
     }
-    let Some(task) = cluster.frameworks[framework].tasks.get(&call.task_id) else {
-        return Ok(());
-    };
+    let Some(task) = task else { return Ok(()) };
     let task = &cluster.tasks[task];
     let agent = &cluster.agents[task.agent];
     if agent.id != call.agent_id {

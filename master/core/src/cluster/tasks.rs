@@ -11,9 +11,9 @@ use proffer_proto::link::master_message::Body as ToAgent;
 use proffer_proto::resources::Resources;
 use proffer_proto::v1::task_status::Reason;
 use proffer_proto::v1::{self, TaskState, TaskStatus};
-use prost::Message as _;
 
 use crate::allocation::{framework_roles, gangs, task_resources};
+use crate::cluster::pending_updates::{self, UpdateKey};
 use crate::cluster::{Cluster, orphans};
 use crate::state::slots::{AgentSlot, FrameworkSlot, TaskSlot};
 use crate::state::step::Step;
@@ -33,6 +33,7 @@ pub(crate) struct Termination {
 pub(crate) fn complete(cluster: &mut Cluster, step: &Step<'_>, slot: TaskSlot) {
     task_resources::release(cluster, slot);
     let Some(task) = cluster.tasks.remove(slot) else { return };
+    pending_updates::remove(cluster, task.framework, &UpdateKey::Task(slot));
     *cluster.counters.ended_tasks.entry(task.state()).or_default() += 1;
     cluster.agents[task.agent].tasks.remove(&slot);
     let framework = &mut cluster.frameworks[task.framework];
@@ -180,6 +181,8 @@ pub(crate) fn reconcile_reported(
 
 /// Updates a known task from the agent's report.
 fn update_from_report(cluster: &mut Cluster, step: &mut Step<'_>, slot: TaskSlot, mut message: v1::Task) {
+    // The agent sends its update in flight next, which after an agent restart may be an older one.
+    pending_updates::remove(cluster, cluster.tasks[slot].framework, &UpdateKey::Task(slot));
     let task = &mut cluster.tasks[slot];
     let was_unreachable = task.state() == TaskState::TaskUnreachable;
     let state = message.state();
@@ -249,14 +252,5 @@ fn send_kills(cluster: &mut Cluster, step: &mut Step<'_>, agent: AgentSlot) {
         if let Some(kill_policy) = cluster.tasks[slot].kill.take() {
             send::kill(cluster, step, slot, *kill_policy);
         }
-    }
-}
-
-/// Resends a task's unacknowledged update to a scheduler that has subscribed.
-pub(crate) fn send_pending(cluster: &Cluster, step: &mut Step<'_>, slot: TaskSlot) {
-    let task = &cluster.tasks[slot];
-    if let Some(status) = &task.pending {
-        let status = TaskStatus::decode(&status[..]).expect("the pending status was encoded by this master");
-        send::event(cluster, step, task.framework, scheduler_events::update(status));
     }
 }

@@ -6,11 +6,13 @@
 //! the time it is sent. Implicit reconciliations that arrive during a pass are coalesced into one more pass.
 
 use std::collections::VecDeque;
+use std::ops::Bound;
 
 use proffer_proto::v1::scheduler::call::reconcile::Task;
 
 use crate::cluster::frameworks::StreamState;
-use crate::cluster::{Cluster, reconcile, tasks};
+use crate::cluster::pending_updates::{self, UpdateKey};
+use crate::cluster::{Cluster, reconcile};
 use crate::state::effect::Effect;
 use crate::state::input::StreamId;
 use crate::state::slots::{FrameworkSlot, TaskSlot};
@@ -22,8 +24,8 @@ const EXPLICIT_MAX: usize = 100_000;
 /// The statuses that remain to be sent to one framework.
 #[derive(Debug, Default)]
 pub(crate) struct UpdateReplay {
-    /// The pass over unacknowledged updates.
-    pending: Option<TaskCursor>,
+    /// The pass over unacknowledged updates: the start of its next batch.
+    pending: Option<Bound<UpdateKey>>,
     /// Tasks from explicit reconciliation.
     explicit: VecDeque<Task>,
     /// The pass over all non-terminal tasks, for implicit reconciliation.
@@ -61,8 +63,9 @@ impl TaskCursor {
 
 /// Starts resending unacknowledged updates to a scheduler that has subscribed.
 pub(crate) fn resend_unacknowledged(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot) {
+    pending_updates::cancel_retries(cluster, slot);
     let replay = UpdateReplay {
-        pending: Some(TaskCursor::default()),
+        pending: Some(Bound::Unbounded),
         ..UpdateReplay::default()
     };
     cluster.replays.insert(slot, replay);
@@ -120,14 +123,13 @@ fn send_batch(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot) {
         return;
     }
     let mut budget = step.config.statuses_per_step_max.max(1);
-    if let Some(cursor) = &mut replay.pending {
-        let (batch, is_done) = cursor.next(cluster, slot, &mut budget);
-        for task in batch {
-            tasks::send_pending(cluster, step, task);
+    if let Some(start) = replay.pending.take() {
+        let mut batch = pending_updates::keys(cluster, slot, start, budget);
+        for key in &batch {
+            pending_updates::send(cluster, step, slot, key);
         }
-        if is_done {
-            replay.pending = None;
-        }
+        budget -= batch.len();
+        replay.pending = batch.pop().filter(|_| budget == 0).map(Bound::Excluded);
     }
     let mut recovering = None;
     while budget > 0

@@ -31,6 +31,9 @@ pub struct Config {
     /// If true, offer timeouts use a clock that only `Input::Probe` advances, so offers do not expire while the master
     /// is overloaded. If false, they use real time.
     pub probes: bool,
+    /// Admission control: a framework gets no offers while it has this many unanswered offers, unreported launches and
+    /// unacknowledged updates. Frameworks that are throttled at the same time share the limit.
+    pub backlog_max: u64,
     /// Reserved resources are lent to other roles only if their owner has declined them, and that offer filter will
     /// stay in effect for at least this long from now.
     pub idle_after: Duration,
@@ -82,6 +85,8 @@ pub enum PlantedBug {
     FollowersSkipChanges,
     /// Acknowledgements are not forwarded to agents.
     AcknowledgementsDropped,
+    /// Updates that a connected scheduler does not acknowledge are never retried.
+    UpdatesNotRetried,
     /// Quota limits are not enforced.
     LimitsIgnored,
     /// A gang is launched without one of its members.
@@ -127,6 +132,7 @@ impl Default for Config {
             offer_timeout: Some(Duration::from_secs(300)),
             contended_offer_timeout: Some(Duration::from_secs(1)),
             probes: false,
+            backlog_max: 2000,
             idle_after: Duration::from_secs(60),
             revocable_grace: Duration::from_secs(10),
             gang_wait_max: Duration::from_secs(3600),

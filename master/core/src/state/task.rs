@@ -24,8 +24,8 @@ pub(crate) struct Task {
     pub(crate) record: TaskRecord,
     /// True once the agent has reported the task.
     pub(crate) reported_by_agent: bool,
-    /// The unacknowledged update. It is stored encoded, which takes one allocation instead of one per string.
-    pub(crate) pending: Option<Box<[u8]>>,
+    /// The sequence number of its launch in the framework's backlog, or 0 if an earlier leader launched it.
+    pub(crate) launch_sequence: u64,
     /// The uuid of the last acknowledged update.
     pub(crate) acknowledged: Option<[u8; 16]>,
     /// A kill that was requested while the agent was disconnected.

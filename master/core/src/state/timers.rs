@@ -24,6 +24,10 @@ pub(crate) enum Timer {
     FrameworkTimeout(FrameworkSlot),
     /// The next time at which an offer expires, or may be rescinded because another framework waits for it.
     Offers,
+    /// The next time at which the backlog of a throttled framework may count as stalled.
+    Admission,
+    /// The next retry of a framework's unacknowledged status updates.
+    UpdateRetry(FrameworkSlot),
     /// The end of a framework's penalty for holding offers without responding to them.
     HoardingPenalty(FrameworkSlot),
     /// The deadline of a waiting gang.
@@ -50,7 +54,12 @@ impl Timer {
     fn table(self) -> usize {
         usize::from(matches!(
             self,
-            Timer::Offers | Timer::GangScan | Timer::Revocable | Timer::Filters | Timer::ForwardedRequests
+            Timer::Offers
+                | Timer::Admission
+                | Timer::GangScan
+                | Timer::Revocable
+                | Timer::Filters
+                | Timer::ForwardedRequests
         ))
     }
 }

@@ -100,12 +100,14 @@ fn a_broken_stream_rescinds_at_once_and_is_unreachable_only_after_the_timeout() 
            f1 <- offers o3 a1 cpus:2;mem:960
          > 2ms a1 updates f1/t1 RUNNING #1
            f1 <- update t1 RUNNING on a1 #1
+           wake 10002ms
          > 3ms a1 updates f2/t2 RUNNING #2
            f2 <- update t2 RUNNING on a1 #2
          > 10ms a1 disconnects
            f1 <- rescind o3
-           wake 10010ms
          > 75009ms tick
+           f1 <- update t1 RUNNING on a1 #1
+           f2 <- update t2 RUNNING on a1 #2
            propose note agent-away a1
            f1 <- heartbeat
            f2 <- heartbeat

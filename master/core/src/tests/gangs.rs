@@ -821,6 +821,7 @@ fn the_loss_of_an_agent_ends_a_gang_that_is_to_start_together() {
          > 3ms a1 updates f1/t1 RUNNING #1
            f1 <- update t1 RUNNING on a1 #1
          > 75002ms tick
+           f1 <- update t1 RUNNING on a1 #1
            a1 <- ping 1
            f1 <- heartbeat
            propose unreachable a2

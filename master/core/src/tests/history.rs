@@ -34,6 +34,7 @@ fn who_came_and_went_and_why_is_told_with_its_time() {
          > 8ms a1 disconnects
            f1 <- rescind o2
          > 75008ms tick
+           f1 <- update t1 RUNNING on a1 #1
            f1 <- heartbeat
            propose unreachable a1
            f1 <- update t1 LOST on a1 (agent_removed) since 75008ms: the agent is unreachable

@@ -4,11 +4,14 @@
 //! Only this file touches the core's API. [`World::input`] documents the script language. Agents, frameworks and tasks
 //! have short names (`a1`, `f1`, `t1`), and offers have numbers (`o1`). Registry changes are committed and reads
 //! confirmed immediately, unless a script begins with `> manual`. Timer wake-ups are shown after `> wakes`.
+//! The inputs between `> batch` and `> finish` share one allocation cycle.
 
 mod accept;
+mod admission;
 mod agents;
 mod allocate;
 mod authorization;
+mod batches;
 mod demand;
 mod drain;
 mod executors;
@@ -40,6 +43,7 @@ mod script_resources;
 mod secrets;
 mod state_model;
 mod transcript;
+mod update_retries;
 mod updates;
 mod views;
 mod workload_simulation;
@@ -90,6 +94,7 @@ pub(crate) struct World {
     now: u64,
     manual: bool,
     wakes: bool,
+    is_batching: bool,
     pending: VecDeque<(ProposalId, wire::Change)>,
     /// Reads that wait for a leadership check.
     reads: VecDeque<ReadId>,
@@ -213,6 +218,7 @@ impl World {
             now: 0,
             manual: false,
             wakes: false,
+            is_batching: false,
             pending: VecDeque::new(),
             reads: VecDeque::new(),
             last: Vec::new(),
@@ -242,6 +248,11 @@ impl World {
         match line {
             "manual" => return self.manual = true,
             "wakes" => return self.wakes = true,
+            "batch" => return self.is_batching = true,
+            "finish" => {
+                self.is_batching = false;
+                return drop(self.run(Master::finish_batch));
+            }
             _ => {}
         }
         if let Some(who) = line.strip_prefix("as ") {
@@ -256,6 +267,20 @@ impl World {
         if let Some(input) = self.input(rest) {
             self.step(input);
         }
+    }
+
+    /// Runs these lines, and returns the transcript of the last one's effects.
+    pub(crate) fn effects_of(&mut self, lines: &str) -> Vec<String> {
+        let mut start = 0;
+        for line in lines.lines() {
+            start = self.out.len();
+            self.line(line.trim());
+        }
+        let effects = self.out[start..].lines().skip(1).map(str::trim);
+        effects
+            .filter(|line| !line.contains("<- ping") && !line.contains("<- heartbeat"))
+            .map(str::to_owned)
+            .collect()
     }
 
     fn configure(&mut self, setting: &str) {
@@ -1188,9 +1213,23 @@ impl World {
 
     /// Steps the master, checks the invariants, and records the effects.
     pub(crate) fn step(&mut self, input: Input) -> Vec<Effect> {
+        let step = if self.is_batching {
+            Master::step_batched
+        } else {
+            Master::step
+        };
+        self.run(|master, now, effects| step(master, now, input, effects))
+    }
+
+    fn run(&mut self, call: impl FnOnce(&mut Master, Timestamp, &mut Effects)) -> Vec<Effect> {
         let mut effects = std::mem::take(&mut self.effects);
-        self.master.step(Timestamp(self.now), input, &mut effects);
-        if let Err(broken) = crate::invariants::check(&self.master) {
+        call(&mut self.master, Timestamp(self.now), &mut effects);
+        let is_postponed = self
+            .master
+            .leader
+            .as_ref()
+            .is_some_and(|leader| leader.is_cycle_postponed);
+        if !is_postponed && let Err(broken) = crate::invariants::check(&self.master) {
             panic!("{broken}, after:\n{}", self.out);
         }
         let done: Vec<Effect> = effects.drain().collect();

@@ -183,7 +183,6 @@ fn who_holds_an_optimistic_offer_too_long_lets_those_wait_that_have_no_copy() {
            propose put f3
            answer accepted
            f3 <- subscribed as m1-F0003
-         > 3000ms tick
            f1 <- rescind o1
            f2 <- rescind o2
            f2 <- offers o3 a1 cpus{allocated to b}:4;mem{allocated to b}:1024",

@@ -335,11 +335,16 @@ const LOAN: [&str; 5] = [
 ];
 
 fn run(start: &[&str], steps: &[(u8, u8, u16)]) -> String {
+    run_with(Config::default().backlog_max, start, steps)
+}
+
+fn run_with(backlog_max: u64, start: &[&str], steps: &[(u8, u8, u16)]) -> String {
     let mut world = World::new(Config {
         completed_frameworks_max: 3,
         gone_agents_max: 2,
         state_bytes_max: STATE_BYTES_MAX,
         statuses_per_step_max: 1,
+        backlog_max,
         idle_after: Duration::from_secs(2),
         revocable_grace: Duration::from_secs(1),
         ..Config::default()
@@ -406,6 +411,22 @@ proptest! {
         steps in proptest::collection::vec((0u8..119, any::<u8>(), any::<u16>()), 1..200),
     ) {
         run(&[], &steps);
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig {
+        failure_persistence: None,
+        cases: ProptestConfig::default().cases / 4,
+        ..ProptestConfig::default()
+    })]
+
+    #[test]
+    fn batches_and_admission_control_keep_the_invariants(
+        backlog_max in 1u64..6,
+        steps in proptest::collection::vec((0u8..119, any::<u8>(), any::<u16>()), 1..200),
+    ) {
+        run_with(backlog_max, &["batch"], &steps);
     }
 }
 

@@ -166,6 +166,8 @@ fn who_subscribes_hears_of_updates_that_wait_in_portions_too() {
         "{FIVE}
          > 2ms a1 updates f1/t2 RUNNING #1
            f1 <- update t2 RUNNING on a1 #1
+         > 2ms a1 updates f1/t3 RUNNING #3
+           f1 <- update t3 RUNNING on a1 #3
          > 2ms a1 updates f1/t5 RUNNING #2
            f1 <- update t5 RUNNING on a1 #2
          > 3ms f1 subscribes can=PARTITION_AWARE timeout=100
@@ -174,11 +176,10 @@ fn who_subscribes_hears_of_updates_that_wait_in_portions_too() {
            answer accepted
            f1 <- subscribed as m1-F0001
            f1 <- update t2 RUNNING on a1 #1
+           f1 <- update t3 RUNNING on a1 #3
            f1 <- more when this is read
            f1 <- offers o2 a1 mem:1024
          > 4ms f1 continues
-           f1 <- more when this is read
-         > 5ms f1 continues
            f1 <- update t5 RUNNING on a1 #2"
     ));
 }

@@ -39,6 +39,7 @@ fn what_is_kept_for_a_guarantee_is_lent_and_taken_back_by_inverse_offer_and_then
          > 1003ms f2 keeps i1
            answer accepted
          > 11000ms tick
+           f2 <- update t2 RUNNING on a1 #1
            a1 <- kill f2/t2
          > 11001ms operator gets GET_LOANS
            answer GET_LOANS; a1 [cpus:2] to [f2 t2 cpus{revocable}:2] back for f1 cpus:2 at 11000ms killed; 1 offers, 1 recalled, 0 returned, 1 killed
@@ -185,6 +186,8 @@ fn a_task_that_its_framework_ends_in_time_is_counted_as_returned() {
          > 503ms operator gets GET_LOANS
            answer GET_LOANS; a1 [cpus(ads):1;mem(ads):100] to [f2 t1 cpus{revocable}:1;mem{revocable}:100]; 1 offers, 1 recalled, 1 returned, 0 killed
          > 20000ms tick
+           f2 <- update t1 RUNNING on a1 #1
+           f2 <- update t2 FINISHED on a1 #3
            a1 <- ping 1
            f1 <- heartbeat
            f2 <- heartbeat",
@@ -384,6 +387,9 @@ fn who_says_not_what_it_needs_is_given_back_more_and_more_while_it_uses_it() {
            f2 <- offers o9 a3 cpus{revocable, allocated to *}:1;mem{revocable, allocated to *}:64
          > 10000ms tick
          > 61400ms tick
+           f2 <- update t1 FINISHED on a1 #1
+           f2 <- update t2 FINISHED on a2 #1
+           f2 <- update t3 FINISHED on a3 #1
            a1 <- ping 1
            a2 <- ping 1
            a3 <- ping 1
@@ -398,6 +404,9 @@ fn who_says_not_what_it_needs_is_given_back_more_and_more_while_it_uses_it() {
            a4 <- ping 2
            f1 <- heartbeat
            f2 <- heartbeat
+           f2 <- update t1 FINISHED on a1 #1
+           f2 <- update t2 FINISHED on a2 #1
+           f2 <- update t3 FINISHED on a3 #1
          > 122000ms tick",
     );
 }

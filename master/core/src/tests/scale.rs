@@ -23,6 +23,14 @@ const AGENTS: u64 = 1000;
 const FRAMEWORKS: u64 = 100;
 const TOTAL: &str = "cpus:16;mem:65536;disk:500000;ports:[31000-32000]";
 
+/// Returns a master without admission control, so that one step may offer all agents.
+fn unthrottled() -> Master {
+    Master::new(Config {
+        backlog_max: u64::MAX,
+        ..Config::default()
+    })
+}
+
 /// A master whose proposals are committed immediately.
 struct Timed {
     master: Master,
@@ -233,7 +241,7 @@ fn finished(framework: u64, offer: &v1::Offer, task: &str) -> Input {
 #[test]
 #[ignore = "a measurement"]
 fn steps_of_a_thousand_agents_and_a_hundred_frameworks() {
-    let mut timed = Timed::new(Master::new(Config::default()));
+    let mut timed = Timed::new(unthrottled());
     let incarnation = "m1".to_owned();
     timed.step(Input::BecameLeader { incarnation });
     for agent in 1..=AGENTS {
@@ -345,7 +353,7 @@ fn registration(known: &v1::AgentInfo, number: u64, tasks: u64, frameworks: u64)
 
 /// Builds a master with agents and frameworks but no tasks.
 fn idle(agents: u64, frameworks: u64) -> Timed {
-    let mut timed = Timed::new(Master::new(Config::default()));
+    let mut timed = Timed::new(unthrottled());
     let incarnation = "m1".to_owned();
     timed.step(Input::BecameLeader { incarnation });
     for agent in 1..=agents {
@@ -360,7 +368,7 @@ fn idle(agents: u64, frameworks: u64) -> Timed {
 /// Simulates a failover: every agent reregisters with its tasks, without a registry write.
 fn take_over(agents: u64, tasks: u64, frameworks: u64) -> Timed {
     let old = idle(agents, frameworks);
-    let mut timed = Timed::new(Master::new(Config::default()));
+    let mut timed = Timed::new(unthrottled());
     let began = on_processor();
     let registry = old.master.registry();
     timed.master.restore(registry.clone());
@@ -424,7 +432,7 @@ fn memory_of_a_large_cluster() {
     let old = idle(agents, frameworks);
     let registry = old.master.registry();
     let before = resident_mib();
-    let mut timed = Timed::new(Master::new(Config::default()));
+    let mut timed = Timed::new(unthrottled());
     timed.master.restore(registry.clone());
     let incarnation = "m2".to_owned();
     timed.step(Input::BecameLeader { incarnation });

@@ -19,7 +19,6 @@ fn updates_are_passed_on_and_acknowledged() {
          > 2ms a1 updates f1/t1 STARTING #1
            f1 <- update t1 STARTING on a1 #1
          > 3ms a1 updates f1/t1 STARTING #1
-           f1 <- update t1 STARTING on a1 #1
          > 4ms f1 acknowledges a1 t1 #1
            answer accepted
            a1 <- acknowledge f1/t1 #1

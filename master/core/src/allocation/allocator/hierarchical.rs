@@ -131,6 +131,9 @@ pub struct HierarchicalAllocator {
     withheld: bool,
     /// The surplus at the time when resources were withheld.
     surplus_when_withheld: ResourceVector,
+    /// In slot order, visits start at this index. It advances when an allocation is interrupted, so that agents with
+    /// high slots do not starve.
+    first_visit: usize,
     /// A reused buffer.
     candidates: BitSet,
     visited: Vec<(u64, AgentSlot, bool)>,
@@ -255,7 +258,10 @@ impl HierarchicalAllocator {
             self.visited
                 .extend(self.dirty.iter().map(|index| (0, slot(index), true)));
         }
-        if self.order != AgentOrder::Slot && self.visited.len() > 1 {
+        if self.order == AgentOrder::Slot {
+            let first = self.visited.partition_point(|visit| visit.1.index() < self.first_visit);
+            self.visited.rotate_left(first);
+        } else if self.visited.len() > 1 {
             for visit in &mut self.visited {
                 let Some(agent) = self.agents[visit.1.index()].as_ref() else {
                     continue;
@@ -795,13 +801,27 @@ impl HierarchicalAllocator {
     /// Allocates everything that may have changed since the last call. Appends at most one decision per framework role
     /// and agent.
     pub fn allocate(&mut self, decisions: &mut Vec<Decision>) {
+        self.allocate_with(decisions, |_, _| {});
+    }
+
+    /// Like [`allocate`](Self::allocate), and calls `on_decision` for each decision before the next agent is visited.
+    /// The callback may [`interrupt`](Self::interrupt) framework roles.
+    pub(crate) fn allocate_with(
+        &mut self,
+        decisions: &mut Vec<Decision>,
+        mut on_decision: impl FnMut(&mut Self, &Decision),
+    ) {
         self.prepare();
         self.plan_visits();
         if !self.visited.is_empty() {
             self.demand_changed = true;
             let visited = std::mem::take(&mut self.visited);
             for (_, slot, all_roles) in &visited {
+                let first = decisions.len();
                 self.allocate_agent(*slot, *all_roles, decisions);
+                for decision in &decisions[first..] {
+                    on_decision(self, decision);
+                }
                 self.update_idle(*slot);
                 self.dirty.remove(slot.index());
             }
@@ -814,6 +834,12 @@ impl HierarchicalAllocator {
                 *self.surplus_when_withheld.at(kind) = self.surplus(kind);
             }
         }
+    }
+
+    /// Deactivates a framework role during an allocation. Later allocations start after this agent.
+    pub(crate) fn interrupt(&mut self, framework_role: FrameworkRoleSlot, agent: AgentSlot) {
+        self.set_framework_role_active(framework_role, false);
+        self.first_visit = agent.index() + 1;
     }
 
     pub fn free(&self, agent: AgentSlot) -> Option<&Resources> {

@@ -33,7 +33,7 @@ pub(crate) fn lend(
     }
     let offers_before = allocation.revocable.totals.offers;
     let until = step.now.plus(step.config.idle_after);
-    let returning = recently_disconnected(allocation, step);
+    let returning = returning_roles(allocation, step);
     for agent in agents {
         if !allocation.revocable.preemptions.contains_key(&agent) {
             lend_on(allocation, step, agent, until, &returning, new_offers);
@@ -62,18 +62,17 @@ fn next_agents(allocation: &mut Allocation) -> Vec<AgentSlot> {
     next
 }
 
-/// Returns the roles of recently disconnected frameworks, which may soon want their resources.
-fn recently_disconnected(allocation: &Allocation, step: &Step<'_>) -> Vec<FrameworkRoleSlot> {
-    let frameworks = allocation.frameworks.values();
-    let disconnected = frameworks.filter(|framework| {
+/// Returns the roles of frameworks that are throttled or recently disconnected, and so may soon want their resources.
+fn returning_roles(allocation: &Allocation, step: &Step<'_>) -> Vec<FrameworkRoleSlot> {
+    let returning = allocation.frameworks.iter().filter(|(slot, framework)| {
         let disconnected_at = match framework.phase {
-            Phase::Connected(_) => return false,
+            Phase::Connected(_) => return allocation.throttled.contains(slot),
             Phase::Disconnected { recovered: true } => allocation.elected,
             Phase::Disconnected { recovered: false } => framework.disconnected_at,
         };
         !framework.removing && step.now < disconnected_at.plus(step.config.idle_after)
     });
-    allocation.roles_wanting_offers(disconnected)
+    allocation.roles_wanting_offers(returning.map(|(_, framework)| framework))
 }
 
 /// Makes revocable offers on one agent until no idle resources or no borrowers remain. Resources are not idle if their

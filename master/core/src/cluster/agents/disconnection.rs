@@ -10,7 +10,7 @@ use proffer_proto::{link, registry as wire};
 use super::{registration, timeout};
 use crate::allocation;
 use crate::cluster::proposals::{Proposal, RETRY_DELAY, propose};
-use crate::cluster::{Cluster, executors, orphans, pending_accept, tasks};
+use crate::cluster::{Cluster, executors, orphans, pending_accept, pending_updates, tasks};
 use crate::state::agent::{Agent, Phase};
 use crate::state::change_tracking::TrackedChange;
 use crate::state::config::PlantedBug;
@@ -43,6 +43,7 @@ pub(super) fn detach(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot
     start_timeout(cluster, step, slot);
     allocation::deactivate_agent(cluster, step, slot);
     pending_accept::abandon_queued(cluster, step, slot);
+    pending_updates::remove_untracked(cluster, slot);
     if step.config.has_planted_bug(PlantedBug::TasksLostOnDisconnect) {
         let termination = tasks::Termination {
             state: TaskState::TaskGone,
@@ -50,6 +51,14 @@ pub(super) fn detach(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot
             message: "the agent disconnected",
         };
         tasks::terminate_all(cluster, step, slot, termination);
+    }
+}
+
+/// Closes the stream of a connected agent, which then registers again.
+pub(crate) fn disconnect(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
+    if let Some(connection) = cluster.agents[slot].connection() {
+        detach(cluster, step, slot);
+        registration::close(cluster, step, connection);
     }
 }
 

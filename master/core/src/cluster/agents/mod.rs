@@ -34,7 +34,9 @@ use crate::state::time::Timestamp;
 use crate::state::timers::Timer;
 
 pub(crate) use access_policy::send as send_access_policy;
-pub(crate) use disconnection::{check_timeout, on_disconnected, on_marked_unreachable, ping, reset_missed_pings};
+pub(crate) use disconnection::{
+    check_timeout, disconnect, on_disconnected, on_marked_unreachable, ping, reset_missed_pings,
+};
 pub(crate) use registration::{Peer, Registration, close, on_admitted, register, resume_reregistration};
 pub(crate) use removal::{mark_gone, on_marked_gone, on_unregistered, unregister};
 pub(crate) use timeout::ReregistrationCount;

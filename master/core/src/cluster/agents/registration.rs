@@ -223,10 +223,7 @@ fn reregister(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, regis
         }
         return;
     }
-    if let Some(old) = cluster.agents[slot].connection() {
-        disconnection::detach(cluster, step, slot);
-        close(cluster, step, old);
-    }
+    disconnection::disconnect(cluster, step, slot);
     let agent = &mut cluster.agents[slot];
     let unreachable = agent.unreachable_since().is_some();
     let stored = step.registry.agents.get(&agent.id).map(|stored| &stored.info);

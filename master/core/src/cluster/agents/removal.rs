@@ -10,7 +10,9 @@ use crate::allocation::inverse_offers::{self, Cause};
 use crate::allocation::{self, evacuation};
 use crate::cluster::deferred::Deferred;
 use crate::cluster::proposals::{self, Proposal, propose};
-use crate::cluster::{Cluster, drain, executors, maintenance, operation_status, pending_accept, tasks};
+use crate::cluster::{
+    Cluster, drain, executors, maintenance, operation_status, pending_accept, pending_updates, tasks,
+};
 use crate::state::change_tracking::TrackedChange;
 use crate::state::effect::Answer;
 use crate::state::input::{ConnectionId, RequestId};
@@ -105,6 +107,7 @@ pub(crate) fn on_unregistered(cluster: &mut Cluster, step: &mut Step<'_>, slot: 
 fn remove(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, termination: tasks::Termination) {
     allocation::deactivate_agent(cluster, step, slot);
     pending_accept::abandon_queued(cluster, step, slot);
+    pending_updates::remove_untracked(cluster, slot);
     evacuation::forget_agent(cluster, step, slot);
     inverse_offers::rescind_agent(cluster, step, slot, Cause::Preemption);
     tasks::terminate_all(cluster, step, slot, termination);

@@ -8,7 +8,7 @@ use proffer_proto::registry::change::Body;
 use super::{Deferred, subscription};
 use crate::allocation::{self, framework_roles, gangs, offers, parked_resources};
 use crate::cluster::proposals::{self, Proposal, Removal, propose};
-use crate::cluster::{Cluster, executors, tasks};
+use crate::cluster::{Cluster, executors, pending_updates, tasks};
 use crate::state::change_tracking::TrackedChange;
 use crate::state::effect::{Answer, Effect};
 use crate::state::slots::{AgentSlot, FrameworkSlot};
@@ -50,11 +50,13 @@ pub(crate) fn on_removed(cluster: &mut Cluster, step: &mut Step<'_>, slot: Frame
         step.effects.push(Effect::CloseStream { stream });
         cluster.streams.remove(&stream);
     }
+    let with_untracked_tasks = pending_updates::remove_framework(cluster, slot);
     let agents: BTreeSet<AgentSlot> = cluster.frameworks[slot]
         .tasks
         .iter()
         .map(|task| cluster.tasks[task].agent)
         .chain(executors::agents_of(cluster, slot))
+        .chain(with_untracked_tasks)
         .collect();
     for agent in agents {
         send::shut_down_framework(cluster, step, agent, &cluster.frameworks[slot].id.clone());
