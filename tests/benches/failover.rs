@@ -1,37 +1,35 @@
-//! Benchmark of master failover: the time from a SIGKILL of the leader until a write is accepted, until offers resume,
-//! and until every agent has re-registered.
+//! Benchmark of master failover: the time from a SIGKILL of the leader until a write of the SDK is committed, until
+//! offers resume, and until every agent has re-registered.
 //!
-//! `cargo bench -p proffer-tests --bench failover [-- --quick | --kills=N | --registrations=AGENTS | --tls=AGENTS
-//! [--kills=N]]`
+//! `cargo bench -p proffer-tests --bench failover [-- --quick | --idle=KILLS | --kills=N | --registrations=AGENTS |
+//! --tls=AGENTS [--kills=N]] [--program=PATH]`
 //!
-//! Each of the last three options runs only its part. With `--tls`, each agent has its own connection, first without
-//! TLS and then with it, which needs one file descriptor each. The cost of a connection is the leader's extra memory
-//! compared with shared connections.
+//! Each of `--idle`, `--kills`, `--registrations` and `--tls` runs only its part. `--idle` compares masters without
+//! agents with etcd. With `--tls`, each agent has its own connection, first without TLS and then with it, which needs
+//! one file descriptor each. The cost of a connection is the leader's extra memory compared with shared connections.
+//! `--program` runs the masters of another build, with the SDK of this one.
 //!
 //! Three masters run as processes. This process simulates the agents over the real protocol, with the backoff of real
 //! agents. The run fails if a task or an update is lost.
 
+// A benchmark prints why a part is skipped.
+#![allow(clippy::print_stdout)]
+
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use proffer_proto::api::state_client::StateClient;
-use proffer_proto::state::{Call, Put, call};
 use proffer_proto::v1::TaskState;
+use proffer_sdk::state::State;
 use proffer_tests::bench;
-use proffer_tests::credential::{Authenticated, authenticated};
+use proffer_tests::etcd::Etcd;
 use proffer_tests::load::{Fleet, FleetOptions, Flood, FloodOptions};
 use proffer_tests::{Cluster, DEADLINE};
-use tonic::transport::Endpoint;
 
 /// A fast allocator keeps the cost of thousands of simulated agents low.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const BENCH: &str = "failover";
-/// The pause after all masters have rejected a call.
-const PAUSE: Duration = Duration::from_millis(5);
-/// The timeout of one attempt.
-const ATTEMPT: Duration = Duration::from_secs(2);
 /// The interval of progress reports.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// The number of tasks that each agent re-registers with.
@@ -43,8 +41,12 @@ const LAUNCH_DEADLINE: Duration = Duration::from_secs(600);
 async fn main() -> anyhow::Result<()> {
     bench::print_machine(BENCH);
     if bench::is_quick() {
+        idle(3).await?;
         kills(200, 10, Duration::from_secs(5)).await?;
         return registrations(500, Connections::Shared, 1).await.map(drop);
+    }
+    if let Some(kills) = bench::number("--idle=")? {
+        return idle(kills).await;
     }
     let (only_kills, only_agents) = (bench::number("--kills=")?, bench::number("--registrations=")?);
     if let Some(agents) = only_agents {
@@ -64,15 +66,50 @@ async fn main() -> anyhow::Result<()> {
     }
     kills(1_000, only_kills.unwrap_or(100), Duration::MAX).await?;
     if only_kills.is_none() {
+        idle(30).await?;
         registrations(1_000, Connections::Shared, 5).await?;
         registrations(10_000, Connections::Shared, 5).await?;
     }
     Ok(())
 }
 
+/// Kills the leaders of idle masters and of etcd in turn.
+async fn idle(kills: usize) -> anyhow::Result<()> {
+    let mut cluster = start_masters("bench-failover-idle").await?;
+    let state = connect(&mut cluster).await?;
+    let directory = tempfile::tempdir_in("/var/tmp")?;
+    let mut etcd = Etcd::start(directory.path()).await?;
+    if etcd.is_none() {
+        println!("skipped: etcd is not installed (Debian: apt-get install etcd-server); nothing is compared with it");
+    }
+    let (mut masters_ms, mut etcd_ms) = (Vec::new(), Vec::new());
+    for kill in 1..=kills {
+        cluster.caught_up().await?;
+        let leader = cluster.leader().await?;
+        let killed = Instant::now();
+        cluster.local().kill_master(leader);
+        write(&state).await?;
+        let elapsed = killed.elapsed();
+        eprintln!("{BENCH}: kill {kill}: accepted after {elapsed:.0?}");
+        masters_ms.push(elapsed.as_secs_f64() * 1e3);
+        cluster.local().restart_master(leader).await?;
+        if let Some(etcd) = &mut etcd {
+            let elapsed = etcd.fail_over().await?;
+            eprintln!("{BENCH}: kill {kill}: etcd accepted after {elapsed:.0?}");
+            etcd_ms.push(elapsed.as_secs_f64() * 1e3);
+        }
+    }
+    for (name, samples) in [("kill", &mut masters_ms), ("etcd_kill", &mut etcd_ms)] {
+        if !samples.is_empty() {
+            bench::print_percentiles(BENCH, &format!("{name}_to_call_accepted"), "ms", samples);
+        }
+    }
+    cluster.stop().await
+}
+
 /// Kills leaders under task churn.
 async fn kills(agents: usize, kills: usize, within: Duration) -> anyhow::Result<()> {
-    let mut cluster = Cluster::builder("bench-failover").masters(3).agents(0).start().await?;
+    let mut cluster = start_masters("bench-failover").await?;
     let fleet = Fleet::start(&FleetOptions::new(cluster.masters(), agents))?;
     fleet.all_attached(DEADLINE).await?;
     let flood = Flood::start(FloodOptions {
@@ -83,11 +120,11 @@ async fn kills(agents: usize, kills: usize, within: Duration) -> anyhow::Result<
         line: "sleep 2".to_owned(),
     });
     flood.running(agents / 4, DEADLINE).await?;
-    let caller = Caller::new(cluster.local().master_addresses())?;
+    let state = connect(&mut cluster).await?;
     let (mut accepted_ms, mut offered_ms, mut back_ms) = (Vec::new(), Vec::new(), Vec::new());
     let began = Instant::now();
     while accepted_ms.len() < kills && began.elapsed() < within {
-        let spans = kill_leader(&mut cluster, &caller, &fleet, Some(&flood)).await?;
+        let spans = kill_leader(&mut cluster, &state, &fleet, Some(&flood)).await?;
         accepted_ms.push(spans.accepted_ms);
         offered_ms.push(spans.offered_ms.context("there is a framework")?);
         back_ms.push(spans.back_ms);
@@ -112,7 +149,12 @@ async fn kills(agents: usize, kills: usize, within: Duration) -> anyhow::Result<
         tasks.len(),
         updates.len()
     );
-    bench::print_percentiles(BENCH, "kill_to_call_accepted", "ms", &mut accepted_ms);
+    bench::print_percentiles(
+        BENCH,
+        &format!("kill_to_call_accepted_{agents}_agents"),
+        "ms",
+        &mut accepted_ms,
+    );
     bench::print_percentiles(
         BENCH,
         &format!("kill_to_first_offers_{agents}_agents"),
@@ -151,11 +193,7 @@ async fn registrations(agents: usize, connections: Connections, kills: usize) ->
         Connections::Plain => (1, format!("{agents}_plain_agents")),
         Connections::Tls => (1, format!("{agents}_tls_agents")),
     };
-    let mut cluster = Cluster::builder("bench-registrations")
-        .masters(3)
-        .agents(0)
-        .start()
-        .await?;
+    let mut cluster = start_masters("bench-registrations").await?;
     let options = FleetOptions {
         agents_per_connection,
         authority: (connections == Connections::Tls)
@@ -205,11 +243,11 @@ async fn registrations(agents: usize, connections: Connections, kills: usize) ->
         "{BENCH}: {tasks} tasks launched in {:.1} s",
         began.elapsed().as_secs_f64()
     );
-    let caller = Caller::new(cluster.local().master_addresses())?;
+    let state = connect(&mut cluster).await?;
     let (mut back_ms, mut after_ms) = (Vec::new(), Vec::new());
     let mut lost = 0;
     for _ in 0..kills {
-        let spans = kill_leader(&mut cluster, &caller, &fleet, None).await?;
+        let spans = kill_leader(&mut cluster, &state, &fleet, None).await?;
         back_ms.push(spans.back_ms);
         after_ms.push(spans.back_ms - spans.accepted_ms);
         eprintln!(
@@ -273,7 +311,7 @@ struct Spans {
 /// Kills the leader, measures the failover, and restarts the killed master.
 async fn kill_leader(
     cluster: &mut Cluster,
-    caller: &Caller,
+    state: &State,
     fleet: &Fleet,
     flood: Option<&Flood>,
 ) -> anyhow::Result<Spans> {
@@ -285,7 +323,7 @@ async fn kill_leader(
     let killed = Instant::now();
     cluster.local().kill_master(leader);
     let since = |at: Instant| at.duration_since(killed).as_secs_f64() * 1e3;
-    let accepted = async { anyhow::Ok(since(caller.accepted().await?)) };
+    let accepted = async { write(state).await.map(|()| since(Instant::now())) };
     let offered = async {
         match flood {
             Some(flood) => Ok(Some(since(flood.first_offer(DEADLINE).await?.into_std()))),
@@ -307,44 +345,23 @@ async fn kill_leader(
     })
 }
 
-/// Tries a write on each master in turn until one accepts it.
-struct Caller {
-    masters: Vec<StateClient<Authenticated>>,
+/// Starts three masters of this build, or of `--program`.
+async fn start_masters(name: &str) -> anyhow::Result<Cluster> {
+    let builder = Cluster::builder(name).masters(3).agents(0);
+    builder.program(bench::program()).default_offer_patience().start().await
 }
 
-impl Caller {
-    fn new(addresses: &[String]) -> anyhow::Result<Self> {
-        let masters = addresses.iter().map(|address| {
-            let endpoint = Endpoint::from_shared(format!("http://{address}"))?.tcp_nodelay(true);
-            anyhow::Ok(StateClient::new(authenticated(endpoint.connect_lazy(), address)))
-        });
-        Ok(Caller {
-            masters: masters.collect::<Result<_, _>>()?,
-        })
-    }
+/// Returns an SDK client with default settings and an ordinary token, connected to the leader over TLS.
+async fn connect(cluster: &mut Cluster) -> anyhow::Result<State> {
+    let state = State::of(cluster.masters(), BENCH);
+    write(&state).await?;
+    Ok(state)
+}
 
-    /// Returns the time at which a write was committed.
-    async fn accepted(&self) -> anyhow::Result<Instant> {
-        let began = Instant::now();
-        while began.elapsed() < DEADLINE {
-            for master in &self.masters {
-                let call = Call {
-                    namespace: BENCH.to_owned(),
-                    body: Some(call::Body::Put(Put {
-                        key: "probe".to_owned(),
-                        value: vec![1].into(),
-                        expected_version: None,
-                    })),
-                };
-                let answer = tokio::time::timeout(ATTEMPT, master.clone().submit(call)).await;
-                if let Ok(Ok(_)) = answer {
-                    return Ok(Instant::now());
-                }
-            }
-            tokio::time::sleep(PAUSE).await;
-        }
-        anyhow::bail!("no master accepts a write after {DEADLINE:?}")
-    }
+/// Makes one call of the SDK, which returns when the write is committed.
+async fn write(state: &State) -> anyhow::Result<()> {
+    state.put("probe", vec![1]).await?;
+    Ok(())
 }
 
 fn print(figure: &str, value: f64, unit: &str, samples: usize) {

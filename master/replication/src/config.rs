@@ -44,6 +44,8 @@ pub enum PlantedBug {
     SnapshotIgnored,
     /// Reads are served without confirming leadership.
     StaleRead,
+    /// A follower whose connection the leader refuses starts an election without a pre-vote.
+    PreVoteSkipped,
 }
 
 impl Settings {

@@ -163,6 +163,15 @@ impl Dial {
         self.stream(uri).await.map_err(|error| ConnectError::new(&error).into())
     }
 
+    /// Returns true if the host at `host:port` refuses a connection, which means that nothing listens there.
+    pub(super) async fn is_refused(&self, address: &str) -> bool {
+        let Ok(uri) = format!("http://{address}").parse() else {
+            return false;
+        };
+        let opened = (self.open)(uri).await;
+        opened.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
+    }
+
     /// Connects to the master at `host:port`.
     ///
     /// # Errors

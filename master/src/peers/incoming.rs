@@ -14,6 +14,7 @@ use tokio_stream::{Stream, StreamExt as _};
 use tonic::Status;
 
 use super::PROTOCOL;
+use super::leader_probe::StreamGuard;
 use super::{Event, LocalMember, Shared, introduce};
 
 /// The receiving side of the peer protocol.
@@ -73,6 +74,8 @@ impl Incoming {
         mut stream: impl Stream<Item = Result<Envelope, Status>> + Unpin,
     ) -> Result<StreamEnd, Status> {
         let mut last_sender = None;
+        // The server drops this future if the connection breaks.
+        let mut guard = None;
         loop {
             let next = tokio::select! {
                 next = stream.next() => next,
@@ -89,6 +92,10 @@ impl Incoming {
                 if !self.shared.book.record_address(sender.0, &sender.1) {
                     return Ok(rejection("too many unknown masters are sending to this one".to_owned()));
                 }
+                guard.get_or_insert_with(|| StreamGuard {
+                    shared: &self.shared,
+                    member: envelope.from,
+                });
                 last_sender = Some(sender);
             }
             for bytes in &envelope.messages {

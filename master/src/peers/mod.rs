@@ -8,6 +8,7 @@ mod addresses;
 mod dial;
 mod incoming;
 mod introduce;
+mod leader_probe;
 mod outgoing;
 mod send_queue;
 mod send_snapshot;
@@ -61,6 +62,8 @@ pub enum Event {
     Message(Box<Message>),
     /// Messages to this member were lost. Reported once for each disconnect and each queue overflow.
     Unreachable(u64),
+    /// The process of this member, the leader, has exited: its stream closed, and its port refuses connections.
+    Down(u64),
     /// The result of sending a `MsgSnapshot`, reported for each one.
     SnapshotSent {
         id: u64,
@@ -86,6 +89,8 @@ struct Shared {
     book: AddressBook,
     events: mpsc::Sender<Event>,
     leader: watch::Sender<Option<u64>>,
+    /// The last leader whose incoming stream closed.
+    closed_leader: watch::Sender<u64>,
     snapshot_timeouts: SnapshotTimeouts,
     snapshot_bytes_max: u64,
 }
@@ -97,7 +102,7 @@ pub struct Peers {
     /// `None` outside a runtime, where no connections are made.
     runtime: Option<runtime::Handle>,
     peers: Mutex<BTreeMap<u64, Peer>>,
-    _introducing: Option<AbortOnDrop>,
+    _tasks: Option<[AbortOnDrop; 2]>,
     _runtime: Option<BackgroundRuntime>,
 }
 
@@ -164,6 +169,7 @@ impl Peers {
             book: AddressBook::default(),
             events,
             leader: watch::Sender::new(None),
+            closed_leader: watch::Sender::default(),
             snapshot_timeouts,
             snapshot_bytes_max: SNAPSHOT_BYTES_MAX,
         })
@@ -172,14 +178,17 @@ impl Peers {
     fn with(shared: Shared) -> Self {
         let shared = Arc::new(shared);
         let runtime = runtime::Handle::try_current().ok();
-        let introducing = runtime
-            .as_ref()
-            .map(|runtime| AbortOnDrop(runtime.spawn(introduce::to_leaders(shared.clone()))));
+        let tasks = runtime.as_ref().map(|runtime| {
+            [
+                AbortOnDrop(runtime.spawn(introduce::to_leaders(shared.clone()))),
+                AbortOnDrop(runtime.spawn(leader_probe::run(shared.clone()))),
+            ]
+        });
         Self {
             shared,
             runtime,
             peers: Mutex::default(),
-            _introducing: introducing,
+            _tasks: tasks,
             _runtime: None,
         }
     }

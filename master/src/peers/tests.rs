@@ -104,6 +104,7 @@ impl Making {
             book: AddressBook::default(),
             events: sender,
             leader: watch::Sender::new(None),
+            closed_leader: watch::Sender::default(),
             snapshot_timeouts: SnapshotTimeouts {
                 piece: self.snapshot_timeouts,
                 answer: self.snapshot_timeouts,
@@ -144,7 +145,7 @@ impl Place {
         loop {
             match self.event().await {
                 Event::Message(message) => return *message,
-                Event::Unreachable(_) => {}
+                Event::Unreachable(_) | Event::Down(_) => {}
                 Event::SnapshotSent { .. } => panic!("no snapshot was sent"),
             }
         }
@@ -228,6 +229,44 @@ async fn a_connection_comes_back_and_each_loss_is_told_once() {
     }
     one.stop().await;
     two.stop().await;
+}
+
+/// Returns a follower of member 1 at `address`, after a stream from that leader has delivered one message and closed.
+async fn follower_after_closed_stream(address: SocketAddr) -> Place {
+    let mut follower = member(2).start().await;
+    follower.peers.leader(Some(1));
+    let envelope = Envelope {
+        protocol: PROTOCOL,
+        cluster_id: "blue".to_owned(),
+        from: 1,
+        to: 2,
+        from_address: address.to_string(),
+        messages: vec![proffer_replication::encode(&message(1, 2, 7))],
+    };
+    let stream = tokio_stream::iter([Ok(envelope), Err(Status::unknown("connection reset"))]);
+    follower.peers.incoming().deliver(stream).await.unwrap_err();
+    assert!(matches!(follower.event().await, Event::Message(_)));
+    follower
+}
+
+#[tokio::test]
+async fn the_leader_is_down_only_once_its_port_refuses_connections() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut follower = follower_after_closed_stream(listener.local_addr().unwrap()).await;
+    // The follower's introduction connects too. Only a probe closes its connection without sending anything.
+    let mut probes = 0;
+    while probes < 2 {
+        let (mut connection, _) = tokio::time::timeout(PATIENCE, listener.accept())
+            .await
+            .unwrap()
+            .unwrap();
+        let read = tokio::io::AsyncReadExt::read(&mut connection, &mut [0]).await;
+        probes += usize::from(matches!(read, Ok(0)));
+    }
+    assert!(follower.events.try_recv().is_err(), "the listener still accepts");
+    drop(listener);
+    assert!(matches!(follower.event().await, Event::Down(1)));
+    follower.stop().await;
 }
 
 #[tokio::test]
@@ -395,7 +434,7 @@ async fn snapshot_failed(place: &mut Place) {
     loop {
         match place.event().await {
             Event::SnapshotSent { whole, .. } => return assert!(!whole),
-            Event::Unreachable(_) => {}
+            Event::Unreachable(_) | Event::Down(_) => {}
             Event::Message(message) => panic!("{message:?}"),
         }
     }

@@ -3,7 +3,7 @@
 //! Only the leader serves calls. A follower returns gRPC `UNAVAILABLE`, with the metadata `proffer-leader: host:port` if it
 //! knows the leader. The search runs in rounds. A round tries each configured master at most once, and follows redirects
 //! immediately. The previous leader comes last, because it has just failed. Unsuccessful rounds are separated by exponential
-//! backoff with jitter.
+//! backoff with jitter. A follower holds calls during an election, so a search usually succeeds in its first round.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,8 +19,13 @@ const RESPONSE_TIMEOUT_MAX: Duration = Duration::from_secs(15);
 /// The maximum number of redirects that one round follows to addresses that are not in the configured list.
 const UNCONFIGURED_MAX: usize = 4;
 /// The maximum random delay before reconnecting after the leader is lost. It spreads out the thousands of agents that
-/// lose the leader at once. An election takes about as long.
-const RECONNECT_JITTER: Duration = Duration::from_millis(300);
+/// lose the leader at once.
+const RECONNECT_JITTER: Duration = Duration::from_millis(100);
+/// The delay after a round whose redirects did not lead to the leader. The leader is probably changing: one follower
+/// still named the old leader, or the new one was tried just before its election.
+const FAST_RETRY_DELAY: Duration = Duration::from_millis(10);
+/// The number of such rounds in one search, before the backoff applies.
+const FAST_RETRIES_MAX: u32 = 3;
 
 /// The backoff settings of a search, which trade finding the leader quickly against load on the masters.
 #[derive(Debug, Clone, Copy)]
@@ -95,6 +100,10 @@ pub struct LeaderSearch {
     tried: BTreeSet<String>,
     /// Some master was reachable in this round.
     reached: bool,
+    /// Some master named a leader in this round.
+    redirected: bool,
+    /// The rounds that ended with [`FAST_RETRY_DELAY`] since a leader was last found.
+    fast_retries: u32,
     /// True if the next connection asks for the leader only. See [`LeaderSearch::is_leader_only`].
     leader_only: bool,
     /// Consecutive rounds in which no master was reachable.
@@ -120,6 +129,8 @@ impl LeaderSearch {
             round_start: 0,
             tried: BTreeSet::new(),
             reached: false,
+            redirected: false,
+            fast_retries: 0,
             leader_only: false,
             unreachable_rounds: 0,
             timeouts: 0,
@@ -181,6 +192,7 @@ impl LeaderSearch {
             MasterFailure::TimedOut => self.timeouts = self.timeouts.saturating_add(1),
             MasterFailure::SessionLost => return self.restart(),
             MasterFailure::NotLeader(leader) => {
+                self.redirected |= leader.is_some();
                 (self.redirect, self.leader_only) = (leader, false);
                 if let Some(polls_max) = self.policy.polls_per_master
                     && self.usable_redirect().is_none()
@@ -228,13 +240,17 @@ impl LeaderSearch {
         self.end_round()
     }
 
-    /// Returns a delay between half and all of the current backoff.
+    /// Returns the delay of a fast retry, or one between half and all of the current backoff.
     fn end_round(&mut self) -> Duration {
         self.unreachable_rounds = match std::mem::take(&mut self.reached) {
             true => 0,
             false => self.unreachable_rounds.saturating_add(1),
         };
         self.tried.clear();
+        if std::mem::take(&mut self.redirected) && self.fast_retries < FAST_RETRIES_MAX {
+            self.fast_retries += 1;
+            return FAST_RETRY_DELAY;
+        }
         self.backoff.next_delay_with((self.random)())
     }
 

@@ -18,15 +18,14 @@
 #![allow(clippy::print_stdout)]
 
 mod bare;
-mod etcd;
 mod masters;
 
 use std::time::Duration;
 
 use proffer_tests::bench;
+use proffer_tests::etcd::Etcd;
 use proffer_tests::load::puts::Puts;
 
-use self::etcd::Etcd;
 use self::masters::{ClientKind, Masters};
 
 const BENCH: &str = "raft";

@@ -10,6 +10,7 @@ use proffer_proto::v1::{FrameworkId, TaskId, TaskState, TaskStatus};
 use proffer_sdk::offers::Matcher;
 use proffer_sdk::{Context, Framework, Masters, Offers, Options, Scheduler, Sender, Task};
 use proffer_tests::{Cluster, DEADLINE, TestFramework, require_isolation};
+use rustix::process::Signal;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
@@ -172,13 +173,22 @@ async fn a_killed_leader_costs_no_task_no_update_and_no_id() -> anyhow::Result<(
     let mut framework = SchedulerHandle::start(cluster.masters(), "leader").await?;
     let long = framework.launch(shell("sleep 1000").with_id("long")).await?;
     let gate = cluster.local().directory().join("gate");
-    let line = format!("while ! [ -e {} ]; do sleep 0.05; done", gate.display());
+    let line = format!("while ! [ -e {0} ]; do sleep 0.05; done; rm {0}", gate.display());
     let short = framework.launch(shell(&line).with_id("short")).await?;
     let before = containers(&mut cluster).await?;
 
-    let killed = cluster.kill_leader().await?;
-    // The task finishes while there is no leader, so the agent must keep the update.
+    // The followers are paused, so that the task finishes while there is no leader. The agent must keep the update.
+    let killed = cluster.leader().await?;
+    let followers = [(killed + 1) % 3, (killed + 2) % 3];
+    for follower in followers {
+        cluster.local().master_at(follower).signal(Signal::STOP);
+    }
+    cluster.local().kill_master(killed);
     std::fs::write(&gate, "")?;
+    until("the short task's last command", async || Ok(!gate.exists())).await?;
+    for follower in followers {
+        cluster.local().master_at(follower).signal(Signal::CONT);
+    }
     framework
         .until(|playing| playing.last(&short) == Some(TaskState::TaskFinished))
         .await?;

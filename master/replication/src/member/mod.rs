@@ -3,6 +3,7 @@
 //! Besides the raft node, a member tracks pending writes and the messages that wait for them ([`PendingWrites`]),
 //! proposals, reads, and a membership change. Its outputs are in `ready.rs`.
 
+mod early_election;
 mod membership_change;
 mod ready;
 mod recovery;
@@ -23,6 +24,7 @@ use crate::reads::Reads;
 use crate::snapshot::{Mark, Position};
 use crate::wire::MessageError;
 use crate::{election_timeout, logger};
+use early_election::EarlyElection;
 use membership_change::Change;
 
 pub use status::{Progress, Role, Status};
@@ -70,6 +72,9 @@ pub struct Member {
     pub(crate) reads: Reads,
     pub(crate) contacts: LastContact,
     pub(crate) change: Option<Change>,
+    early_election: Option<EarlyElection>,
+    /// The last pre-vote request that arrived while a leader was known. It is handled again if that leader exits.
+    deferred_pre_vote: Option<Message>,
     /// Outcomes that the next [`Member::drive`] returns first.
     pub(crate) outbox: Vec<Outcome>,
     pub(crate) applied: u64,
@@ -128,6 +133,8 @@ impl Member {
             reads: Reads::default(),
             contacts: LastContact::default(),
             change: None,
+            early_election: None,
+            deferred_pre_vote: None,
             outbox: Vec::new(),
             applied,
             delivered_bytes: 0,
@@ -164,6 +171,7 @@ impl Member {
             self.node.tick();
             self.reset_election_timeout();
         }
+        self.tick_early_election();
     }
 
     /// Handles a message from another member.
@@ -192,9 +200,7 @@ impl Member {
             _ => false,
         };
         if !is_premature {
-            // An error only means that the message is obsolete.
-            let _ = self.node.step(message);
-            self.reset_election_timeout();
+            self.step(message);
         }
         Ok(())
     }

@@ -94,6 +94,7 @@ impl Member {
             let _ = self.node.campaign();
             self.reset_election_timeout();
         }
+        self.campaign_if_due();
         if self.is_established_leader() {
             self.leave_joint();
             if self.reads.wants_round() && self.node.raft.commit_to_current_term() {

@@ -31,6 +31,8 @@ enum Step {
     Isolate(u64),
     Heal,
     Unreachable(u64, u64),
+    /// A true or false report that the member's leader has exited.
+    LeaderDown(u64),
 }
 
 fn step() -> impl Strategy<Value = Step> {
@@ -59,6 +61,7 @@ fn step() -> impl Strategy<Value = Step> {
         1 => at().prop_map(Step::Isolate),
         3 => Just(Step::Heal),
         1 => (at(), id()).prop_map(|(at, id)| Step::Unreachable(at, id)),
+        3 => id().prop_map(Step::LeaderDown),
     ]
 }
 
@@ -184,6 +187,10 @@ impl History {
             Step::Heal => cluster.heal(),
             Step::Unreachable(here, id) if up(cluster, here) => {
                 cluster.with(at(here), |member| member.unreachable(id));
+            }
+            Step::LeaderDown(id) if up(cluster, id) => {
+                let leader = cluster.status(id).leader.unwrap_or(0);
+                cluster.with(id, |member| member.peer_down(leader));
             }
             _ => {}
         }

@@ -2,6 +2,7 @@
 
 pub(crate) mod cluster;
 mod disk;
+mod early_election;
 mod elections;
 mod histories;
 mod invalid_messages;

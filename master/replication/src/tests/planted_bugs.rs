@@ -78,3 +78,12 @@ fn a_replaced_leader_answers_reads() {
     assert!(cluster.told(1).contains(&"readable 9".to_owned()));
     assert!(cluster.data(1).is_empty());
 }
+
+#[test]
+fn one_false_report_deposes_the_leader_without_a_pre_vote() {
+    let mut cluster = with_bug(3, PlantedBug::PreVoteSkipped);
+    cluster.elect(1);
+    cluster.with(3, |member| member.peer_down(1));
+    cluster.settle();
+    assert_eq!(cluster.leader(), Some(3));
+}

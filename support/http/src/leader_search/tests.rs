@@ -80,6 +80,22 @@ fn a_dead_redirect_target_leads_back_to_the_list() {
 }
 
 #[test]
+fn stale_redirects_are_retried_quickly_a_few_times() {
+    for policy in POLICIES {
+        let mut search = search("a", policy);
+        for _ in 0..2 {
+            let delays = [(); 4].map(|()| {
+                assert!(attempt(&mut search, "a", redirect("dead")).is_zero());
+                attempt(&mut search, "dead", Unreachable)
+            });
+            assert_eq!(delays[..3], [FAST_RETRY_DELAY; 3]);
+            assert_eq!(delays[3], policy.backoff_min.mul_f64(0.75));
+            search.found("a");
+        }
+    }
+}
+
+#[test]
 fn endless_redirects_end_the_round() {
     for policy in POLICIES {
         let mut search = search("a", policy);

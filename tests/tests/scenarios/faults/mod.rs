@@ -1,6 +1,7 @@
 //! Crash tests: kills masters and agents with SIGKILL at each of their failpoints.
 
 mod agent;
+mod early_election;
 mod formation;
 mod group;
 mod key;
@@ -28,6 +29,7 @@ fn every_place_has_its_scenario() {
         masters::ANYWHERE,
         masters::LEADING,
         masters::VOTING,
+        early_election::FAILPOINTS,
         group::PLACES,
         formation::PLACES,
         key::PLACES,
