@@ -1,4 +1,4 @@
-//! Encoded events, as queued for HTTP schedulers and for operators. Protobuf takes a fifth of the memory of the decoded
+//! Encoded events, as queued for schedulers, agents and operators. Protobuf takes a fifth of the memory of the decoded
 //! form; JSON is produced only when an event is sent.
 
 use proffer_proto::compiled::Compiled;

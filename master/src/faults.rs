@@ -12,6 +12,8 @@ proffer_faults::failpoints! {
     LOG_SYNCED = "log-synced";
     /// Before a vote or a new term is written.
     VOTE_BEFORE_WRITE = "vote-before-write";
+    /// Before a raft tick. An error skips the tick, so no election timeout expires. Heartbeats continue.
+    RAFT_TICK = "raft-tick";
     /// After log compaction, before older snapshots are removed.
     LOG_COMPACTED = "log-compacted";
     /// After a snapshot is written under its temporary name.

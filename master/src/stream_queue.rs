@@ -74,8 +74,8 @@ pub struct Reader<T> {
 }
 
 struct State<T> {
-    /// The messages with their sizes. Boxed, because events are large and a queue may be long.
-    queue: VecDeque<(usize, Box<T>)>,
+    /// The messages with their sizes.
+    queue: VecDeque<(usize, T)>,
     bytes: usize,
     limits: QueueLimits,
     end: Option<End>,
@@ -126,8 +126,7 @@ impl<T: QueuedSize + Send + 'static> Outbox<T> {
     ///
     /// # Errors
     /// The reader disconnected or was too slow.
-    pub fn send(&self, message: impl Into<Box<T>>) -> Result<Sent, SendError> {
-        let message = message.into();
+    pub fn send(&self, message: T) -> Result<Sent, SendError> {
         let mut state = self.0.lock();
         if state.reader_left || state.end.is_some() {
             return Err(SendError::Left);
@@ -224,7 +223,7 @@ impl<T> Stream for Reader<T> {
             if let Some((_, callback)) = callback {
                 callback();
             }
-            return Poll::Ready(Some(Ok(*message)));
+            return Poll::Ready(Some(Ok(message)));
         }
         match state.end.take() {
             Some(end) => {
@@ -262,8 +261,8 @@ impl<T> std::fmt::Debug for Reader<T> {
     }
 }
 
-/// Frees a long queue on another thread. A full scheduler queue takes a quarter of a second to drop.
-fn drop_in_background<T: Send + 'static>(queue: VecDeque<(usize, Box<T>)>) {
+/// Frees a long queue on another thread, so that it does not delay the event loop.
+fn drop_in_background<T: Send + 'static>(queue: VecDeque<(usize, T)>) {
     if queue.len() > 1000 {
         // If spawning fails, the queue is dropped here.
         let _ = std::thread::Builder::new().spawn(move || drop(queue));

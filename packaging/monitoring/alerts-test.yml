@@ -187,7 +187,21 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: 'n1:5050', job: proffer-master}
             exp_annotations:
-              summary: '2 frameworks hold offers that other frameworks are waiting for, or read events too slowly'
+              summary: '2 frameworks hold offers that other frameworks are waiting for, or have a backlog'
+  - name: 'master-overloaded'
+    interval: 1m
+    input_series:
+      - {series: 'proffer_master_queue_delay_seconds_sum{instance="n1:5050",job="proffer-master",queue="agents"}', values: 0+1x20 70+50x20}
+      - {series: 'proffer_master_queue_delay_seconds_count{instance="n1:5050",job="proffer-master",queue="agents"}', values: 0+100x41}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: master-overloaded, exp_alerts: []}
+      - eval_time: 35m
+        alertname: master-overloaded
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: 'n1:5050', job: proffer-master, queue: agents}
+            exp_annotations:
+              summary: 'Requests wait too long in the agents queue of n1:5050'
+              description: 'Running tasks continue, and new ones start later. Give the master more CPU, or launch fewer tasks.'
   - name: 'space-low'
     interval: 1m
     input_series:

@@ -38,6 +38,15 @@ groups:
           summary: '{{ $value }} masters are unreachable'
           description: '`proffer masters ls` shows which ones.'
 
+      - alert: master-overloaded
+        expr: rate(proffer_master_queue_delay_seconds_sum[2m]) / rate(proffer_master_queue_delay_seconds_count[2m]) >= 0.25
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: Requests wait too long in the {{ $labels.queue }} queue of {{ $labels.instance }}
+          description: Running tasks continue, and new ones start later. Give the master more CPU, or launch fewer tasks.
+
       - alert: agents-returning
         expr: proffer_master_agents{state="recovered"} > 0
         for: 1m
@@ -117,7 +126,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: '{{ $value }} frameworks hold offers that other frameworks are waiting for, or read events too slowly'
+          summary: '{{ $value }} frameworks hold offers that other frameworks are waiting for, or have a backlog'
 
       - alert: space-low
         expr: proffer_master_state_bytes > 0.8 * proffer_master_state_max_bytes

@@ -16,6 +16,7 @@ use proffer_proto::state::Refusal;
 use tokio::sync::oneshot;
 use tonic::{Code, Status, Streaming};
 
+use crate::call_backlog::CallBacklog;
 use crate::masters::LEADER_METADATA;
 
 /// The size limits of a batch. A batch with a single call may exceed the byte limit. Masters accept up to 1024 calls
@@ -102,6 +103,10 @@ struct State<P: CallProtocol> {
     has_responded: bool,
     end: Option<StreamEnd>,
     waker: Option<Waker>,
+    /// Counts the calls in `unsent` and `awaiting_response`.
+    backlog: CallBacklog,
+    /// The length of `unsent` at which cancelled calls are removed from it.
+    purge_at: usize,
 }
 
 #[derive(Debug, Clone)]
@@ -130,6 +135,10 @@ impl<P: CallProtocol> CallStream<P> {
             tokio::spawn(run(self.protocol.clone(), self.queue.clone()));
         }
         Ok(ResponseFuture(receiver))
+    }
+
+    pub(crate) fn backlog(&self) -> CallBacklog {
+        self.queue.lock().backlog.clone()
     }
 
     /// Returns true once the master has responded. From then on queued calls cannot fail with
@@ -188,6 +197,8 @@ impl<P: CallProtocol> Queue<P> {
             has_responded: false,
             end: None,
             waker: None,
+            backlog: CallBacklog::default(),
+            purge_at: BATCH_CALLS_MAX,
         }))
     }
 
@@ -197,7 +208,9 @@ impl<P: CallProtocol> Queue<P> {
         if let Some(end) = &state.end {
             return Err(end.error_for_unsent());
         }
+        state.purge_cancelled();
         state.unsent.push_back((size, call, reply));
+        state.backlog.add();
         if state.may_send() {
             state.wake();
         }
@@ -212,12 +225,14 @@ impl<P: CallProtocol> Queue<P> {
         {
             let mut state = self.lock();
             state.has_responded = true;
+            let awaiting = state.awaiting_response.len();
             for (number, response) in responses {
                 if let Some(reply) = state.awaiting_response.remove(&number) {
                     // The caller may have been cancelled.
                     let _ = reply.send(response.map_err(|refusal| BatchError::Refused(status(refusal))));
                 }
             }
+            state.backlog.remove(awaiting - state.awaiting_response.len());
         }
         tokio::task::yield_now().await;
         let mut state = self.lock();
@@ -234,6 +249,7 @@ impl<P: CallProtocol> Queue<P> {
             std::mem::take(&mut state.unsent),
             std::mem::take(&mut state.awaiting_response),
         );
+        state.backlog.remove(unsent.len() + awaiting_response.len());
         state.wake();
         drop(state);
         for (_, _, reply) in unsent {
@@ -254,6 +270,16 @@ impl<P: CallProtocol> State<P> {
     fn wake(&mut self) {
         if let Some(waker) = self.waker.take() {
             waker.wake();
+        }
+    }
+
+    /// Frees the calls of callers that have timed out, which would otherwise pile up while the master does not respond.
+    fn purge_cancelled(&mut self) {
+        let length = self.unsent.len();
+        if length >= self.purge_at {
+            self.unsent.retain(|(_, _, reply)| !reply.is_closed());
+            self.backlog.remove(length - self.unsent.len());
+            self.purge_at = BATCH_CALLS_MAX.max(2 * self.unsent.len());
         }
     }
 
@@ -281,6 +307,7 @@ impl<P: CallProtocol> State<P> {
             };
             // Skip cancelled calls.
             if reply.is_closed() {
+                self.backlog.remove(1);
                 continue;
             }
             let number = self.next_number;
@@ -348,6 +375,7 @@ fn closed_status() -> Status {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::call_backlog::CALLS_MAX;
 
     type Response = oneshot::Receiver<Result<u64, BatchError>>;
 
@@ -460,6 +488,24 @@ mod tests {
         response(&queue, &[3]).await;
         let _many: Vec<_> = (0..BATCH_CALLS_MAX + 1).map(|_| push(&queue, "k", 1)).collect();
         assert_eq!(next(&queue).len(), BATCH_CALLS_MAX);
+    }
+
+    #[tokio::test]
+    async fn the_backlog_counts_unanswered_calls_but_not_cancelled_ones() {
+        let queue = Queue::<FakeProtocol>::new();
+        let backlog = queue.lock().backlog.clone();
+        (0..2 * CALLS_MAX).for_each(|_| drop(push(&queue, "cancelled", 1)));
+        assert!(queue.lock().unsent.len() <= BATCH_CALLS_MAX);
+        let mut calls: Vec<_> = (1..CALLS_MAX).map(|_| push(&queue, "k", 1)).collect();
+        while !next(&queue).is_empty() {}
+        assert!(!backlog.is_full());
+        calls.push(push(&queue, "last", 1));
+        assert!(backlog.is_full());
+        response(&queue, &[0]).await;
+        assert!(!backlog.is_full());
+        calls.push(push(&queue, "more", 1));
+        queue.end(StreamEnd::Dropped);
+        assert!(!backlog.is_full());
     }
 
     #[test]

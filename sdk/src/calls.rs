@@ -14,6 +14,7 @@ use tonic::metadata::{Ascii, MetadataValue};
 use tonic::{Request as GrpcRequest, Status, Streaming};
 
 use crate::batched_calls::{BatchError, CALL_BYTES_MAX, CallProtocol, CallStream, Outgoing, ResponseFuture};
+use crate::call_backlog::CallBacklog;
 use crate::cluster_channel::MasterChannel;
 use crate::masters::leader_of;
 
@@ -205,6 +206,10 @@ impl Calls {
                 "the master no longer accepts batched calls".into(),
             )),
         }
+    }
+
+    pub(crate) fn backlog(&self) -> CallBacklog {
+        self.stream.backlog()
     }
 
     /// Returns true if a call queued now could be executed out of order.

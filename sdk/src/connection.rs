@@ -15,6 +15,7 @@ use proffer_proto::v1::scheduler::{Call, Event, call};
 use tokio::time::Instant;
 use tonic::Streaming;
 
+use crate::call_backlog::CallBacklog;
 use crate::calls::{CallError, Calls, STREAM_ID_METADATA};
 use crate::cluster_channel::MasterChannel;
 use crate::masters::{Masters, leader_of};
@@ -181,12 +182,15 @@ async fn subscribe(channel: MasterChannel, call: Call) -> Result<(Events, Calls)
     let subscribed = subscribed.ok_or_else(|| Failure::broken("the first event is not SUBSCRIBED"))?;
     let stream_id = stream_id.ok_or_else(|| Failure::broken(format!("the response lacks `{STREAM_ID_METADATA}`")))?;
     let calls = Calls::new(client, stream_id, subscribed.framework_id.clone());
-    Ok((Events::new(stream, *subscribed, first), calls))
+    Ok((Events::new(stream, *subscribed, first, calls.backlog()), calls))
 }
 
 /// The event stream of one subscription. The first event is SUBSCRIBED.
 ///
 /// The stream ends when the connection breaks or five consecutive heartbeats are missed.
+///
+/// It yields no events while 8,192 of the subscription's calls are unanswered, so that a framework cannot queue calls
+/// faster than the master handles them.
 #[derive(Debug)]
 pub struct Events {
     stream: Streaming<Event>,
@@ -194,10 +198,13 @@ pub struct Events {
     first: Option<Event>,
     heartbeat_timeout: Duration,
     deadline: Instant,
+    backlog: CallBacklog,
+    /// While the backlog is full: its last observed progress, and the deadline for more.
+    stall: Option<(usize, Instant)>,
 }
 
 impl Events {
-    fn new(stream: Streaming<Event>, subscribed: Subscribed, first: Event) -> Self {
+    fn new(stream: Streaming<Event>, subscribed: Subscribed, first: Event, backlog: CallBacklog) -> Self {
         let interval = subscribed
             .heartbeat_interval_seconds
             .and_then(|seconds| Duration::try_from_secs_f64(seconds).ok())
@@ -210,6 +217,8 @@ impl Events {
             first: Some(first),
             heartbeat_timeout,
             deadline: Instant::now() + heartbeat_timeout,
+            backlog,
+            stall: None,
         }
     }
 
@@ -223,6 +232,7 @@ impl Events {
         if let Some(first) = self.first.take() {
             return Ok(first);
         }
+        self.wait_for_room().await?;
         let event = match tokio::time::timeout_at(self.deadline, self.stream.message()).await {
             Ok(Ok(Some(event))) => event,
             Ok(Ok(None)) => return Err(Disconnected("the master closed the stream".into())),
@@ -236,6 +246,28 @@ impl Events {
         };
         self.deadline = Instant::now() + self.heartbeat_timeout;
         Ok(event)
+    }
+
+    /// Waits while too many calls are unanswered. Heartbeats are not read meanwhile, so responses stand in for them.
+    async fn wait_for_room(&mut self) -> Result<(), Disconnected> {
+        while self.backlog.is_full() {
+            let (progress, now) = (self.backlog.progress(), Instant::now());
+            let deadline = match self.stall {
+                Some((seen, deadline)) if seen == progress => deadline,
+                _ => now + self.heartbeat_timeout,
+            };
+            if deadline <= now {
+                let seconds = self.heartbeat_timeout.as_secs_f64();
+                return Err(Disconnected(format!("no call was answered in {seconds} seconds")));
+            }
+            self.stall = Some((progress, deadline));
+            // The loop checks the deadline.
+            let _ = tokio::time::timeout_at(deadline, self.backlog.room()).await;
+        }
+        if self.stall.take().is_some() {
+            self.deadline = Instant::now() + self.heartbeat_timeout;
+        }
+        Ok(())
     }
 
     /// Converts this into a stream that ends after its first error.

@@ -4,6 +4,8 @@
 //! one queue. Acknowledgements of status updates use a second queue, so that a burst of updates does not delay
 //! launches. Both queues are dropped when the subscription ends. After resubscribing, task reconciliation reveals the
 //! outcome of any unanswered calls.
+//!
+//! While too many calls are unanswered, the driver delivers no events, messages or ticks, because each may cause more.
 
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
@@ -17,17 +19,19 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::batch::Batch;
+use crate::call_backlog::CALLS_MAX;
 use crate::calls::{CallError, Calls, build};
 use crate::connection::{Connector, Disconnected, Events, REMOVED_MESSAGE, SubscribeRejected, is_heartbeat};
 use crate::forwarded_requests::Requests;
 use crate::framework_id_store::FrameworkIdStore;
+use crate::messages::{self, Sender};
 use crate::offer_gate::{OfferGate, ProbeOutcome};
 use crate::offers::accepts;
 use crate::outgoing_calls::CallQueues;
 use crate::publisher::Publisher;
 use crate::reconcile::Reconciler;
 use crate::scheduler::{
-    Context, ExitMode, Offers, Options, Outbox, Scheduler, Sender, Stopper, filters, outlives_subscription,
+    Context, ExitMode, Offers, Options, Outbox, Scheduler, Stopper, filters, outlives_subscription,
 };
 use crate::tasks::launched_tasks;
 
@@ -95,7 +99,7 @@ pub struct Driver<S: Scheduler> {
     context: Context<S::Message>,
     options: Options,
     outbox: mpsc::UnboundedReceiver<Call>,
-    messages: mpsc::UnboundedReceiver<S::Message>,
+    messages: messages::Receiver<S::Message>,
     /// The channel on which other Tokio tasks ask the driver to stop: its sender and its receiver.
     exit_requests: (Stopper, mpsc::UnboundedReceiver<ExitMode>),
     reconciler: Reconciler,
@@ -111,6 +115,8 @@ pub struct Driver<S: Scheduler> {
     batch: Batch,
     /// Calls waiting for a subscription.
     deferred_calls: Vec<Call>,
+    /// The number of calls that did not fit into `deferred_calls`.
+    dropped_calls: usize,
     was_registered: bool,
 }
 
@@ -118,7 +124,7 @@ impl<S: Scheduler> Driver<S> {
     /// Creates a driver. Must be called inside a Tokio runtime.
     pub fn new(scheduler: S, options: Options) -> Self {
         let (outbox, calls) = Outbox::new();
-        let (sender, messages) = mpsc::unbounded_channel();
+        let (sender, messages) = messages::channel();
         let (stopper, exit_requests) = mpsc::unbounded_channel();
         let (min_delay, max_delay) = options.reconcile_backoff;
         let ticks = options.tick.map(|interval| {
@@ -126,7 +132,7 @@ impl<S: Scheduler> Driver<S> {
             ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
             ticks
         });
-        let context = Context::new(&options, outbox, Sender::new(sender));
+        let context = Context::new(&options, outbox, sender);
         Driver {
             scheduler,
             framework_info: watch::Sender::new(context.framework.clone()),
@@ -150,6 +156,7 @@ impl<S: Scheduler> Driver<S> {
             synthetic_updates: VecDeque::new(),
             batch: Batch::default(),
             deferred_calls: Vec::new(),
+            dropped_calls: 0,
             was_registered: false,
             options,
         }
@@ -265,13 +272,14 @@ impl<S: Scheduler> Driver<S> {
         &mut self,
         events: &mut Events,
         queues: &CallQueues,
-        mut failures: mpsc::UnboundedReceiver<(Call, CallError)>,
+        mut failures: mpsc::Receiver<(Call, CallError)>,
     ) -> Result<ControlFlow<ExitMode, Disconnected>, RunError> {
         let publisher = self.publisher();
         publisher.subscribed();
         loop {
             let reconcile_at = self.reconciler.wake_at();
             let gate_at = self.gate.wake_at();
+            let has_room = !queues.backlog().is_full();
             tokio::select! {
                 event = events.next() => match event {
                     Ok(event) => self.handle_event(event, queues).await?,
@@ -284,10 +292,11 @@ impl<S: Scheduler> Driver<S> {
                     }
                 },
                 Some(call) = self.outbox.recv() => queues.send(call),
-                Some(message) = self.messages.recv() => self.scheduler.message(&mut self.context, message).await,
-                () = tick(&mut self.ticks) => self.scheduler.tick(&mut self.context).await,
+                Some(message) = self.messages.recv(), if has_room => self.scheduler.message(&mut self.context, message).await,
+                () = tick(&mut self.ticks), if has_room => self.scheduler.tick(&mut self.context).await,
+                () = queues.backlog().room(), if !has_room => {}
                 Some(exit_mode) = self.exit_requests.1.recv() => self.context.end(exit_mode),
-                () = tokio::time::sleep_until(reconcile_at) => {
+                () = tokio::time::sleep_until(reconcile_at), if has_room => {
                     for call in self.reconciler.due(Instant::now(), &self.context.tasks) {
                         queues.send(call);
                     }
@@ -298,7 +307,7 @@ impl<S: Scheduler> Driver<S> {
                     }
                     self.release_held_offers().await;
                 }
-                () = tokio::time::sleep_until(self.next_kill_retry) => self.resend_kills(queues),
+                () = tokio::time::sleep_until(self.next_kill_retry), if has_room => self.resend_kills(queues),
                 call = publisher.next() => queues.send(call),
             }
             while let Some(status) = self.synthetic_updates.pop_front() {
@@ -430,8 +439,14 @@ impl<S: Scheduler> Driver<S> {
         } else {
             self.scheduler.registered(context, &framework_id).await;
         }
-        for call in self.deferred_calls.drain(..) {
+        for call in std::mem::take(&mut self.deferred_calls) {
             queues.send(call);
+        }
+        if let dropped @ 1.. = std::mem::take(&mut self.dropped_calls) {
+            tracing::warn!(
+                dropped,
+                "dropped MESSAGE and REPORT calls while there was no subscription"
+            );
         }
         self.reconciler
             .subscribed(Instant::now(), &self.context.tasks, is_failover);
@@ -546,8 +561,12 @@ impl<S: Scheduler> Driver<S> {
         }
     }
 
+    /// An outage can last for any time, so the scheduler is not paused. Best-effort calls beyond the limit are dropped.
     fn defer(&mut self, call: Call) {
-        if outlives_subscription(&call) {
+        let is_best_effort = matches!(call.r#type(), call::Type::Message | call::Type::Report);
+        if is_best_effort && self.deferred_calls.len() >= CALLS_MAX {
+            self.dropped_calls += 1;
+        } else if outlives_subscription(&call) {
             self.deferred_calls.push(call);
         }
     }

@@ -17,7 +17,7 @@
 //! | [`unschedulable`] | explaining why a task cannot be placed |
 //! | [`restart_backoff`] | delaying restarts of failed tasks |
 //! | [`upload`] | sending an archive to the agent of a task |
-//! | [`testing`] | testing a framework without a cluster |
+//! | [`testing`] | testing a framework with a fake master or a local cluster |
 //! | `program` (feature `program`) | a complete scheduler binary: flags, logging, signals and standbys |
 //! | [`leadership`] | leader election among a framework's schedulers |
 //! | [`executor`] | custom executors, for tasks that are not plain commands |
@@ -94,6 +94,7 @@
 
 mod batch;
 mod batched_calls;
+mod call_backlog;
 mod caller;
 mod calls;
 pub mod clock;
@@ -114,6 +115,7 @@ mod leader_connection;
 pub mod leadership;
 mod master_group;
 mod masters;
+mod messages;
 pub mod offer_constraints;
 mod offer_gate;
 pub mod offers;
@@ -150,11 +152,12 @@ pub use forwarded_requests::hide_contents;
 pub use framework::Framework;
 pub use gang::Gang;
 pub use masters::{DEFAULT_PORT, InvalidMasters, LEADER_METADATA, Masters, Unreachable};
+pub use messages::Sender;
 pub use pod::Pod;
 pub use proffer_proto as proto;
 pub use publisher::Publisher;
 pub use roles::Roles;
-pub use scheduler::{Context, Offers, Options, Scheduler, Sender, Stopper};
+pub use scheduler::{Context, Offers, Options, Scheduler, Stopper};
 pub use state::State;
 pub use task::Task;
 pub use tasks::{KnownTask, TaskTable, is_over, is_terminal};

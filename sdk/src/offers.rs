@@ -4,7 +4,7 @@
 //! from the same agent and role, uses reserved resources before unreserved ones, and ignores persistent volumes, shared
 //! resources, and what is reserved for one instance of a service or for the growth of a volume.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::{Duration, SystemTime};
 
 use proffer_proto::lifecycle::{GROWS_VOLUME_LABEL, INSTANCE_LABEL};
@@ -222,7 +222,7 @@ pub struct Placement {
 pub struct Matcher {
     agents: Vec<Agent>,
     /// The number of tasks by group and agent.
-    counts: HashMap<(String, String), usize>,
+    counts: HashMap<String, HashMap<String, usize>>,
 }
 
 /// The offers of one agent for one role.
@@ -255,16 +255,14 @@ impl Matcher {
     /// Creates a matcher for these offers.
     pub fn new<'a>(offers: impl IntoIterator<Item = &'a Offer>) -> Self {
         let mut agents: Vec<Agent> = Vec::new();
+        let mut indices = HashMap::new();
         for offer in offers {
-            let role = offer.allocation_info.as_ref().and_then(|info| info.role.clone());
-            let existing = agents
-                .iter()
-                .position(|agent| agent.agent_id == offer.agent_id && agent.role == role);
-            let index = existing.unwrap_or_else(|| {
+            let role = offer.allocation_info.as_ref().and_then(|info| info.role.as_ref());
+            let index = *indices.entry((&offer.agent_id.value, role)).or_insert_with(|| {
                 agents.push(Agent {
                     agent_id: offer.agent_id.clone(),
                     hostname: offer.hostname.clone(),
-                    role,
+                    role: role.cloned(),
                     attributes: offer.attributes.clone(),
                     offer_ids: Vec::new(),
                     offered: Vec::new(),
@@ -282,17 +280,20 @@ impl Matcher {
 
     /// Records a task of a group that already runs on an agent.
     pub fn running(&mut self, group: impl Into<String>, agent_id: &AgentId) {
-        *self.counts.entry((group.into(), agent_id.value.clone())).or_default() += 1;
+        let counts = self.counts.entry(group.into()).or_default();
+        *counts.entry(agent_id.value.clone()).or_default() += 1;
     }
 
     /// Places a task and deducts its resources. Returns `None` if it fits nowhere.
     pub fn place(&mut self, shape: &TaskShape) -> Option<Placement> {
+        let counts = self.counts.get(&shape.group);
         let chosen = self
             .agents
             .iter()
             .enumerate()
             .filter_map(|(index, agent)| {
-                let count = self.count(&shape.group, &agent.agent_id);
+                let count = counts.and_then(|counts| counts.get(&agent.agent_id.value));
+                let count = count.copied().unwrap_or_default();
                 let allowed = shape.strategy != Strategy::Unique || count == 0;
                 let portions = allowed.then(|| agent.try_fit(shape)).flatten()?;
                 let rank = match shape.strategy {
@@ -306,11 +307,6 @@ impl Matcher {
         let placement = self.agents[index].take(portions, shape);
         self.running(shape.group.clone(), &placement.agent_id);
         Some(placement)
-    }
-
-    fn count(&self, group: &str, agent_id: &AgentId) -> usize {
-        let key = (group.to_owned(), agent_id.value.clone());
-        self.counts.get(&key).copied().unwrap_or_default()
     }
 }
 
@@ -532,22 +528,27 @@ impl Batch {
 
 /// Groups launches into one ACCEPT per agent and role.
 pub(crate) fn accepts(launches: Vec<(Placement, Launch)>, filters: Option<Filters>) -> Vec<Call> {
-    let mut grouped: Vec<Batch> = Vec::new();
+    // A batch that was joined to a later one is `None`.
+    let mut batches: Vec<Option<Batch>> = Vec::new();
+    let mut batch_of_offer: HashMap<String, usize> = HashMap::new();
     for (placement, launch) in launches {
-        let shares = |batch: &Batch| batch.offer_ids.iter().any(|id| placement.offer_ids.contains(id));
-        let (sharing, others): (Vec<_>, Vec<_>) = grouped.into_iter().partition(shares);
-        grouped = others;
-        let mut batch = Batch {
-            offer_ids: placement.offer_ids,
-            ..Batch::default()
-        };
-        sharing.into_iter().for_each(|other| batch.join(other));
+        let sharing = placement
+            .offer_ids
+            .iter()
+            .filter_map(|id| batch_of_offer.get(&id.value));
+        let sharing: BTreeSet<usize> = sharing.copied().collect();
+        let mut sharing = sharing.into_iter().filter_map(|index| batches[index].take());
+        let mut batch = sharing.next().unwrap_or_default();
+        sharing.for_each(|other| batch.join(other));
         batch.add(launch);
+        batch.offer_ids.extend(placement.offer_ids);
         batch.offer_ids.sort_by(|a, b| a.value.cmp(&b.value));
         batch.offer_ids.dedup();
-        grouped.push(batch);
+        batch_of_offer.extend(batch.offer_ids.iter().map(|id| (id.value.clone(), batches.len())));
+        batches.push(Some(batch));
     }
-    grouped.into_iter().map(|batch| batch.accept(filters)).collect()
+    let batches = batches.into_iter().flatten();
+    batches.map(|batch| batch.accept(filters)).collect()
 }
 
 /// Builds a LAUNCH operation.

@@ -36,6 +36,7 @@ mod maintenance;
 mod revocable;
 mod roles;
 mod scheduler_requests;
+mod status;
 
 pub use access::AccessClient;
 pub use agent_tokens::AgentTokens;

@@ -3,6 +3,9 @@
 //! If the master supports batching calls on a gRPC stream, the calls are pipelined and still arrive in order. A call
 //! that needs a separate request is a barrier: it is sent after all earlier calls have completed, and later calls wait
 //! for it.
+//!
+//! The queues have no limit of their own. Their calls count towards the subscription's `CallBacklog`, which pauses the
+//! scheduler's inputs.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -11,10 +14,13 @@ use proffer_proto::v1::scheduler::{Call, call};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
+use crate::call_backlog::CallBacklog;
 use crate::calls::{CallError, Calls, PendingCall};
 
 /// The maximum number of unanswered calls from each queue.
 const IN_FLIGHT_MAX: usize = 4096;
+/// The maximum number of failed calls that the scheduler has not seen. Sending pauses at this limit.
+const FAILURES_MAX: usize = 256;
 
 pub(crate) type FailedCall = (Call, CallError);
 
@@ -23,16 +29,18 @@ pub(crate) struct CallQueues {
     ordered: mpsc::UnboundedSender<Call>,
     acknowledgements: mpsc::UnboundedSender<Call>,
     senders: JoinSet<()>,
+    backlog: CallBacklog,
 }
 
 impl CallQueues {
-    pub(crate) fn start(calls: Calls) -> (Self, mpsc::UnboundedReceiver<FailedCall>) {
-        let (failures, failure_receiver) = mpsc::unbounded_channel();
+    pub(crate) fn start(calls: Calls) -> (Self, mpsc::Receiver<FailedCall>) {
+        let (failures, failure_receiver) = mpsc::channel(FAILURES_MAX);
         let mut senders = JoinSet::new();
         let mut queue_sender = || {
             let (sender, queue) = mpsc::unbounded_channel::<Call>();
             let queue_sender = CallSender {
                 calls: calls.clone(),
+                backlog: calls.backlog(),
                 failures: failures.clone(),
                 in_flight: VecDeque::new(),
             };
@@ -47,6 +55,7 @@ impl CallQueues {
             ordered,
             acknowledgements,
             senders,
+            backlog: calls.backlog(),
         };
         (queues, failure_receiver)
     }
@@ -56,8 +65,13 @@ impl CallQueues {
             call::Type::Acknowledge | call::Type::AcknowledgeOperationStatus => &self.acknowledgements,
             _ => &self.ordered,
         };
+        self.backlog.add();
         // If the sender has exited, it has reported why and the subscription is about to end.
         let _ = queue_sender.send(call);
+    }
+
+    pub(crate) fn backlog(&self) -> &CallBacklog {
+        &self.backlog
     }
 
     /// Flushes the queues, up to the timeout.
@@ -66,6 +80,7 @@ impl CallQueues {
             ordered,
             acknowledgements,
             mut senders,
+            ..
         } = self;
         drop((ordered, acknowledgements));
         let all_sent = async { while senders.join_next().await.is_some() {} };
@@ -77,7 +92,8 @@ impl CallQueues {
 
 struct CallSender {
     calls: Calls,
-    failures: mpsc::UnboundedSender<FailedCall>,
+    backlog: CallBacklog,
+    failures: mpsc::Sender<FailedCall>,
     /// The calls that await a response, oldest first.
     in_flight: VecDeque<(Call, PendingCall)>,
 }
@@ -108,6 +124,8 @@ impl CallSender {
 
     fn begin(&mut self, call: Call) {
         let pending = self.calls.begin(call.clone());
+        // The call stream counts it from here on.
+        self.backlog.remove(1);
         self.in_flight.push_back((call, pending));
     }
 
@@ -118,7 +136,7 @@ impl CallSender {
         {
             if let Err(error) = self.calls.finish(pending).await {
                 let is_fatal = !error.is_rejection();
-                if self.failures.send((call, error)).is_err() || is_fatal {
+                if self.failures.send((call, error)).await.is_err() || is_fatal {
                     return Err(SubscriptionEnded);
                 }
             }

@@ -15,6 +15,7 @@ use tokio::sync::mpsc;
 use crate::calls::build;
 use crate::gang::Gang;
 use crate::masters::Masters;
+use crate::messages::Sender;
 use crate::offers::{Launch, Placement};
 use crate::operations::OperationTable;
 use crate::pod::Pod;
@@ -296,31 +297,6 @@ impl Options {
     pub fn decline_filter(mut self, duration: Duration) -> Self {
         self.decline_filter = duration;
         self
-    }
-}
-
-/// Sends messages to a scheduler or an executor from any task or thread. Cheap to clone.
-#[derive(Debug)]
-pub struct Sender<M> {
-    messages: mpsc::UnboundedSender<M>,
-}
-
-impl<M> Clone for Sender<M> {
-    fn clone(&self) -> Self {
-        Sender {
-            messages: self.messages.clone(),
-        }
-    }
-}
-
-impl<M> Sender<M> {
-    pub(crate) fn new(messages: mpsc::UnboundedSender<M>) -> Self {
-        Sender { messages }
-    }
-
-    /// Sends a message. Returns it as the error if the receiver has stopped.
-    pub fn send(&self, message: M) -> Result<(), M> {
-        self.messages.send(message).map_err(|refused| refused.0)
     }
 }
 

@@ -5,15 +5,15 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use proffer_pages::Model;
-use proffer_pages::findings::{self, Finding, Findings, Headline, IgnoreRule, Severity};
+use proffer_pages::findings::{IgnoreRule, Report, Severity};
 use proffer_pages::model_builder::Responses;
+use proffer_proto::masters::MastersList;
 use proffer_proto::v1::master::Call;
 use proffer_proto::v1::master::call::Type;
 use proffer_proto::v1::master::response::GetRoles;
 use proffer_sdk::CallError;
 use proffer_sdk::operator::OperatorClient;
 use proffer_units::unix_time;
-use serde::Serialize;
 
 use super::{ClusterArgs, FormatOrJsonArgs, OrFail};
 use crate::exit::Failure;
@@ -35,45 +35,38 @@ pub(crate) struct StatusArgs {
     strict: bool,
 }
 
-#[derive(Serialize)]
-struct Report<'a> {
-    cluster: &'a str,
-    /// The overall verdict in one line. `summary` has the counts that it is based on.
-    title: &'a str,
-    summary: &'a str,
-    findings: &'a [Finding],
-    /// Number of findings that `--ignore` suppressed.
-    ignored: usize,
-}
-
 pub(crate) async fn run(cluster: &ClusterArgs, args: &StatusArgs) -> Result<ExitCode, Failure> {
-    let model = read(cluster).await?;
-    let findings = findings::evaluate(&model, model.at, &args.ignore);
-    let headline = findings::headline(&model, &findings);
+    let report = report(cluster, &args.ignore).await?;
     if args.format.get() != Format::Table {
-        let report = Report {
-            cluster: &model.cluster,
-            title: &headline.title,
-            summary: &headline.line,
-            findings: &findings.list,
-            ignored: findings.ignored,
-        };
         output::document(args.format.get(), &report)?;
     } else {
-        output::text(&format_findings(&headline, &findings))?;
+        output::text(&format_report(&report))?;
     }
-    let is_unhealthy = findings.count(Severity::Bad) > 0 || args.strict && findings.count(Severity::Warn) > 0;
-    Ok(if is_unhealthy {
+    let has = |severity| report.findings.iter().any(|finding| finding.severity == severity);
+    Ok(if has(Severity::Bad) || args.strict && has(Severity::Warn) {
         ExitCode::from(UNHEALTHY_CODE)
     } else {
         ExitCode::SUCCESS
     })
 }
 
-/// Formats the findings for a terminal.
-pub(super) fn format_findings(headline: &Headline, findings: &Findings) -> String {
-    let mut text = format!("{}\n{}\n", headline.title, headline.line);
-    for finding in &findings.list {
+/// Asks the leader for the report. Without a leader, or if its version differs too much, the report is computed here.
+async fn report(cluster: &ClusterArgs, ignore: &[IgnoreRule]) -> Result<Report, Failure> {
+    let masters = list_masters(cluster).await?;
+    if masters.leader.is_some() {
+        let rules: Vec<String> = ignore.iter().map(IgnoreRule::to_string).collect();
+        let report = cluster.operator().status(&rules).await.or_fail(cluster)?;
+        if let Some(report) = report.and_then(|report| serde_json::from_value(report).ok()) {
+            return Ok(report);
+        }
+    }
+    Ok(Report::new(&read_model(cluster, masters).await?, ignore))
+}
+
+/// Formats a report for a terminal.
+pub(super) fn format_report(report: &Report) -> String {
+    let mut text = format!("{}\n{}\n", report.title, report.summary);
+    for finding in &report.findings {
         let sign = match finding.severity {
             Severity::Bad => '◆',
             Severity::Warn => '▲',
@@ -85,7 +78,7 @@ pub(super) fn format_findings(headline: &Headline, findings: &Findings) -> Strin
         let command = suggestion::command(&finding.command);
         text += &format!("\n  {}\n", proffer_pages::text::plain(&command));
     }
-    match findings.ignored {
+    match report.ignored {
         0 => {}
         1 => text += "\n1 finding is ignored\n",
         ignored => text += &format!("\n{ignored} findings are ignored\n"),
@@ -95,8 +88,15 @@ pub(super) fn format_findings(headline: &Headline, findings: &Findings) -> Strin
 
 /// Fetches the data that findings are computed from. Without a leader, only the list of masters is available.
 pub(super) async fn read(cluster: &ClusterArgs) -> Result<Model, Failure> {
+    read_model(cluster, list_masters(cluster).await?).await
+}
+
+async fn list_masters(cluster: &ClusterArgs) -> Result<MastersList, Failure> {
     let masters = cluster.group().list().await;
-    let masters = masters.map_err(|error| cluster.group_failure(error))?;
+    masters.map_err(|error| cluster.group_failure(error))
+}
+
+async fn read_model(cluster: &ClusterArgs, masters: MastersList) -> Result<Model, Failure> {
     let at = i64::try_from(unix_time::now().as_millis()).unwrap_or(i64::MAX);
     if masters.leader.is_none() {
         return Ok(Model::from_masters(at, &masters));

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use proffer_pages::Model;
 use proffer_pages::components::format_amount;
-use proffer_pages::findings;
+use proffer_pages::findings::Report;
 use proffer_pages::model::{Agent, Amounts, Framework};
 use proffer_pages::text::{name, percent, share};
 
@@ -48,8 +48,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &TopArgs) -> Result<(), Fai
 
 /// Renders one frame of at most about `lines` lines.
 fn render_frame(model: &Model, lines: usize) -> String {
-    let findings = findings::evaluate(model, model.at, &[]);
-    let mut text = status::format_findings(&findings::headline(model, &findings), &findings);
+    let mut text = status::format_report(&Report::new(model, &[]));
     let free_lines = lines.saturating_sub(text.lines().count() + 6);
     let (capacity, half) = (model.capacity(), free_lines / 2);
     // Writing to a `String` cannot fail.

@@ -124,7 +124,7 @@ fn parse(body: &[u8]) -> Result<Box<JobSpec>, RequestError> {
 async fn send(State(scheduler): Scheduler, caller: Caller, action: Action) -> Reply {
     let (reply, response) = oneshot::channel();
     // If the scheduler has stopped, this drops `reply`.
-    let _ = scheduler.send(Request { caller, action, reply });
+    let _ = scheduler.send_bounded(Request { caller, action, reply }).await;
     let stopped = |_| RequestError::Unavailable("the scheduler stopped before it responded".to_owned());
     response.await.map_err(stopped)?.map(Json)
 }

@@ -103,7 +103,8 @@ impl Remote {
     /// Sends a message and waits for the reply.
     async fn call<T>(&self, message: impl FnOnce(oneshot::Sender<T>) -> Message) -> Result<T, RequestError> {
         let (reply, response) = oneshot::channel();
-        self.sender.send(message(reply)).map_err(|_| RequestError::Ended)?;
+        let sent = self.sender.send_bounded(message(reply)).await;
+        sent.map_err(|_| RequestError::Ended)?;
         response.await.map_err(|_| RequestError::Ended)
     }
 

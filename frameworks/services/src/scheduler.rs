@@ -47,6 +47,7 @@ mod stop_reason;
 mod task;
 mod task_commands;
 mod task_updates;
+mod version_counters;
 mod volume_growth;
 
 pub(crate) use agent_liveness::{poll_interval, poll_liveness};
@@ -75,8 +76,7 @@ pub struct Services {
     catalogue: watch::Sender<Catalogue>,
     /// The version history of each service that is not removed.
     versions: BTreeMap<String, Versions>,
-    /// The highest version of each service, including removed ones, whose tasks may still exist.
-    highest_versions: BTreeMap<String, u64>,
+    version_counters: version_counters::VersionCounters,
     counts: SchedulerStats,
     latencies: VecDeque<u64>,
     /// The placement time of each task that is not running yet.
@@ -130,10 +130,9 @@ impl Services {
         let services = services.map(|current| (&current.spec.id, current.version));
         let launches = recovered.launches.iter();
         let launches = launches.map(|launch| (&launch.instance.service, launch.version));
-        let mut highest_versions = BTreeMap::new();
+        let mut version_counters = version_counters::VersionCounters::default();
         for (service, version) in services.chain(launches) {
-            let highest = highest_versions.entry(service.clone()).or_insert(version);
-            *highest = version.max(*highest);
+            version_counters.record(service, version);
         }
         let (mut plan, mut queued_effects) = (Plan::new(seed), Vec::new());
         let mut versions = BTreeMap::new();
@@ -181,7 +180,7 @@ impl Services {
             stalls: Stalls::new(now),
             catalogue,
             versions,
-            highest_versions,
+            version_counters,
             counts,
             latencies: VecDeque::new(),
             placed: HashMap::new(),
@@ -292,6 +291,9 @@ impl Services {
                     tracing::info!(service, "service removed");
                     self.check_outputs.remove(&service);
                     self.autoscalers.remove(&service);
+                    if !self.versions.contains_key(&service) {
+                        self.version_counters.retire(service);
+                    }
                 }
                 Effect::Switch { .. }
                 | Effect::SaveVolumeSet(_)

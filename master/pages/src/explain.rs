@@ -19,7 +19,10 @@ pub fn detail(reason: &Reason, now: Millis) -> String {
         Kind::Unknown => "the reason is unknown to this version",
         Kind::Suppressed => "it wants no offers (SUPPRESS)",
         Kind::FrameworkAway => "its scheduler is not connected",
-        Kind::FrameworkBehind => "its scheduler has too many unread events; it gets offers again when it has caught up",
+        Kind::FrameworkBehind => {
+            "it has too many unread events, unanswered offers, unreported launches or unacknowledged updates; it gets \
+             offers again when it has caught up"
+        }
         Kind::FrameworkEnding => "it is being removed",
         Kind::RoleLeft => "the framework left the role",
         Kind::Offered => "the free resources are in offers that it has not answered",

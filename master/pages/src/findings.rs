@@ -13,12 +13,12 @@ mod roles;
 mod tests;
 mod workloads;
 
-use serde::Serialize;
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::model::{Millis, Model};
 
 /// The severity of a finding.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
     /// Something is broken.
@@ -30,10 +30,11 @@ pub enum Severity {
 }
 
 /// Every kind of finding, with its severity. The Prometheus alert rules have the same names.
-pub const KINDS: [(&str, Severity); 21] = [
+pub const KINDS: [(&str, Severity); 22] = [
     ("no-leader", Severity::Bad),
     ("no-spare-master", Severity::Bad),
     ("master-away", Severity::Warn),
+    ("master-overloaded", Severity::Warn),
     ("agents-returning", Severity::Warn),
     ("agent-away", Severity::Bad),
     ("agent-disk-full", Severity::Bad),
@@ -54,11 +55,14 @@ pub const KINDS: [(&str, Severity); 21] = [
     ("batch-waiting", Severity::Note),
 ];
 
+/// The name of a kind in [`KINDS`].
+pub type Kind = &'static str;
+
 /// A detected problem.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finding {
-    /// Its kind, one of [`KINDS`].
-    pub kind: &'static str,
+    #[serde(deserialize_with = "deserialize_kind")]
+    pub kind: Kind,
     pub severity: Severity,
     /// The description.
     pub sentence: String,
@@ -99,10 +103,20 @@ impl Finding {
     }
 }
 
+fn deserialize_kind<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Kind, D::Error> {
+    parse_kind(&String::deserialize(deserializer)?).map_err(serde::de::Error::custom)
+}
+
+fn parse_kind(name: &str) -> Result<Kind, String> {
+    let kinds = KINDS.map(|(kind, _)| kind);
+    let kind = kinds.into_iter().find(|kind| *kind == name);
+    kind.ok_or_else(|| format!("unknown finding `{name}`; accepted: {}", kinds.join(", ")))
+}
+
 /// A rule that ignores a kind of finding, or one object of that kind.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct IgnoreRule {
-    kind: String,
+    kind: Kind,
     name: Option<String>,
 }
 
@@ -113,12 +127,17 @@ impl std::str::FromStr for IgnoreRule {
         let (kind, name) = text
             .split_once('=')
             .map_or((text, None), |(kind, name)| (kind, Some(name.to_owned())));
-        if KINDS.iter().any(|(candidate, _)| *candidate == kind) {
-            let kind = kind.to_owned();
-            return Ok(Self { kind, name });
+        let kind = parse_kind(kind)?;
+        Ok(Self { kind, name })
+    }
+}
+
+impl std::fmt::Display for IgnoreRule {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match &self.name {
+            Some(name) => write!(f, "{}={name}", self.kind),
+            None => f.write_str(self.kind),
         }
-        let kinds: Vec<&str> = KINDS.iter().map(|(kind, _)| *kind).collect();
-        Err(format!("unknown finding `{kind}`; accepted: {}", kinds.join(", ")))
     }
 }
 
@@ -196,6 +215,34 @@ pub struct Headline {
     pub title: String,
     /// The counts of agents, tasks and masters.
     pub line: String,
+}
+
+/// The headline and the findings, as `proffer status --json` and the master's `/status` return them.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Report {
+    pub cluster: String,
+    /// The overall health.
+    pub title: String,
+    /// The counts of agents, tasks and masters.
+    pub summary: String,
+    pub findings: Vec<Finding>,
+    /// The number of ignored objects.
+    pub ignored: usize,
+}
+
+impl Report {
+    /// Evaluates a model at its own time.
+    pub fn new(model: &Model, rules: &[IgnoreRule]) -> Self {
+        let findings = evaluate(model, model.at, rules);
+        let Headline { title, line } = headline(model, &findings);
+        Self {
+            cluster: model.cluster.clone(),
+            title,
+            summary: line,
+            findings: findings.list,
+            ignored: findings.ignored,
+        }
+    }
 }
 
 /// Summarizes the cluster's health.

@@ -47,6 +47,19 @@ pub struct Model {
     pub events: Vec<Event>,
     /// The used and total bytes of framework state.
     pub state_bytes: Option<(u64, u64)>,
+    /// The leader's queues that have a standing delay.
+    pub queue_delays: Vec<QueueDelay>,
+}
+
+/// A standing delay in one of the leader's queues.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct QueueDelay {
+    /// The queue's name, such as `agents`.
+    pub queue: String,
+    /// How long requests wait.
+    pub delay: Millis,
+    /// When the delay began.
+    pub since: Millis,
 }
 
 /// Amounts of the standard resources, in thousandths of a CPU, GPU or MiB. Ports are a plain count.
@@ -217,7 +230,7 @@ impl Agent {
 pub enum FrameworkState {
     /// Its scheduler is disconnected.
     Disconnected,
-    /// Its scheduler held contended offers, or reads events too slowly.
+    /// Its scheduler held contended offers, or has a backlog of events, offers, launches or updates.
     Throttled,
     /// Not resubscribed since the election.
     Recovered,

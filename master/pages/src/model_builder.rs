@@ -22,7 +22,7 @@ use proffer_proto::v1::{self, DrainState, MachineId, Metric, TimeInfo, scheduler
 
 use crate::model::{
     Agent, AgentState, Amounts, Event, Framework, FrameworkState, Instance, Machine, Master, Millis, Model, Offer,
-    Status, Task, TaskList, Workload, WorkloadMetric,
+    QueueDelay, Status, Task, TaskList, Workload, WorkloadMetric,
 };
 use crate::roles;
 use crate::task_source::{Active, TaskSource, role_of};
@@ -71,6 +71,17 @@ pub mod metric {
     const SILENT_SINCE: (&str, &str) = ("proffer/agents/", "/silent_since_ms");
     const WAITING: (&str, &str) = ("proffer/roles/", "/waiting");
     const THROTTLED: (&str, &str) = ("proffer/frameworks/", "/held_back");
+    const QUEUE_DELAY: (&str, &str) = ("proffer/queues/", "/delay_ms");
+
+    /// Returns the metric with a queue's standing delay. It exists only while there is one.
+    pub fn queue_delay(queue: &str) -> String {
+        format!("{}{queue}{}", QUEUE_DELAY.0, QUEUE_DELAY.1)
+    }
+
+    /// Returns the metric with the time for which that delay has lasted.
+    pub fn queue_delayed_for(queue: &str) -> String {
+        format!("{}{queue}/delayed_for_ms", QUEUE_DELAY.0)
+    }
 
     /// Returns the metric that counts a role's frameworks that want offers and have none.
     pub fn waiting(role: &str) -> String {
@@ -89,6 +100,10 @@ pub mod metric {
 
     fn strip_affixes<'a>(name: &'a str, (prefix, suffix): (&str, &str)) -> Option<&'a str> {
         name.strip_prefix(prefix)?.strip_suffix(suffix)
+    }
+
+    pub(super) fn queue_of(name: &str) -> Option<&str> {
+        strip_affixes(name, QUEUE_DELAY)
     }
 
     pub(super) fn role_of(name: &str) -> Option<&str> {
@@ -141,7 +156,13 @@ impl Model {
             match metric.name.as_str() {
                 metric::STATE_BYTES => model.state_bytes.get_or_insert_default().0 = value,
                 metric::STATE_BYTES_MAX => model.state_bytes.get_or_insert_default().1 = value,
-                _ => {}
+                name => model
+                    .queue_delays
+                    .extend(metric::queue_of(name).map(|queue| QueueDelay {
+                        queue: queue.to_owned(),
+                        delay: value as Millis,
+                        since: now - metrics.get(&*metric::queue_delayed_for(queue)).unwrap_or(&0),
+                    })),
             }
         }
         read_agents(&mut model, state);

@@ -68,6 +68,7 @@ pub fn healthy(agents: usize, tasks: usize) -> Model {
         agents,
         frameworks,
         state_bytes: Some((3 << 20, 256 << 20)),
+        queue_delays: Vec::new(),
         ..Model::default()
     };
     for index in 0..tasks {

@@ -2,6 +2,7 @@
 //! machine (the core) returns to the event loop (`Driver`).
 
 use std::sync::Arc;
+use std::task::Waker;
 
 use proffer_master_core::{Answer, ConnectionId, Effect, Input, ProposalId, RequestId, StreamId};
 use proffer_proto::{link, state, v1};
@@ -14,6 +15,8 @@ use crate::stream_queue::{SendError, Sent};
 
 /// The approximate size of a batch of proposals. Raft accepts or drops a batch as a whole.
 const PROPOSAL_BATCH_BYTES: usize = 256 << 10;
+/// Up to this many readers are woken from the driver's thread.
+const DIRECT_WAKES_MAX: usize = 4;
 
 impl Driver {
     pub(super) fn execute_effect(&mut self, effect: Effect) {
@@ -28,7 +31,7 @@ impl Driver {
             Effect::CloseStream { stream } => {
                 self.remove_stream(stream);
             }
-            Effect::SendState { stream, event } => self.send_state(stream, event),
+            Effect::SendState { stream, event } => self.send_state(stream, *event),
             Effect::SendOperator { stream, event } => self.send_operator(stream, event),
             Effect::Read { read } => self.member.read(read.0),
             Effect::Answer { request, answer } => self.answer(request, answer),
@@ -103,10 +106,15 @@ impl Driver {
         Ok(waiting)
     }
 
-    /// Wakes the readers that have queued messages.
+    /// Wakes the readers that have queued messages. Many are woken by one task on their own runtime, because each wake
+    /// from another thread takes a global lock, and may need a system call.
     pub(super) fn wake_readers(&mut self) {
-        for reader in self.readers.drain(..) {
-            reader.wake();
+        match &self.transport {
+            Some(transport) if self.readers.len() > DIRECT_WAKES_MAX => {
+                let readers = self.readers.split_off(0);
+                transport.spawn(async move { readers.into_iter().for_each(Waker::wake) });
+            }
+            _ => self.readers.drain(..).for_each(Waker::wake),
         }
     }
 
@@ -123,7 +131,7 @@ impl Driver {
         };
         self.launches.note(&self.master, &message);
         secrets::resolve_references(&self.authorities, &self.master, &mut message);
-        let sent = outbox.send(message);
+        let sent = outbox.send(EncodedEvent::new(&*message));
         if let Err(error) = self.wake_later(sent) {
             if error == SendError::TooSlow {
                 tracing::warn!(%connection, "disconnecting an agent that reads its stream too slowly");
@@ -155,7 +163,7 @@ impl Driver {
         }
     }
 
-    fn send_state(&mut self, stream: StreamId, event: Box<state::Event>) {
+    fn send_state(&mut self, stream: StreamId, event: state::Event) {
         let Some(Stream::Watch(outbox)) = self.streams.get(&stream) else {
             return;
         };

@@ -12,9 +12,11 @@ use proffer_master_core::metrics::PendingMetrics;
 use proffer_master_core::view::View;
 use proffer_master_core::{Access, Answer, Caller, ConnectionId, Dialect, RegistrySnapshot, StreamId};
 use proffer_proto::{access, link, masters, raft, registry, state, v1};
-use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
+use tokio::sync::{OwnedSemaphorePermit, oneshot, watch};
 
 use super::join_tokens::SpendError;
+use super::queue_delay::QueueDelay;
+use super::queues::{self, Queue, Stopped};
 use super::subscriber::Subscriber;
 use super::{MasterMetrics, audit_events};
 use crate::encoded_event::EncodedEvent;
@@ -22,12 +24,10 @@ use crate::log::{Position, Totals, WriteProgress};
 use crate::reply_queue::Ticket;
 use crate::stream_queue::Outbox;
 
-/// The capacity of the request queue. Senders wait while it is full.
-pub(super) const QUEUE_LENGTH: usize = 4096;
-/// The capacity of the queue of peer events. Further messages are dropped.
+/// The capacity of the queue of peer events. Senders wait while it is full.
 pub(super) const PEER_EVENTS_LENGTH: usize = 1024;
 /// The maximum number of queued messages from one agent, so that it cannot starve others.
-pub const QUEUED_PER_AGENT_MAX: usize = 256;
+pub const QUEUED_PER_AGENT_MAX: u32 = 256;
 
 pub(super) type Reply = oneshot::Sender<Answer>;
 
@@ -88,15 +88,19 @@ pub enum Request {
         /// The id of the agent's certificate, if it has one.
         credential: Option<String>,
         /// The queue of messages to the agent.
-        outbox: Outbox<link::MasterMessage>,
+        outbox: Outbox<EncodedEvent>,
+        /// Holds back the agent's later messages until dropped, because they use another queue.
+        permit: OwnedSemaphorePermit,
     },
-    /// A later message of an agent's stream.
-    AgentMessage {
+    /// Later messages of an agent's stream, in order.
+    AgentMessages {
         connection: ConnectionId,
-        message: Box<link::AgentMessage>,
+        messages: Vec<Box<link::AgentMessage>>,
         /// Counts against the agent's limit of queued messages until dropped.
         permit: OwnedSemaphorePermit,
     },
+    /// The end of a stream.
+    Closed(ClosedStream),
     /// A call to the framework state store.
     State {
         caller: Caller,
@@ -127,7 +131,7 @@ pub enum Request {
     },
     /// A request for a view of the cluster.
     View {
-        /// Receives a view that reflects all earlier requests, or `None` if this master is not the leader.
+        /// Receives a view that reflects all answered requests, or `None` if this master is not the leader.
         reply: oneshot::Sender<Option<Arc<View>>>,
     },
     /// An operator's call about the group of masters.
@@ -170,6 +174,42 @@ pub enum Request {
     Probe,
     /// Shuts the driver down gracefully.
     Stop,
+}
+
+impl Request {
+    /// Returns the request's queue. The end of a stream shares the queue of its messages, so it cannot overtake them.
+    fn queue(&self) -> Queue {
+        match self {
+            Self::AgentRegister { .. } => Queue::Registrations,
+            Self::AgentMessages { .. } | Self::Closed(ClosedStream::Agent(_)) => Queue::Agents,
+            Self::Subscribe { .. }
+            | Self::SchedulerCall { .. }
+            | Self::SchedulerCalls { .. }
+            | Self::State { .. }
+            | Self::StateCalls { .. }
+            | Self::Watch { .. }
+            | Self::Closed(ClosedStream::Scheduler(_) | ClosedStream::Watch(_)) => Queue::Schedulers,
+            // A probe must wait as long as a scheduler's response to an offer.
+            Self::Probe => Queue::Schedulers,
+            _ => Queue::Operators,
+        }
+    }
+
+    /// Returns the approximate work for the core, in inputs.
+    fn cost(&self) -> usize {
+        match self {
+            Self::SchedulerCalls { calls, .. } => calls.len(),
+            Self::StateCalls { calls, .. } => calls.len(),
+            Self::AgentMessages { messages, .. } => messages.len(),
+            Self::AgentRegister { register, .. } => 1 + register.tasks.len(),
+            _ => 1,
+        }
+    }
+
+    /// Queues the request, and waits while its queue is full.
+    pub(super) async fn enqueue(self, queues: &queues::Sender<Self>) -> Result<(), Stopped> {
+        queues.send(self.queue(), self.cost(), self).await
+    }
 }
 
 /// A consistent snapshot of the registry for a backup.
@@ -236,9 +276,7 @@ pub struct EventCursor {
 /// A cloneable handle to the driver.
 #[derive(Debug, Clone)]
 pub struct Handle {
-    pub(super) requests: mpsc::Sender<Request>,
-    /// Unbounded, because a destructor cannot wait. Each stream sends one message.
-    pub(super) ended: mpsc::UnboundedSender<ClosedStream>,
+    pub(super) requests: Arc<queues::Sender<Request>>,
     pub(super) leader: watch::Receiver<Option<String>>,
     pub(super) latest: watch::Receiver<EventCursor>,
     pub(super) access: watch::Receiver<Arc<Access>>,
@@ -246,19 +284,14 @@ pub struct Handle {
     pub(super) next_id: Arc<AtomicU64>,
 }
 
-/// The driver has stopped.
-#[derive(Debug, thiserror::Error)]
-#[error("the master is stopping")]
-pub struct Stopped;
-
 impl Handle {
-    /// Sends a request, and waits while the queue is full.
+    /// Sends a request, and waits while its queue is full.
     ///
     /// # Errors
     /// The driver has stopped.
     pub async fn send(&self, mut request: Request) -> Result<(), Stopped> {
         audit_events::record_request(&mut request);
-        self.requests.send(request).await.map_err(|_| Stopped)
+        request.enqueue(&self.requests).await
     }
 
     /// Sends a request that has a reply channel, and waits for the reply.
@@ -276,10 +309,11 @@ impl Handle {
         self.requests.closed().await;
     }
 
-    /// Reports a closed stream.
+    /// Reports a closed stream. It never waits, so that destructors can call it. A stream does so at most twice.
     pub fn end(&self, ended: ClosedStream) {
+        let request = Request::Closed(ended);
         // A stopped driver has no streams.
-        let _ = self.ended.send(ended);
+        let _ = self.requests.force(request.queue(), request);
     }
 
     /// Returns the leader's `host:port`, if known.
@@ -287,7 +321,12 @@ impl Handle {
         self.leader.borrow().clone()
     }
 
-    /// Returns a view that reflects all earlier requests, or `None` if this master is not the leader.
+    /// Subscribes to the leader's `host:port`.
+    pub fn watch_leader(&self) -> watch::Receiver<Option<String>> {
+        self.leader.clone()
+    }
+
+    /// Returns a view that reflects all answered requests, or `None` if this master is not the leader.
     ///
     /// # Errors
     /// The driver has stopped.
@@ -315,9 +354,14 @@ impl Handle {
         self.written.times()
     }
 
-    /// Returns the length of the request queue.
+    /// Returns the number of queued requests.
     pub fn requests_waiting(&self) -> usize {
-        self.requests.max_capacity() - self.requests.capacity()
+        self.requests.waiting()
+    }
+
+    /// Returns the name and the delay of each of the driver's queues.
+    pub fn queue_delays(&self) -> Vec<(&'static str, &QueueDelay)> {
+        self.requests.delays()
     }
 
     /// Allocates an id for an agent's stream.

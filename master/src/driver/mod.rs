@@ -1,12 +1,13 @@
 //! The driver: the event loop around the core (the master's state machine, without I/O) and the raft member. It
 //! receives inputs, steps both, and executes their effects.
 //!
-//! One thread owns the core and the raft member. It handles all queued inputs as a batch, so the proposals of many
+//! One thread owns the core and the raft member. It handles queued inputs in batches, so the proposals of many
 //! callers share one log sync. It never blocks: outbound messages go into bounded queues, and the log and the registry
 //! cache have their own threads.
 
 pub mod audit_events;
 mod backpressure;
+mod coalescing;
 mod effects;
 mod group;
 mod handle;
@@ -16,6 +17,8 @@ pub(crate) mod log_entry;
 mod metrics;
 mod overload;
 mod probe;
+mod queue_delay;
+mod queues;
 mod raft_outcomes;
 mod raft_ticks;
 mod registry_writer;
@@ -36,7 +39,7 @@ use std::task::Waker;
 use proffer_identity::Authority;
 use proffer_master_core::view::View;
 use proffer_master_core::{Access, Caller, ConnectionId, Effects, Input, Master, RequestId, StreamId, Timestamp};
-use proffer_proto::{link, state};
+use proffer_proto::state;
 use proffer_replication::{Member, Outcome};
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::Instant;
@@ -46,7 +49,7 @@ use group::Group;
 pub use handle::{
     ClosedStream, EventCursor, Handle, MastersCall, MastersError, QUEUED_PER_AGENT_MAX, RegistryBackup, Request,
 };
-use handle::{QUEUE_LENGTH, Reply, ViewReply};
+use handle::{Reply, ViewReply};
 use join_tokens::PendingSpends;
 pub use join_tokens::SpendError;
 pub use launch_audit::AuditSink;
@@ -54,6 +57,7 @@ use launch_audit::LaunchAudit;
 pub use metrics::{MasterMetrics, QueueLengths};
 use overload::OverloadDetector;
 use probe::Prober;
+pub use queue_delay::{QueueDelay, StandingDelay};
 use raft_ticks::Ticks;
 use registry_writer::RegistryWriter;
 use secret_audit::SecretWrites;
@@ -233,7 +237,9 @@ struct Driver {
     /// The readers of streams with new messages. They are woken together, so that the output of one iteration is
     /// batched.
     readers: Vec<Waker>,
-    agents: HashMap<ConnectionId, Outbox<link::MasterMessage>>,
+    /// The runtime of those readers. None without a transport.
+    transport: Option<tokio::runtime::Handle>,
+    agents: HashMap<ConnectionId, Outbox<EncodedEvent>>,
     streams: HashMap<StreamId, Stream>,
     /// Each stream id with its subscriber, who alone may make calls on the stream.
     stream_ids: HashMap<String, (StreamId, Caller)>,

@@ -2,30 +2,31 @@
 //!
 //! The master's state machine measures these timeouts with an offer clock, which advances when a probe arrives. A probe
 //! is an empty request that the event loop (the driver) sends to itself. It passes through the network runtime and the
-//! request queue, so it is delayed as much as a scheduler's response.
+//! schedulers' queue, so it is delayed as much as a scheduler's response.
 
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tokio::runtime::Handle;
-use tokio::sync::mpsc;
 
 use super::Request;
+use super::queues::Sender;
 
 /// Sends one probe at a time.
 #[derive(Debug)]
 pub(super) struct Prober {
     runtime: Handle,
     /// Weak, because the driver stops when the last handle is dropped.
-    requests: mpsc::WeakSender<Request>,
+    requests: Weak<Sender<Request>>,
     in_flight: bool,
 }
 
 impl Prober {
     /// Creates a prober on the current runtime, if there is one.
-    pub(super) fn new(requests: &mpsc::Sender<Request>) -> Option<Self> {
+    pub(super) fn new(requests: &Arc<Sender<Request>>) -> Option<Self> {
         Some(Self {
             runtime: Handle::try_current().ok()?,
-            requests: requests.downgrade(),
+            requests: Arc::downgrade(requests),
             in_flight: false,
         })
     }
@@ -40,7 +41,7 @@ impl Prober {
             tokio::time::sleep(pause).await;
             if let Some(requests) = requests.upgrade() {
                 // Sending fails only if the driver has stopped, and then no offers are left to time out.
-                let _ = requests.send(Request::Probe).await;
+                let _ = Request::Probe.enqueue(&requests).await;
             }
         });
     }

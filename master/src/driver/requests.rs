@@ -10,7 +10,7 @@ use super::{ClosedStream, Driver, PendingReply, Prober, Request, Stream};
 impl Driver {
     /// Handles a request. During shutdown it is dropped, which the caller sees as an error.
     pub(super) fn accept(&mut self, request: Request) {
-        if self.stopping.is_some() {
+        if self.stopping.is_some() && !matches!(request, Request::Closed(_)) {
             return;
         }
         match request {
@@ -77,6 +77,7 @@ impl Driver {
                 address,
                 credential,
                 outbox,
+                ..
             } => {
                 let has_left = outbox.reader_left();
                 self.inputs.push_back(Input::AgentRegister {
@@ -92,13 +93,15 @@ impl Driver {
                     self.agents.insert(connection, outbox);
                 }
             }
-            Request::AgentMessage {
-                connection, message, ..
+            Request::AgentMessages {
+                connection, messages, ..
             } => {
                 if self.agents.contains_key(&connection) {
-                    self.inputs.push_back(Input::AgentMessage { connection, message });
+                    let input = |message| Input::AgentMessage { connection, message };
+                    self.inputs.extend(messages.into_iter().map(input));
                 }
             }
+            Request::Closed(closed) => self.handle_closed_stream(closed),
             Request::Access { caller, call, reply } => {
                 let request = self.register_reply(PendingReply::Single(reply));
                 self.inputs.push_back(Input::Access { request, caller, call });

@@ -3,21 +3,22 @@
 use std::sync::{Arc, mpsc as blocking};
 use std::time::Duration;
 
-use proffer_master_core::Input;
+use proffer_master_core::{Effects, Input, Master, Timestamp};
 use proffer_replication::Role;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::slow_steps::StepTimer;
-use super::{ClosedStream, Driver, Error, EventCursor, Request, Stopping};
+use super::queues::Receiver;
+use super::slow_steps::{self, StepTimer};
+use super::{Driver, Error, EventCursor, Request, Stopping};
 use crate::fatal;
 use crate::peers::Event;
 
-/// The maximum number of requests, and of peer events, in a batch.
-const BATCH_MAX: usize = 512;
-/// The tasks that write queued messages to connections are woken after this many steps of the core, which bounds the
+/// The maximum number of peer events in a turn.
+const PEER_EVENTS_MAX: usize = 512;
+/// The maximum number of inputs that share one allocation cycle and one wake-up of the connections. It bounds the
 /// latency that batching adds.
-const STEPS_PER_WAKE: u32 = 128;
+const BATCH_INPUTS_MAX: usize = 512;
 /// How long a stopping leader waits for a successor, or for its proposals to commit.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 /// A timer that fires this late indicates that the process was paused.
@@ -25,8 +26,7 @@ const PAUSE_THRESHOLD: Duration = Duration::from_secs(2);
 
 /// The driver's input channels.
 pub(super) struct Inbox {
-    pub(super) requests: mpsc::Receiver<Request>,
-    pub(super) ended: mpsc::UnboundedReceiver<ClosedStream>,
+    pub(super) requests: Receiver<Request>,
     pub(super) peers: mpsc::Receiver<Event>,
 }
 
@@ -34,9 +34,9 @@ impl Driver {
     /// Runs until stopped or a fatal error occurs. Signals `ready` once the registry is restored and, in a group of
     /// one, this master is the leader.
     pub(super) async fn run(mut self, mut inbox: Inbox, ready: blocking::Sender<()>) -> Result<(), Error> {
-        let mut requests = Vec::with_capacity(BATCH_MAX);
-        let mut events = Vec::with_capacity(BATCH_MAX);
-        let mut closed_streams = Vec::new();
+        let (mut requests, mut events) = (Vec::new(), Vec::new());
+        // An upper bound of the time for which peer events have waited.
+        let mut raft_delay = Duration::ZERO;
         // This guard aborts the process on a panic. It is declared last and so dropped first: after a panic, no stream
         // is closed and nothing is written.
         let _fatal = fatal::OnPanic(fatal::abort);
@@ -47,35 +47,26 @@ impl Driver {
             let wake = self.wake_at.map(|at| self.clock.until(at));
             let (must_tick, next_tick) = (self.must_tick(), self.ticks.next());
             tokio::select! {
-                count = inbox.requests.recv_many(&mut requests, BATCH_MAX) => {
-                    if count == 0 {
+                is_open = inbox.requests.ready() => {
+                    if !is_open {
                         break;
                     }
                 }
                 Some(event) = inbox.peers.recv() => events.push(event),
-                Some(closed) = inbox.ended.recv() => closed_streams.push(closed),
                 () = self.notify.notified() => {}
                 () = sleep(wake.unwrap_or_default()), if wake.is_some() => {}
                 () = sleep_until(next_tick), if must_tick => {}
             }
-            while events.len() < BATCH_MAX
+            let turn_started = Instant::now();
+            while events.len() < PEER_EVENTS_MAX
                 && let Ok(event) = inbox.peers.try_recv()
             {
                 events.push(event);
             }
-            while requests.len() < BATCH_MAX
-                && let Ok(request) = inbox.requests.try_recv()
-            {
-                requests.push(request);
+            if !events.is_empty() {
+                inbox.requests.raft_delay().record(turn_started, raft_delay);
             }
-            while let Ok(closed) = inbox.ended.try_recv() {
-                closed_streams.push(closed);
-            }
-            if !closed_streams.is_empty() {
-                // Handle the messages that were queued before the stream closed, but none that arrive meanwhile.
-                let queued = inbox.requests.len();
-                inbox.requests.recv_many(&mut requests, queued).await;
-            }
+            inbox.requests.take_turn(&mut requests);
             self.poll_writer()?;
             self.resume_drained_streams();
             for event in events.drain(..) {
@@ -92,9 +83,6 @@ impl Driver {
             for request in requests.drain(..) {
                 self.accept(request);
             }
-            for closed in closed_streams.drain(..) {
-                self.handle_closed_stream(closed);
-            }
             if self.wake_at.is_some_and(|at| at <= self.clock.now()) {
                 self.wake_at = None;
                 self.inputs.push_back(Input::Tick);
@@ -103,6 +91,10 @@ impl Driver {
             if self.may_stop() {
                 break;
             }
+            raft_delay = match inbox.peers.is_empty() {
+                true => Duration::ZERO,
+                false => turn_started.elapsed(),
+            };
         }
         self.stop()
     }
@@ -144,6 +136,7 @@ impl Driver {
                 }
             }
             Event::Unreachable(id) => self.member.unreachable(id),
+            Event::Down(id) => self.member.peer_down(id),
             Event::SnapshotSent { id, whole } => self.member.snapshot_sent(id, whole),
         }
         Ok(())
@@ -158,7 +151,7 @@ impl Driver {
         if !self.must_tick() || !self.ticks.take() {
             return;
         }
-        if self.overload.allows_tick() {
+        if self.overload.allows_tick() && crate::faults::RAFT_TICK.reach().is_ok() {
             self.member.tick();
             self.tick_group();
         } else {
@@ -181,19 +174,7 @@ impl Driver {
     /// Processes inputs and raft outcomes until none are left.
     pub(super) fn run_until_idle(&mut self) -> Result<(), Error> {
         loop {
-            let must_tick = self.must_tick();
-            let mut steps = 0;
-            while let Some(input) = self.inputs.pop_front() {
-                self.step(input);
-                steps += 1;
-                if steps % STEPS_PER_WAKE == 0 {
-                    self.wake_readers();
-                }
-                if must_tick && self.ticks.is_due() {
-                    self.tick();
-                    break;
-                }
-            }
+            self.step_batch();
             self.propose();
             let mut outcomes = std::mem::take(&mut self.outcomes);
             self.member.drive(&mut outcomes)?;
@@ -222,6 +203,23 @@ impl Driver {
         Ok(())
     }
 
+    /// Steps the core through a batch of inputs, and then allocates once.
+    fn step_batch(&mut self) {
+        let must_tick = self.must_tick();
+        for _ in 0..BATCH_INPUTS_MAX {
+            let Some(input) = self.inputs.pop_front() else { break };
+            self.step(input);
+            if must_tick && self.ticks.is_due() {
+                self.tick();
+                break;
+            }
+        }
+        self.call_core("allocation", Master::finish_batch);
+        if !self.inputs.is_empty() {
+            self.wake_readers();
+        }
+    }
+
     /// Replies to pending view requests, and wakes callers that wait for events.
     fn publish_views(&mut self) {
         let latest = EventCursor {
@@ -240,15 +238,23 @@ impl Driver {
         }
     }
 
+    /// Applies one input. The allocation that it causes may wait for the end of the batch.
     pub(super) fn step(&mut self, input: Input) {
+        self.call_core(slow_steps::kind(&input), |master, now, effects| {
+            master.step_batched(now, input, effects);
+        });
+    }
+
+    /// Calls the core, and executes its effects. `kind` names the call in the log.
+    fn call_core(&mut self, kind: &'static str, call: impl FnOnce(&mut Master, Timestamp, &mut Effects)) {
         let now = self.clock.now();
         let mut effects = std::mem::take(&mut self.effects);
-        let timer = StepTimer::begin(&input);
+        let timer = StepTimer::begin(kind);
         {
             let _span = tracing::trace_span!("step", now = now.0).entered();
             // Inputs may contain secrets.
-            tracing::trace!(input = timer.kind);
-            self.master.step(now, input, &mut effects);
+            tracing::trace!(input = kind);
+            call(&mut self.master, now, &mut effects);
         }
         let count = effects.len();
         for effect in effects.drain() {

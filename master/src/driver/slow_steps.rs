@@ -12,14 +12,14 @@ const SLOW_STEP_THRESHOLD: Duration = Duration::from_millis(100);
 /// Times one step, including its effects.
 #[derive(Debug)]
 pub(super) struct StepTimer {
-    pub(super) kind: &'static str,
+    kind: &'static str,
     started: Instant,
 }
 
 impl StepTimer {
-    pub(super) fn begin(input: &Input) -> Self {
+    pub(super) fn begin(kind: &'static str) -> Self {
         StepTimer {
-            kind: kind(input),
+            kind,
             started: Instant::now(),
         }
     }
@@ -38,7 +38,8 @@ impl StepTimer {
     }
 }
 
-fn kind(input: &Input) -> &'static str {
+/// Returns the name of an input, without its content.
+pub(super) fn kind(input: &Input) -> &'static str {
     match input {
         Input::Committed { .. } => "committed",
         Input::ProposalDropped { .. } => "proposal dropped",

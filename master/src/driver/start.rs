@@ -14,11 +14,12 @@ use super::join_tokens::PendingSpends;
 use super::launch_audit::LaunchAudit;
 use super::overload::OverloadDetector;
 use super::probe::Prober;
+use super::queues::queues;
 use super::raft_ticks::Ticks;
 use super::run::Inbox;
 use super::secret_audit::SecretWrites;
 use super::snapshots::SnapshotPolicy;
-use super::{Driver, Error, EventCursor, Group, Handle, Publishers, QUEUE_LENGTH, RegistryWriter, Settings, log_entry};
+use super::{Driver, Error, EventCursor, Group, Handle, Publishers, RegistryWriter, Settings, log_entry};
 use crate::applied::AppliedRegistry;
 use crate::clock::Clock;
 use crate::log::Writer;
@@ -41,8 +42,8 @@ pub struct Running {
 /// # Errors
 /// The contents of the work directory cannot be used.
 pub fn start(storage: Storage, mut core: proffer_master_core::Config, settings: Settings) -> Result<Running, Error> {
-    let (requests, request_receiver) = mpsc::channel(QUEUE_LENGTH);
-    let (ended_streams, ended_stream_receiver) = mpsc::unbounded_channel();
+    let (requests, request_receiver) = queues();
+    let requests = Arc::new(requests);
     let (peer_events, peer_event_receiver) = mpsc::channel(PEER_EVENTS_LENGTH);
     let (leader, leader_receiver) = watch::channel(None);
     let (access, access_receiver) = watch::channel(Arc::default());
@@ -66,7 +67,6 @@ pub fn start(storage: Storage, mut core: proffer_master_core::Config, settings: 
     let written = driver.writer.written().clone();
     let inbox = Inbox {
         requests: request_receiver,
-        ended: ended_stream_receiver,
         peers: peer_event_receiver,
     };
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -85,7 +85,6 @@ pub fn start(storage: Storage, mut core: proffer_master_core::Config, settings: 
     let mut running = Running {
         handle: Handle {
             requests,
-            ended: ended_streams,
             leader: leader_receiver,
             latest: latest_receiver,
             access: access_receiver,
@@ -186,6 +185,7 @@ impl Driver {
             pending_replies: HashMap::new(),
             flushers: Vec::new(),
             readers: Vec::new(),
+            transport: tokio::runtime::Handle::try_current().ok(),
             agents: HashMap::new(),
             streams: HashMap::new(),
             stream_ids: HashMap::new(),

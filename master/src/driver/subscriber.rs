@@ -1,12 +1,13 @@
-//! The sink for a scheduler's events. Each transport queues them in its own representation.
+//! The sink for a scheduler's events.
 //!
 //! The driver, which runs the master's state machine, sends events through this trait. The gRPC transport queues them
-//! as messages, and the HTTP transport as encoded bytes.
+//! unchanged, and the HTTP transport adapts them to Mesos clients first.
 
 use std::fmt;
 
 use proffer_proto::v1::scheduler::Event;
 
+use crate::encoded_event::EncodedEvent;
 use crate::stream_queue::{Outbox, SendError, Sent};
 
 /// The sending end of a scheduler's stream. Dropping it closes the stream.
@@ -27,9 +28,9 @@ pub trait Subscriber: fmt::Debug + Send {
     fn has_left(&self) -> bool;
 }
 
-impl Subscriber for Outbox<Event> {
+impl Subscriber for Outbox<EncodedEvent> {
     fn send(&self, event: Box<Event>) -> Result<Sent, SendError> {
-        Outbox::send(self, event)
+        Outbox::send(self, EncodedEvent::new(&*event))
     }
 
     fn when_low(&self, watermark: usize, callback: Box<dyn FnOnce() + Send>) {

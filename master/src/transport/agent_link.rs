@@ -3,20 +3,33 @@
 //! Messages are forwarded in order between the agent and the master's event loop (the driver). HTTP/2 flow control
 //! confines backpressure to the affected agent. An agent that floods the master is throttled, because only a limited
 //! number of its messages can be queued for the event loop.
+//!
+//! The driver must see the registration, then the messages, then the end of the stream. Messages and the end share one
+//! queue. The registration has another, so the link reads nothing more until the driver has taken it.
 
+use std::future::poll_fn;
 use std::sync::Arc;
+use std::task::Poll;
 
+use futures_util::{Stream, StreamExt as _};
 use proffer_master_core::ConnectionId;
 use proffer_proto::api::agent_link_server::AgentLink;
 use proffer_proto::link::agent_message::Body;
 use proffer_proto::link::{AgentMessage, MasterMessage};
-use tokio::sync::{Semaphore, oneshot};
+use proffer_proto::metadata::RETRIES_UPDATES;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::client_certificate::Caller;
+use super::encoded_stream::{self, Placeholder};
 use super::status;
-use crate::driver::{self, ClosedStream, Handle};
-use crate::stream_queue::{Outbox, QueueLimits, Reader, outbox};
+use crate::driver::{self, ClosedStream, Handle, QUEUED_PER_AGENT_MAX};
+use crate::encoded_event::EncodedEvent;
+use crate::stream_queue::{Outbox, QueueLimits, outbox};
+
+/// The maximum number of messages in one request to the driver.
+const BATCH_MAX: usize = 64;
 
 #[derive(Debug)]
 pub(super) struct Service {
@@ -38,12 +51,12 @@ impl Service {
 
 #[tonic::async_trait]
 impl AgentLink for Service {
-    type AttachStream = Reader<MasterMessage>;
+    type AttachStream = Placeholder<MasterMessage>;
 
     async fn attach(
         &self,
         request: Request<Streaming<AgentMessage>>,
-    ) -> Result<Response<Reader<MasterMessage>>, Status> {
+    ) -> Result<Response<Placeholder<MasterMessage>>, Status> {
         // On a follower, the master's state machine would close the stream without giving a reason. Reject the call
         // now, so that the agent learns the leader's address.
         let leader = self.handle.leader();
@@ -65,7 +78,7 @@ impl AgentLink for Service {
             connection,
             address,
             credential,
-            permits: Arc::new(Semaphore::new(driver::QUEUED_PER_AGENT_MAX)),
+            permits: Arc::new(Semaphore::new(QUEUED_PER_AGENT_MAX as usize)),
         };
         // Respond before the first message, because some clients send it only after the response.
         tokio::spawn(async move {
@@ -74,7 +87,10 @@ impl AgentLink for Service {
                 _ = closed => {}
             }
         });
-        Ok(Response::new(reader))
+        let mut response = encoded_stream::response(reader);
+        let yes = MetadataValue::from_static("true");
+        response.metadata_mut().insert(RETRIES_UPDATES, yes);
+        Ok(response)
     }
 }
 
@@ -96,7 +112,7 @@ impl Drop for Link {
 }
 
 impl Link {
-    async fn read(&self, mut incoming: Streaming<AgentMessage>, outbox: Outbox<MasterMessage>) {
+    async fn read(&self, mut incoming: Streaming<AgentMessage>, outbox: Outbox<EncodedEvent>) {
         let connection = self.connection;
         let register = match incoming.message().await {
             Ok(Some(AgentMessage {
@@ -120,31 +136,51 @@ impl Link {
             address: self.address.clone(),
             credential: self.credential.clone(),
             outbox,
+            permit: self.acquire(QUEUED_PER_AGENT_MAX).await,
         };
-        if self.handle.send(register).await.is_err() {
-            return;
+        if self.handle.send(register).await.is_ok() {
+            drop(self.acquire(1).await);
+            self.forward(incoming).await;
         }
-        loop {
-            match incoming.message().await {
-                Ok(Some(message)) => {
-                    let Ok(permit) = self.permits.clone().acquire_owned().await else {
-                        break;
-                    };
-                    let message = driver::Request::AgentMessage {
-                        connection,
-                        message: Box::new(message),
-                        permit,
-                    };
-                    if self.handle.send(message).await.is_err() {
-                        break;
+    }
+
+    /// Forwards messages until the stream ends. All that have arrived are handed over as one request.
+    async fn forward(&self, mut incoming: impl Stream<Item = Result<AgentMessage, Status>> + Unpin) {
+        let connection = self.connection;
+        let mut is_open = true;
+        while is_open {
+            let mut messages = Vec::new();
+            is_open = poll_fn(|context| {
+                while messages.len() < BATCH_MAX {
+                    match incoming.poll_next_unpin(context) {
+                        Poll::Ready(Some(Ok(message))) => messages.push(Box::new(message)),
+                        Poll::Ready(Some(Err(status))) => {
+                            tracing::debug!(%connection, %status, "agent stream failed");
+                            return Poll::Ready(false);
+                        }
+                        Poll::Ready(None) => return Poll::Ready(false),
+                        Poll::Pending if messages.is_empty() => return Poll::Pending,
+                        Poll::Pending => break,
                     }
                 }
-                Ok(None) => break,
-                Err(status) => {
-                    tracing::debug!(%connection, %status, "agent stream failed");
-                    break;
-                }
+                Poll::Ready(true)
+            })
+            .await;
+            if messages.is_empty() {
+                return;
             }
+            let request = driver::Request::AgentMessages {
+                connection,
+                permit: self.acquire(messages.len() as u32).await,
+                messages,
+            };
+            is_open &= self.handle.send(request).await.is_ok();
         }
+    }
+
+    /// Waits until the agent may queue this many messages.
+    async fn acquire(&self, messages: u32) -> OwnedSemaphorePermit {
+        let permit = self.permits.clone().acquire_many_owned(messages).await;
+        permit.expect("the semaphore is never closed")
     }
 }

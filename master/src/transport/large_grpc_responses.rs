@@ -22,6 +22,7 @@ use proffer_proto::v1::master::call::Type;
 use tonic::Status;
 use tower::ServiceExt as _;
 
+use super::encoded_stream::PREFIX_BYTES;
 use super::operator::Service;
 use super::operator_http::Context;
 use super::{CALL_BYTES_MAX, authentication, status};
@@ -30,8 +31,6 @@ use crate::view::{SharedResponse, is_streamed};
 /// The path of `Operator.Submit`.
 pub(super) const PATH: &str = "/proffer.api.v1.Operator/Submit";
 
-/// The gRPC message prefix: a compression flag and the length.
-const HEAD_BYTES: usize = 5;
 /// A call with a large response is itself only a few bytes long, so a call longer than this goes to tonic without being
 /// decoded first.
 const READ_CALL_BYTES_MAX: usize = 4096;
@@ -49,7 +48,7 @@ pub(super) async fn submit(State(submit): State<SubmitState>, request: Request) 
     let SubmitState { context, operator } = submit;
     let (head, body) = request.into_parts();
     let context = context.of(authentication::caller(&head.extensions));
-    let body = match to_bytes(body, CALL_BYTES_MAX + HEAD_BYTES).await {
+    let body = match to_bytes(body, CALL_BYTES_MAX + PREFIX_BYTES).await {
         Ok(body) => body,
         Err(error) => {
             let text = format!("failed to read the call: {error}; the limit is {CALL_BYTES_MAX} bytes");
@@ -81,7 +80,7 @@ pub(super) async fn submit(State(submit): State<SubmitState>, request: Request) 
 
 /// Returns the call's type, if the call is small and can be decoded.
 fn kind(body: &Bytes) -> Option<Type> {
-    let message = body.get(HEAD_BYTES..)?;
+    let message = body.get(PREFIX_BYTES..)?;
     let message = Some(message).filter(|_| body[0] == 0 && message.len() <= READ_CALL_BYTES_MAX)?;
     Some(Call::decode_from(message).ok()?.r#type())
 }
@@ -91,7 +90,7 @@ fn grpc_response(answer: std::sync::Arc<SharedResponse>) -> Response {
     let Some(length) = length else {
         return Status::internal("the response exceeds the gRPC size limit").into_http();
     };
-    let mut head = BytesMut::with_capacity(HEAD_BYTES);
+    let mut head = BytesMut::with_capacity(PREFIX_BYTES);
     head.put_u8(0);
     head.put_u32(length);
     let chunks = once(ready(Ok(head.freeze()))).chain(answer.read());

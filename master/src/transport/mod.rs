@@ -11,8 +11,10 @@ mod backups;
 mod batched_calls;
 mod client_certificate;
 mod cluster_id;
+mod encoded_stream;
 mod error_responses;
 mod forming;
+mod held_calls;
 mod http;
 mod joining;
 mod keys;
@@ -188,12 +190,17 @@ pub fn router(
         .add_service(keys)
         .add_service(raft.max_decoding_message_size(ENVELOPE_BYTES_MAX))
         .into_axum_router()
+        .layer(axum::middleware::map_response(encoded_stream::install_body))
         .route(large_grpc_responses::PATH, submit)
         .merge(http::router(handle.clone(), me.address.clone(), limits))
         .merge(operator_http::router(context.clone(), forwarding.clone()))
         .merge(ui::router(context, forwarding, agents))
         .merge(login)
         .fallback(error_responses::unknown)
+        .layer(axum::middleware::from_fn_with_state(
+            held_calls::HeldCalls::start(handle.watch_leader()),
+            held_calls::hold,
+        ))
         .layer(axum::middleware::from_fn_with_state(
             Some(handle),
             client_certificate::guard,

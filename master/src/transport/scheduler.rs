@@ -12,10 +12,11 @@ use tokio_stream::{Stream, StreamExt as _};
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Request, Response, Status, Streaming};
 
+use super::encoded_stream::{self, Placeholder};
 use super::{STREAM_ID, authentication, batched_calls, status};
 use crate::driver::{self, ClosedStream, Handle};
 use crate::reply_queue::{NumberedReply, answers};
-use crate::stream_queue::{QueueLimits, Reader, outbox};
+use crate::stream_queue::{QueueLimits, outbox};
 
 #[derive(Debug)]
 pub(super) struct Service {
@@ -31,10 +32,10 @@ impl Service {
 
 #[tonic::async_trait]
 impl Scheduler for Service {
-    type SubscribeStream = Reader<Event>;
+    type SubscribeStream = Placeholder<Event>;
     type SubmitManyStream = Pin<Box<dyn Stream<Item = Result<Answers, Status>> + Send>>;
 
-    async fn subscribe(&self, request: Request<Call>) -> Result<Response<Reader<Event>>, Status> {
+    async fn subscribe(&self, request: Request<Call>) -> Result<Response<Placeholder<Event>>, Status> {
         let stream = self.handle.new_stream();
         let handle = self.handle.clone();
         let (outbox, reader) = outbox(self.limits, move || handle.end(ClosedStream::Scheduler(stream)));
@@ -51,7 +52,7 @@ impl Scheduler for Service {
             reply,
         };
         status::ask(&self.handle, subscribe).await?;
-        let mut response = Response::new(reader);
+        let mut response = encoded_stream::response(reader);
         response.metadata_mut().insert(STREAM_ID, metadata);
         Ok(response)
     }

@@ -17,6 +17,8 @@ mod shared_response;
 pub use json_planner::{JsonPlanner, LazyList, agent_encoder, decode_entry, entry_encoder};
 pub use messages::{is_streamed, subscribed};
 pub use plan::{EntryEncoder, ResponsePlan};
-pub use reader_pool::{ReaderPermit, drop_on_reader_pool, reader_permit};
+pub use reader_pool::{
+    PriorityPermit, ReaderPermit, drop_on_reader_pool, priority_permit, reader_permit, run_at_normal_priority,
+};
 pub use readers::{ReadRequest, Readers};
 pub use shared_response::SharedResponse;

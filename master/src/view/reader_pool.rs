@@ -1,12 +1,16 @@
 //! The reader pool: two low-priority threads that encode large API responses and do other expensive work for read
 //! requests.
+//!
+//! A busy master leaves these threads little time. The reads that diagnose an overload therefore run at normal
+//! priority, and are rate-limited instead.
 
 use std::sync::LazyLock;
 
 use http::StatusCode;
 use proffer_http::Refusal;
 use tokio::runtime::{Builder, Runtime};
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{Mutex, MutexGuard, Semaphore, SemaphorePermit};
+use tokio::time::Instant;
 
 /// Two threads are enough for readers. More would take CPU time from scheduling.
 pub(super) const THREADS_MAX: usize = 2;
@@ -56,6 +60,50 @@ impl ReaderPermit {
         let done = THREADS.spawn_blocking(work).await;
         done.map_err(|_| panic_error())
     }
+}
+
+/// The earliest start of the next job with a [`PriorityPermit`].
+static NEXT_PRIORITY_JOB: Mutex<Option<Instant>> = Mutex::const_new(None);
+
+/// A permit to run one job at normal priority.
+#[derive(Debug)]
+pub struct PriorityPermit(MutexGuard<'static, Option<Instant>>);
+
+/// Waits for a permit. One job runs at a time, and is followed by a pause of its own length. So these jobs use at most
+/// half of one thread.
+pub async fn priority_permit() -> PriorityPermit {
+    let next = NEXT_PRIORITY_JOB.lock().await;
+    if let Some(start) = next.filter(|start| *start > Instant::now()) {
+        tokio::time::sleep_until(start).await;
+    }
+    PriorityPermit(next)
+}
+
+impl PriorityPermit {
+    /// Runs a job.
+    ///
+    /// # Errors
+    /// The job panicked.
+    pub async fn run<T: Send + 'static>(self, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Refusal> {
+        let mut next = self.0;
+        run_at_normal_priority(move || {
+            let started = Instant::now();
+            let result = work();
+            *next = Some(Instant::now() + started.elapsed());
+            result
+        })
+        .await
+    }
+}
+
+/// Runs a job outside the pool. The caller must limit the rate of such jobs.
+///
+/// # Errors
+/// The job panicked.
+pub async fn run_at_normal_priority<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Refusal> {
+    tokio::task::spawn_blocking(work).await.map_err(|_| panic_error())
 }
 
 /// Drops a large value on the pool, because a million deallocations would stall a runtime thread.

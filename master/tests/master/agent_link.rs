@@ -56,7 +56,9 @@ async fn an_agent_registers_and_its_resources_are_offered() -> anyhow::Result<()
 
     let (to_master, outgoing) = mpsc::channel(8);
     let mut link = link(&server).await?;
-    let mut messages = link.attach(ReceiverStream::new(outgoing)).await?.into_inner();
+    let response = link.attach(ReceiverStream::new(outgoing)).await?;
+    assert!(response.metadata().contains_key("proffer-retries-updates"));
+    let mut messages = response.into_inner();
     to_master.send(register(None)).await?;
     let master_message::Body::Registered(registered) = heard(&mut messages).await? else {
         anyhow::bail!("not registered");

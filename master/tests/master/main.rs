@@ -12,6 +12,7 @@ mod metrics;
 mod openapi;
 mod operator_events;
 mod operator_http;
+mod overload;
 mod pages;
 mod plain;
 mod polled;

@@ -48,6 +48,7 @@ async fn metrics_tell_of_the_cluster() -> anyhow::Result<()> {
         "proffer_master_frameworks{state=\"connected\"} 1",
         "proffer_master_tasks{state=\"running\"} 1",
         "proffer_master_tasks_launched_total 1",
+        "proffer_master_queue_delay_seconds_count{queue=\"registrations\"} 1",
         "proffer_master_capacity_cpus 4",
         "proffer_master_role_allocated_memory_bytes{role=\"test\"} 67108864",
         "proffer_master_role_limit_cpus{role=\"test\"} 100",

@@ -219,6 +219,7 @@ async fn run(id: u64, members: u64, seed: u64, view: SharedView) -> turmoil::Res
                     look(&view).unreachable += 1;
                     member.unreachable(id);
                 }
+                Some(Event::Down(id)) => member.peer_down(id),
                 Some(Event::SnapshotSent { id, whole }) => {
                     look(&view).snapshots_failed += usize::from(!whole);
                     member.snapshot_sent(id, whole);

@@ -6,7 +6,7 @@ use proffer_units::unix_time;
 
 use super::options::Options;
 use super::outbound::Outbound;
-use crate::scheduler::Sender;
+use crate::messages::Sender;
 
 /// A handler's access to the executor's tasks and outgoing updates. Updates are sent after the handler returns, and
 /// kept until they are acknowledged.

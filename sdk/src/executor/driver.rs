@@ -3,6 +3,8 @@
 //! One Tokio task owns the executor and calls its handlers sequentially. Calls to the agent are sent in order from a
 //! queue, which is dropped when the subscription ends. The next SUBSCRIBE call carries all tasks and updates that are
 //! still unacknowledged.
+//!
+//! While too many calls wait, the driver delivers no events or messages, because each may cause more.
 
 use std::ops::ControlFlow;
 use std::time::Duration;
@@ -16,7 +18,8 @@ use super::Executor;
 use super::connection::{Calls, Events, Failure, subscribe};
 use super::context::Context;
 use super::options::Options;
-use crate::scheduler::Sender;
+use crate::call_backlog::CallBacklog;
+use crate::messages;
 
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 
@@ -50,9 +53,9 @@ pub enum RunError {
 /// # Errors
 /// Fails if the agent rejects the executor, ends its subscription permanently, or does not recover in time.
 pub async fn run<E: Executor>(executor: E, options: Options) -> Result<E, RunError> {
-    let (sender, messages) = mpsc::unbounded_channel();
+    let (sender, messages) = messages::channel();
     let driver = Driver {
-        context: Context::new(&options, Sender::new(sender)),
+        context: Context::new(&options, sender),
         executor,
         options,
         messages,
@@ -66,7 +69,7 @@ struct Driver<E: Executor> {
     executor: E,
     context: Context<E::Message>,
     options: Options,
-    messages: mpsc::UnboundedReceiver<E::Message>,
+    messages: messages::Receiver<E::Message>,
     /// Set once the executor is stopping: the time at which the run ends, even if updates are still unacknowledged.
     stop_deadline: Option<Instant>,
     is_shut_down: bool,
@@ -107,7 +110,7 @@ impl<E: Executor> Driver<E> {
                 let stop_deadline = self.stop_deadline.unwrap_or(recovery_deadline);
                 tokio::select! {
                     outcome = &mut attempt => break outcome,
-                    Some(message) = self.messages.recv() => self.message(message).await,
+                    Some(message) = self.messages.recv(), if !self.context.outbound.is_full() => self.message(message).await,
                     () = tokio::time::sleep_until(stop_deadline) => {}
                     () = tokio::time::sleep_until(recovery_deadline) => return Err(self.on_agent_lost(last_error).await),
                 }
@@ -133,7 +136,7 @@ impl<E: Executor> Driver<E> {
                     .stop_deadline
                     .map_or(retry_at, |stop_deadline| stop_deadline.min(retry_at));
                 tokio::select! {
-                    Some(message) = self.messages.recv() => self.message(message).await,
+                    Some(message) = self.messages.recv(), if !self.context.outbound.is_full() => self.message(message).await,
                     () = tokio::time::sleep_until(wake_at) => {}
                 }
             }
@@ -155,9 +158,10 @@ impl<E: Executor> Driver<E> {
 
     /// Serves one subscription until the run ends. If the subscription breaks first, returns the reason.
     async fn serve(&mut self, events: &mut Events, calls: &Calls) -> Result<ControlFlow<(), String>, RunError> {
-        let (queue, mut failures, mut sending) = spawn_sender(calls.clone());
+        let backlog = CallBacklog::default();
+        let (queue, mut failures, mut sending) = spawn_sender(calls.clone(), backlog.clone());
         loop {
-            self.send_queued(calls, &queue);
+            self.send_queued(calls, &queue, &backlog);
             if self.should_exit() {
                 drop(queue);
                 let sent = async { while sending.join_next().await.is_some() {} };
@@ -168,8 +172,9 @@ impl<E: Executor> Driver<E> {
             let stop_deadline = self
                 .stop_deadline
                 .unwrap_or_else(|| Instant::now() + Duration::from_secs(3600));
+            let has_room = !backlog.is_full();
             tokio::select! {
-                event = events.next() => match event {
+                event = events.next(), if has_room => match event {
                     Ok(event) => self.event(event).await?,
                     Err(Failure::Refused(reason) | Failure::Unavailable(reason)) => return Ok(ControlFlow::Continue(reason)),
                 },
@@ -177,7 +182,8 @@ impl<E: Executor> Driver<E> {
                     Failure::Refused(reason) => self.on_rejected(&call, &reason),
                     Failure::Unavailable(reason) => return Ok(ControlFlow::Continue(reason)),
                 },
-                Some(message) = self.messages.recv() => self.message(message).await,
+                Some(message) = self.messages.recv(), if has_room => self.message(message).await,
+                () = backlog.room(), if !has_room => {}
                 () = tokio::time::sleep_until(stop_deadline) => {}
             }
         }
@@ -229,9 +235,10 @@ impl<E: Executor> Driver<E> {
         }
     }
 
-    fn send_queued(&mut self, calls: &Calls, queue: &mpsc::UnboundedSender<Call>) {
+    fn send_queued(&mut self, calls: &Calls, queue: &mpsc::UnboundedSender<Call>, backlog: &CallBacklog) {
         for status in self.context.outbound.unsent_updates() {
             let update = Some(call::Update { status });
+            backlog.add();
             // If the sending task has exited, it has already reported why.
             let _ = queue.send(Call {
                 update,
@@ -240,6 +247,7 @@ impl<E: Executor> Driver<E> {
         }
         for data in self.context.outbound.unsent_messages() {
             let message = Some(call::Message { data });
+            backlog.add();
             let _ = queue.send(Call {
                 message,
                 ..calls.call(call::Type::Message)
@@ -267,6 +275,7 @@ impl<E: Executor> Driver<E> {
 /// Spawns a task that sends calls in order until the agent is unavailable. Dropping the `JoinSet` aborts it.
 fn spawn_sender(
     calls: Calls,
+    backlog: CallBacklog,
 ) -> (
     mpsc::UnboundedSender<Call>,
     mpsc::UnboundedReceiver<(Call, Failure)>,
@@ -277,7 +286,9 @@ fn spawn_sender(
     let mut task = tokio::task::JoinSet::new();
     task.spawn(async move {
         while let Some(call) = queue.recv().await {
-            if let Err(failure) = calls.submit(call.clone()).await {
+            let result = calls.submit(call.clone()).await;
+            backlog.remove(1);
+            if let Err(failure) = result {
                 let is_unavailable = matches!(failure, Failure::Unavailable(_));
                 if failed.send((call, failure)).is_err() || is_unavailable {
                     return;

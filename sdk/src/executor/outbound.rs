@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use proffer_proto::v1::executor::call;
 use proffer_proto::v1::{TaskId, TaskInfo, TaskStatus};
 
+use crate::call_backlog::CALLS_MAX;
 use crate::tasks::is_terminal;
 
 #[derive(Debug, Default)]
@@ -117,6 +118,11 @@ impl Outbound {
 
     pub(super) fn is_settled(&self) -> bool {
         self.updates.is_empty() && self.messages.is_empty()
+    }
+
+    /// Returns true if an executor without a subscription must be paused.
+    pub(super) fn is_full(&self) -> bool {
+        self.updates.len() + self.messages.len() >= CALLS_MAX
     }
 }
 

@@ -71,7 +71,7 @@ impl Scheduler for OfferLog {
     }
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "current_thread")]
 async fn offers_that_wait_are_delivered_together_without_the_rescinded_ones() {
     let mut master = FakeMaster::start().await;
     let (deliveries, mut delivered) = mpsc::unbounded_channel();
@@ -83,6 +83,7 @@ async fn offers_that_wait_are_delivered_together_without_the_rescinded_ones() {
     offer("first");
     let (ids, resume) = delivered.recv().await.unwrap();
     assert_eq!(ids, ["first"]);
+    // The fake master shares this thread, so it writes the four events as one HTTP/2 frame.
     ["second", "rescinded", "third"].into_iter().for_each(offer);
     master.rescind("rescinded");
     resume.send(()).unwrap();

@@ -1,5 +1,6 @@
 //! SDK tests against scripted masters. They share one binary, because linking takes longer than the tests.
 
+mod backpressure;
 mod batches;
 mod calls;
 mod driver;

@@ -55,8 +55,15 @@ impl Page {
 
     /// Writes a histogram of durations.
     pub fn histogram(&mut self, name: &str, help: &str, histogram: &Histogram) {
-        let metric = self.begin(name, "histogram", help);
-        histogram.write(metric);
+        histogram.write(&mut self.begin(name, "histogram", help), &[]);
+    }
+
+    /// Writes one histogram of durations for each value of a label.
+    pub fn histograms(&mut self, name: &str, help: &str, label: &str, histograms: &[(&str, &Histogram)]) {
+        let mut metric = self.begin(name, "histogram", help);
+        for (value, histogram) in histograms {
+            histogram.write(&mut metric, &[(label, value)]);
+        }
     }
 
     /// Returns the page's text.

@@ -221,10 +221,7 @@ impl Services {
         if let Some(expected) = expected.filter(|expected| *expected != found) {
             return Err(ChangeError::Conflict { id, expected, found });
         }
-        let (version, now) = (
-            self.highest_versions.get(&id).map_or(1, |last| last + 1),
-            self.clock.now(),
-        );
+        let (version, now) = (self.version_counters.next(&id), self.clock.now());
         // A stored specification is not rejected by a newer release's stricter rules, unless they concern the change
         // itself.
         let needs_validation = match &change {
@@ -273,7 +270,7 @@ impl Services {
                 error => error.into(),
             });
         }
-        self.highest_versions.insert(id.clone(), version);
+        self.version_counters.record(&id, version);
         let accepted = Accepted {
             version,
             instance_version: versions.current.instance_version,

@@ -1,6 +1,6 @@
 //! Findings about frameworks: disconnected, or throttled for holding offers.
 //!
-//! A throttled framework is offered only resources that no other framework wants. Each `*_GRACE` constant is how long a
+//! A throttled framework gets fewer offers, or none. Each `*_GRACE` constant is how long a
 //! condition may last, in milliseconds, before it is reported.
 
 use super::{Finding, IgnoreFilter, has_lasted};
@@ -60,8 +60,7 @@ pub(super) fn check(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>, f
             framework.state == FrameworkState::Throttled && has_lasted(framework.since, now, THROTTLED_GRACE);
         if is_hoarding && filter.should_report("offers-held", name) {
             findings.push(Finding {
-                reason: "Until it responds in time, it is offered only resources that no other framework wants."
-                    .to_owned(),
+                reason: "It gets fewer offers until it responds in time, or its backlog has shrunk.".to_owned(),
                 names: vec![name.clone()],
                 since: framework.since,
                 page: links::framework(&framework.id),
@@ -69,7 +68,7 @@ pub(super) fn check(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>, f
                 command: format!("proffer why {}", quoted(name)),
                 ..Finding::new(
                     "offers-held",
-                    format!("{name} holds offers that other frameworks are waiting for, or reads events too slowly."),
+                    format!("{name} holds offers that other frameworks are waiting for, or has a backlog."),
                 )
             });
         }

@@ -1,4 +1,4 @@
-//! Findings about the masters: no leader, unreachable members, and low state space.
+//! Findings about the masters: no leader, unreachable members, overload, and low state space.
 //!
 //! State space is the capacity of the key-value store that the masters offer to frameworks.
 
@@ -8,6 +8,8 @@ use crate::text;
 
 /// A master that restarts for an upgrade is back within this time.
 const RESTART_GRACE: Millis = 10_000;
+/// Bursts, such as the registrations after an election, end within this time.
+const OVERLOAD_GRACE: Millis = 10_000;
 
 pub(super) fn check(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>, findings: &mut Vec<Finding>) {
     if model.leader.is_none() {
@@ -56,6 +58,7 @@ pub(super) fn check(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>, f
             )
         });
     }
+    findings.extend(overload(model, now, filter));
     if let Some((used, limit)) = model.state_bytes
         && text::share(used, limit) > 800
         && filter.should_report("space-low", "state")
@@ -77,4 +80,28 @@ pub(super) fn check(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>, f
             )
         });
     }
+}
+
+fn overload(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>) -> Option<Finding> {
+    let lasting = model.queue_delays.iter();
+    let lasting = lasting.filter(|queue| has_lasted(Some(queue.since), now, OVERLOAD_GRACE));
+    let queues: Vec<_> = lasting
+        .filter(|queue| filter.should_report("master-overloaded", &queue.queue))
+        .collect();
+    let worst = queues.iter().max_by_key(|queue| queue.delay)?;
+    let sentence = format!(
+        "The leader is overloaded: requests wait {:.1} s in its `{}` queue.",
+        worst.delay as f64 / 1000.0,
+        worst.queue
+    );
+    Some(Finding {
+        reason: "Running tasks continue, and new ones start later. Give the leader more CPU, or launch fewer tasks."
+            .to_owned(),
+        names: queues.iter().map(|queue| queue.queue.clone()).collect(),
+        since: queues.iter().map(|queue| queue.since).min(),
+        page: "/ui/masters".to_owned(),
+        link: "Show the masters",
+        command: "proffer frameworks".to_owned(),
+        ..Finding::new("master-overloaded", sentence)
+    })
 }

@@ -2,8 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use proffer_proto::v1::Metric;
+use proffer_proto::v1::master::response::{GetState, GetTasks};
+
 use super::*;
 use crate::model::{AgentState, FrameworkState};
+use crate::model_builder::{Responses, metric};
 use crate::sample::{NOW, healthy, troubled};
 
 fn kinds(model: &Model) -> Vec<&'static str> {
@@ -189,6 +193,45 @@ fn services_and_jobs_are_told_of_when_it_has_lasted() {
         model.workloads.push(job);
     }
     assert_eq!(sentence(&model, "job-behind"), "12 jobs are lagging or not running.");
+}
+
+#[test]
+fn a_standing_queue_delay_is_reported_after_a_grace_period() {
+    let read = |delayed_for_ms| {
+        let metrics = [
+            (metric::queue_delay("agents"), 1_500.0),
+            (metric::queue_delayed_for("agents"), delayed_for_ms),
+        ];
+        let metrics = metrics.map(|(name, value)| Metric {
+            name,
+            value: Some(value),
+        });
+        let responses = Responses {
+            metrics: metrics.into(),
+            ..Responses::default()
+        };
+        Model {
+            leader: Some("m1:5050".to_owned()),
+            ..Model::read(NOW, &GetState::default(), GetTasks::default(), &responses)
+        }
+    };
+    assert_eq!(kinds(&read(9_000.0)), [""; 0]);
+    let model = read(10_000.0);
+    assert_eq!(
+        sentence(&model, "master-overloaded"),
+        "The leader is overloaded: requests wait 1.5 s in its `agents` queue."
+    );
+    let rule: IgnoreRule = "master-overloaded=agents".parse().unwrap();
+    assert_eq!(rule.to_string(), "master-overloaded=agents");
+    assert_eq!(Report::new(&model, &[rule]).ignored, 1);
+}
+
+#[test]
+fn a_report_survives_json_unless_it_has_an_unknown_kind() {
+    let json = serde_json::to_string(&Report::new(&troubled(40, 400), &[])).unwrap();
+    let decoded: Report = serde_json::from_str(&json).unwrap();
+    assert_eq!(serde_json::to_string(&decoded).unwrap(), json);
+    assert!(serde_json::from_str::<Report>(&json.replace("agent-away", "of-a-later-version")).is_err());
 }
 
 #[test]

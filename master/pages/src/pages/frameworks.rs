@@ -152,7 +152,7 @@ fn heading(view: &View<'_>, framework: &Framework) -> Heading {
         FrameworkState::Active => format!("{display_name} has {tasks}"),
         FrameworkState::Disconnected => format!("{display_name} has been disconnected{elapsed}"),
         FrameworkState::Recovered => format!("{display_name} has not resubscribed since the election"),
-        FrameworkState::Throttled => format!("{display_name} is offered only resources that no other framework wants"),
+        FrameworkState::Throttled => format!("{display_name} gets fewer offers"),
         FrameworkState::Removing => format!("{display_name} is being removed"),
     };
     let line = match framework.state {
@@ -163,7 +163,7 @@ fn heading(view: &View<'_>, framework: &Framework) -> Heading {
             )
         }
         FrameworkState::Throttled => {
-            "It held offers that other frameworks were waiting for, or reads events too slowly.".to_owned()
+            "It held offers that other frameworks were waiting for, or has a backlog of events, offers, launches or updates.".to_owned()
         }
         _ => String::new(),
     };

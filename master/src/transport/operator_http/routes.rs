@@ -3,7 +3,7 @@
 use axum::routing::{MethodRouter, get, post};
 
 use super::{
-    Context, agents, calls, configuration, frameworks, health, metrics, openapi, roles, state, summary, tasks,
+    Context, agents, calls, configuration, findings, frameworks, health, metrics, openapi, roles, state, summary, tasks,
 };
 
 pub(super) struct Route {
@@ -53,6 +53,7 @@ pub(super) fn forwarded() -> Vec<Route> {
     const NONE: &[Parameter] = &[];
     const AGENT: &[Parameter] = &[("slave_id", "Only the agent with this id")];
     const FRAMEWORK: &[Parameter] = &[("framework_id", "Only the framework with this id")];
+    const IGNORE: &[Parameter] = &[("ignore", "Findings to omit, as KIND or KIND=NAME; may be repeated")];
     const TASKS: &[Parameter] = &[
         ("framework_id", "Only tasks of the framework with this id"),
         ("task_id", "Only tasks with this id"),
@@ -64,6 +65,12 @@ pub(super) fn forwarded() -> Vec<Route> {
         calls("/api/v1"),
         calls("/api/v1/"),
         calls("/api/v1/operator"),
+        route(
+            "/status",
+            "Shows the cluster's health findings",
+            Kind::Page(IGNORE),
+            get(findings::page),
+        ),
         route("/state", "Shows the whole cluster", Kind::Page(NONE), get(state::page)),
         route(
             "/state-summary",

@@ -1,29 +1,25 @@
 //! The model: the snapshot of the cluster from which the web UI renders pages. It is built on demand, at most once a
 //! second for each visibility filter (the set of objects that a caller may list).
 
-use std::borrow::Cow;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use proffer_http::Refusal;
 use proffer_master_core::Answer;
-use proffer_master_core::view::{View, Visibility};
+use proffer_master_core::view::Visibility;
 use proffer_pages::Model;
 use proffer_pages::actions::{Action, describe_dry_run};
 use proffer_pages::condition_tracker::ConditionTracker;
-use proffer_pages::model::{Millis, SERVICE, Workload};
-use proffer_pages::model_builder::Responses;
+use proffer_pages::model::{SERVICE, Workload};
 use proffer_pages::query::Query;
 use proffer_pages::route::PageRoute;
-use proffer_pages::task_source::{Active, TaskSource};
 use proffer_proto::expansion;
 use proffer_proto::masters::MastersList;
 use proffer_proto::v1::master::call::{self, Type};
-use proffer_proto::v1::master::response::{self, Explain, GetState, get_events};
+use proffer_proto::v1::master::response::{self, Explain, get_events};
 use proffer_proto::v1::master::{Call, Response};
-use proffer_proto::v1::{DurationInfo, FrameworkId, Task};
-use proffer_units::unix_time;
+use proffer_proto::v1::{DurationInfo, FrameworkId};
 use serde_json::Value;
 use tokio::sync::Mutex;
 
@@ -31,7 +27,9 @@ use super::Site;
 use super::tick::Tick;
 use crate::driver::MastersCall;
 use crate::transport::masters;
-use crate::transport::operator_http::{core_requests, process_calls};
+use crate::transport::operator_http::core_requests;
+use crate::transport::operator_http::model_source::ModelSource;
+pub(super) use crate::transport::operator_http::model_source::now;
 use crate::view::{drop_on_reader_pool, reader_permit};
 
 /// How long a page waits for a scheduler.
@@ -67,36 +65,6 @@ struct CacheEntry {
     conditions: ConditionTracker,
     events: Vec<get_events::Event>,
     last_event: u64,
-}
-
-struct ViewTasks(Arc<View>);
-
-impl TaskSource for ViewTasks {
-    fn active(&self) -> impl Iterator<Item = Active<'_>> {
-        let on_agents = self.0.agents().map(|agent| Active::OnAgent {
-            agent_id: &agent.id().value,
-            tasks: agent.active_tasks(),
-        });
-        on_agents.chain(self.0.frameworks().flat_map(|framework| {
-            framework.framework_roles().map(move |role| Active::OfFramework {
-                framework_id: &framework.id().value,
-                role: role.role(),
-                tasks: role.active_tasks(),
-                running: role.running_tasks(),
-            })
-        }))
-    }
-
-    fn all(&self) -> impl Iterator<Item = Cow<'_, Task>> {
-        let active = self.0.frameworks().flat_map(|framework| framework.tasks());
-        let completed = self.0.frameworks().flat_map(|framework| framework.ended_tasks());
-        active.map(|task| task.message()).chain(completed).map(Cow::Owned)
-    }
-}
-
-/// Returns the time in milliseconds since the Unix epoch.
-pub(super) fn now() -> Millis {
-    unix_time::now().as_millis().try_into().unwrap_or(Millis::MAX)
 }
 
 impl Site {
@@ -149,13 +117,8 @@ impl Site {
     }
 
     async fn read(&self, cache: &mut CacheEntry, visibility: Visibility) -> Result<Model, Refusal> {
-        let metrics = match process_calls::answer(&self.context, &of(Type::GetMetrics)).await {
-            Some(response) => response?.unwrap_or_default().get_metrics.unwrap_or_default().metrics,
-            None => Vec::new(),
-        };
-        let masters = self.masters().await;
-        let view = self.context.readers.view(visibility).await?;
-        let new = view.events(&call::GetEvents {
+        let source = ModelSource::fetch(&self.context, visibility).await?;
+        let new = source.view.events(&call::GetEvents {
             after: Some(cache.last_event),
             ..call::GetEvents::default()
         });
@@ -164,34 +127,7 @@ impl Site {
         let surplus = cache.events.len().saturating_sub(EVENTS_MAX);
         cache.events.drain(..surplus);
         let events = cache.events.clone();
-        let build = move || {
-            let read = |kind| view.read(kind).unwrap_or_default();
-            let responses = Responses {
-                masters,
-                master: read(Type::GetMaster).get_master.unwrap_or_default(),
-                roles: read(Type::GetRoles).get_roles.unwrap_or_default(),
-                quota: read(Type::GetQuota).get_quota.unwrap_or_default().status,
-                schedule: read(Type::GetMaintenanceSchedule)
-                    .get_maintenance_schedule
-                    .unwrap_or_default()
-                    .schedule,
-                maintenance: read(Type::GetMaintenanceStatus)
-                    .get_maintenance_status
-                    .unwrap_or_default()
-                    .status,
-                workloads: read(Type::GetSubjects).get_subjects.unwrap_or_default().subjects,
-                events,
-                metrics,
-                hides_roles: !view.visibility().lists_all(),
-            };
-            let state = GetState {
-                get_agents: read(Type::GetAgents).get_agents,
-                get_frameworks: read(Type::GetFrameworks).get_frameworks,
-                ..GetState::default()
-            };
-            Model::read(now(), &state, ViewTasks(view), &responses)
-        };
-        reader_permit().await.run(build).await
+        reader_permit().await.run(move || source.build(events)).await
     }
 
     /// Returns this master's list of the group.

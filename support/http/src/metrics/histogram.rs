@@ -35,15 +35,16 @@ impl Histogram {
         self.nanoseconds.fetch_add(nanoseconds, Ordering::Relaxed);
     }
 
-    pub(super) fn write(&self, mut metric: Metric<'_>) {
+    pub(super) fn write(&self, metric: &mut Metric<'_>, labels: &[(&str, &str)]) {
         let mut cumulative_count = 0;
         for (index, count) in self.counts.iter().enumerate() {
             cumulative_count += count.load(Ordering::Relaxed);
             let bound = self.bounds.get(index).map_or_else(|| "+Inf".to_owned(), f64::to_string);
-            metric.write_sample("_bucket", &[("le", &bound)], cumulative_count);
+            let labels = [labels, &[("le", bound.as_str())]].concat();
+            metric.write_sample("_bucket", &labels, cumulative_count);
         }
         let seconds = Duration::from_nanos(self.nanoseconds.load(Ordering::Relaxed)).as_secs_f64();
-        metric.write_sample("_sum", &[], seconds);
-        metric.write_sample("_count", &[], cumulative_count);
+        metric.write_sample("_sum", labels, seconds);
+        metric.write_sample("_count", labels, cumulative_count);
     }
 }

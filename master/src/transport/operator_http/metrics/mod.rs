@@ -1,7 +1,8 @@
 //! The metrics endpoints: Prometheus at `/metrics`, and Mesos-compatible names at `/metrics/snapshot` and in
 //! GET_METRICS.
 //!
-//! Metrics are computed at most once a second. Cluster totals are the same for every caller. Series for single roles
+//! Metrics are computed at most once a second, and at normal priority, so that an overloaded master still reports them.
+//! Cluster totals are the same for every caller. Series for single roles
 //! and frameworks need the `metrics` permission, or a permission for that role.
 
 mod prometheus;
@@ -22,7 +23,7 @@ use tokio::sync::Mutex;
 
 use super::{Context, core_requests, query, responses};
 use crate::driver::{MasterMetrics, Request};
-use crate::view::reader_permit;
+use crate::view::run_at_normal_priority;
 
 const CACHE_TTL: Duration = Duration::from_secs(1);
 
@@ -38,7 +39,7 @@ impl Context {
             return Ok(master_metrics.clone());
         }
         let master_metrics = core_requests::send(&self.handle, |reply| Request::Metrics { reply }).await?;
-        let master_metrics = Arc::new(reader_permit().await.run(|| master_metrics.count()).await?);
+        let master_metrics = Arc::new(run_at_normal_priority(|| master_metrics.count()).await?);
         *latest = Some((Instant::now(), master_metrics.clone()));
         Ok(master_metrics)
     }

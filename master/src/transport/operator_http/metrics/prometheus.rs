@@ -99,6 +99,14 @@ fn spare(masters: &[Master]) -> usize {
 fn queues(page: &mut Page, context: &Context, master_metrics: &MasterMetrics) {
     page.gauge("proffer_master_requests_waiting", "Number of queued requests")
         .is(context.handle.requests_waiting());
+    let delays = context.handle.queue_delays().into_iter();
+    let delays: Vec<_> = delays.map(|(queue, delay)| (queue, delay.histogram())).collect();
+    page.histograms(
+        "proffer_master_queue_delay_seconds",
+        "Wait of the oldest request of a queue, each time that the queue is served",
+        "queue",
+        &delays,
+    );
     let waiting = master_metrics.waiting;
     page.gauge(
         "proffer_master_messages_waiting",
@@ -187,7 +195,7 @@ fn frameworks(page: &mut Page, cluster: &Cluster) {
     .by([("state", "recovered")], frameworks.recovered);
     page.gauge(
         "proffer_master_frameworks_held_back",
-        "Number of frameworks whose offers are throttled, because they hold contended offers or read too slowly",
+        "Number of frameworks whose offers are throttled, because they hold contended offers or have a backlog",
     )
     .is(frameworks.held_back);
     page.gauge("proffer_master_offers", "Number of outstanding offers")

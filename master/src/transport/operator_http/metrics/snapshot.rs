@@ -7,6 +7,7 @@ use proffer_master_core::view::Visibility;
 use proffer_pages::model_builder::metric;
 use proffer_proto::v1::{FrameworkId, TaskState};
 use proffer_units::unix_time;
+use tokio::time::Instant;
 
 use crate::driver::MasterMetrics;
 use crate::transport::operator_http::Context;
@@ -54,7 +55,20 @@ pub(super) fn metrics(
         .chain(tasks(cluster))
         .chain(resources(cluster))
         .chain(extensions(cluster, visibility, throttled))
+        .chain(queue_delays(context))
         .collect()
+}
+
+/// Returns the size and the duration of each standing queue delay.
+fn queue_delays(context: &Context) -> Vec<Named> {
+    let mut metrics = Vec::new();
+    for (queue, delay) in context.handle.queue_delays() {
+        if let Some(standing) = delay.standing(Instant::now()) {
+            metrics.push((metric::queue_delay(queue), standing.delay.as_millis() as f64));
+            metrics.push((metric::queue_delayed_for(queue), standing.duration().as_millis() as f64));
+        }
+    }
+    metrics
 }
 
 fn tasks(cluster: &Cluster) -> Vec<Named> {

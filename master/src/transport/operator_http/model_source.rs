@@ -1,0 +1,101 @@
+//! The data from which the web UI and `/status` build their model of the cluster.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use proffer_http::Refusal;
+use proffer_master_core::view::{View, Visibility};
+use proffer_pages::Model;
+use proffer_pages::model::Millis;
+use proffer_pages::model_builder::Responses;
+use proffer_pages::task_source::{Active, TaskSource};
+use proffer_proto::masters::MastersList;
+use proffer_proto::v1::master::call::Type;
+use proffer_proto::v1::master::response::{GetState, get_events};
+use proffer_proto::v1::{Metric, Task};
+use proffer_units::unix_time;
+
+use super::{Context, metrics};
+use crate::driver::MastersCall;
+use crate::transport::masters;
+
+/// A view of the cluster, with the facts that it lacks.
+pub(in crate::transport) struct ModelSource {
+    pub(in crate::transport) view: Arc<View>,
+    metrics: Vec<Metric>,
+    masters: MastersList,
+}
+
+struct ViewTasks(Arc<View>);
+
+impl ModelSource {
+    pub(in crate::transport) async fn fetch(context: &Context, visibility: Visibility) -> Result<Self, Refusal> {
+        let (metrics, masters) = tokio::join!(
+            metrics::list(context),
+            masters::list(&context.handle, MastersCall::List)
+        );
+        Ok(Self {
+            metrics: metrics?,
+            masters: masters.unwrap_or_default(),
+            view: context.readers.view(visibility).await?,
+        })
+    }
+
+    /// Builds the model. For a large cluster this is too slow for a thread of the runtime.
+    pub(in crate::transport) fn build(self, events: Vec<get_events::Event>) -> Model {
+        let Self { view, metrics, masters } = self;
+        let read = |kind| view.read(kind).unwrap_or_default();
+        let responses = Responses {
+            masters,
+            master: read(Type::GetMaster).get_master.unwrap_or_default(),
+            roles: read(Type::GetRoles).get_roles.unwrap_or_default(),
+            quota: read(Type::GetQuota).get_quota.unwrap_or_default().status,
+            schedule: read(Type::GetMaintenanceSchedule)
+                .get_maintenance_schedule
+                .unwrap_or_default()
+                .schedule,
+            maintenance: read(Type::GetMaintenanceStatus)
+                .get_maintenance_status
+                .unwrap_or_default()
+                .status,
+            workloads: read(Type::GetSubjects).get_subjects.unwrap_or_default().subjects,
+            events,
+            metrics,
+            hides_roles: !view.visibility().lists_all(),
+        };
+        let state = GetState {
+            get_agents: read(Type::GetAgents).get_agents,
+            get_frameworks: read(Type::GetFrameworks).get_frameworks,
+            ..GetState::default()
+        };
+        Model::read(now(), &state, ViewTasks(view), &responses)
+    }
+}
+
+/// Returns the time in milliseconds since the Unix epoch.
+pub(in crate::transport) fn now() -> Millis {
+    unix_time::now().as_millis().try_into().unwrap_or(Millis::MAX)
+}
+
+impl TaskSource for ViewTasks {
+    fn active(&self) -> impl Iterator<Item = Active<'_>> {
+        let on_agents = self.0.agents().map(|agent| Active::OnAgent {
+            agent_id: &agent.id().value,
+            tasks: agent.active_tasks(),
+        });
+        on_agents.chain(self.0.frameworks().flat_map(|framework| {
+            framework.framework_roles().map(move |role| Active::OfFramework {
+                framework_id: &framework.id().value,
+                role: role.role(),
+                tasks: role.active_tasks(),
+                running: role.running_tasks(),
+            })
+        }))
+    }
+
+    fn all(&self) -> impl Iterator<Item = Cow<'_, Task>> {
+        let active = self.0.frameworks().flat_map(|framework| framework.tasks());
+        let completed = self.0.frameworks().flat_map(|framework| framework.ended_tasks());
+        active.map(|task| task.message()).chain(completed).map(Cow::Owned)
+    }
+}
