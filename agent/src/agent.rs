@@ -45,7 +45,7 @@ use crate::launch::launcher::{Endpoint, LaunchMetrics, Launcher};
 use crate::launch::persistent_volumes::PersistentVolumes;
 use crate::link;
 use crate::logging;
-use crate::monitor::{housekeeping, network};
+use crate::monitor::{discovery, housekeeping, network};
 use crate::spec::{ContainerId, Recovered};
 use crate::storage::checkpoint::layout::Layout;
 use crate::storage::checkpoint::state::SavedState;
@@ -58,6 +58,9 @@ use crate::storage::file_modes;
 const EVENTS_MAX: usize = 4096;
 /// The directory of containers' network files, in the runtime directory.
 const NETWORKS: &str = "networks";
+/// The file in the runtime directory of a rootless agent that lists the isolators that it does not enforce, one a line.
+/// It is written before the agent listens.
+pub const NOT_ENFORCED_FILE: &str = "not-enforced";
 /// How long a stopping agent waits for its last messages to reach the master.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -112,6 +115,9 @@ pub fn main_with(args: Args) -> ExitCode {
     file_modes::set_umask();
     logging::start(&args);
     let stop_tasks = args.stop_tasks_on_exit;
+    if !args.rootless && !rustix::process::geteuid().is_root() {
+        tracing::warn!("an agent needs root to isolate tasks; for development, use `proffer dev` or --rootless");
+    }
     let result = Config::resolve(args).map_err(Error::from).and_then(|config| {
         // The link, the core and the supervisors' pipes share one thread, so a task's status reaches the master without
         // a thread switch. Blocking work (launches, removals, file access) runs on other threads.
@@ -154,12 +160,15 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
         policy: config.policy.clone(),
         logs: config.logs,
     })?;
+    let not_enforced = notes.iter().filter(|note| !note.enforced).map(|note| note.isolator);
+    let mut not_enforced: Vec<&str> = not_enforced.collect();
     for note in notes {
         match note.enforced {
             true => tracing::info!(isolator = note.isolator, text = note.text, "isolation"),
             false => tracing::warn!(isolator = note.isolator, text = note.text, "isolation is not enforced"),
         }
     }
+    config::check_offered(&config.resources, &config.policy, |name| containerizer.device_count(name))?;
     let disk = Disk::open(&layout.sandboxes(), layout.sandbox_images(), config.disk);
     let disk = disk.map_err(system_error(format!(
         "set up --disk-isolation in {}",
@@ -168,6 +177,12 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
     match disk.is_enforced() {
         true => tracing::info!(isolator = "disk", text = disk.note(), "isolation"),
         false => tracing::warn!(isolator = "disk", text = disk.note(), "isolation is not enforced"),
+    }
+    if config.policy.rootless {
+        not_enforced.extend((!disk.is_enforced()).then_some("disk"));
+        let path = config.runtime_dir.join(NOT_ENFORCED_FILE);
+        atomic::write_atomically(&path, not_enforced.join("\n"))
+            .map_err(system_error(format!("write {}", path.display())))?;
     }
     let persistent = PersistentVolumes::open(&layout, config.disk, saved.volumes.as_ref());
     let persistent = persistent.map_err(system_error(format!(
@@ -207,6 +222,10 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
         ..network_settings
     });
     let (mut core, mut initial_effects) = recover(&config, address.port(), saved, &containerizer, &networks).await?;
+    let discovered = discovery::offered(&config, &containerizer);
+    let input = Input::Discovered(discovered.clone());
+    core.step(Clock::start().now(), input, &mut initial_effects);
+    capacity::check(&core).map_err(Error::Resources)?;
     let images_in_use = images
         .recover(&core.live_containers())
         .map_err(system_error("recover the images in use"))?;
@@ -222,7 +241,9 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
     let fetcher = Fetcher::open(config.fetch.settings(fetch_cache.clone()));
     let hide_sandboxes = config.policy.hidden_sandboxes.is_some();
     file_modes::repair_modes(&layout, &config.runtime_dir, &core.live_containers(), hide_sandboxes);
-    warn_of_inaccessible_directories(&layout);
+    if !config.policy.rootless {
+        warn_of_inaccessible_directories(&layout);
+    }
     let socket = executor_socket(&layout);
     let endpoint = Endpoint {
         address: connectable_address(address).to_string(),
@@ -285,6 +306,7 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
     let mut link = tokio::spawn(link::run(config.masters.clone(), identity, cluster, events.clone()));
     let disk_monitor = tokio::spawn(housekeeping::watch_disks(Arc::clone(&launcher), events.clone()));
     let network_monitor = tokio::spawn(network::run(Arc::clone(&launcher), events.clone()));
+    let device_monitor = tokio::spawn(discovery::run(Arc::clone(&launcher), events.clone(), discovered));
     let garbage_collector = tokio::spawn(housekeeping::collect_garbage(launcher, events.clone()));
     let stop_forwarder = tokio::spawn(async move {
         while let Some(stop_mode) = stop.recv().await {
@@ -305,7 +327,7 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
             tracing::warn!(%error, "failed to remove the rules of the default network");
         }
     }
-    for task in [stop_forwarder, disk_monitor, network_monitor, garbage_collector, link] {
+    for task in [stop_forwarder, disk_monitor, network_monitor, device_monitor, garbage_collector, link] {
         task.abort();
     }
     server.abort();
@@ -387,7 +409,6 @@ async fn recover(
     if config.disk_is_detected {
         capacity::raise_disk(&mut core);
     }
-    capacity::check(&core).map_err(Error::Resources)?;
     if tasks > 0 {
         let running = core.tasks().filter(|(_, task)| task.is_alive()).count();
         tracing::info!(tasks, running, "recovered");

@@ -10,6 +10,7 @@ use std::fmt;
 use std::net::Ipv4Addr;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use proffer_images::{IdRange, WritableLayer};
 use proffer_proto::v1::capability_info::Capability;
@@ -117,9 +118,12 @@ pub struct Resources {
     pub disk_bytes: Option<u64>,
     /// The ports that may be bound, both ends included.
     pub ports: Vec<RangeInclusive<u16>>,
-    /// The number of devices to assign, by resource name.
+    /// The number of devices, or units of a module, to assign, by resource name.
     #[serde(default)]
     pub devices: BTreeMap<String, u64>,
+    /// The other scalar resources, in thousandths. Only isolator modules enforce them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub custom_thousandths: BTreeMap<String, u64>,
 }
 
 impl Resources {
@@ -358,6 +362,8 @@ pub struct Policy {
     /// True if the operator named the isolators. An unavailable optional isolator is then an error instead of a
     /// warning.
     pub explicit_isolators: bool,
+    /// True if the agent runs without privileges, and uses only the isolators that work that way.
+    pub rootless: bool,
     /// The mask of capabilities that containers may request.
     pub capabilities: u64,
     /// True if containers may disable seccomp.
@@ -372,12 +378,47 @@ pub struct Policy {
     pub docker_volumes: Option<PathBuf>,
     /// The parent of all sandboxes, if a container sees only its own sandbox or its pod's there.
     pub hidden_sandboxes: Option<PathBuf>,
-    /// The devices to assign to containers.
+    /// The devices that the operator has named by their nodes.
     pub devices: Vec<DeviceUnit>,
+    pub discovery: Discovery,
     /// The I/O rate limits of each container.
     pub io_max: Vec<IoMax>,
     /// The address that replaces a wildcard when a container binds one of its ports.
     pub task_address: Option<Ipv4Addr>,
+}
+
+/// The resource names that cannot belong to devices or modules.
+pub(crate) const BUILT_IN_RESOURCES: [&str; 4] = ["cpus", "mem", "disk", "ports"];
+pub(crate) const GPUS: &str = "gpus";
+
+/// The places in which the agent looks for devices and isolator modules.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Discovery {
+    /// The directories of CDI specifications, in rising precedence.
+    pub cdi_dirs: Vec<PathBuf>,
+    /// The CDI devices that the operator has given a resource name.
+    pub cdi_devices: Vec<CdiSelector>,
+    /// The directory with NVIDIA's device nodes, if they are to be offered as `gpus` when CDI has none.
+    pub nvidia_dev: Option<PathBuf>,
+    pub module_dir: Option<PathBuf>,
+    /// The timeout of each call of a module.
+    pub module_timeout: Duration,
+}
+
+/// All CDI devices of a kind, or one of them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CdiSelector {
+    pub resource: String,
+    pub kind: String,
+    pub name: Option<String>,
+}
+
+/// `resource=vendor/class[=name]`
+impl fmt::Display for CdiSelector {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{}={}", self.resource, self.kind)?;
+        self.name.iter().try_for_each(|name| write!(formatter, "={name}"))
+    }
 }
 
 /// A device that is assigned to one container at a time.

@@ -2,12 +2,11 @@
 
 mod chain;
 mod configuration;
-mod orphans;
 mod plugin;
 mod result;
 mod version;
 
 pub(crate) use chain::{AttachTarget, Chain};
 pub(crate) use configuration::{Configuration, find, names, report_invalid};
-pub(crate) use orphans::kill_orphans;
+pub(crate) use plugin::kill_orphans;
 pub(crate) use result::{CniResult, DnsConfig};

@@ -11,8 +11,8 @@ use std::ffi::CStr;
 use std::ptr;
 use std::sync::atomic::{AtomicI32, AtomicU32, AtomicU64, Ordering::Relaxed};
 
-use proffer_shim::plan::{Plan, Step};
-use proffer_shim::record::{Process, Stage, Text};
+use proffer_shim::plan::{Plan, RESUME_FILE, Step};
+use proffer_shim::record::{Process, Report, Stage, Text};
 
 use crate::sandboxing;
 use crate::syscalls::{self, Descriptor, Errno, check};
@@ -170,6 +170,8 @@ fn run(task: &ChildLaunch<'_>) -> Result<(), Errno> {
         directory: None,
         rules: None,
         users: None,
+        mount_namespace: None,
+        resume: None,
         volumes: volumes::EMPTY_SLOTS,
     };
     for (index, step) in task.plan.steps().enumerate() {
@@ -208,6 +210,8 @@ struct StepState {
     directory: Option<Descriptor>,
     rules: Option<Descriptor>,
     users: Option<Descriptor>,
+    mount_namespace: Option<Descriptor>,
+    resume: Option<Descriptor>,
     volumes: volumes::MountSlots,
 }
 
@@ -252,7 +256,11 @@ fn apply(task: &ChildLaunch<'_>, step: &Step<'_>, state: &mut StepState) -> Resu
             path,
             resolve,
         } => volumes::clone_into_slot(&mut state.volumes, slot, root, path, resolve),
-        Step::AllowExecution(slot) => volumes::allow_execution(&state.volumes, slot),
+        Step::AllowExecution(slot) => volumes::set_executable(&state.volumes, slot, true),
+        Step::DenyExecution(slot) => volumes::set_executable(&state.volumes, slot, false),
+        // SAFETY: the path is a C string.
+        Step::ChangeOwner { path, uid, gid } => check(unsafe { libc::lchown(path.as_ptr(), uid, gid) }).map(drop),
+        Step::Pause => pause(task, &mut state.resume),
         Step::AttachBeneath {
             slot,
             root,
@@ -268,7 +276,8 @@ fn apply(task: &ChildLaunch<'_>, step: &Step<'_>, state: &mut StepState) -> Resu
             };
             volumes::attach(&mut state.volumes, slot, (root, path, resolve), read_only, users)
         }
-        Step::ChangeRoot(path) => change_root(path),
+        Step::EnterRoot(path) => enter_root(path).map(|namespace| state.mount_namespace = Some(namespace)),
+        Step::ChangeRoot(path) => change_root(path, state.mount_namespace.take()),
         Step::OpenUserNamespace(path) => syscalls::open(path, libc::O_RDONLY, 0).map(|users| state.users = Some(users)),
         Step::JoinUserNamespace => syscalls::join_user_namespace(state.users.unwrap_or(task.inherited.container)),
         Step::BoundCapabilities(mask) => sandboxing::bound_capabilities(mask),
@@ -309,7 +318,7 @@ fn apply(task: &ChildLaunch<'_>, step: &Step<'_>, state: &mut StepState) -> Resu
     }
 }
 
-fn mount(source: &CStr, target: &CStr, kind: &CStr, flags: u64, data: &CStr) -> Result<(), Errno> {
+pub(crate) fn mount(source: &CStr, target: &CStr, kind: &CStr, flags: u64, data: &CStr) -> Result<(), Errno> {
     let or_null = |text: &CStr| if text.is_empty() { ptr::null() } else { text.as_ptr() };
     let (source, kind, data) = (or_null(source), or_null(kind), or_null(data));
     // SAFETY: each is null or a C string that outlives the call.
@@ -317,7 +326,7 @@ fn mount(source: &CStr, target: &CStr, kind: &CStr, flags: u64, data: &CStr) -> 
 }
 
 /// Makes a mount read-only recursively, with `mount_setattr` (Linux 5.12).
-fn read_only(path: &CStr) -> Result<(), Errno> {
+pub(crate) fn read_only(path: &CStr) -> Result<(), Errno> {
     let attributes = libc::mount_attr {
         attr_set: libc::MOUNT_ATTR_RDONLY,
         attr_clr: 0,
@@ -338,8 +347,46 @@ fn read_only(path: &CStr) -> Result<(), Errno> {
     .map(drop)
 }
 
+/// Reports the current step, and waits until the agent resumes the launch.
+fn pause(task: &ChildLaunch<'_>, resume: &mut Option<Descriptor>) -> Result<(), Errno> {
+    let fifo = match *resume {
+        Some(fifo) => fifo,
+        None => {
+            // A blocking open would wait forever if the agent has died.
+            let flags = libc::O_RDONLY | libc::O_NONBLOCK;
+            let fifo = syscalls::open_at(task.state_dir.ok_or(libc::EBADF)?, RESUME_FILE, flags, 0)?;
+            // SAFETY: a plain system call with numbers.
+            check(unsafe { libc::fcntl(fifo.0, libc::F_SETFL, 0) })?;
+            *resume.insert(fifo)
+        }
+    };
+    crate::report(Report {
+        errno: 0,
+        stage: Stage::from_u32(task.outcome.stage.load(Relaxed)),
+        shim: task.shim,
+        task: task.process(),
+    });
+    match syscalls::read(fifo, &mut [0])? {
+        0 => Err(libc::ECANCELED),
+        _ => Ok(()),
+    }
+}
+
+/// Calls `chroot`, and returns the mount namespace, whose `setns` restores the old root. A descriptor of the old root
+/// would do too, but an image's symbolic links could reach that through `/proc/self/fd`.
+fn enter_root(path: &CStr) -> Result<Descriptor, Errno> {
+    let namespace = syscalls::open(c"/proc/self/ns/mnt", libc::O_RDONLY, 0)?;
+    // SAFETY: the path is a C string.
+    check(unsafe { libc::chroot(path.as_ptr()) })?;
+    syscalls::change_directory(c"/")?;
+    Ok(namespace)
+}
+
 /// See "pivot_root(".", ".")" in pivot_root(2): the old root is stacked on the new one until it is unmounted.
-fn change_root(path: &CStr) -> Result<(), Errno> {
+fn change_root(path: &CStr, entered_from: Option<Descriptor>) -> Result<(), Errno> {
+    if let Some(namespace) = entered_from {
+        syscalls::join(namespace, libc::CLONE_NEWNS)?;
+    }
     syscalls::change_directory(path)?;
     let current_dir = c".".as_ptr();
     // SAFETY: the paths are C strings.

@@ -20,7 +20,7 @@ use std::fmt;
 use self::codec::read_step;
 use self::read::Reader;
 pub use self::read::Texts;
-pub use self::step::{NETWORK_FILES, NETWORK_SLOT, OWN_SLOT, SLOTS, Step};
+pub use self::step::{EDIT_SLOT, NETWORK_FILES, NETWORK_SLOT, OWN_SLOT, RESUME_FILE, SLOTS, Step};
 pub use self::write::Steps;
 use self::write::{put_text, put_u32};
 
@@ -62,6 +62,12 @@ pub const CONSOLE: i32 = 100;
 pub const CAPABILITIES_ARGUMENT: &str = "--capabilities=";
 /// The shim's argument for creating a user namespace.
 pub const USERS_ARGUMENT: &str = "--users";
+/// The shim's argument for testing whether its user can set up containers in a user namespace. It exits with an errno.
+pub const PROBE_ARGUMENT: &str = "--probe";
+/// The shim's argument for a rootless agent whose containers each get a user namespace.
+pub const ROOTLESS_NAMESPACES_ARGUMENT: &str = "--rootless=namespaces";
+/// The shim's argument for a rootless agent whose containers are plain processes.
+pub const ROOTLESS_PLAIN_ARGUMENT: &str = "--rootless=plain";
 /// The extended attribute with a log file's decimal offset in the whole stream. The first file does not have it.
 pub const LOG_START_ATTRIBUTE: &CStr = c"user.proffer.start";
 /// The size limit of a plan. `execve` itself accepts about 2 MiB of arguments.

@@ -415,7 +415,11 @@ pub(crate) fn clone(flags: u64, cgroup: Option<Descriptor>) -> Result<i64, Errno
     }
     // SAFETY: the arguments and their size belong together. Without `CLONE_VM` the child runs on a copy of this stack; this
     // process has one thread.
-    check(unsafe { libc::syscall(libc::SYS_clone3, &arguments, size_of::<libc::clone_args>()) })
+    match check(unsafe { libc::syscall(libc::SYS_clone3, &arguments, size_of::<libc::clone_args>()) }) {
+        // The seccomp filters of container runtimes hide `clone3`, whose arguments they cannot read.
+        Err(libc::ENOSYS) if cgroup.is_none() => fork(flags as libc::c_int),
+        result => result,
+    }
 }
 
 /// Returns the caller's identity in the host's pid namespace. `/proc` is still the host's.

@@ -35,12 +35,12 @@ pub(crate) fn clone_into_slot(
     Ok(())
 }
 
-/// Clears `noexec` on the mount in a slot.
-pub(crate) fn allow_execution(slots: &MountSlots, slot: u32) -> Result<(), Errno> {
+/// Clears or sets `noexec` on the mount in a slot.
+pub(crate) fn set_executable(slots: &MountSlots, slot: u32, is_executable: bool) -> Result<(), Errno> {
     let tree = slots.get(slot as usize).copied().flatten().ok_or(libc::EBADF)?;
     let attributes = libc::mount_attr {
-        attr_set: 0,
-        attr_clr: libc::MOUNT_ATTR_NOEXEC,
+        attr_set: if is_executable { 0 } else { libc::MOUNT_ATTR_NOEXEC },
+        attr_clr: if is_executable { libc::MOUNT_ATTR_NOEXEC } else { 0 },
         propagation: 0,
         userns_fd: 0,
     };

@@ -1,44 +1,95 @@
-//! The flags `--devices` and `--io-max`, and GPU detection.
+//! The flags for devices, isolator modules and I/O limits.
 
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use proffer_proto::v1;
 
-use super::{Error, syntax};
-use crate::spec::{DeviceUnit, IoMax};
+use super::Error;
+use crate::container::cdi;
+use crate::spec::{BUILT_IN_RESOURCES, CdiSelector, DeviceUnit, Discovery, GPUS, IoMax, Policy};
 
-const GPUS: &str = "gpus";
-/// The device nodes that a container needs in addition to `/dev/nvidiaN` to use any NVIDIA GPU.
-const NVIDIA_SHARED: [&str; 4] = ["nvidiactl", "nvidia-uvm", "nvidia-uvm-tools", "nvidia-modeset"];
-/// The resource names that cannot be devices.
-const NON_DEVICE_RESOURCES: [&str; 4] = ["cpus", "mem", "disk", "ports"];
+/// The flags for the sources of devices and modules.
+#[derive(Debug, Clone, clap::Args)]
+pub struct DiscoveryArgs {
+    /// Directories of CDI specifications, whose devices the agent offers. Empty for none
+    ///
+    /// A device in a later directory replaces one of the same name.
+    #[arg(
+        long,
+        env = "PROFFER_AGENT_CDI_SPEC_DIRS",
+        value_delimiter = ',',
+        default_value = "/etc/cdi,/var/run/cdi",
+        value_name = "DIR,..."
+    )]
+    pub cdi_spec_dirs: Vec<String>,
+    /// Directory of isolator modules. Empty for none
+    #[arg(
+        long,
+        env = "PROFFER_AGENT_MODULE_DIR",
+        default_value = "/etc/proffer/modules",
+        value_name = "DIR"
+    )]
+    pub module_dir: String,
+    /// Timeout for each call of an isolator module
+    #[arg(
+        long,
+        env = "PROFFER_AGENT_MODULE_TIMEOUT",
+        default_value = "10s",
+        value_name = "DURATION",
+        value_parser = proffer_settings::duration
+    )]
+    pub module_timeout: Duration,
+}
 
-/// Parses the `NAME=/dev/node[+/dev/node…]` entries of `--devices`. Each entry is one *unit*: a device that is assigned
-/// to one container at a time. If `resources` has no resource `NAME`, one is added. If `gpus` are offered but
-/// `--devices` lists none, NVIDIA GPUs are detected.
-pub(super) fn units(specs: &[String], resources: &mut Vec<v1::Resource>, dev: &Path) -> Result<Vec<DeviceUnit>, Error> {
-    let mut units = Vec::new();
+/// Parses `--devices`. Returns the devices that it names by their nodes, and the sources of all others.
+pub(super) fn resolve(
+    specs: &[String],
+    args: &DiscoveryArgs,
+    resources: &[v1::Resource],
+) -> Result<(Vec<DeviceUnit>, Discovery), Error> {
+    let (mut units, mut cdi_devices) = (Vec::new(), Vec::new());
     for text in specs.iter().filter(|text| !text.is_empty()) {
-        units.push(unit(text)?);
+        match cdi_selector(text) {
+            Some(selector) => cdi_devices.push(selector),
+            None => units.push(unit(text)?),
+        }
     }
+    let absolute = |flag: &'static str, paths: &[String]| {
+        let paths = paths.iter().filter(|path| !path.is_empty());
+        let paths = paths.map(|path| std::path::absolute(path).map_err(|error| Error::new(flag, error.to_string())));
+        paths.collect::<Result<Vec<_>, _>>()
+    };
+    if args.module_timeout.is_zero() {
+        return Err(Error::new("module-timeout", "must be greater than 0"));
+    }
+    let names_gpus = specs.iter().any(|text| text.split('=').next() == Some(GPUS));
     let offers_gpus = resources.iter().any(|resource| resource.name == GPUS);
-    if offers_gpus && units.iter().all(|unit: &DeviceUnit| unit.resource != GPUS) {
-        units.extend(detect_nvidia(dev));
-    }
-    let mut names: Vec<&str> = units.iter().map(|unit| unit.resource.as_str()).collect();
-    names.extend(offers_gpus.then_some(GPUS));
-    names.sort_unstable();
-    names.dedup();
-    for name in names {
-        let count = units.iter().filter(|unit| unit.resource == name).count();
+    let discovery = Discovery {
+        cdi_dirs: absolute("cdi-spec-dirs", &args.cdi_spec_dirs)?,
+        cdi_devices,
+        nvidia_dev: (offers_gpus && !names_gpus).then(|| PathBuf::from("/dev")),
+        module_dir: absolute("module-dir", std::slice::from_ref(&args.module_dir))?.pop(),
+        module_timeout: args.module_timeout,
+    };
+    Ok((units, discovery))
+}
+
+/// Checks that `--resources` offers no more devices than were found. `count` returns that number for a resource.
+pub(crate) fn check_offered(
+    resources: &[v1::Resource],
+    policy: &Policy,
+    count: impl Fn(&str) -> usize,
+) -> Result<(), Error> {
+    let named = policy.devices.iter().map(|unit| unit.resource.as_str());
+    let selected = policy.discovery.cdi_devices.iter();
+    let names = named.chain(selected.map(|selector| selector.resource.as_str()));
+    for name in names.chain([GPUS]) {
         // Counts both unreserved and reserved resources.
         let offered = resources.iter().filter(|resource| resource.name == name);
         let amounts = offered.map(|offered| offered.scalar.as_ref().map_or(f64::NAN, |scalar| scalar.value));
-        let Some(amount) = amounts.reduce(|sum, amount| sum + amount) else {
-            resources.push(syntax::scalar(name, count as f64));
-            continue;
-        };
+        let (amount, count) = (amounts.sum::<f64>(), count(name));
         if amount.fract() != 0.0 || amount.is_nan() || amount > count as f64 {
             let problem = format!(
                 "{name}: {amount} cannot be offered, because the agent knows {count} devices of that name; name more with \
@@ -47,15 +98,45 @@ pub(super) fn units(specs: &[String], resources: &mut Vec<v1::Resource>, dev: &P
             return Err(Error::new("resources", problem));
         }
     }
-    Ok(units)
+    Ok(())
 }
 
+/// Returns the effective settings as names and values.
+pub(super) fn flags(policy: &Policy) -> [(&'static str, String); 4] {
+    let discovery = &policy.discovery;
+    let named = policy.devices.iter().map(DeviceUnit::to_string);
+    let devices: Vec<_> = named.chain(discovery.cdi_devices.iter().map(CdiSelector::to_string)).collect();
+    [
+        ("devices", devices.join(",")),
+        ("cdi-spec-dirs", super::paths(&discovery.cdi_dirs)),
+        ("module-dir", super::paths(discovery.module_dir.as_slice())),
+        ("module-timeout", discovery.module_timeout.as_secs_f64().to_string()),
+    ]
+}
+
+/// Splits `NAME=REST`, if `NAME` can be the resource of a device.
+fn split_resource(text: &str) -> Option<(&str, &str)> {
+    (text.split_once('=')).filter(|(resource, _)| !resource.is_empty() && !BUILT_IN_RESOURCES.contains(resource))
+}
+
+/// Parses `NAME=VENDOR/CLASS[=DEVICE]`.
+fn cdi_selector(text: &str) -> Option<CdiSelector> {
+    let (resource, rest) = split_resource(text)?;
+    let (kind, name) = rest.split_once('=').map_or((rest, None), |(kind, name)| (kind, Some(name)));
+    // `dev/fpga0` is a mistyped path. Vendors are domain names.
+    let is_valid = cdi::is_kind(kind) && !kind.starts_with("dev/") && name.is_none_or(cdi::is_device_name);
+    is_valid.then(|| CdiSelector {
+        resource: resource.to_owned(),
+        kind: kind.to_owned(),
+        name: name.map(str::to_owned),
+    })
+}
+
+/// Parses `NAME=/dev/node[+/dev/node…]`.
 fn unit(text: &str) -> Result<DeviceUnit, Error> {
     let invalid = |problem: String| Error::new("devices", format!("`{text}`: {problem}"));
-    let (resource, nodes) = text
-        .split_once('=')
-        .filter(|(resource, _)| !resource.is_empty() && !NON_DEVICE_RESOURCES.contains(resource))
-        .ok_or_else(|| invalid("expected NAME=/dev/NODE, with further nodes of the same device after a +".into()))?;
+    let expected = "expected NAME=/dev/NODE, with further nodes of the same device after a +, or NAME=CDI_KIND";
+    let (resource, nodes) = split_resource(text).ok_or_else(|| invalid(expected.into()))?;
     let nodes: Vec<PathBuf> = nodes.split('+').map(PathBuf::from).collect();
     for node in &nodes {
         let below_dev = node.starts_with("/dev") && !node.components().any(|part| part.as_os_str() == "..");
@@ -73,28 +154,6 @@ fn unit(text: &str) -> Result<DeviceUnit, Error> {
         resource: resource.to_owned(),
         nodes,
     })
-}
-
-/// Finds `/dev/nvidia0` and so on, in order.
-fn detect_nvidia(dev: &Path) -> Vec<DeviceUnit> {
-    let shared: Vec<PathBuf> = NVIDIA_SHARED
-        .iter()
-        .map(|name| dev.join(name))
-        .filter(|path| path.exists())
-        .collect();
-    let entries = std::fs::read_dir(dev).into_iter().flatten().flatten();
-    let number = |name: &str| name.strip_prefix("nvidia")?.parse::<u32>().ok();
-    let mut numbers: Vec<u32> = entries
-        .filter_map(|entry| number(entry.file_name().to_str()?))
-        .collect();
-    numbers.sort_unstable();
-    let unit = |number: u32| DeviceUnit {
-        resource: GPUS.into(),
-        nodes: std::iter::once(dev.join(format!("nvidia{number}")))
-            .chain(shared.iter().cloned())
-            .collect(),
-    };
-    numbers.into_iter().map(unit).collect()
 }
 
 /// Parses `/dev/DISK:KEY=VALUE[:KEY=VALUE…]` entries.
@@ -147,41 +206,38 @@ fn parse_io_max(text: &str) -> Result<IoMax, Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::syntax;
 
-    fn offered(text: &str) -> Vec<v1::Resource> {
-        syntax::resources(text).unwrap()
-    }
-
-    #[test]
-    fn gpus_are_found_with_what_they_share() {
-        let dev = tempfile::tempdir().unwrap();
-        for name in ["nvidia10", "nvidia2", "nvidiactl", "nvidia-uvm", "nvme0"] {
-            std::fs::write(dev.path().join(name), "").unwrap();
-        }
-        let mut resources = offered("gpus:2");
-        let units = units(&[], &mut resources, dev.path()).unwrap();
-        let names = |unit: &DeviceUnit| {
-            let names = unit.nodes.iter().filter_map(|node| node.file_name()?.to_str());
-            names.collect::<Vec<_>>().join(" ")
+    fn policy(devices: &[&str], resources: &str) -> Result<Policy, Error> {
+        let args = DiscoveryArgs {
+            cdi_spec_dirs: vec![String::new()],
+            module_dir: String::new(),
+            module_timeout: Duration::from_secs(1),
         };
-        let found: Vec<_> = units.iter().map(names).collect();
-        assert_eq!(found, ["nvidia2 nvidiactl nvidia-uvm", "nvidia10 nvidiactl nvidia-uvm"]);
-        assert!(super::units(&[], &mut offered("gpus:3"), dev.path()).is_err());
-        assert!(syntax::resources("gpus:0.5").is_err());
-        assert_eq!(
-            super::units(&[], &mut offered("cpus:3"), dev.path()).unwrap(),
-            [],
-            "only where gpus are offered"
-        );
+        let specs: Vec<String> = devices.iter().map(|text| (*text).to_owned()).collect();
+        let (devices, discovery) = resolve(&specs, &args, &syntax::resources(resources)?)?;
+        Ok(Policy {
+            devices,
+            discovery,
+            ..Policy::default()
+        })
     }
 
     #[test]
-    fn named_devices_are_offered() {
-        let mut resources = offered("cpus:1");
-        let specs = ["fpgas=/dev/null+/dev/zero".to_owned(), "fpgas=/dev/full".to_owned()];
-        let units = units(&specs, &mut resources, Path::new("/nowhere")).unwrap();
-        assert_eq!(units[0].to_string(), specs[0]);
-        assert_eq!(syntax::format_resources(&resources), "cpus:1;fpgas:2");
+    fn gpus_are_detected_only_where_they_are_offered_and_not_named() {
+        let detects = |devices, resources| policy(devices, resources).unwrap().discovery.nvidia_dev.is_some();
+        assert!(detects(&[], "gpus:2"));
+        assert!(!detects(&[], "cpus:3") && !detects(&["gpus=/dev/null"], "gpus:1"));
+        assert!(syntax::resources("gpus:0.5").is_err());
+        let check = |text| check_offered(&syntax::resources(text).unwrap(), &Policy::default(), |_| 2);
+        assert!(check("cpus:3").is_ok() && check("gpus:2").is_ok());
+        assert!(check("gpus:1;gpus(a):2").is_err());
+    }
+
+    #[test]
+    fn devices_are_named_by_nodes_or_by_cdi() {
+        let specs = ["fpgas=/dev/null+/dev/zero", "gpus=intel.com/gpu", "small=nvidia.com/gpu=0:1"];
+        assert_eq!(flags(&policy(&specs, "cpus:1").unwrap())[0].1, specs.join(","));
         for bad in [
             "fpgas",
             "=/dev/null",
@@ -189,9 +245,11 @@ mod tests {
             "f=/etc/passwd",
             "f=/dev/../etc/passwd",
             "f=/dev/none",
+            "f=dev/null",
+            "f=a.com/b=",
         ] {
-            let invalid = super::units(&[bad.to_owned()], &mut offered("cpus:1"), Path::new("/dev"));
-            assert!(invalid.unwrap_err().to_string().starts_with("--devices"), "{bad}");
+            let invalid = policy(&[bad], "cpus:1").unwrap_err();
+            assert!(invalid.to_string().starts_with("--devices"), "{bad}");
         }
     }
 

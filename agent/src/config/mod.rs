@@ -25,10 +25,12 @@ use proffer_settings::Origins;
 
 use crate::container::isolators::ISOLATORS;
 use crate::core::Timeouts;
-use crate::spec::{CAPABILITY_ENUM_BASE, DeviceUnit, LogLimits, Policy};
+use crate::spec::{CAPABILITY_ENUM_BASE, LogLimits, Policy};
 use crate::storage::checkpoint::layout::Layout;
 use crate::storage::disk::{BACK_ENDS, Choice};
 
+pub use devices::DiscoveryArgs;
+pub(crate) use devices::check_offered;
 pub use fetch::{Fetch, FetchArgs};
 pub use images::{ImageArgs, Images, Uids};
 pub use network::NetworkArgs;
@@ -82,7 +84,7 @@ pub struct Args {
         value_name = "DIR"
     )]
     pub work_dir: PathBuf,
-    /// Directory of container state; under /run/proffer by default
+    /// Directory of container state; under /run/proffer by default, or with `--rootless` in the work directory
     ///
     /// It must survive an agent restart, but not a reboot. A tmpfs is fastest. If it is mounted noexec, as `/run` often
     /// is, the shim binary goes to the work directory.
@@ -139,6 +141,12 @@ pub struct Args {
     /// The agent removes unknown cgroups under it.
     #[arg(long, env = "PROFFER_AGENT_CGROUP_ROOT", value_name = "PATH", value_parser = cgroup_root)]
     pub cgroup_root: Option<String>,
+    /// Run without root, for development: all tasks run as the agent's user, and some limits are not enforced
+    ///
+    /// The agent uses user namespaces and a delegated cgroup if the host has them, and logs what it cannot enforce.
+    #[arg(long, env = "PROFFER_AGENT_ROOTLESS", value_name = "BOOL", value_parser = bool_parser(), action = ArgAction::Set,
+        num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value = "false")]
+    pub rootless: bool,
     /// Let tasks run as root
     #[arg(long, env = "PROFFER_AGENT_ALLOW_ROOT_TASKS", value_name = "BOOL", value_parser = bool_parser(), action = ArgAction::Set,
         num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value = "false")]
@@ -192,8 +200,9 @@ pub struct Args {
     pub shared_sandboxes: bool,
     /// Devices to assign to one task at a time, such as `fpgas=/dev/fpga0`
     ///
-    /// The name becomes a resource that counts the devices. Add further nodes of the same device after a `+`. If `gpus`
-    /// are offered and none is named, the agent detects NVIDIA GPUs.
+    /// The name becomes a resource that counts the devices. Add further nodes of the same device after a `+`.
+    /// `NAME=VENDOR/CLASS` or `NAME=VENDOR/CLASS=DEVICE` names CDI devices. If `gpus` are offered, and neither this flag
+    /// nor CDI has any, the agent detects NVIDIA GPUs.
     #[arg(
         long,
         env = "PROFFER_AGENT_DEVICES",
@@ -201,6 +210,8 @@ pub struct Args {
         value_name = "NAME=NODE,..."
     )]
     pub devices: Vec<String>,
+    #[command(flatten)]
+    pub discovery: DiscoveryArgs,
     /// Per-task I/O limits on a disk, such as `/dev/sda:rbps=1000000:wiops=100`
     ///
     /// The limits are `rbps` and `wbps` in bytes per second, and `riops` and `wiops` in operations per second.
@@ -391,7 +402,7 @@ pub struct Config {
     pub runtime_dir: PathBuf,
     /// The agent's cgroup, without a leading or trailing slash.
     pub cgroup_root: String,
-    /// The agent's total resources.
+    /// The agent's resources, without those that devices and modules add.
     pub resources: Vec<v1::Resource>,
     /// True if `disk` was auto-detected.
     pub disk_is_detected: bool,
@@ -483,7 +494,12 @@ impl Config {
             })?;
         let isolation: Vec<String> = args.isolation.into_iter().filter(|name| !name.is_empty()).collect();
         let explicit_isolators = !isolation.is_empty();
-        let (isolation, disk) = isolators(isolation, args.disk_isolation);
+        let disk = match args.disk_isolation {
+            // The other back ends need root.
+            Choice::Best if args.rootless => Choice::parse("du").unwrap_or_default(),
+            chosen => chosen,
+        };
+        let (isolation, disk) = isolators(isolation, disk);
         let writable = existing_paths("writable", args.writable)?;
         let has_own_mounts = isolation.iter().any(|name| name == "filesystem");
         if has_own_mounts {
@@ -491,8 +507,10 @@ impl Config {
         }
         let mut resources = syntax::resources(&args.resources)?;
         let disk_is_detected = detect::add_missing(&mut resources, &work_dir)?;
+        let (devices, discovery) = devices::resolve(&args.devices, &args.discovery, &resources)?;
         let policy = Policy {
             explicit_isolators,
+            rootless: args.rootless,
             capabilities: capabilities(&args.allow_capabilities)?,
             unconfined: args.allow_unconfined_tasks,
             drop_privileged: args.drop_privileged,
@@ -500,7 +518,8 @@ impl Config {
             host_volumes: existing_paths("host-volumes", args.host_volumes)?,
             docker_volumes: existing_paths("docker-volumes", Vec::from_iter(args.docker_volumes))?.pop(),
             hidden_sandboxes: (has_own_mounts && !args.shared_sandboxes).then(|| Layout::new(&work_dir).sandboxes()),
-            devices: devices::units(&args.devices, &mut resources, Path::new("/dev"))?,
+            devices,
+            discovery,
             io_max: devices::io_max(&args.io_max)?,
             task_address: args.network.task_address(),
         };
@@ -514,9 +533,10 @@ impl Config {
         }
         let token_file = args.token_file.unwrap_or_else(|| work_dir.join("token"));
         let instance = format!("agent-{:08x}", crc32c::crc32c(work_dir.as_os_str().as_encoded_bytes()));
-        let runtime_dir = args
-            .runtime_dir
-            .unwrap_or_else(|| PathBuf::from("/run/proffer").join(&instance));
+        let runtime_dir = args.runtime_dir.unwrap_or_else(|| match args.rootless {
+            true => work_dir.join("run"),
+            false => PathBuf::from("/run/proffer").join(&instance),
+        });
         let names = [advertise.as_ref().map(|(host, _)| host.as_str()), Some(&hostname)];
         Ok(Self {
             address: address::detect_address(names, listen_ip, &args.master),
@@ -584,6 +604,7 @@ impl Config {
             ),
             ("isolation", self.isolation.join(",")),
             ("disk-isolation", self.disk.to_string()),
+            ("rootless", self.policy.rootless.to_string()),
             ("allow-root-tasks", self.allow_root_tasks.to_string()),
             ("allow-capabilities", Policy::names(self.policy.capabilities)),
             ("allow-unconfined-tasks", self.policy.unconfined.to_string()),
@@ -593,7 +614,6 @@ impl Config {
             ("host-volumes", paths(&self.policy.host_volumes)),
             ("docker-volumes", paths(self.policy.docker_volumes.as_slice())),
             ("shared-sandboxes", self.policy.hidden_sandboxes.is_none().to_string()),
-            ("devices", format_devices(&self.policy.devices)),
             ("io-max", self.policy.io_max.len().to_string()),
             ("default-user", self.default_user.clone().unwrap_or_default()),
             ("kill-grace", self.kill_grace.as_secs_f64().to_string()),
@@ -614,6 +634,7 @@ impl Config {
             ("token-file", self.token_file.display().to_string()),
             ("stop-tasks-on-exit", self.stop_tasks_on_exit.to_string()),
         ];
+        flags.extend(devices::flags(&self.policy));
         flags.extend(self.fetch.flags());
         flags.extend(self.images.flags());
         flags.extend(self.network.flags());
@@ -749,11 +770,6 @@ fn check_visible_to_tasks(work_dir: &Path, writable: &[PathBuf]) -> Result<(), E
         }
     }
     Ok(())
-}
-
-fn format_devices(units: &[DeviceUnit]) -> String {
-    let texts: Vec<_> = units.iter().map(DeviceUnit::to_string).collect();
-    texts.join(",")
 }
 
 fn paths(paths: &[PathBuf]) -> String {

@@ -7,7 +7,7 @@ use std::path::Path;
 use proffer_proto::{secrets, v1};
 
 use crate::container::images::ContainerImage;
-use crate::spec::{Confinement, ContainerId, DeviceUnit, ImageRoot, Resources, User, Volume};
+use crate::spec::{Confinement, ContainerId, ImageRoot, Resources, User, Volume};
 
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /// The maximum number of ports that get their own variable.
@@ -28,8 +28,8 @@ pub(crate) struct HostContext<'a> {
     pub root_allowed: bool,
     /// The task's validated privileges.
     pub confinement: &'a Confinement,
-    /// The devices that the agent can assign.
-    pub devices: &'a [DeviceUnit],
+    /// The resources that consist of whole devices or units.
+    pub devices: &'a [String],
     /// The executor's ID; `None` for a command task.
     pub executor_id: Option<&'a str>,
     /// For a custom executor's container: the total resources of the executor and its tasks, which are used instead of

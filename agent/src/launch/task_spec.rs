@@ -10,7 +10,7 @@ use crate::core::ResourceShare;
 use crate::launch::task_environment;
 use crate::launch::task_environment::HostContext;
 use crate::spec::{
-    ContainerId, ContainerInput, ContainerSpec, DeviceUnit, Limit, Resources, WindowSize, output_labels,
+    ContainerId, ContainerInput, ContainerSpec, Limit, Resources, WindowSize, output_labels,
 };
 
 /// The defaults for a task without `mem` or `cpus`: the amounts that Mesos adds to every command.
@@ -78,7 +78,7 @@ pub(crate) fn window(size: &v1::tty_info::WindowSize) -> WindowSize {
     }
 }
 
-fn resources(task: &v1::TaskInfo, devices: &[DeviceUnit]) -> Result<Resources, String> {
+fn resources(task: &v1::TaskInfo, devices: &[String]) -> Result<Resources, String> {
     let mut resources = requested(&task.resources, devices)?;
     if resources.memory_bytes == 0 {
         resources.memory_bytes = DEFAULT_MEMORY_BYTES;
@@ -105,7 +105,7 @@ pub(crate) fn role<'a>(resources: &'a [v1::Resource], framework: &'a v1::Framewo
 }
 
 /// Sums the resources of an executor and its tasks. If any of them has no limit on a resource, neither has the sum.
-pub(crate) fn sum(shares: &[ResourceShare], pids_max: u64, devices: &[DeviceUnit]) -> Result<Resources, String> {
+pub(crate) fn sum(shares: &[ResourceShare], pids_max: u64, devices: &[String]) -> Result<Resources, String> {
     let mut sum = Resources::default();
     let mut limits = (Some(0), Some(0));
     for part in shares {
@@ -116,6 +116,10 @@ pub(crate) fn sum(shares: &[ResourceShare], pids_max: u64, devices: &[DeviceUnit
         sum.ports.extend(share.ports);
         for (name, count) in share.devices {
             *sum.devices.entry(name).or_default() += count;
+        }
+        for (name, amount) in share.custom_thousandths {
+            let total = sum.custom_thousandths.entry(name).or_default();
+            *total = total.saturating_add(amount);
         }
         limits.0 = add(limits.0, share.cpus_limit, share.cpus_thousandths);
         limits.1 = add(limits.1, share.memory_limit, share.memory_bytes);
@@ -139,7 +143,7 @@ fn add(sum: Option<u64>, limit: Limit, requested: u64) -> Option<u64> {
     }
 }
 
-fn requested(list: &[v1::Resource], devices: &[DeviceUnit]) -> Result<Resources, String> {
+fn requested(list: &[v1::Resource], devices: &[String]) -> Result<Resources, String> {
     let mut resources = Resources::default();
     for resource in list {
         let scalar = resource.scalar.as_ref().map_or(0.0, |scalar| scalar.value);
@@ -159,10 +163,14 @@ fn requested(list: &[v1::Resource], devices: &[DeviceUnit]) -> Result<Resources,
                     resources.ports.push(port(range.begin)?..=port(range.end)?);
                 }
             }
-            name if devices.iter().any(|unit| unit.resource == name) => {
+            name if devices.iter().any(|resource| resource == name) => {
                 *resources.devices.entry(name.to_owned()).or_default() += device_count(name, scalar)?;
             }
-            // Disk is handled below. Other resources are not enforced.
+            name if name != "disk" && resource.scalar.is_some() => {
+                let amount = resources.custom_thousandths.entry(name.to_owned()).or_default();
+                *amount = amount.saturating_add((scalar * 1000.0).round() as u64);
+            }
+            // Disk is handled below. Other ranges and sets are not enforced.
             _ => {}
         }
     }
@@ -259,10 +267,7 @@ mod tests {
             root_allowed: false,
             confinement: &Confinement::default(),
             volumes: &[],
-            devices: &[DeviceUnit {
-                resource: "gpus".into(),
-                nodes: vec![],
-            }],
+            devices: &["gpus".into()],
             executor_id: None,
             executor_resources: None,
             executor_variables: &[],

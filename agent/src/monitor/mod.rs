@@ -1,7 +1,9 @@
-//! Periodic work: health checks and other commands in tasks, usage sampling, disk checks, garbage collection and network repair.
+//! Periodic work: health checks and other commands in tasks, usage sampling, disk checks, garbage collection,
+//! network repair and device discovery.
 
 pub(crate) mod checks;
 pub(crate) mod commands;
+pub(crate) mod discovery;
 pub(crate) mod housekeeping;
 pub(crate) mod network;
 pub(crate) mod refused_binds;

@@ -15,7 +15,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tonic::transport::Channel;
 use tonic::{Code, Request};
 
-fn executor(id: &str, kind: Type, command: Option<&str>) -> v1::ExecutorInfo {
+pub(crate) fn executor(id: &str, kind: Type, command: Option<&str>) -> v1::ExecutorInfo {
     v1::ExecutorInfo {
         executor_id: id.into(),
         framework_id: Some(FRAMEWORK.into()),
@@ -394,7 +394,7 @@ async fn executors_speak_json_over_http_on_the_socket() -> anyhow::Result<()> {
 }
 
 /// Returns the output of a command exec'd in a container.
-async fn said_within(agent: &AgentProcess, container: v1::ContainerId, script: &str) -> anyhow::Result<String> {
+pub(crate) async fn said_within(agent: &AgentProcess, container: v1::ContainerId, script: &str) -> anyhow::Result<String> {
     use proffer_proto::api::agent_operator_client::AgentOperatorClient;
     use proffer_proto::v1::agent::call::{LaunchNestedContainerSession, Type};
     let address = std::fs::read_to_string(agent.path("address"))?;

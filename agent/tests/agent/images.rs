@@ -21,7 +21,7 @@ const USERS: &str = "root:x:0:0:root:/root:/bin/sh\nwww-data:x:33:33::/srv:/bin/
 const GROUPS: &str = "root:x:0:\nadm:x:4:app\nwww-data:x:33:\napp:x:101:\n";
 
 /// The static busybox of this host, if it has one.
-fn busybox() -> Option<Vec<u8>> {
+pub(crate) fn busybox() -> Option<Vec<u8>> {
     let paths = std::env::var_os("PATH")?;
     let found = std::env::split_paths(&paths).find_map(|path| std::fs::read(path.join("busybox")).ok());
     if found.is_none() {
@@ -41,7 +41,7 @@ fn append(archive: &mut tar::Builder<Vec<u8>>, name: &str, mode: u32, content: &
 }
 
 /// Writes an image of busybox with this configuration, as `docker save` does.
-fn save(directory: &Path, name: &str, busybox: &[u8], config: &serde_json::Value) -> anyhow::Result<()> {
+pub(crate) fn save(directory: &Path, name: &str, busybox: &[u8], config: &serde_json::Value) -> anyhow::Result<()> {
     let mut layer = tar::Builder::new(Vec::new());
     for (name, mode) in [
         ("bin/", 0o755),
@@ -80,7 +80,7 @@ fn save(directory: &Path, name: &str, busybox: &[u8], config: &serde_json::Value
     Ok(())
 }
 
-fn in_image(image: &str, mut task: v1::TaskInfo) -> v1::TaskInfo {
+pub(crate) fn in_image(image: &str, mut task: v1::TaskInfo) -> v1::TaskInfo {
     task.container = Some(Box::new(v1::ContainerInfo {
         r#type: v1::container_info::Type::Docker.into(),
         docker: Some(v1::container_info::DockerInfo {
@@ -112,7 +112,7 @@ fn sandbox_path(path: &str) -> v1::volume::Source {
     }
 }
 
-async fn output(agent: &AgentProcess, task: &str) -> anyhow::Result<String> {
+pub(crate) async fn output(agent: &AgentProcess, task: &str) -> anyhow::Result<String> {
     let mut said = String::new();
     for file in ["stdout", "stderr"] {
         let answer = agent.call(read_file(task, file)).await?;

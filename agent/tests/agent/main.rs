@@ -1,6 +1,7 @@
 //! Tests of the agent process against a scripted master.
 
 mod artifacts;
+mod cdi;
 mod checks;
 mod closed;
 mod executors;
@@ -9,6 +10,7 @@ mod images;
 mod intruder;
 mod lifecycle;
 mod mesos_http;
+mod modules;
 mod privacy;
 mod recovery;
 mod sessions;

@@ -33,7 +33,7 @@ async fn get(agent: &AgentProcess, path: &str) -> anyhow::Result<Answer> {
     ask(agent, &format!("GET {path}"), "Host: localhost\r\n", "").await
 }
 
-async fn json(agent: &AgentProcess, path: &str) -> anyhow::Result<Value> {
+pub(crate) async fn json(agent: &AgentProcess, path: &str) -> anyhow::Result<Value> {
     let (status, body) = get(agent, path).await?;
     ensure!(status == 200, "{path}: {status} {body}");
     serde_json::from_str(&body).with_context(|| format!("{path}: {body}"))

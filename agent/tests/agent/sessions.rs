@@ -164,7 +164,7 @@ async fn all_of(mut messages: tonic::Streaming<ProcessIo>) -> anyhow::Result<(St
     Ok((String::from_utf8(output)?, String::from_utf8(errors)?))
 }
 
-async fn running(master: &FakeMaster, task: &str) -> anyhow::Result<v1::ContainerId> {
+pub(crate) async fn running(master: &FakeMaster, task: &str) -> anyhow::Result<v1::ContainerId> {
     let status = master.update(task, TaskRunning).await?;
     Ok(status
         .container_status

@@ -34,6 +34,8 @@ pub struct State {
     pub registers: Vec<link::Register>,
     pub updates: VecDeque<link::StatusUpdate>,
     pub unregistered: bool,
+    /// The agent's total resources, as last reported.
+    pub resources: Vec<v1::Resource>,
     /// The numbers of the pings that were answered.
     pub pongs: Vec<u64>,
     pub exited: Vec<link::ExecutorExited>,
@@ -197,6 +199,27 @@ impl FakeMaster {
         .await
     }
 
+    /// Waits until the agent has this total of a scalar resource.
+    pub async fn offers(&self, name: &str, amount: f64) -> anyhow::Result<()> {
+        let is_wanted = |resource: &v1::Resource| *resource == scalar(name, amount);
+        until(&format!("the agent offers {name}:{amount}"), || {
+            self.look(|state| state.resources.iter().any(is_wanted).then_some(()))
+        })
+        .await
+    }
+
+    /// Waits until a task has terminated. Returns its state and, unless it finished, its message.
+    pub async fn terminal(&self, task: &str) -> anyhow::Result<(v1::TaskState, Option<String>)> {
+        use v1::TaskState::{TaskFinished, TaskKilling, TaskRunning, TaskStaging, TaskStarting};
+        let is_terminal = |status: &&v1::TaskStatus| {
+            status.task_id.value == task
+                && !matches!(status.state(), TaskStaging | TaskStarting | TaskRunning | TaskKilling)
+        };
+        let find = |state: &mut State| state.updates.iter().map(|update| &update.status).find(is_terminal).cloned();
+        let status = until(&format!("{task} terminates"), || self.look(find)).await?;
+        Ok((status.state(), status.message.clone().filter(|_| status.state() != TaskFinished)))
+    }
+
     /// Waits for an update of a task with this state.
     pub async fn update(&self, task: &str, wanted: v1::TaskState) -> anyhow::Result<v1::TaskStatus> {
         until(&format!("{task} is {}", wanted.as_str_name()), || {
@@ -226,6 +249,7 @@ impl AgentLink for FakeMaster {
             value: "agent-1".into(),
         });
         self.look(|state| {
+            state.resources.clone_from(&register.agent.resources);
             state.registers.push(register);
             state.stream = Some(sender.clone());
         });
@@ -248,6 +272,9 @@ impl AgentLink for FakeMaster {
                     }
                     Some(agent_message::Body::ExecutorMessage(message)) => {
                         master.look(|state| state.replies.extend(lifecycle::Reply::decode(&message.data)));
+                    }
+                    Some(agent_message::Body::Resources(resources)) => {
+                        master.look(|state| state.resources = resources.total);
                     }
                     Some(agent_message::Body::Pong(pong)) => master.look(|state| state.pongs.push(pong.sequence)),
                     Some(agent_message::Body::Unregister(_)) => master.look(|state| state.unregistered = true),
@@ -372,6 +399,8 @@ impl AgentProcess {
             .args(["--master", &self.master, "--listen", "127.0.0.1:0"])
             .args(["--resources", &self.resources, "--log-level", "debug,h2=info"])
             .args(["--cgroup-root", &self.cgroup_root])
+            // Hides the host's devices and modules, unless a test sets the flags.
+            .envs([("PROFFER_AGENT_CDI_SPEC_DIRS", ""), ("PROFFER_AGENT_MODULE_DIR", "")])
             .arg("--work-dir")
             .arg(&self.work)
             .arg("--runtime-dir")
@@ -512,14 +541,32 @@ fn program() -> PathBuf {
     elsewhere.map_or_else(|| env!("CARGO_BIN_EXE_proffer-agent").into(), PathBuf::from)
 }
 
-/// A task that runs a shell command.
-pub fn shell(id: &str, command: &str) -> v1::TaskInfo {
-    let scalar = |name: &str, value: f64| v1::Resource {
+fn scalar(name: &str, value: f64) -> v1::Resource {
+    v1::Resource {
         name: name.into(),
         r#type: v1::value::Type::Scalar.into(),
         scalar: Some(v1::value::Scalar { value }),
         ..Default::default()
-    };
+    }
+}
+
+/// Adds a scalar resource to a task.
+pub fn requesting(mut task: v1::TaskInfo, name: &str, amount: f64) -> v1::TaskInfo {
+    task.resources.push(scalar(name, amount));
+    task
+}
+
+/// Returns true if a program is installed, or else reports a skip.
+pub fn has_program(name: &str) -> bool {
+    let is_installed = (["/usr/bin", "/usr/sbin"].iter()).any(|directory| PathBuf::from(directory).join(name).exists());
+    if !is_installed {
+        proffer_skip::skip!("no {name}");
+    }
+    is_installed
+}
+
+/// A task that runs a shell command.
+pub fn shell(id: &str, command: &str) -> v1::TaskInfo {
     v1::TaskInfo {
         name: id.into(),
         task_id: v1::TaskId { value: id.into() },

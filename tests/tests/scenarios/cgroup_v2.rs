@@ -29,10 +29,11 @@ const TESTS: [(&str, &str); 3] = [
 /// The hint for building the agent's tests.
 const HOW: &str = "`cargo test -p proffer-agent --no-run` builds it";
 /// The sources that the agent's test binaries depend on.
-const SOURCES: [&str; 6] = [
+const SOURCES: [&str; 7] = [
     "agent/src",
     "agent/images/src",
     "agent/network/src",
+    "agent/plugins/src",
     "agent/shim/src",
     "proto/src",
     "proto/proto",

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::{Map, Value, json};
 
-use super::{Configuration, orphans, plugin, version};
+use super::{Configuration, plugin, version};
 use crate::faults;
 
 /// The container and interface that a chain operates on.
@@ -161,7 +161,7 @@ impl<'a> Chain<'a> {
             ("CNI_NETNS", target.namespace.unwrap_or(Path::new("")).into()),
             ("CNI_IFNAME", target.interface.into()),
             ("CNI_PATH", self.path.clone()),
-            (orphans::VARIABLE, target.records.into()),
+            (plugin::MARKER, target.records.into()),
         ];
         let response = plugin::run(program, &environment, &Value::Object(input), self.timeout);
         faults::PLUGIN_FINISHED.pass();

@@ -1,23 +1,17 @@
-//! Execution of one CNI plugin, with a timeout and an output limit.
+//! The search for a CNI plugin, and its execution.
 
 use std::ffi::OsString;
-use std::io::{self, Read, Write};
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::mpsc::{Receiver, channel};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::{Map, Value};
 
 use crate::faults;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
-const OUTPUT_BYTES_MAX: u64 = 1 << 20;
-/// The length of the plugin output that is quoted in errors.
-const EXCERPT_CHARS_MAX: usize = 300;
+/// The environment variable that marks a plugin process as belonging to one agent. Its value is the agent's directory
+/// of network records.
+pub(super) const MARKER: &str = "PROFFER_NETWORKS";
 
 pub(super) fn find(path: &[PathBuf], plugin_type: &str) -> Result<PathBuf, String> {
     // The type must be a plain file name, so that it cannot escape the plugin directories.
@@ -39,109 +33,13 @@ pub(super) fn run(
     input: &Value,
     timeout: Option<Duration>,
 ) -> Result<Map<String, Value>, String> {
-    let timeout = timeout.unwrap_or(TIMEOUT);
-    let mut command = Command::new(program);
-    command
-        .env_clear()
-        .envs(environment.iter().map(|(name, value)| (name, value)))
-        .env("PATH", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin")
-        .process_group(0)
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped());
-    let mut child = spawn(&mut command).map_err(|error| format!("failed to start the plugin: {error}"))?;
-    let (output, errors) = (child.stdout.take(), child.stderr.take());
-    let text = input.to_string();
-    if let Some(mut stdin) = child.stdin.take() {
-        // Write on a thread, so that a plugin that does not read cannot block the agent.
-        thread::spawn(move || stdin.write_all(text.as_bytes()));
-    }
-    faults::PLUGIN_STARTED.pass();
-    let (output, errors) = (read(output), read(errors));
-    let exit = wait(&mut child, &output, timeout);
-    if exit.is_err() {
-        let group = i32::try_from(child.id()).ok().and_then(Pid::from_raw);
-        let _ = group.map(|group| kill_process_group(group, Signal::KILL));
-        let _ = child.wait();
-    }
-    let (status, stdout) = exit?;
-    let response = serde_json::from_slice::<Value>(&stdout);
-    let errors = || {
-        let errors = errors.recv_timeout(Duration::from_secs(1)).unwrap_or_default();
-        excerpt(&errors)
-    };
-    match (status.success(), response) {
-        (true, Ok(Value::Object(response))) => Ok(response),
-        (true, _) if stdout.iter().all(u8::is_ascii_whitespace) => Ok(Map::new()),
-        (true, _) => Err(format!(
-            "the plugin's output is not a JSON object: {}",
-            excerpt(&stdout)
-        )),
-        (false, Ok(Value::Object(response))) if response.contains_key("msg") => Err(format_error(&response)),
-        (false, _) => Err(format!("failed with {status}: {}{}", excerpt(&stdout), errors())),
-    }
+    let mut command = proffer_plugins::command(program);
+    command.envs(environment.iter().map(|(name, value)| (name, value)));
+    let started = || faults::PLUGIN_STARTED.pass();
+    proffer_plugins::call(command, input, timeout.unwrap_or(TIMEOUT), started)
 }
 
-/// Retries on `ETXTBSY`: a concurrent fork may briefly hold a newly written executable open.
-fn spawn(command: &mut Command) -> io::Result<Child> {
-    for _ in 0..50 {
-        match command.spawn() {
-            Err(error) if error.kind() == io::ErrorKind::ExecutableFileBusy => thread::sleep(Duration::from_millis(2)),
-            result => return result,
-        }
-    }
-    command.spawn()
-}
-
-/// Reads a stream on a thread, up to one byte past the limit.
-fn read(stream: Option<impl Read + Send + 'static>) -> Receiver<Vec<u8>> {
-    let (sender, receiver) = channel();
-    thread::spawn(move || {
-        let mut stdout = Vec::new();
-        if let Some(stream) = stream {
-            let _ = stream.take(OUTPUT_BYTES_MAX + 1).read_to_end(&mut stdout);
-        }
-        let _ = sender.send(stdout);
-    });
-    receiver
-}
-
-fn wait(child: &mut Child, output: &Receiver<Vec<u8>>, timeout: Duration) -> Result<(ExitStatus, Vec<u8>), String> {
-    let started = Instant::now();
-    let timeout_error = || format!("timed out after {} s", timeout.as_secs_f64());
-    let stdout = output.recv_timeout(timeout).map_err(|_| timeout_error())?;
-    if stdout.len() as u64 > OUTPUT_BYTES_MAX {
-        return Err("the plugin's output is larger than 1 MiB".into());
-    }
-    // The plugin has closed its output, so it is about to exit.
-    let mut backoff = Duration::from_micros(50);
-    loop {
-        match child.try_wait() {
-            Ok(Some(status)) => return Ok((status, stdout)),
-            Ok(None) if started.elapsed() < timeout => thread::sleep(backoff),
-            Ok(None) => return Err(timeout_error()),
-            Err(error) => return Err(format!("failed to wait for the plugin process: {error}")),
-        }
-        backoff = (backoff * 2).min(Duration::from_millis(20));
-    }
-}
-
-/// Formats a CNI error as `7 Invalid Configuration: …`.
-fn format_error(response: &Map<String, Value>) -> String {
-    let text = |key: &str| response.get(key).and_then(Value::as_str).unwrap_or_default();
-    let code = response.get("code").and_then(Value::as_u64);
-    let code = code.map_or_else(String::new, |code| format!("{code} "));
-    let details = Some(text("details")).filter(|details| !details.is_empty());
-    let details = details.map_or_else(String::new, |details| format!(": {details}"));
-    excerpt(format!("{code}{}{details}", text("msg")).as_bytes())
-}
-
-fn excerpt(stdout: &[u8]) -> String {
-    let text = String::from_utf8_lossy(stdout);
-    let text = text.trim();
-    let end = text
-        .char_indices()
-        .nth(EXCERPT_CHARS_MAX)
-        .map_or(text.len(), |(end, _)| end);
-    text[..end].escape_debug().to_string().replace("\\\"", "\"")
+/// Kills the plugins that outlived the previous agent. They could connect a container while this agent disconnects it.
+pub(crate) fn kill_orphans(record_directory: &Path) {
+    proffer_plugins::kill_orphans(MARKER, record_directory);
 }

@@ -122,4 +122,8 @@ steps! {
     43 => OpenUserNamespace(path);
     44 => JoinUserNamespace;
     45 => AllowExecution(slot);
+    50 => DenyExecution(slot);
+    51 => ChangeOwner { path, uid, gid };
+    52 => EnterRoot(path);
+    53 => Pause;
 }

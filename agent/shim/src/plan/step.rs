@@ -12,8 +12,12 @@ pub const OWN_SLOT: u32 = 32;
 pub const NETWORK_SLOT: u32 = 40;
 /// The number of name resolution files, each of which has its own slot.
 pub const NETWORK_FILES: u32 = 3;
+/// The first mount slot for the mounts of devices and isolator modules.
+pub const EDIT_SLOT: u32 = NETWORK_SLOT + NETWORK_FILES;
 /// The total number of mount slots.
-pub const SLOTS: u32 = NETWORK_SLOT + NETWORK_FILES;
+pub const SLOTS: u32 = EDIT_SLOT + 512;
+/// The FIFO in the container's state directory on which [`Step::Pause`] waits.
+pub const RESUME_FILE: &CStr = c"resume";
 
 /// A setup step of the child. Steps run in order between the fork and `execve`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,6 +51,12 @@ pub enum Step<'a> {
         major: u32,
         minor: u32,
     },
+    /// Changes the owner of a path, without following a symbolic link.
+    ChangeOwner {
+        path: &'a CStr,
+        uid: u32,
+        gid: u32,
+    },
     Symlink {
         /// Its target.
         text: &'a CStr,
@@ -66,6 +76,8 @@ pub enum Step<'a> {
     },
     /// Clears `noexec` on the mount in a slot.
     AllowExecution(u32),
+    /// Sets `noexec` on the mount in a slot.
+    DenyExecution(u32),
     /// Attaches the mount in a slot at a path beneath a directory, with `nodev` and `nosuid`.
     AttachBeneath {
         slot: u32,
@@ -77,6 +89,12 @@ pub enum Step<'a> {
         /// If true, the mount is ID-mapped with the user namespace from [`Step::OpenUserNamespace`].
         shifted: bool,
     },
+    /// Changes the root directory with `chroot`. The mount namespace keeps its old root, for hooks, until
+    /// [`Step::ChangeRoot`].
+    EnterRoot(&'a CStr),
+    /// Reports this step to the agent, and waits for a byte from [`RESUME_FILE`]. Fails if the agent closes that file.
+    /// The first pause must come before the change of user, and all before the standard streams are connected.
+    Pause,
     /// Pivots the root to a mount, and detaches the old root.
     ChangeRoot(&'a CStr),
     /// Opens the user namespace at a `/proc` path for later steps.
@@ -174,8 +192,11 @@ impl fmt::Display for Step<'_> {
                 write!(formatter, "clone the mount at {} in {}", text(path), text(root))
             }
             Step::AllowExecution(_) => formatter.write_str("make a file executable"),
+            Step::DenyExecution(_) => formatter.write_str("set noexec on a mount"),
+            Step::ChangeOwner { path, .. } => write!(formatter, "change the owner of {}", text(path)),
+            Step::Pause => formatter.write_str("wait for hooks and modules"),
             Step::AttachBeneath { root, path, .. } => write!(formatter, "mount on {} in {}", text(path), text(root)),
-            Step::ChangeRoot(path) => write!(formatter, "change the root to {}", text(path)),
+            Step::EnterRoot(path) | Step::ChangeRoot(path) => write!(formatter, "change the root to {}", text(path)),
             Step::OpenUserNamespace(_) => formatter.write_str("open the image user namespace"),
             Step::JoinUserNamespace => formatter.write_str("join the image user namespace"),
             Step::AttachShared(path) => write!(formatter, "attach the shared mount to {}", text(path)),

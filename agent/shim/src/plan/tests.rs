@@ -33,6 +33,14 @@ const STEPS: &[Step<'static>] = &[
         resolve: 8,
     },
     Step::AllowExecution(3),
+    Step::DenyExecution(3),
+    Step::ChangeOwner {
+        path: c"/o",
+        uid: 1,
+        gid: 2,
+    },
+    Step::EnterRoot(c"/k"),
+    Step::Pause,
     Step::AttachBeneath {
         slot: 3,
         root: c"/r",

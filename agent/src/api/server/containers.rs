@@ -26,6 +26,9 @@ pub(super) struct QueryParameters {
 /// Serves `/containers` in the format of Mesos.
 pub(super) async fn get_containers(State(api): State<Api>, Query(query): Query<QueryParameters>) -> Reply {
     let containers = api.containers().await.map_err(error_response)?;
+    let containerizer = api.launcher.containerizer.clone();
+    let modules = blocking(move || containerizer.module_usage_blocking()).await;
+    let modules = modules.map_err(error_response)?;
     let mut entries = Vec::new();
     for (summary, statistics) in &containers {
         let id = summary.container.as_str();
@@ -33,6 +36,9 @@ pub(super) async fn get_containers(State(api): State<Api>, Query(query): Query<Q
             let mut entry = summary.entry(statistics);
             entry["container_id"] = json!(id);
             entry["status"] = as_json(&summary.status());
+            if let Some(metrics) = modules.get(&summary.container) {
+                entry["modules"] = json!(metrics);
+            }
             entries.push(entry);
         }
     }

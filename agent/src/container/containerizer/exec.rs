@@ -21,13 +21,15 @@ use rustix::pty::OpenptFlags;
 use tokio::sync::watch;
 
 use super::container::{self, Container};
-use super::starter::{read_report, wait_for_supervisor};
+use super::starter::{read_report, wait_for_child, wait_for_supervisor};
 use super::{Inner, LaunchError, launch};
 use crate::container::isolators::LaunchPlan;
 use crate::spec::{ContainerId, ContainerSpec, Exit, WindowSize};
 
 /// The namespaces to join. The supervisor is already in the pid namespace.
 const NAMESPACES: u64 = (CLONE_NEWNS | CLONE_NEWCGROUP | CLONE_NEWUTS | CLONE_NEWIPC | CLONE_NEWNET) as u64;
+/// The namespaces that a rootless agent's containers do not share with the host. It may not join the others.
+const ROOTLESS_NAMESPACES: u64 = (CLONE_NEWNS | CLONE_NEWIPC) as u64;
 /// The device number of `/dev/ptmx`.
 const PTMX: (u32, u32) = (5, 2);
 
@@ -144,16 +146,36 @@ pub(super) fn enter(
     if target.exit.initialized() || target.task().is_none() {
         return Err(not_running());
     }
-    let mut launch_plan = LaunchPlan::default();
+    let Some(record) = inner.edit_records.get(&spec.id) else {
+        return enter_container(inner, spec, &target, streams);
+    };
+    let mut spec = spec.clone();
+    record.edits().apply_to_process(&mut spec);
+    enter_container(inner, &spec, &target, streams)
+}
+
+pub(super) fn enter_container(
+    inner: &Inner,
+    spec: &ContainerSpec,
+    target: &Container,
+    streams: Streams,
+) -> Result<(ExecProcess, ExitWatcher), LaunchError> {
+    let record = inner.edit_records.get(&spec.id);
+    let mut launch_plan = LaunchPlan {
+        edit_mounts: record.map(|record| record.edits().mounts).unwrap_or_default(),
+        ..LaunchPlan::default()
+    };
     for isolator in &inner.isolators {
         let restricted = isolator.restrict(spec, &mut launch_plan);
         restricted.map_err(|error| launch::isolation_error(spec, isolator.name(), error))?;
     }
-    let pairs = open_streams(&target, spec.user.uid, streams)
+    // The containers of a rootless agent have the host's `/dev`, where only root may open `pts/ptmx`.
+    let multiplexer = inner.rootless.as_ref().map_or("dev/pts/ptmx", |_| "dev/ptmx");
+    let pairs = open_streams(target, multiplexer, spec.user.uid, streams)
         .map_err(|error| launch::failed(spec, "open the standard streams", &error))?;
     let cgroup = create_cgroup(inner, &spec.id)
         .map_err(|error| launch::isolation_error(spec, "cgroups", crate::container::isolators::Error::from(error)))?;
-    let spawned = spawn_program(inner, spec, &target, &launch_plan, pairs, cgroup.as_ref());
+    let spawned = spawn_program(inner, spec, target, &launch_plan, pairs, cgroup.as_ref());
     match spawned {
         Ok((program, reports, exit_sender)) => {
             let exit_receiver = ExitWatcher {
@@ -230,6 +252,8 @@ fn read_both_reports(reports: &mut File) -> io::Result<Report> {
     if first_report.stage != Stage::Supervisor || first_report.errno != 0 {
         return Ok(first_report);
     }
+    // The helper process of a rootless agent.
+    wait_for_child(first_report.task);
     match read_report(reports) {
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
             wait_for_supervisor(&first_report);
@@ -254,7 +278,11 @@ fn encode(
 ) -> io::Result<Vec<u8>> {
     let mut steps = Steps::default();
     launch::join_cgroups(inner, spec, &mut steps)?;
-    steps.push(&Step::JoinContainer(NAMESPACES));
+    match &inner.rootless {
+        None => steps.push(&Step::JoinContainer(NAMESPACES)),
+        Some(host) if host.has_user_namespaces() => steps.push(&Step::JoinContainer(ROOTLESS_NAMESPACES)),
+        Some(_) => {}
+    }
     steps.append(&launch_plan.rules);
     steps.push(&Step::WorkingDirectory(&CString::new(
         spec.working_directory().as_os_str().as_encoded_bytes(),
@@ -316,7 +344,7 @@ struct AgentStreams {
     terminal: Option<OwnedFd>,
 }
 
-fn open_streams(target: &Container, uid: u32, streams: Streams) -> io::Result<StreamPairs> {
+fn open_streams(target: &Container, multiplexer: &str, uid: u32, streams: Streams) -> io::Result<StreamPairs> {
     let size = match streams {
         Streams::Terminal(size) => size,
         Streams::Pipes => {
@@ -334,7 +362,7 @@ fn open_streams(target: &Container, uid: u32, streams: Streams) -> io::Result<St
             });
         }
     };
-    let (terminal, program) = open_terminal(target, uid)?;
+    let (terminal, program) = open_terminal(target, multiplexer, uid)?;
     resize(&terminal, size)?;
     let agent_side = AgentStreams {
         input: Some(terminal.try_clone()?),
@@ -351,7 +379,7 @@ fn open_streams(target: &Container, uid: u32, streams: Streams) -> io::Result<St
 
 /// Opens a terminal in the container's `/dev/pts` and returns the agent's end and the program's. The path is resolved
 /// within the container's root, so no symlink can escape.
-fn open_terminal(target: &Container, uid: u32) -> io::Result<(OwnedFd, OwnedFd)> {
+fn open_terminal(target: &Container, multiplexer: &str, uid: u32) -> io::Result<(OwnedFd, OwnedFd)> {
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let root = rustix::fs::open(format!("/proc/{}/root", target.task_pid()), flags, Mode::empty())?;
     // Checked after the open, to rule out pid reuse.
@@ -360,10 +388,10 @@ fn open_terminal(target: &Container, uid: u32) -> io::Result<(OwnedFd, OwnedFd)>
     }
     let flags = OFlags::RDWR | OFlags::NOCTTY | OFlags::NONBLOCK | OFlags::CLOEXEC;
     let resolve_flags = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
-    let terminal = rustix::fs::openat2(&root, "dev/pts/ptmx", flags, Mode::empty(), resolve_flags)?;
+    let terminal = rustix::fs::openat2(&root, multiplexer, flags, Mode::empty(), resolve_flags)?;
     let device = rustix::fs::fstat(&terminal)?.st_rdev;
     if (rustix::fs::major(device), rustix::fs::minor(device)) != PTMX {
-        return Err(io::Error::other("the container has no /dev/pts/ptmx"));
+        return Err(io::Error::other(format!("the container has no /{multiplexer}")));
     }
     rustix::pty::unlockpt(&terminal)?;
     let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC;

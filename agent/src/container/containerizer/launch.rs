@@ -11,16 +11,27 @@ use std::io::{self, Write};
 use std::sync::Arc;
 
 use proffer_shim::plan::{self, Plan, Settings, Step, Steps};
-use proffer_shim::record::Stage;
+use proffer_shim::record::{Report, Stage};
 use rustix::fs::MemfdFlags;
 
 use super::container::Container;
+use super::edit_records::EditRecord;
 use super::starter::{read_report, wait_for_supervisor};
-use super::{Inner, LaunchError, network};
+use super::{Inner, LaunchError, edits, hooks, network, start_hooks};
 use crate::container::cgroups::Version;
+use crate::container::edits::HookName;
 use crate::container::isolators::{self, LaunchPlan};
 use crate::faults;
 use crate::spec::{ContainerInput, ContainerSpec, ImageRoot, Launched, WindowSize};
+
+/// A point at which the new process waits for the agent.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Pause {
+    /// Its mounts exist, and it is still privileged.
+    Mounted,
+    /// It has the task's user.
+    Unprivileged,
+}
 
 /// Launches a container. `ready` is called after all preparation, just before the program would start; if it returns
 /// false, the launch fails. A failed launch leaves no state files or cgroups behind.
@@ -51,13 +62,18 @@ pub(super) fn launch(
 }
 
 fn start(
-    inner: &Inner,
+    inner: &Arc<Inner>,
     spec: &ContainerSpec,
     launch_plan: &mut LaunchPlan,
     ready: impl FnOnce() -> bool,
 ) -> Result<(Container, Launched), LaunchError> {
     let created = inner.cgroups.create(&spec.id);
     created.map_err(|error| isolation_error(spec, "cgroups", error.into()))?;
+    let record = edits::prepare(inner, spec).map_err(|reason| edit_error(spec, reason))?;
+    let edited = record.as_ref().map(|record| apply_edits(inner, spec, record, launch_plan));
+    let edited = edited.transpose().map_err(|reason| edit_error(spec, reason))?;
+    let spec = edited.as_ref().unwrap_or(spec);
+    let pauses = record.as_ref().map_or_else(Vec::new, pauses);
     for isolator in &inner.isolators {
         let limited = isolator.limit(spec, launch_plan);
         limited.map_err(|error| isolation_error(spec, isolator.name(), error))?;
@@ -73,8 +89,11 @@ fn start(
             .and_then(|()| isolator.restrict(spec, launch_plan))
             .map_err(|error| isolation_error(spec, isolator.name(), error))?;
     }
-    let bytes = encode(inner, spec, launch_plan).map_err(|error| failed(spec, "write the launch plan", &error))?;
+    let bytes = encode(inner, spec, launch_plan, &pauses);
+    let bytes = bytes.map_err(|error| failed(spec, "write the launch plan", &error))?;
     let plan = write_plan(&bytes).map_err(|error| failed(spec, "write the launch plan", &error))?;
+    let resume = (!pauses.is_empty()).then(|| inner.records.create_resume_fifo(&spec.id));
+    let resume = (resume.transpose()).map_err(|error| failed(spec, "create a FIFO", &error))?;
     if !ready() {
         return Err(launch_error(
             spec,
@@ -89,7 +108,10 @@ fn start(
         .starter
         .request_launch(launch_plan.pid_namespace, &plan)
         .map_err(|error| failed(spec, "send the request to the starter", &error))?;
-    let report = read_report(&mut pipe).map_err(|error| failed(spec, "read the supervisor's report", &error))?;
+    let report = match record.as_ref().zip(resume) {
+        Some((record, resume)) => serve_pauses(inner, spec, record, resume, &mut pipe)?,
+        None => next_report(spec, &mut pipe)?,
+    };
     if report.errno != 0 {
         wait_for_supervisor(&report);
         let error = io::Error::from_raw_os_error(report.errno);
@@ -101,6 +123,11 @@ fn start(
     let container = Container::adopt(&spec.id, (report.shim, report.task), Some(pipe))
         .and_then(|container| container.ok_or_else(|| io::Error::from(io::ErrorKind::NotFound)))
         .map_err(|error| failed(spec, "open a pidfd of the supervisor", &error))?;
+    if let Some(record) = &record
+        && let Err(error) = hooks::run(inner, &spec.id, &record.edits(), HookName::Poststart, Some(report.task.pid))
+    {
+        tracing::warn!(container_id = %spec.id, error, "a hook failed");
+    }
     Ok((
         container,
         Launched {
@@ -108,6 +135,78 @@ fn start(
             shim_pid: report.shim.pid,
         },
     ))
+}
+
+/// Adds the nodes and mounts of the edits to the plan, and returns the spec with their variables and groups.
+fn apply_edits(
+    inner: &Inner,
+    spec: &ContainerSpec,
+    record: &EditRecord,
+    plan: &mut LaunchPlan,
+) -> Result<ContainerSpec, String> {
+    let (edits, mut spec) = (record.edits(), spec.clone());
+    let needed = [
+        ("devices", "device nodes", !edits.device_nodes.is_empty()),
+        ("filesystem", "mounts", !edits.mounts.is_empty()),
+        ("volumes", "mounts", !edits.mounts.is_empty()),
+        ("user", "groups", !edits.additional_gids.is_empty()),
+    ];
+    if let Some((name, what, _)) = (needed.iter()).find(|(name, _, is_used)| *is_used && is_disabled(inner, name)) {
+        return Err(format!("{what} need the isolator {name}, which this agent does not use"));
+    }
+    edits.apply_to_process(&mut spec);
+    plan.devices = edits.resolve_nodes(record.owner)?;
+    if !edits.hooks.is_empty() {
+        let written = hooks::write_bundle(inner, &spec, &edits);
+        plan.staged_root = written.map_err(|error| format!("failed to write the OCI bundle: {error}"))?;
+    }
+    plan.edit_mounts = edits.mounts;
+    Ok(spec)
+}
+
+fn pauses(record: &EditRecord) -> Vec<Pause> {
+    match record.edits().has_hook(HookName::StartContainer) {
+        true => vec![Pause::Mounted, Pause::Unprivileged],
+        false => Vec::from_iter(edits::needs_isolate(record).then_some(Pause::Mounted)),
+    }
+}
+
+/// Runs the hooks and modules of each pause, and returns the supervisor's final report.
+fn serve_pauses(
+    inner: &Arc<Inner>,
+    spec: &ContainerSpec,
+    record: &EditRecord,
+    mut resume: File,
+    pipe: &mut File,
+) -> Result<Report, LaunchError> {
+    for pause in pauses(record) {
+        let report = next_report(spec, pipe)?;
+        if report.errno != 0 {
+            return Ok(report);
+        }
+        let served = match pause {
+            Pause::Mounted => edits::isolate(inner, &spec.id, record, report.task.pid),
+            Pause::Unprivileged => start_hooks::run(inner, spec, &record.edits(), &report),
+        };
+        if let Err(reason) = served.and_then(|()| resume.write_all(&[0]).map_err(|error| error.to_string())) {
+            drop(resume);
+            wait_for_supervisor(&report);
+            return Err(edit_error(spec, reason));
+        }
+    }
+    next_report(spec, pipe)
+}
+
+fn next_report(spec: &ContainerSpec, pipe: &mut File) -> Result<Report, LaunchError> {
+    read_report(pipe).map_err(|error| failed(spec, "read the supervisor's report", &error))
+}
+
+fn edit_error(spec: &ContainerSpec, reason: String) -> LaunchError {
+    launch_error(spec, "set up devices and modules", reason, 0)
+}
+
+fn is_disabled(inner: &Inner, name: &str) -> bool {
+    inner.isolators.iter().all(|isolator| isolator.name() != name)
 }
 
 /// Validates the fields that come from the framework.
@@ -149,13 +248,19 @@ fn check_isolators(inner: &Inner, spec: &ContainerSpec) -> Result<(), (&'static 
             requested.effective | requested.bounding != 0,
         ),
     ];
+    let has_devices = (spec.resources.devices.keys()).any(|name| inner.inventory.is_device(name));
     let mut needed = needed
         .into_iter()
-        .chain([("devices", "devices", !spec.resources.devices.is_empty())])
-        .chain(["volumes", "filesystem"].map(|name| (name, "container.volumes", !spec.volumes.is_empty())))
+        .chain([("devices", "devices", has_devices)])
+        .chain([("volumes", "container.volumes", !spec.volumes.is_empty())])
+        // A rootless agent links the volumes that it cannot mount.
+        .chain([(
+            "filesystem",
+            "container.volumes",
+            !spec.volumes.is_empty() && inner.rootless.is_none(),
+        )])
         .chain(["filesystem", "user"].map(|name| (name, "container.mesos.image", spec.image.is_some())));
-    let is_disabled = |name: &str| inner.isolators.iter().all(|isolator| isolator.name() != name);
-    match needed.find(|(name, _, requested)| *requested && is_disabled(name)) {
+    match needed.find(|(name, _, requested)| *requested && is_disabled(inner, name)) {
         Some((name, field, _)) => Err((
             field,
             format!("needs the isolator {name}, which this agent does not use"),
@@ -164,7 +269,7 @@ fn check_isolators(inner: &Inner, spec: &ContainerSpec) -> Result<(), (&'static 
     }
 }
 
-fn encode(inner: &Inner, spec: &ContainerSpec, launch_plan: &LaunchPlan) -> io::Result<Vec<u8>> {
+fn encode(inner: &Inner, spec: &ContainerSpec, launch_plan: &LaunchPlan, pauses: &[Pause]) -> io::Result<Vec<u8>> {
     let mut steps = Steps::default();
     join_cgroups(inner, spec, &mut steps)?;
     network::join(spec, &mut steps)?;
@@ -174,12 +279,19 @@ fn encode(inner: &Inner, spec: &ContainerSpec, launch_plan: &LaunchPlan) -> io::
         network::mount_files(inner, spec, &mut steps)?;
     }
     steps.append(&launch_plan.volumes);
+    if pauses.contains(&Pause::Mounted) {
+        steps.push(&Step::Pause);
+    }
+    steps.append(&launch_plan.pivot);
     steps.append(&launch_plan.rules);
     // As root, because the user may lack access to the sandbox's ancestors. The streams are then opened as the user.
     steps.push(&Step::WorkingDirectory(&CString::new(
         spec.working_directory().as_os_str().as_encoded_bytes(),
     )?));
     steps.append(&launch_plan.privileges);
+    if pauses.contains(&Pause::Unprivileged) {
+        steps.push(&Step::Pause);
+    }
     push_streams(spec, &mut steps)?;
     steps.append(&launch_plan.confinement);
 
@@ -248,7 +360,7 @@ fn push_streams(spec: &ContainerSpec, steps: &mut Steps) -> io::Result<()> {
     Ok(())
 }
 
-/// Adds the steps that join the v1 cgroups. The process is created directly in its v2 cgroup.
+/// Adds the steps that join the v1 cgroups, including those of modules. The process is created directly in its v2 cgroup.
 pub(super) fn join_cgroups(inner: &Inner, spec: &ContainerSpec, steps: &mut Steps) -> io::Result<()> {
     let hierarchies = inner.cgroups.hierarchies().iter();
     for hierarchy in hierarchies.filter(|hierarchy| hierarchy.version == Version::V1) {
@@ -256,6 +368,9 @@ pub(super) fn join_cgroups(inner: &Inner, spec: &ContainerSpec, steps: &mut Step
         // period of 10 ms or more. Since Linux 6.0, a thread that moves itself through `tasks` skips that lock.
         let tasks = CString::new(hierarchy.path(&spec.id, "tasks"))?;
         steps.push(&Step::JoinCgroup(&tasks));
+    }
+    for tasks in edits::cgroup_files(inner, &spec.id) {
+        steps.push(&Step::JoinCgroup(&CString::new(tasks.as_os_str().as_encoded_bytes())?));
     }
     Ok(())
 }

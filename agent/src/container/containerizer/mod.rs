@@ -11,17 +11,22 @@
 
 mod console;
 mod container;
+mod edit_records;
+mod edits;
 mod exec;
+mod hooks;
 mod launch;
 mod network;
 mod records;
 mod recovery;
+mod rootless;
 mod shim;
+mod start_hooks;
 mod starter;
 mod stop;
 mod user_namespace;
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -29,23 +34,27 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use proffer_errors::with_causes;
+use proffer_shim::plan::{CAPABILITIES_ARGUMENT, ROOTLESS_NAMESPACES_ARGUMENT, ROOTLESS_PLAIN_ARGUMENT};
 use proffer_shim::record;
 
 use self::container::Container;
+use self::edit_records::EditRecords;
 use self::records::StateFiles;
 use self::starter::Starter;
 use self::user_namespace::UserNamespaces;
 use crate::container::cgroups::{self, Cgroups, Hierarchy, UpdateOutcome};
+use crate::container::inventory::Inventory;
 use crate::container::isolators::{self, Isolator};
 use crate::faults;
 
 pub use crate::container::isolators::{Config, ISOLATORS};
 pub use crate::spec::{
-    Confinement, ContainerId, ContainerInput, ContainerSpec, DeviceUnit, EnforcementNote, Exit, ImageRoot, IoMax,
+    Confinement, ContainerId, ContainerInput, ContainerSpec, DeviceUnit, Discovery, EnforcementNote, Exit, ImageRoot, IoMax,
     JoinedNetwork, Launched, Limit, LogLimits, Oom, Policy, Pressure, Recovered, RefusedBinds, ResourceLimit,
     Resources, SecretBytes, Usage, User, Volume, VolumeSource, WindowSize,
 };
 pub use console::Console;
+pub use edits::ModuleUsage;
 pub use exec::{ExecProcess, Streams};
 
 /// How long a supervisor may take to exit after its container.
@@ -114,9 +123,13 @@ pub struct Containerizer {
 struct Inner {
     starter: Starter,
     users: UserNamespaces,
+    /// `None` for an agent that runs as root.
+    rootless: Option<rootless::Host>,
     boot_id: String,
     records: StateFiles,
     isolators: Vec<Box<dyn Isolator>>,
+    inventory: Inventory,
+    edit_records: EditRecords,
     cgroups: Arc<Cgroups>,
     containers: Mutex<HashMap<ContainerId, Arc<Container>>>,
     logs: LogLimits,
@@ -127,7 +140,7 @@ struct Inner {
 impl Containerizer {
     /// Unpacks the shim, opens the cgroup hierarchies and the isolators, and reports how each is enforced. Fails if a
     /// required isolator cannot be enforced.
-    pub fn open(config: Config) -> Result<(Self, Vec<EnforcementNote>), Error> {
+    pub fn open(mut config: Config) -> Result<(Self, Vec<EnforcementNote>), Error> {
         if let Some(name) = config.isolation.iter().find(|name| !ISOLATORS.contains(&name.as_str())) {
             return Err(Error::UnknownIsolator { name: name.clone() });
         }
@@ -142,9 +155,13 @@ impl Containerizer {
         let boot_id =
             std::fs::read_to_string("/proc/sys/kernel/random/boot_id").map_err(system_error("read the boot id"))?;
         let mountinfo = std::fs::read_to_string("/proc/self/mountinfo").map_err(system_error("read the mounts"))?;
+        let rootless = config.policy.rootless.then(|| rootless::Host::probe(&shim, &config));
+        let (mut mounted, unavailable) = match &rootless {
+            Some(host) => (host.cgroups.clone(), host.reduce(&mut config)?),
+            None => (cgroups::parse_mounts(&mountinfo), Vec::new()),
+        };
         let is_enabled = |name: &&'static str| config.isolation.iter().any(|isolator| isolator == name);
-        let mut mounted = cgroups::parse_mounts(&mountinfo);
-        if mounted.v2.is_none() {
+        if mounted.v2.is_none() && rootless.is_none() {
             let found = cgroups::mount_unified();
             let found = found.inspect_err(|error| tracing::warn!(%error, "failed to mount cgroup2"));
             mounted.v2 = found.ok();
@@ -156,23 +173,35 @@ impl Containerizer {
         let cgroups = Arc::new(cgroups);
         let isolators::OpenedIsolators { isolators, missing } =
             isolators::open(&config, &cgroups).map_err(Error::Isolation)?;
-        let enforcement_notes = enforcement_notes(&isolators, &missing);
+        let enforcement_notes = enforcement_notes(&isolators, &[missing, unavailable].concat());
+        let has_devices = isolators.iter().any(|isolator| isolator.name() == "devices");
+        let inventory = Inventory::open(&config.policy, &config.runtime_dir, has_devices)
+            .map_err(system_error("read the device assignments"))?;
+        let edit_records = EditRecords::open(&config.runtime_dir).map_err(system_error("read the containers' edits"))?;
         let boot_id = boot_id.trim().to_owned();
         let shared_mount = isolators.iter().find_map(|isolator| isolator.shared_mount());
         let shared_mount = shared_mount.map(|mount| mount.try_clone_to_owned()).transpose();
         let users = UserNamespaces::new(&shim);
+        let bounding_set = isolators.iter().find_map(|isolator| isolator.bounding_set());
         let settings = starter::StarterSettings {
             program: shim,
-            capabilities: isolators.iter().find_map(|isolator| isolator.bounding_set()),
+            argument: match &rootless {
+                Some(host) if host.has_user_namespaces() => Some(ROOTLESS_NAMESPACES_ARGUMENT.to_owned()),
+                Some(_) => Some(ROOTLESS_PLAIN_ARGUMENT.to_owned()),
+                None => bounding_set.map(|mask| format!("{CAPABILITIES_ARGUMENT}{mask:x}")),
+            },
             shared_mount: shared_mount.map_err(system_error("duplicate the shared mount's descriptor"))?,
         };
         let starter = Starter::open(settings).map_err(system_error("spawn the starter process"))?;
         let inner = Inner {
             starter,
             users,
+            rootless,
             boot_id,
             records,
             isolators,
+            inventory,
+            edit_records,
             cgroups,
             containers: Mutex::default(),
             logs: config.logs,
@@ -242,6 +271,10 @@ impl Containerizer {
                 return Ok(Exit::from(exit));
             }
             tracing::warn!(container_id = %id, "a supervisor was killed, and its container with it");
+            if self.inner.cgroups.hierarchies().is_empty() {
+                // Without cgroups, the process group is all that can still be found.
+                let _ = container.signal_group(libc::SIGKILL);
+            }
             let id = id.clone();
             self.blocking(move |inner| inner.kill_remaining(&id)).await?;
             Ok(Exit::lost())
@@ -292,7 +325,17 @@ impl Containerizer {
     pub fn update_blocking(&self, id: &ContainerId, resources: &Resources) -> Result<UpdateOutcome, Error> {
         let container = self.inner.container(id)?;
         let _update_guard = container.updating.lock();
-        self.inner.set_limits(&container.id, resources)
+        // It may have been removed while this call waited for the lock.
+        self.inner.container(id)?;
+        let edited = edits::update(&self.inner, id, resources);
+        let limited = self.inner.set_limits(id, resources);
+        let Err(reason) = edited else { return limited };
+        let field = "devices";
+        let mut errors = vec![isolators::Error::Rejected { field, reason }];
+        if let Err(Error::Limits(others)) = limited {
+            errors.extend(others);
+        }
+        Err(Error::Limits(errors))
     }
 
     /// Creates a pod, or changes the total limits of its containers. Their IDs are nested in the pod's.
@@ -327,6 +370,32 @@ impl Containerizer {
         Ok(usage)
     }
 
+    /// Asks the isolator modules for their metrics.
+    pub fn module_usage_blocking(&self) -> ModuleUsage {
+        edits::usage(&self.inner)
+    }
+
+    /// Scans for devices and modules, and retries the cleanups that have failed.
+    pub fn refresh_blocking(&self) {
+        self.inner.inventory.refresh();
+        edits::retry_cleanups(&self.inner);
+    }
+
+    /// Returns the amount to offer of each resource of devices and modules.
+    pub fn discovered(&self) -> BTreeMap<String, f64> {
+        edits::discovered(&self.inner)
+    }
+
+    /// Returns the resources that consist of whole devices or units.
+    pub(crate) fn unit_resources(&self) -> Vec<String> {
+        self.inner.inventory.unit_resources()
+    }
+
+    /// Returns how many devices of a resource were found.
+    pub(crate) fn device_count(&self, resource: &str) -> usize {
+        self.inner.inventory.count(resource)
+    }
+
     /// Returns the binds that were refused to the container or its pod. Costs one system call.
     pub fn refused_binds(&self, id: &ContainerId) -> Option<RefusedBinds> {
         self.inner.refused_binds(id)
@@ -353,6 +422,7 @@ impl Containerizer {
         if !exited.map_err(system_error("wait for the supervisor"))? {
             return Err(Error::Running(container.id.clone()));
         }
+        let _update_guard = container.updating.lock();
         self.inner.remove_cgroups(&container.id)?;
         faults::RELEASE_BEFORE_RECORDS.pass();
         self.inner.remove_records(&container.id)?;
@@ -378,15 +448,17 @@ impl Containerizer {
             .any(|item| item == id || item.pod().as_ref() == Some(id))
     }
 
-    /// Returns the unified hierarchy, if the host has one.
+    /// Returns the unified hierarchy, if callers can be located in it. That needs root.
     pub fn hierarchy(&self) -> Option<&Hierarchy> {
-        let unified = self.inner.cgroups.unified.as_ref()?;
+        let unified = self.inner.cgroups.unified.as_ref();
+        let unified = unified.filter(|_| self.inner.rootless.is_none())?;
         Some(unified.hierarchy())
     }
 
     /// Returns the CPU time of all containers, including exited ones, if the kernel accounts it.
     pub fn cpu_time(&self) -> Option<Duration> {
-        let text = std::fs::read_to_string(self.hierarchy()?.root().join("cpu.stat")).ok()?;
+        let hierarchy = self.inner.cgroups.unified.as_ref()?.hierarchy();
+        let text = std::fs::read_to_string(hierarchy.root().join("cpu.stat")).ok()?;
         let microseconds = text.lines().find_map(|line| line.strip_prefix("usage_usec "))?;
         microseconds.parse().ok().map(Duration::from_micros)
     }
@@ -466,6 +538,7 @@ impl Inner {
     }
 
     fn remove_cgroups(&self, id: &ContainerId) -> Result<(), Error> {
+        edits::cleanup(self, id);
         self.isolators.iter().for_each(|isolator| isolator.cleanup(id));
         self.cgroups.remove(id).map_err(cgroup_error)
     }

@@ -9,6 +9,8 @@
 //!     state                    written by the supervisor before the program is executed, or by an agent that aborted the launch
 //!     exit                     written by the supervisor when all processes have exited
 //!     state.tmp, exit.tmp      both files, until they are complete
+//!     resume                   the FIFO on which the launch waits for hooks and modules
+//!   devices/, edits/, modules/ the assigned units, the edits of containers, and the files of isolator modules
 //!   networks/                  the network files of containers: see `proffer_network`
 //! ```
 
@@ -16,7 +18,9 @@ use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use proffer_shim::plan::RESUME_FILE;
 use proffer_shim::record::{EXIT_FILE, Exit, STATE_FILE, State};
+use rustix::fs::{CWD, FileType, Mode};
 
 use crate::spec::ContainerId;
 use crate::storage::file_lock;
@@ -83,6 +87,14 @@ impl StateFiles {
     /// Creates a container's directory. Fails if it exists.
     pub(super) fn create(&self, id: &ContainerId) -> io::Result<()> {
         fs::create_dir(self.directory(id))
+    }
+
+    /// Creates and opens the FIFO on which a paused launch waits. A byte resumes the launch, and closing the file aborts
+    /// it.
+    pub(super) fn create_resume_fifo(&self, id: &ContainerId) -> io::Result<File> {
+        let path = self.directory(id).join(&*RESUME_FILE.to_string_lossy());
+        rustix::fs::mknodat(CWD, &path, FileType::Fifo, Mode::from_raw_mode(0o600), 0)?;
+        OpenOptions::new().read(true).write(true).open(path)
     }
 
     /// Removes a container's directory, even while a supervisor writes to it. Idempotent.

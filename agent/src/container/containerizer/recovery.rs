@@ -18,6 +18,8 @@ pub(super) fn recover(inner: &Inner, known: &[ContainerId]) -> Result<Vec<(Conta
         .map_err(system_error("list the containers"))?;
     found.extend(inner.cgroups.containers().map_err(super::cgroup_error)?);
     found.extend(inner.isolators.iter().flat_map(|isolator| isolator.containers()));
+    found.extend(inner.inventory.containers());
+    found.extend(inner.edit_records.all().into_keys());
     found.sort();
     found.dedup();
     let has_known_child = |pod: &ContainerId| known.iter().any(|id| id.pod().as_ref() == Some(pod));

@@ -1,46 +1,44 @@
-//! The `devices` isolator: allows the standard devices, and assigns whole devices such as GPUs exclusively to
-//! containers.
+//! The `devices` isolator: allows the standard devices, and those that the container was given.
 //!
 //! A BPF program on the container's cgroup checks every `open` and `mknod` of a device node, wherever the node is. The
 //! program lives as long as the cgroup, and is replaced atomically when the container's devices change. Nodes of
-//! assigned devices are created in the container's own `/dev`. A *unit* is one assignable device with all its nodes.
+//! assigned devices are created in the container's own `/dev`.
 //! See Linux, Documentation/admin-guide/cgroup-v2.rst, "Device controller".
 
-mod assignments;
-
-use std::collections::HashMap;
 use std::io;
-use std::os::fd::{AsFd, OwnedFd};
-use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::path::Path;
 use std::sync::Arc;
 
 use proffer_shim::bpf::{self, Hook};
-use rustix::fs::{FileType, Mode, OFlags, ResolveFlags};
+use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, ResolveFlags, Uid};
+use rustix::io::Errno;
 
-use self::assignments::DeviceAssignments;
-use super::{Config, DeviceNode, Error, Isolator, LaunchPlan, c_string, system_error};
-use crate::container::cgroups::{Cgroups, Unified, UpdateOutcome};
-use crate::spec::{ContainerId, ContainerSpec, DeviceUnit, EnforcementNote, Resources};
+use super::{DeviceNode, Error, Isolator, LaunchPlan, system_error};
+use crate::container::cgroups::{Cgroups, Unified};
+use crate::spec::{ContainerId, ContainerSpec, EnforcementNote};
 
 const PROGRAM_NAME: &str = "proffer_devices";
 /// `BPF_DEVCG_DEV_*`.
 const BLOCK: i32 = 1;
 const CHARACTER: i32 = 2;
+/// `BPF_DEVCG_ACC_*`, in the upper half of `access_type`. `mknod` is always allowed, because the launch needs it.
+const READ: i32 = 2 << 16;
+const WRITE: i32 = 4 << 16;
 
-/// An allow-list entry: the device type, a range of majors, and one minor or any.
-type Allowed = (i32, std::ops::RangeInclusive<u32>, Option<u32>);
+/// An allow-list entry: the device type, a range of majors, one minor or any, and the denied accesses.
+type Allowed = (i32, std::ops::RangeInclusive<u32>, Option<u32>, i32);
 /// The devices that every container may use: null, zero, full, random, urandom, tty, ptmx, and the terminals of
 /// `/dev/pts`.
 const ALWAYS_ALLOWED: [Allowed; 8] = [
-    (CHARACTER, 1..=1, Some(3)),
-    (CHARACTER, 1..=1, Some(5)),
-    (CHARACTER, 1..=1, Some(7)),
-    (CHARACTER, 1..=1, Some(8)),
-    (CHARACTER, 1..=1, Some(9)),
-    (CHARACTER, 5..=5, Some(0)),
-    (CHARACTER, 5..=5, Some(2)),
-    (CHARACTER, 136..=143, None),
+    (CHARACTER, 1..=1, Some(3), 0),
+    (CHARACTER, 1..=1, Some(5), 0),
+    (CHARACTER, 1..=1, Some(7), 0),
+    (CHARACTER, 1..=1, Some(8), 0),
+    (CHARACTER, 1..=1, Some(9), 0),
+    (CHARACTER, 5..=5, Some(0), 0),
+    (CHARACTER, 5..=5, Some(2), 0),
+    (CHARACTER, 136..=143, None, 0),
 ];
 
 #[derive(Debug)]
@@ -48,12 +46,10 @@ pub(super) struct DevicesIsolator {
     unified: Arc<Unified>,
     /// The program shared by containers without assigned devices.
     default_program: OwnedFd,
-    nodes: HashMap<DeviceUnit, Vec<DeviceNode>>,
-    assignments: DeviceAssignments,
 }
 
 impl DevicesIsolator {
-    pub(super) fn new(config: &Config, cgroups: &Cgroups) -> Result<Self, Error> {
+    pub(super) fn new(cgroups: &Cgroups) -> Result<Self, Error> {
         let unenforceable = |reason: String| Error::unenforceable("devices", reason);
         let no_cgroup2 = "cgroup2 is not mounted; mount it, for example on /sys/fs/cgroup/unified";
         let unified = cgroups
@@ -65,31 +61,10 @@ impl DevicesIsolator {
                 "failed to load a cgroup BPF program (CAP_BPF or root is needed): {error}"
             ))
         })?;
-        let mut nodes = HashMap::new();
-        for unit in &config.policy.devices {
-            let found = unit.nodes.iter().map(|path| node(path)).collect::<Result<_, _>>();
-            nodes.insert(unit.clone(), found.map_err(unenforceable)?);
-        }
-        let directory = config.runtime_dir.join("devices");
-        let assignments = DeviceAssignments::open(&directory, &config.policy.devices)
-            .map_err(system_error(format!("read {}", directory.display())))?;
         Ok(DevicesIsolator {
             unified,
             default_program,
-            nodes,
-            assignments,
         })
-    }
-
-    /// Returns the distinct nodes of the units.
-    fn nodes(&self, units: &[DeviceUnit]) -> Vec<DeviceNode> {
-        let mut nodes: Vec<DeviceNode> = Vec::new();
-        for node in units.iter().filter_map(|unit| self.nodes.get(unit)).flatten() {
-            if !nodes.contains(node) {
-                nodes.push(node.clone());
-            }
-        }
-        nodes
     }
 
     /// Opens the root directory of the container's processes.
@@ -139,75 +114,26 @@ impl Isolator for DevicesIsolator {
     }
 
     fn note(&self) -> EnforcementNote {
-        let mut text = String::from(
-            "cgroup-BPF: opening devices other than null, zero, full, random, urandom and terminals fails",
-        );
-        if !self.nodes.is_empty() {
-            text.push_str(&format!("; {} devices are assigned exclusively", self.nodes.len()));
-        }
+        let text = "cgroup-BPF: opening devices other than null, zero, full, random, urandom and terminals fails";
         EnforcementNote::enforced("devices", text)
     }
 
-    fn containers(&self) -> Vec<ContainerId> {
-        self.assignments.containers()
-    }
-
     fn limit(&self, container: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), Error> {
-        let units = self.assignments.set(&container.id, &container.resources.devices)?;
-        let nodes = self.nodes(&units);
-        self.attach(&container.id, &nodes, false)?;
-        plan.devices.extend(nodes);
-        Ok(())
+        self.attach(&container.id, &plan.devices, false)
     }
 
-    fn update(&self, container: &ContainerId, resources: &Resources) -> Result<UpdateOutcome, Error> {
-        let previous = self.assignments.get(container);
-        // A container without devices uses the shared, read-only /dev.
-        if previous.is_empty() && resources.devices.values().any(|count| *count > 0) {
-            return Err(Error::rejected(
-                "devices",
-                "only a container that was started with devices can be given more",
-            ));
-        }
-        let units = self.assignments.set(container, &resources.devices)?;
-        if units == previous {
-            return Ok(UpdateOutcome::Complete);
-        }
-        let (old, nodes) = (self.nodes(&previous), self.nodes(&units));
+    fn replace_devices(&self, container: &ContainerId, nodes: &[DeviceNode]) -> Result<(), Error> {
         // Grants new devices before their nodes exist, and revokes removed ones atomically.
-        self.attach(container, &nodes, true)?;
-        let added: Vec<_> = nodes.iter().filter(|node| !old.contains(node)).collect();
-        if added.is_empty() {
-            return Ok(UpdateOutcome::Complete);
+        self.attach(container, nodes, true)?;
+        if nodes.is_empty() {
+            return Ok(());
         }
-        let root = self.root_of(container)?;
-        make_nodes(&root, &added).map_err(system_error("create the nodes of added devices"))?;
-        Ok(UpdateOutcome::Complete)
+        make_nodes(&self.root_of(container)?, nodes).map_err(system_error("create the nodes of added devices"))
     }
-
-    fn cleanup(&self, container: &ContainerId) {
-        self.assignments.release(container);
-    }
-}
-
-fn node(path: &Path) -> Result<DeviceNode, String> {
-    let invalid = |problem: String| format!("{}: {problem}", path.display());
-    let metadata = path.metadata().map_err(|error| invalid(error.to_string()))?;
-    let kind = metadata.file_type();
-    if !kind.is_char_device() && !kind.is_block_device() {
-        return Err(invalid("is not a device".into()));
-    }
-    let bytes = path.as_os_str().as_encoded_bytes();
-    Ok(DeviceNode {
-        path: c_string("devices", bytes).map_err(|error| invalid(error.to_string()))?,
-        block: kind.is_block_device(),
-        major: rustix::fs::major(metadata.rdev()),
-        minor: rustix::fs::minor(metadata.rdev()),
-    })
 }
 
 /// Creates nodes in the `/dev` of a running container. Paths cannot escape its root directory.
-fn make_nodes(root: &OwnedFd, nodes: &[&DeviceNode]) -> io::Result<()> {
+fn make_nodes(root: &OwnedFd, nodes: &[DeviceNode]) -> io::Result<()> {
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let resolve_flags = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
     for node in nodes {
@@ -215,27 +141,39 @@ fn make_nodes(root: &OwnedFd, nodes: &[&DeviceNode]) -> io::Result<()> {
         let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {
             continue;
         };
-        let parent = rustix::fs::openat2(root, parent, flags, Mode::empty(), resolve_flags)?;
-        let kind = if node.block {
-            FileType::BlockDevice
-        } else {
-            FileType::CharacterDevice
-        };
-        let mode = Mode::from_raw_mode(0o666);
-        match rustix::fs::mknodat(&parent, name, kind, mode, rustix::fs::makedev(node.major, node.minor)) {
-            Err(rustix::io::Errno::EXIST) => continue,
+        let open = |path: &Path| rustix::fs::openat2(root, path, flags, Mode::empty(), resolve_flags);
+        if let (Err(Errno::NOENT), Some(above), Some(name)) = (open(parent), parent.parent(), parent.file_name()) {
+            rustix::fs::mkdirat(open(above)?, name, Mode::from_raw_mode(0o755))?;
+        }
+        let (parent, mode) = (open(parent)?, Mode::from_raw_mode(node.mode));
+        let device = rustix::fs::makedev(node.major, node.minor);
+        match rustix::fs::mknodat(&parent, name, node.kind, mode, device) {
+            Err(Errno::EXIST) => continue,
             result => result?,
         }
-        // Overrides the umask. The new node cannot be a symlink.
-        rustix::fs::chmodat(&parent, name, mode, rustix::fs::AtFlags::empty())?;
+        // The container's root may replace the node at any time, so it is changed through a descriptor.
+        let created = rustix::fs::openat(&parent, name, flags.difference(OFlags::DIRECTORY) | OFlags::NOFOLLOW, mode)?;
+        let status = rustix::fs::fstat(&created)?;
+        if (FileType::from_raw_mode(status.st_mode), status.st_rdev) != (node.kind, device) {
+            return Err(io::ErrorKind::AlreadyExists.into());
+        }
+        // Overrides the umask.
+        rustix::fs::chmod(format!("/proc/self/fd/{}", created.as_raw_fd()), mode)?;
+        let (uid, gid) = (Uid::from_raw(node.owner.0), Gid::from_raw(node.owner.1));
+        rustix::fs::chownat(&created, "", Some(uid), Some(gid), AtFlags::EMPTY_PATH)?;
     }
     Ok(())
 }
 
 fn load(nodes: &[DeviceNode]) -> io::Result<OwnedFd> {
-    let assigned = nodes.iter().map(|node| {
-        let kind = if node.block { BLOCK } else { CHARACTER };
-        (kind, node.major..=node.major, Some(node.minor))
+    let assigned = nodes.iter().filter_map(|node| {
+        let kind = match node.kind {
+            FileType::BlockDevice => BLOCK,
+            FileType::CharacterDevice => CHARACTER,
+            _ => return None,
+        };
+        let denied = if node.readable { 0 } else { READ } | if node.writable { 0 } else { WRITE };
+        Some((kind, node.major..=node.major, Some(node.minor), denied))
     });
     let allowed: Vec<Allowed> = ALWAYS_ALLOWED.iter().cloned().chain(assigned).collect();
     bpf::load(Hook::Device, PROGRAM_NAME, &program(&allowed))
@@ -246,19 +184,21 @@ fn program(allowed: &[Allowed]) -> Vec<[u8; 8]> {
     const EXIT: [u8; 8] = [0x95, 0, 0, 0, 0, 0, 0, 0];
     let set_verdict = |value: i32| bpf::instruction(0xb7, 0x00, 0, value);
     let mut program = vec![
-        // r2 = the access and, in its lower half, the type; r3 = major; r4 = minor
+        // r2 = the type; r3 = major; r4 = minor; r5 = the access and, in its lower half, the type
+        bpf::instruction(0x61, 0x15, 0, 0),
         bpf::instruction(0x61, 0x12, 0, 0),
         bpf::instruction(0x57, 0x02, 0, 0xffff),
         bpf::instruction(0x61, 0x13, 4, 0),
         bpf::instruction(0x61, 0x14, 8, 0),
     ];
-    for (kind, majors, minor) in allowed {
+    for (kind, majors, minor, denied) in allowed {
         let mut comparisons = vec![
             (0x55, 0x02, *kind),
             (0xa5, 0x03, *majors.start() as i32),
             (0x25, 0x03, *majors.end() as i32),
         ];
         comparisons.extend(minor.map(|minor| (0x55, 0x04, minor as i32)));
+        comparisons.extend((*denied != 0).then_some((0x45, 0x05, *denied)));
         let end = comparisons.len() as i16 + 1;
         for (index, (code, register, value)) in comparisons.into_iter().enumerate() {
             program.push(bpf::instruction(code, register, end - index as i16, value));
@@ -275,7 +215,7 @@ mod tests {
 
     /// Runs the program as the kernel would.
     fn run(program: &[[u8; 8]], kind: i32, major: u32, minor: u32) -> i32 {
-        let (mut registers, mut at) = ([0i64; 5], 0);
+        let (mut registers, mut at) = ([0i64; 6], 0);
         loop {
             let [code, register, low, high, a, b, c, d] = program[at];
             let (offset, value) = (i16::from_le_bytes([low, high]), i32::from_le_bytes([a, b, c, d]));
@@ -299,6 +239,7 @@ mod tests {
                     false
                 }
                 0x55 => registers[assigned] != i64::from(value),
+                0x45 => registers[assigned] & i64::from(value) != 0,
                 0xa5 => registers[assigned] < i64::from(value),
                 0x25 => registers[assigned] > i64::from(value),
                 0x95 => return registers[0] as i32,
@@ -311,7 +252,9 @@ mod tests {
     #[test]
     fn only_what_is_listed_passes() {
         let mut allowed = ALWAYS_ALLOWED.to_vec();
-        allowed.push((BLOCK, 7..=7, Some(3)));
+        allowed.push((BLOCK, 7..=7, Some(3), 0));
+        // The interpreter opens for reading and writing.
+        allowed.push((BLOCK, 7..=7, Some(4), WRITE));
         let program = program(&allowed);
         for (kind, major, minor) in [
             (2, 1, 3),

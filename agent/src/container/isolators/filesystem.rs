@@ -20,7 +20,7 @@ use proffer_shim::plan::Step;
 use rustix::fs::{AtFlags, CWD, Mode, StatxAttributes, StatxFlags};
 
 use self::dev::Dev;
-use super::{Config, DeviceNode, Error, Isolator, LaunchPlan, c_string, kernel_version, system_error};
+use super::{Config, Error, Isolator, LaunchPlan, c_string, kernel_version, system_error};
 use crate::spec::{ContainerSpec, EnforcementNote};
 
 const SYS: &str = "/sys";
@@ -40,6 +40,10 @@ const SENSITIVE_PROC_PATHS: [&CStr; 5] = [
 #[derive(Debug)]
 pub(super) struct FilesystemIsolator {
     private_proc: bool,
+    /// False if a rootless agent's state is under `/tmp`, as it is with a home directory there. Its tasks share files
+    /// beside that state.
+    private_tmp: bool,
+    is_rootless: bool,
     dev: Dev,
     /// The entries of [`SENSITIVE_PROC_PATHS`] that exist on this kernel.
     sensitive_proc_paths: Vec<&'static CStr>,
@@ -66,17 +70,21 @@ impl FilesystemIsolator {
         let private_proc = config.isolation.iter().any(|name| name == "namespaces");
         let exists = |path: &&CStr| path.to_str().is_ok_and(|path| Path::new(path).exists());
         let sensitive_proc_paths = SENSITIVE_PROC_PATHS.into_iter().filter(exists).collect();
+        let is_rootless = config.policy.rootless;
+        let private_tmp = !(is_rootless && config.runtime_dir.starts_with("/tmp"));
         Ok(FilesystemIsolator {
             private_proc,
-            dev: Dev::new(),
+            private_tmp,
+            is_rootless,
+            dev: if is_rootless { Dev::host() } else { Dev::new() },
             sensitive_proc_paths,
             read_only: control_mounts(&mounts),
-            program: agent_binary::path_under_tmp(),
+            program: agent_binary::path_under_tmp().filter(|_| private_tmp),
             sandboxes: config
                 .policy
                 .hidden_sandboxes
                 .clone()
-                .filter(|path| !path.starts_with("/tmp")),
+                .filter(|path| !(private_tmp && path.starts_with("/tmp"))),
         })
     }
 }
@@ -87,7 +95,12 @@ impl Isolator for FilesystemIsolator {
     }
 
     fn note(&self) -> EnforcementNote {
-        let text = "mount namespace: private /tmp, /dev and /proc; /sys and cgroups read-only";
+        let private = match (self.is_rootless, self.private_tmp) {
+            (false, _) => "/tmp, /dev",
+            (true, true) => "/tmp, /dev/shm",
+            (true, false) => "/dev/shm",
+        };
+        let text = format!("mount namespace: private {private} and /proc; /sys and cgroups read-only");
         EnforcementNote::enforced("filesystem", text)
     }
 
@@ -123,7 +136,7 @@ impl Isolator for FilesystemIsolator {
             }
         }
         if container.image.is_some() {
-            self.dev.prepare(container, &mut plan.mounts, &plan.devices);
+            self.dev.prepare(container, plan);
             return Ok(());
         }
         for path in self.read_only.iter().filter(|path| is_mounted(path)) {
@@ -132,8 +145,10 @@ impl Isolator for FilesystemIsolator {
                 path.as_os_str().as_encoded_bytes(),
             )?));
         }
-        self.dev.prepare(container, &mut plan.mounts, &plan.devices);
-        private_tmp(container, plan)?;
+        self.dev.prepare(container, plan);
+        if self.private_tmp {
+            private_tmp(container, plan)?;
+        }
         if let Some(sandboxes) = &self.sandboxes {
             hide_sandboxes(sandboxes, container, plan)?;
         }

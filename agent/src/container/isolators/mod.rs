@@ -23,11 +23,13 @@ mod volumes;
 use std::ffi::CString;
 use std::fmt;
 use std::os::fd::BorrowedFd;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use proffer_shim::plan::Steps;
 
 use crate::container::cgroups::{self, Cgroups, UpdateOutcome};
+use crate::container::edits::{DeviceNode, Mount};
 use crate::spec::{ContainerId, ContainerSpec, EnforcementNote, RefusedBinds, Resources, Usage};
 
 pub use config::{Config, ISOLATORS};
@@ -92,14 +94,20 @@ pub struct LaunchPlan {
     pub clone_flags: u64,
     /// The cgroup files that the supervisor monitors.
     pub watched: WatchedFiles,
-    /// The devices assigned to the container, for its `/dev`.
+    /// The nodes of the container's devices and modules, for its `/dev`. Set before the isolators run.
     pub devices: Vec<DeviceNode>,
+    /// The mounts of its devices and modules. Set before the isolators run.
+    pub edit_mounts: Vec<Mount>,
+    /// The path at which its image is mounted while hooks run, if any do. Set before the isolators run.
+    pub staged_root: Option<PathBuf>,
     /// Opens mount sources while the host's mounts are still visible.
     pub mount_sources: Steps,
     /// Sets up the mounts.
     pub mounts: Steps,
     /// Attaches the volumes.
     pub volumes: Steps,
+    /// Detaches the host's root after the hooks, if the image was staged.
+    pub pivot: Steps,
     /// Creates the Landlock rules while their paths can still be opened.
     pub rules: Steps,
     /// Sets resource limits and switches to the user.
@@ -108,16 +116,6 @@ pub struct LaunchPlan {
     pub confinement: Steps,
     /// Writable paths inside the container, besides its sandbox, `/tmp` and `/dev`.
     pub writable: Vec<CString>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DeviceNode {
-    /// The path, on the host and in the container.
-    pub path: CString,
-    /// True for a block device, false for a character device.
-    pub block: bool,
-    pub major: u32,
-    pub minor: u32,
 }
 
 /// Paths of cgroup files that the supervisor watches, or reads at exit. Empty if not applicable.
@@ -157,8 +155,8 @@ pub trait Isolator: Send + Sync + fmt::Debug {
         Vec::new()
     }
 
-    /// Sets limits on the container's cgroups. Runs for all isolators before any `prepare`, so it may fill `devices`
-    /// and `watched` of the plan for others to use.
+    /// Sets limits on the container's cgroups. Runs for all isolators before any `prepare`, so it may fill `watched`
+    /// of the plan.
     fn limit(&self, container: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), Error> {
         let _ = (container, plan);
         Ok(())
@@ -181,6 +179,12 @@ pub trait Isolator: Send + Sync + fmt::Debug {
     fn update(&self, container: &ContainerId, resources: &Resources) -> Result<UpdateOutcome, Error> {
         let _ = (container, resources);
         Ok(UpdateOutcome::Complete)
+    }
+
+    /// Replaces the device nodes that a running container may use.
+    fn replace_devices(&self, container: &ContainerId, nodes: &[DeviceNode]) -> Result<(), Error> {
+        let _ = (container, nodes);
+        Ok(())
     }
 
     /// Adds its statistics to `usage`.
@@ -239,7 +243,7 @@ fn open_one(name: &str, config: &Config, cgroups: &Arc<Cgroups>) -> Result<Box<d
         "memory" => Box::new(memory::MemoryIsolator::new(cgroups)?),
         "pids" => Box::new(pids::PidsIsolator::new(cgroups, config.pids_max_default)?),
         "ports" => Box::new(ports::PortsIsolator::new(cgroups, config.policy.task_address)?),
-        "devices" => Box::new(devices::DevicesIsolator::new(config, cgroups)?),
+        "devices" => Box::new(devices::DevicesIsolator::new(cgroups)?),
         "network" => Box::new(network::NetworkIsolator::new(cgroups)?),
         "io" => Box::new(io::IoIsolator::new(config, cgroups)?),
         "namespaces" => Box::new(namespaces::NamespacesIsolator),

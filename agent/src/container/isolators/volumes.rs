@@ -4,6 +4,10 @@
 //! volume's source into a numbered *slot* while the host's mounts are visible; another mounts it after all other
 //! mounts. A secret is written to a file in the runtime directory, which only root can enter, and is removed with the
 //! container.
+//!
+//! A rootless agent without user namespaces cannot mount. It puts a symbolic link to the source into the sandbox.
+
+mod edit_mounts;
 
 use std::ffi::CString;
 use std::fs::File;
@@ -28,6 +32,8 @@ const CONFINED: u64 = RESOLVE_BENEATH | RESOLVE_NO_SYMLINKS;
 #[derive(Debug)]
 pub(super) struct VolumesIsolator {
     secrets: PathBuf,
+    /// True if volumes are linked instead of mounted.
+    uses_links: bool,
 }
 
 impl VolumesIsolator {
@@ -35,7 +41,10 @@ impl VolumesIsolator {
         let secrets = config.runtime_dir.join("secrets");
         let created = std::fs::DirBuilder::new().mode(0o700).recursive(true).create(&secrets);
         created.map_err(system_error(format!("create {}", secrets.display())))?;
-        Ok(VolumesIsolator { secrets })
+        Ok(VolumesIsolator {
+            secrets,
+            uses_links: config.policy.rootless && config.isolation.iter().all(|name| name != "filesystem"),
+        })
     }
 
     /// Returns a volume's source as a trusted directory, a path under it, and `RESOLVE_*` flags. Creates the source if
@@ -192,12 +201,41 @@ fn create_mount_point(spec: &ContainerSpec, volume: &Volume, is_directory: bool)
     }
 }
 
+/// Puts a link to a volume's source in the place of its mount.
+fn link(spec: &ContainerSpec, volume: &Volume, source: &Path) -> Result<(), Error> {
+    let path = inner_path(spec, volume);
+    if !path.starts_with(&spec.sandbox) {
+        let reason = format!(
+            "{} is outside of the sandbox, which needs root or user namespaces; use a relative path",
+            path.display()
+        );
+        return Err(Error::rejected("container.volumes", reason));
+    }
+    if path == source {
+        return Ok(());
+    }
+    // An enclosing persistent volume keeps the link of an earlier task.
+    if path.is_symlink() {
+        let _ = std::fs::remove_file(&path);
+    }
+    let created = path.parent().map_or(Ok(()), std::fs::create_dir_all);
+    let linked = created.and_then(|()| std::os::unix::fs::symlink(source, &path));
+    linked.map_err(system_error(format!("link the volume {}", volume.target.display())))
+}
+
 impl Isolator for VolumesIsolator {
     fn name(&self) -> &'static str {
         "volumes"
     }
 
     fn note(&self) -> EnforcementNote {
+        if self.uses_links {
+            return EnforcementNote {
+                isolator: "volumes",
+                text: "symbolic links in the sandbox, which cannot be read-only".into(),
+                enforced: false,
+            };
+        }
         EnforcementNote::enforced("volumes", "nodev and nosuid mounts; symlinks cannot escape")
     }
 
@@ -222,6 +260,10 @@ impl Isolator for VolumesIsolator {
                 _ => "create the source of".to_owned(),
             };
             let (root, path, resolve) = self.source(spec, slot, volume).map_err(volume_error(&action))?;
+            if self.uses_links {
+                link(spec, volume, &root.join(&path))?;
+                continue;
+            }
             let is_directory = match &volume.source {
                 VolumeSource::Secret { .. } => false,
                 VolumeSource::Sandbox { .. } | VolumeSource::Pod { .. } | VolumeSource::Persistent { .. } => true,
@@ -253,7 +295,7 @@ impl Isolator for VolumesIsolator {
                 shifted: spec.ids().is_some() && matches!(volume.source, VolumeSource::Persistent { .. }),
             });
         }
-        Ok(())
+        edit_mounts::prepare(spec, plan)
     }
 
     fn restrict(&self, spec: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), Error> {
@@ -261,6 +303,11 @@ impl Isolator for VolumesIsolator {
         let outside = spec.volumes.iter().filter(|volume| volume.target.is_absolute());
         for volume in outside.filter(|volume| !volume.read_only) {
             plan.writable.push(c_path(&volume.target)?);
+        }
+        for mount in plan.edit_mounts.iter().filter(|mount| !mount.is_read_only()) {
+            if mount.container_path.is_absolute() {
+                plan.writable.push(c_path(&mount.container_path)?);
+            }
         }
         Ok(())
     }

@@ -21,7 +21,8 @@ use rustix::mount::{
     open_tree,
 };
 
-use super::DeviceNode;
+use crate::container::edits::{DeviceNode, Mount};
+use crate::container::isolators::LaunchPlan;
 use crate::spec::ContainerSpec;
 
 const DEVICES: [(&CStr, u32, u32); 6] = [
@@ -49,6 +50,8 @@ const TTY_GID: u32 = 5;
 pub(super) struct Dev {
     shared: Option<OwnedFd>,
     mqueue: bool,
+    /// True if containers keep the host's `/dev`, except for `/dev/shm`.
+    is_host: bool,
 }
 
 impl Dev {
@@ -60,6 +63,16 @@ impl Dev {
         Dev {
             shared: shared.ok(),
             mqueue: filesystems.split_whitespace().any(|kind| kind == "mqueue"),
+            is_host: false,
+        }
+    }
+
+    /// The `/dev` of a rootless agent, which cannot create device nodes.
+    pub(super) fn host() -> Self {
+        Dev {
+            shared: None,
+            mqueue: false,
+            is_host: true,
         }
     }
 
@@ -68,12 +81,19 @@ impl Dev {
         self.shared.as_ref().map(AsFd::as_fd)
     }
 
-    /// Adds the steps. `devices` are those assigned to the container.
-    pub(super) fn prepare(&self, container: &ContainerSpec, steps: &mut Steps, devices: &[DeviceNode]) {
+    /// Adds the steps, including those for the plan's devices and for its mount points in `/dev`.
+    pub(super) fn prepare(&self, container: &ContainerSpec, plan: &mut LaunchPlan) {
+        let (steps, devices) = (&mut plan.mounts, &plan.devices);
+        let mounts = plan.edit_mounts.iter();
+        let mounts: Vec<_> = mounts.filter(|mount| mount.container_path.starts_with("/dev")).collect();
+        let shared_memory = mount(c"tmpfs", c"/dev/shm", MS_NOSUID | MS_NODEV, c"mode=1777");
+        if self.is_host {
+            return steps.push(&shared_memory);
+        }
         let host_id = |id: u32| container.ids().and_then(|ids| ids.host(id)).unwrap_or(id);
         let options = |text: String| CString::new(text).expect("numbers contain no NUL");
         let may_write = container.image.is_some() || container.user.uid == 0;
-        if self.shared.is_some() && devices.is_empty() && !may_write {
+        if self.shared.is_some() && devices.is_empty() && mounts.is_empty() && !may_write {
             steps.push(&Step::AttachShared(c"/dev"));
             steps.push(&Step::ReadOnly(c"/dev"));
         } else {
@@ -81,14 +101,15 @@ impl Dev {
                 steps,
                 &options(format!("mode=755,size=64m,uid={0},gid={0}", host_id(0))),
             );
-            devices.iter().for_each(|device| push_device(steps, device));
         }
         let terminals = options(format!("newinstance,ptmxmode=0666,mode=0620,gid={}", host_id(TTY_GID)));
         steps.push(&mount(c"devpts", c"/dev/pts", MS_NOSUID | MS_NOEXEC, &terminals));
-        steps.push(&mount(c"tmpfs", c"/dev/shm", MS_NOSUID | MS_NODEV, c"mode=1777"));
+        steps.push(&shared_memory);
         if self.mqueue {
             steps.push(&mount(c"mqueue", c"/dev/mqueue", MS_NOSUID | MS_NODEV | MS_NOEXEC, c""));
         }
+        devices.iter().for_each(|device| push_device(steps, device));
+        mounts.into_iter().for_each(|mount| push_mount_point(steps, mount));
     }
 }
 
@@ -111,12 +132,11 @@ fn push_private_dev(steps: &mut Steps, options: &CStr) {
     }
 }
 
-/// Adds the steps for a device node and its parent directories.
-fn push_device(steps: &mut Steps, device: &DeviceNode) {
-    let path = Path::new(OsStr::from_bytes(device.path.to_bytes()));
+/// Adds the steps for a directory below `/dev` and its parents.
+fn push_directories(steps: &mut Steps, path: Option<&Path>) {
     let mut directories: Vec<_> = path
-        .ancestors()
-        .skip(1)
+        .into_iter()
+        .flat_map(Path::ancestors)
         .take_while(|path| *path != Path::new("/dev"))
         .collect();
     directories.reverse();
@@ -128,17 +148,38 @@ fn push_device(steps: &mut Steps, device: &DeviceNode) {
             });
         }
     }
-    let kind = if device.block {
-        FileType::BlockDevice
-    } else {
-        FileType::CharacterDevice
-    };
+}
+
+fn push_device(steps: &mut Steps, device: &DeviceNode) {
+    let path = device.path.as_c_str();
+    if DEVICES.iter().any(|(standard, ..)| *standard == path) {
+        return;
+    }
+    push_directories(steps, Path::new(OsStr::from_bytes(path.to_bytes())).parent());
     steps.push(&Step::Device {
-        path: &device.path,
-        mode: kind.as_raw_mode() | 0o666,
+        path,
+        mode: device.kind.as_raw_mode() | device.mode,
         major: device.major,
         minor: device.minor,
     });
+    let (uid, gid) = device.owner;
+    steps.push(&Step::ChangeOwner { path, uid, gid });
+}
+
+fn push_mount_point(steps: &mut Steps, mount: &Mount) {
+    let target = &mount.container_path;
+    if mount.is_directory() {
+        return push_directories(steps, Some(target));
+    }
+    push_directories(steps, target.parent());
+    if let Ok(path) = CString::new(target.as_os_str().as_bytes()) {
+        steps.push(&Step::Device {
+            path: &path,
+            mode: FileType::RegularFile.as_raw_mode() | 0o644,
+            major: 0,
+            minor: 0,
+        });
+    }
 }
 
 /// Creates the shared `/dev` as a detached mount. Fails if the kernel cannot clone it.

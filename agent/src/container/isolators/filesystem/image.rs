@@ -30,7 +30,7 @@ pub(super) fn change_root(container: &ContainerSpec, image: &ImageRoot, plan: &m
     attached.push((&sandbox, &ImageRoot::SANDBOX[1..], false));
 
     // The overlay is mounted over its own work directory, which saves creating a mount point.
-    let root = container.sandbox.join(ImageRoot::LAYER_DIRECTORY);
+    let root = (plan.staged_root.clone()).unwrap_or_else(|| container.sandbox.join(ImageRoot::LAYER_DIRECTORY));
     let root = c_string("sandbox", root.as_os_str().as_encoded_bytes())?;
     for (slot, (from, _, _)) in (OWN_SLOT..).zip(&attached) {
         plan.mount_sources.push(&Step::CloneMountBeneath {
@@ -41,7 +41,12 @@ pub(super) fn change_root(container: &ContainerSpec, image: &ImageRoot, plan: &m
         });
     }
     mount(container, image, &root, plan)?;
-    plan.mounts.push(&Step::ChangeRoot(&root));
+    if plan.staged_root.is_some() {
+        plan.mounts.push(&Step::EnterRoot(&root));
+        plan.pivot.push(&Step::ChangeRoot(&root));
+    } else {
+        plan.mounts.push(&Step::ChangeRoot(&root));
+    }
     for (slot, (_, to, read_only)) in (OWN_SLOT..).zip(&attached) {
         plan.mounts.push(&Step::AttachBeneath {
             slot,

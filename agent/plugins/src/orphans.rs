@@ -1,5 +1,4 @@
-//! Cleanup of orphaned CNI plugin processes. A plugin that outlives its agent could connect a container while the next
-//! agent disconnects it.
+//! Cleanup of plugin processes that have outlived their agent.
 
 use std::collections::HashSet;
 use std::os::unix::ffi::OsStrExt as _;
@@ -9,17 +8,14 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, getpgid, getpgrp, kill_process_group};
 
-/// The environment variable that marks a plugin process as belonging to one agent. Its value is the agent's directory
-/// of network records.
-pub(super) const VARIABLE: &str = "PROFFER_NETWORKS";
 /// How long to wait for killed plugin processes to exit.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Kills the process groups of the plugins that were started with this record directory.
-pub(crate) fn kill_orphans(record_directory: &Path) {
+/// Kills the process groups of the plugins that were started with this variable and value.
+pub fn kill_orphans(marker: &str, value: &Path) {
     let deadline = Instant::now() + TIMEOUT;
     while Instant::now() < deadline {
-        let groups = groups(record_directory);
+        let groups = groups(marker, value);
         if groups.is_empty() {
             return;
         }
@@ -33,8 +29,8 @@ pub(crate) fn kill_orphans(record_directory: &Path) {
 
 /// Returns the process groups of the processes whose environment has the marker variable. Zombies are not found,
 /// because their environment is empty.
-fn groups(record_directory: &Path) -> HashSet<Pid> {
-    let variable = [VARIABLE.as_bytes(), b"=", record_directory.as_os_str().as_bytes()].concat();
+fn groups(marker: &str, value: &Path) -> HashSet<Pid> {
+    let variable = [marker.as_bytes(), b"=", value.as_os_str().as_bytes()].concat();
     let processes = std::fs::read_dir("/proc").into_iter().flatten().flatten();
     let pids = processes.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
     let is_marked = |pid: &i32| {
