@@ -9,6 +9,7 @@ pub mod capabilities;
 pub mod chaos;
 pub mod cluster;
 pub mod credential;
+pub mod etcd;
 pub mod faults;
 pub mod framework;
 pub mod hosts;
@@ -17,10 +18,14 @@ pub mod images;
 pub mod load;
 pub mod pages;
 mod power_cut;
+#[cfg(feature = "frameworks")]
 pub mod proxies;
 pub mod registry_fixture;
 pub mod sim;
 pub mod site;
+#[cfg(feature = "streaming")]
+pub mod soak;
+#[cfg(feature = "streaming")]
 pub mod streams;
 pub mod system;
 mod task_binaries;

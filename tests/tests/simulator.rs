@@ -7,6 +7,7 @@ use std::sync::Mutex;
 
 use proffer_master_core::PlantedBug as CoreBug;
 use proffer_replication::PlantedBug;
+use proffer_tests::sim::overload::{self, OverloadOptions};
 use proffer_tests::sim::{Campaign, Options, Planted, SimFailure, run};
 
 /// The number of seeds in the test suite. The search for injected bugs uses the same ones.
@@ -32,6 +33,7 @@ fn every_invariant_holds_under_seeded_faults() {
     // Guards against a simulation that exercises too little.
     let report = campaign.report;
     assert!(report.leader_kills > SEEDS, "{report}");
+    assert!(report.refused_links > SEEDS / 4, "{report}");
     assert!(report.terms > 2 * SEEDS, "{report}");
     assert!(report.tasks > 8 * SEEDS, "{report}");
     assert!(report.preempted > SEEDS / 10, "{report}");
@@ -131,6 +133,19 @@ fn a_snapshot_that_its_receiver_ignores_is_found() {
 }
 
 #[test]
+fn one_follower_with_a_refused_link_does_not_depose_the_leader() {
+    let options = Options {
+        only_refused_link: true,
+        ..bare()
+    };
+    for seed in 0..30 {
+        let report = run(seed, &options).unwrap_or_else(|failure| panic!("{failure}"));
+        assert!(report.refused_links > 0, "seed {seed}: {report}");
+    }
+    is_found(Planted::Member(PlantedBug::PreVoteSkipped), &["leader_kept"], &options);
+}
+
+#[test]
 fn stale_reads_are_found() {
     let options = Options {
         state_clients: 10,
@@ -177,6 +192,7 @@ fn each_promise_of_the_core_has_a_checker_that_sees_it_broken() {
         (CoreBug::VolumesDestroyed, "volumes_kept"),
         (CoreBug::FollowersSkipChanges, "states_equal"),
         (CoreBug::AcknowledgementsDropped, "progress_after_heal"),
+        (CoreBug::UpdatesNotRetried, "progress_after_heal"),
         (CoreBug::LimitsIgnored, "resources_conserved"),
         (CoreBug::PartialGangs, "gangs_whole"),
         (CoreBug::SlowReadersFlooded, "readers_spared"),
@@ -186,4 +202,27 @@ fn each_promise_of_the_core_has_a_checker_that_sees_it_broken() {
             failures(Planted::Core(bug), &Options::default()).any(|failure| failure.violation.checker == checker);
         assert!(is_seen, "{checker} never sees {bug:?}");
     }
+}
+
+/// Runs the overload, and returns the names of the requirements that it misses.
+fn missed_under_overload(old_agents_percent: usize, admission_control: bool) -> Vec<&'static str> {
+    let options = OverloadOptions {
+        old_agents_percent,
+        admission_control,
+    };
+    let report = overload::run(options).unwrap();
+    eprintln!("{options:?}: {report:?}");
+    report.violations().iter().map(|violation| violation.checker).collect()
+}
+
+#[test]
+fn a_master_keeps_its_rate_at_three_times_its_capacity() {
+    for old_agents_percent in [0, 50] {
+        assert_eq!(missed_under_overload(old_agents_percent, true), [""; 0]);
+    }
+}
+
+#[test]
+fn overload_is_detected_with_agent_retries_and_no_admission_control() {
+    assert_eq!(missed_under_overload(100, false), ["rate_sustained", "backlog_bounded"]);
 }

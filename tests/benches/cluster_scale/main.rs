@@ -1,15 +1,18 @@
 //! Benchmark of a master's launch throughput and offer latency, by number of agents.
 //!
-//! `cargo bench -p proffer-tests --bench cluster-scale [-- --quick | --agents=N] [--rate=N] [--tasks=N]
-//! [--frameworks=N] [--seconds=N] [--spread-percent=N] [--agents-per-connection=N | --tls] [--program=PATH]
+//! `cargo bench -p proffer-tests --no-default-features --bench cluster-scale [-- --quick | --agents=N] [--rate=N]
+//! [--tasks=N] [--frameworks=N] [--seconds=N] [--spread-percent=N] [--agents-per-connection=N | --tls] [--old-agents]
+//! [--program=PATH] [--overload [--factor=N] [--windows=N] [--window-seconds=N]]
 //! [--pollers=N [--poll-seconds=N] [--polled=protobuf|page] [--rounds=N]] [--browsers=N [--rounds=N]]`
 //!
-//! `--program` names another build of `proffer-under-test` to compare. With `--tls`, each agent has its own certificate
-//! and connection, like a real one.
+//! `--program` names another `proffer` binary to run as the master. With `--tls`, each agent has its own certificate
+//! and connection, like a real one. With `--old-agents`, agents resend updates on a timer, as those of commit 2a75d4a
+//! do. [`overload`] describes `--overload`.
 //!
-//! One master runs as a process with a durable registry. This process simulates the agents and frameworks over the real
-//! protocols. At 1,000, 10,000 and 50,000 agents there are 100,000 tasks of 10 s each, so keeping up takes 10,000
-//! launches per second. Each task runs and finishes, and both updates are acknowledged.
+//! One master runs as a process with default settings. This process simulates the agents over the real protocol, and
+//! runs the schedulers on the SDK, with TLS and an ordinary token. At 1,000, 10,000 and 50,000 agents there are 100,000
+//! tasks of 10 s each, so keeping up takes 10,000 launches per second. A launch counts only if its task runs and
+//! finishes. The benchmark fails after its results if a task was dropped.
 //!
 //! Offer latency is the time from an agent's terminal update until a framework receives the freed resources in an
 //! offer. The master and the load share the CPUs, so compare the master's CPU time per launch.
@@ -23,12 +26,17 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
+use measurement::Load;
+use overload::Overload;
 use pollers::{Endpoint, Polled, Pollers, Polling};
-use proffer_tests::load::{Churn, ChurnOptions, Counts, Fleet, FleetOptions};
+use proffer_tests::load::{Churn, ChurnOptions, Fleet, FleetOptions};
 use proffer_tests::pages::Readers;
 use proffer_tests::{Cluster, bench};
 
+mod measurement;
+mod overload;
 mod pollers;
+mod queue_delay;
 
 /// A fast allocator keeps the load generator's own cost low.
 #[global_allocator]
@@ -57,7 +65,7 @@ struct Parameters {
     frameworks: usize,
     /// The number of concurrent tasks.
     tasks: usize,
-    /// The target launches per second.
+    /// The demand in launches per second. With `overload`, that of the first step.
     rate: usize,
     spread: f64,
     seconds: u64,
@@ -69,6 +77,7 @@ struct Parameters {
     browsers: usize,
     /// The number of alternations with and without readers.
     rounds: usize,
+    overload: Option<Overload>,
 }
 
 #[tokio::main(flavor = "multi_thread", worker_threads = 2)]
@@ -77,15 +86,18 @@ async fn main() -> anyhow::Result<()> {
     let quick = bench::is_quick();
     let tls = bench::has_flag("--tls");
     let only = bench::number::<usize>("--agents=")?;
+    let overload = Overload::from_arguments()?;
     let agents = match only {
         Some(agents) => vec![agents],
         None if quick => vec![500],
+        None if overload.is_some() => vec![10_000],
         None => vec![1_000, 10_000, 50_000],
     };
-    let (tasks, rate, seconds) = if quick {
-        (5_000, 2_500, 5)
-    } else {
-        (100_000, 10_000, 20)
+    let (tasks, rate, seconds) = match (quick, overload) {
+        (true, None) => (5_000, 2_500, 5),
+        (true, Some(_)) => (5_000, 2_500, 2),
+        (false, None) => (100_000, 10_000, 20),
+        (false, Some(_)) => (100_000, 4_000, 10),
     };
     for agents in agents {
         let shape = Parameters {
@@ -106,18 +118,11 @@ async fn main() -> anyhow::Result<()> {
             },
             browsers: bench::number("--browsers=")?.unwrap_or_default(),
             rounds: bench::number("--rounds=")?.unwrap_or(3),
+            overload,
         };
         shape.run().await?;
     }
     Ok(())
-}
-
-/// Counters at one point in time.
-struct Mark {
-    at: Instant,
-    counts: Counts,
-    master_seconds: f64,
-    load_seconds: f64,
 }
 
 impl Parameters {
@@ -142,6 +147,7 @@ impl Parameters {
             mem_mib: shares as f64 * MEM_MIB,
             disk_mib: 0.0,
             remembers: false,
+            resends: bench::has_flag("--old-agents"),
             // Agents register at the launch rate, so that the initial burst does not distort the result.
             coming: Duration::from_secs_f64(self.tasks as f64 / fill_rate as f64),
             ..FleetOptions::new(cluster.masters(), self.agents)
@@ -172,38 +178,51 @@ impl Parameters {
         fleet.all_attached(DEADLINE).await?;
         let filled = began.elapsed().as_secs_f64();
         self.print("registered_and_filled_s", filled, "s", capacity as usize);
+        let mut load = Load {
+            name: self.name(),
+            master,
+            slots: capacity,
+            churn,
+            fleet,
+        };
+        match &self.overload {
+            Some(overload) => {
+                let step = Duration::from_secs(self.seconds);
+                overload.run(&mut cluster, &mut load, self.rate as f64, step).await?;
+            }
+            None => self.measure(&mut cluster, &mut load, idle_mib).await?,
+        }
+        load.churn.stop();
+        tokio::select! {
+            drained = load.fleet.all_acknowledged(DEADLINE) => drained?,
+            ended = load.churn.pass(DEADLINE * 2) => ended?,
+        }
+        cluster.stop().await?;
+        let dropped = load.churn.counts().dropped;
+        ensure!(dropped == 0, "{dropped} tasks were dropped");
+        Ok(())
+    }
+
+    /// Measures at a constant demand.
+    async fn measure(&self, cluster: &mut Cluster, load: &mut Load, idle_mib: f64) -> anyhow::Result<()> {
         // Wait until the tasks of the initial burst have finished.
-        churn.pass(Duration::from_secs(self.seconds / 2)).await?;
-        let before = mark(master, &churn)?;
-        drop(churn.take_offered_ms());
-        churn.pass(Duration::from_secs(self.seconds)).await?;
-        let after = mark(master, &churn)?;
-        let mut offered_ms = churn.take_offered_ms();
-        let full_mib = bench::resident_mib(master)?;
-        self.print_rates(&before, &after);
-        ensure!(!offered_ms.is_empty(), "nothing was offered");
-        let figure = format!("freed_to_offered_{}", self.name());
-        bench::print_percentiles(BENCH, &figure, "ms", &mut offered_ms);
+        load.churn.pass(Duration::from_secs(self.seconds / 2)).await?;
+        let mut interval = load.measure(Duration::from_secs(self.seconds)).await?;
+        interval.print(&self.name())?;
+        let full_mib = bench::resident_mib(load.master)?;
         self.print("master_resident_mib", full_mib - idle_mib, "MiB", 1);
         if self.pollers > 0 {
-            let address = cluster.local().master_addresses()[0].clone();
-            self.poll(master, address, &mut churn).await?;
+            self.poll(load, cluster.addresses()).await?;
         }
         if self.browsers > 0 {
-            self.browse(master, &mut churn, cluster.local().master_address())
-                .await?;
+            self.browse(load, &cluster.addresses()).await?;
         }
-        churn.stop();
-        let drained = fleet.all_acknowledged(DEADLINE);
-        tokio::select! {
-            drained = drained => drained?,
-            ended = churn.pass(DEADLINE) => ended?,
-        }
-        cluster.stop().await
+        Ok(())
     }
 
     /// Alternates windows with and without pollers, and prints their response times and cost.
-    async fn poll(&self, master: u32, address: String, churn: &mut Churn) -> anyhow::Result<()> {
+    async fn poll(&self, load: &mut Load, address: String) -> anyhow::Result<()> {
+        let master = load.master;
         let polling = Polling {
             address,
             pollers: self.pollers,
@@ -216,7 +235,7 @@ impl Parameters {
         let extra_mib = bench::peak_resident_mib(master)? - before_mib;
         self.print_polled("at_once", &answers)?;
         self.print("at_once_extra_mib", extra_mib, "MiB", answers.len());
-        churn.pass(FORGOTTEN).await?;
+        load.churn.pass(FORGOTTEN).await?;
         let mut answers = Vec::new();
         for _ in 0..ANSWERS_ALONE {
             answers.extend(pollers::at_once(&polling, 1).await?);
@@ -225,9 +244,9 @@ impl Parameters {
         let (mut alone, mut polled) = (Window::default(), Window::default());
         let mut answers = Vec::new();
         for _ in 0..self.rounds {
-            alone.pass(self, master, churn).await?;
+            alone.pass(self, load).await?;
             let pollers = Pollers::start(&polling);
-            polled.pass(self, master, churn).await?;
+            polled.pass(self, load).await?;
             answers.extend(pollers.stop()?);
         }
         self.print_polled("polled", &answers)?;
@@ -238,12 +257,12 @@ impl Parameters {
     }
 
     /// Alternates windows with and without open overview pages, and prints their cost.
-    async fn browse(&self, master: u32, churn: &mut Churn, address: &str) -> anyhow::Result<()> {
+    async fn browse(&self, load: &mut Load, address: &str) -> anyhow::Result<()> {
         let (mut alone, mut watched) = (Window::default(), Window::default());
         for _ in 0..self.rounds {
-            alone.pass(self, master, churn).await?;
+            alone.pass(self, load).await?;
             let readers = Readers::open(address, "/ui/", self.browsers).await?;
-            watched.pass(self, master, churn).await?;
+            watched.pass(self, load).await?;
             drop(readers);
         }
         self.compare("watched", &mut alone, &mut watched);
@@ -277,26 +296,6 @@ impl Parameters {
         Ok(())
     }
 
-    fn print_rates(&self, before: &Mark, after: &Mark) {
-        let seconds = (after.at - before.at).as_secs_f64();
-        let since = |count: fn(&Counts) -> u64| (count(&after.counts) - count(&before.counts)) as f64;
-        let launches = since(|counts| counts.launched);
-        let samples = launches as usize;
-        self.print("launches_per_s", launches / seconds, "1/s", samples);
-        let updates = since(|counts| counts.acknowledged) / seconds;
-        self.print("updates_acknowledged_per_s", updates, "1/s", samples);
-        let heard = since(|counts| counts.updates) / seconds;
-        self.print("updates_heard_per_s", heard, "1/s", samples);
-        let per_accept = launches / since(|counts| counts.accepts).max(1.0);
-        self.print("launches_per_accept", per_accept, "1", samples);
-        let master = after.master_seconds - before.master_seconds;
-        let load = after.load_seconds - before.load_seconds;
-        self.print("master_processors", master / seconds, "1", samples);
-        self.print("load_processors", load / seconds, "1", samples);
-        self.print("master_us_per_launch", master * 1e6 / launches, "us", samples);
-        self.print("load_us_per_launch", load * 1e6 / launches, "us", samples);
-    }
-
     fn name(&self) -> String {
         format!("{}_agents", self.agents)
     }
@@ -316,26 +315,14 @@ struct Window {
 }
 
 impl Window {
-    async fn pass(&mut self, shape: &Parameters, master: u32, churn: &mut Churn) -> anyhow::Result<()> {
-        drop(churn.take_offered_ms());
-        let before = mark(master, churn)?;
+    async fn pass(&mut self, shape: &Parameters, load: &mut Load) -> anyhow::Result<()> {
         // Long enough for every poller to send a request.
         let seconds = shape.seconds.max(shape.poll_seconds);
-        churn.pass(Duration::from_secs(seconds)).await?;
-        let after = mark(master, churn)?;
-        self.seconds += (after.at - before.at).as_secs_f64();
-        self.launches += (after.counts.launched - before.counts.launched) as f64;
-        self.master_seconds += after.master_seconds - before.master_seconds;
-        self.offered_ms.extend(churn.take_offered_ms());
+        let interval = load.measure(Duration::from_secs(seconds)).await?;
+        self.seconds += interval.seconds;
+        self.launches += interval.launches;
+        self.master_seconds += interval.master_seconds;
+        self.offered_ms.extend(interval.offered_ms);
         Ok(())
     }
-}
-
-fn mark(master: u32, churn: &Churn) -> anyhow::Result<Mark> {
-    Ok(Mark {
-        at: Instant::now(),
-        counts: churn.counts(),
-        master_seconds: bench::processor_seconds(master)?,
-        load_seconds: bench::processor_seconds(std::process::id())?,
-    })
 }

@@ -52,6 +52,9 @@ struct Args {
     /// Duration of the fault phase, in virtual milliseconds.
     #[arg(long, default_value_t = Options::default().faults_ms)]
     faults_ms: u64,
+    /// Inject only one fault: the leader refuses one follower's connections.
+    #[arg(long)]
+    only_refused_link: bool,
     /// Inject a known bug, to see which checker detects it.
     #[arg(long, value_parser = planted)]
     planted: Option<Planted>,
@@ -75,6 +78,7 @@ fn main() -> ExitCode {
         state_clients: args.state_clients,
         state_calls: args.state_calls,
         faults_ms: args.faults_ms,
+        only_refused_link: args.only_refused_link,
         planted: args.planted,
         print: args.trace,
         ..Options::default()

@@ -1,28 +1,24 @@
-//! Launch throughput load: frameworks that fill every offer with tasks and acknowledge every update.
+//! Launch throughput load: frameworks that fill every offer with tasks.
 //!
-//! Unlike [`super::Flood`], they keep no per-task state, so they take little CPU from the master. They do not
-//! resubscribe: a lost subscription is an error.
+//! They are [`Scheduler`]s with the SDK's default options, so the SDK tracks their tasks and acknowledges their updates.
 
 use std::collections::BTreeMap;
-use std::future::Future;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use anyhow::{Context as _, bail, ensure};
-use futures_util::future::BoxFuture;
-use futures_util::stream::FuturesUnordered;
-use futures_util::{FutureExt as _, StreamExt as _};
-use proffer_proto::v1::scheduler::{Event, event};
-use proffer_proto::v1::{AgentId, CommandInfo, Offer, OfferId, TaskId, TaskInfo, TaskState, TaskStatus, value};
+use anyhow::{Context as _, bail};
+use proffer_proto::v1::{
+    AgentId, CommandInfo, FrameworkId, Offer, OfferId, TaskId, TaskInfo, TaskState, TaskStatus, value,
+};
 use proffer_sdk::offers::launch;
-use proffer_sdk::{CallError, Calls, Masters, connect};
+use proffer_sdk::{Context, Framework, Masters, Offers, Options, RunError, Scheduler};
 use tokio::task::JoinSet;
 
 use super::release_times::{ReleaseTimes, number};
 
-/// The filter duration. It matters only after the launches stop, when offers are declined.
-const REFUSE_SECONDS: f64 = 3600.0;
+/// The filter duration for the offers that are declined after the launches stop.
+const STOPPED_FILTER: Duration = Duration::from_secs(3600);
 
 /// Parameters of the load.
 #[derive(Debug, Clone)]
@@ -32,7 +28,7 @@ pub struct ChurnOptions {
     /// CPUs per task. An agent fits a whole number of tasks.
     pub cpus: f64,
     pub mem_mib: f64,
-    /// The mean run time of a task.
+    /// The mean run time of a task, until [`Churn::set_life`] changes it.
     pub life: Duration,
     /// Relative jitter of the run time, so that tasks launched together do not finish together.
     pub spread: f64,
@@ -44,27 +40,35 @@ pub struct ChurnOptions {
 #[derive(Debug)]
 pub struct Churn {
     records: Arc<Records>,
-    running: JoinSet<anyhow::Result<()>>,
+    running: JoinSet<Result<(), RunError>>,
 }
 
 /// Totals over all frameworks.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Counts {
+    /// Tasks that were sent to the master.
     pub launched: u64,
     /// ACCEPT calls.
     pub accepts: u64,
-    /// Status updates received.
-    pub updates: u64,
-    /// Status updates that were acknowledged successfully.
-    pub acknowledged: u64,
+    /// Tasks whose `TASK_RUNNING` has arrived.
+    pub running: u64,
+    /// Tasks whose `TASK_FINISHED` has arrived.
+    pub finished: u64,
+    /// Tasks that reached any other state, such as `TASK_DROPPED`.
+    pub dropped: u64,
+    /// Lost subscriptions.
+    pub disconnections: u64,
 }
 
 #[derive(Debug, Default)]
 struct Records {
     launched: AtomicU64,
     accepts: AtomicU64,
-    updates: AtomicU64,
-    acknowledged: AtomicU64,
+    running: AtomicU64,
+    finished: AtomicU64,
+    dropped: AtomicU64,
+    disconnections: AtomicU64,
+    life_us: AtomicU64,
     subscribed: AtomicUsize,
     /// No more tasks are launched.
     stopped: AtomicBool,
@@ -75,13 +79,29 @@ struct Records {
 impl Churn {
     /// Subscribes the frameworks, which start launching at once.
     pub fn start(options: &ChurnOptions, freed: &Arc<ReleaseTimes>) -> Self {
-        let records = Arc::new(Records::default());
-        let mut running = JoinSet::new();
+        let mut churn = Churn {
+            records: Arc::default(),
+            running: JoinSet::new(),
+        };
+        churn.set_life(options.life);
         for index in 0..options.frameworks {
-            let name = format!("churn-{index}");
-            running.spawn(run(name, options.clone(), records.clone(), freed.clone()));
+            let filler = Filler {
+                name: format!("churn-{index}"),
+                options: options.clone(),
+                records: churn.records.clone(),
+                freed: freed.clone(),
+                launched: 0,
+            };
+            let options = Options::new(options.masters.clone(), Framework::new(&filler.name));
+            let run = async move { proffer_sdk::run(filler, options).await.map(drop) };
+            churn.running.spawn(run);
         }
-        Churn { records, running }
+        churn
+    }
+
+    /// Sets the mean run time of the tasks that are launched from now on.
+    pub fn set_life(&self, life: Duration) {
+        self.records.life_us.store(life.as_micros() as u64, Ordering::Relaxed);
     }
 
     pub fn counts(&self) -> Counts {
@@ -89,8 +109,10 @@ impl Churn {
         Counts {
             launched: count(&self.records.launched),
             accepts: count(&self.records.accepts),
-            updates: count(&self.records.updates),
-            acknowledged: count(&self.records.acknowledged),
+            running: count(&self.records.running),
+            finished: count(&self.records.finished),
+            dropped: count(&self.records.dropped),
+            disconnections: count(&self.records.disconnections),
         }
     }
 
@@ -114,7 +136,7 @@ impl Churn {
         match tokio::time::timeout(time, self.running.join_next()).await {
             Err(_) => Ok(()),
             Ok(None) => bail!("there are no frameworks"),
-            Ok(Some(ended)) => ended.context("a framework panicked")?,
+            Ok(Some(ended)) => Ok(ended.context("a framework panicked")??),
         }
     }
 }
@@ -134,61 +156,52 @@ fn left_of_life(many: f64, spread: f64) -> f64 {
     }
 }
 
-struct Session {
-    calls: Calls,
-    /// Calls in flight.
-    unanswered: FuturesUnordered<BoxFuture<'static, Result<(), CallError>>>,
+/// The scheduler of one framework.
+struct Filler {
+    name: String,
+    options: ChurnOptions,
     records: Arc<Records>,
     freed: Arc<ReleaseTimes>,
-    options: ChurnOptions,
-    name: String,
     launched: u64,
 }
 
-async fn run(
-    name: String,
-    options: ChurnOptions,
-    records: Arc<Records>,
-    freed: Arc<ReleaseTimes>,
-) -> anyhow::Result<()> {
-    let info = proffer_sdk::Framework::new(&name).build();
-    let (mut events, calls) = connect(&options.masters, info).await?;
-    records.subscribed.fetch_add(1, Ordering::Relaxed);
-    let mut session = Session {
-        calls,
-        unanswered: FuturesUnordered::new(),
-        records,
-        freed,
-        options,
-        name,
-        launched: 0,
-    };
-    loop {
-        tokio::select! {
-            event = events.next() => session.handle(event.context("a framework lost its subscription")?)?,
-            Some(answered) = session.unanswered.next() => answered.context("a call was not accepted")?,
+impl Scheduler for Filler {
+    type Message = ();
+
+    async fn registered(&mut self, _: &mut Context<()>, _: &FrameworkId) {
+        self.records.subscribed.fetch_add(1, Ordering::Relaxed);
+    }
+
+    async fn offers(&mut self, context: &mut Context<()>, mut offers: Offers) {
+        match self.records.stopped.load(Ordering::Relaxed) {
+            true => offers.refuse_for(STOPPED_FILTER),
+            false => self.fill(context, offers.take_all()),
         }
+    }
+
+    async fn update(&mut self, _: &mut Context<()>, status: TaskStatus) {
+        let count = |counter: &AtomicU64| counter.fetch_add(1, Ordering::Relaxed);
+        match status.state() {
+            // Reconciliation reports tasks that have not reached their agents yet.
+            TaskState::TaskStaging => {}
+            TaskState::TaskRunning => drop(count(&self.records.running)),
+            TaskState::TaskFinished => drop(count(&self.records.finished)),
+            state => {
+                if count(&self.records.dropped) == 0 {
+                    eprintln!("the first dropped task: {state:?}, {}", status.message());
+                }
+            }
+        }
+    }
+
+    async fn disconnected(&mut self, _: &mut Context<()>) {
+        self.records.disconnections.fetch_add(1, Ordering::Relaxed);
     }
 }
 
-impl Session {
-    fn handle(&mut self, event: Event) -> anyhow::Result<()> {
-        match event.r#type() {
-            event::Type::Offers => {
-                let offers = event.offers.map(|offers| offers.offers).unwrap_or_default();
-                self.offers(offers);
-            }
-            event::Type::Update => {
-                let status = event.update.context("an UPDATE has a status")?.status;
-                self.update(status)?;
-            }
-            event::Type::Error => bail!("a framework got an error: {event:?}"),
-            _ => {}
-        }
-        Ok(())
-    }
-
-    fn offers(&mut self, offers: Vec<Offer>) {
+impl Filler {
+    /// Sends one ACCEPT for each agent. All tasks have one size, so a division replaces the SDK's `Matcher`.
+    fn fill(&mut self, context: &mut Context<()>, offers: Vec<Offer>) {
         let now = tokio::time::Instant::now();
         let mut agents: BTreeMap<AgentId, (Vec<OfferId>, usize)> = BTreeMap::new();
         let mut offered_ms = Vec::new();
@@ -204,14 +217,10 @@ impl Session {
         }
         self.records.offered(offered_ms);
         for (agent, (ids, shares)) in agents {
-            if self.records.stopped.load(Ordering::Relaxed) {
-                self.call(|calls| async move { calls.decline(ids, Some(filters())).await });
-                continue;
-            }
             let infos: Vec<_> = (0..shares).map(|_| self.task(&agent)).collect();
             self.records.accepts.fetch_add(1, Ordering::Relaxed);
             self.records.launched.fetch_add(shares as u64, Ordering::Relaxed);
-            self.call(|calls| async move { calls.accept(ids, vec![launch(infos)], Some(filters())).await });
+            context.accept(ids, vec![launch(infos)], None);
         }
     }
 
@@ -223,7 +232,7 @@ impl Session {
             true => left_of_life((1.0 + place) / 2.0, self.options.spread),
             false => 1.0 + place * self.options.spread,
         };
-        let seconds = self.options.life.as_secs_f64() * part;
+        let seconds = self.records.life_us.load(Ordering::Relaxed) as f64 / 1e6 * part;
         let resource = |name: &str, amount: f64| proffer_proto::v1::Resource {
             name: name.to_owned(),
             r#type: value::Type::Scalar as i32,
@@ -247,34 +256,6 @@ impl Session {
             ..Default::default()
         }
     }
-
-    fn update(&self, status: TaskStatus) -> anyhow::Result<()> {
-        self.records.updates.fetch_add(1, Ordering::Relaxed);
-        ensure!(
-            matches!(status.state(), TaskState::TaskRunning | TaskState::TaskFinished),
-            "a task did not run: {status:?}"
-        );
-        let (uuid, agent) = (status.uuid.context("a uuid")?, status.agent_id.context("an agent")?);
-        let records = self.records.clone();
-        self.call(|calls| async move {
-            match calls.acknowledge(agent, status.task_id, uuid).await {
-                Ok(()) => records.acknowledged.fetch_add(1, Ordering::Relaxed),
-                // A duplicate of an update that was already acknowledged.
-                Err(CallError::Rejected(_)) => 0,
-                Err(error) => return Err(error),
-            };
-            Ok(())
-        });
-        Ok(())
-    }
-
-    /// Makes a call concurrently. Awaiting it would make this framework a slow consumer of events.
-    fn call<F>(&self, call: impl FnOnce(Calls) -> F)
-    where
-        F: Future<Output = Result<(), CallError>> + Send + 'static,
-    {
-        self.unanswered.push(call(self.calls.clone()).boxed());
-    }
 }
 
 fn scalar(offer: &Offer, name: &str) -> f64 {
@@ -283,10 +264,4 @@ fn scalar(offer: &Offer, name: &str) -> f64 {
         .filter_map(|resource| resource.scalar.as_ref())
         .map(|scalar| scalar.value)
         .sum()
-}
-
-fn filters() -> proffer_proto::v1::Filters {
-    proffer_proto::v1::Filters {
-        refuse_seconds: Some(REFUSE_SECONDS),
-    }
 }

@@ -32,6 +32,8 @@ pub struct FleetOptions {
     pub disk_mib: f64,
     /// Records every task and update, so that losses can be detected.
     pub remembers: bool,
+    /// Resends unacknowledged updates on a timer, as the agents of commit 2a75d4a do.
+    pub resends: bool,
     /// The time over which the agents start. Zero starts all at once.
     pub coming: Duration,
     /// Records when tasks release their resources.
@@ -50,6 +52,7 @@ impl FleetOptions {
             mem_mib: 16_384.0,
             disk_mib: 100_000.0,
             remembers: true,
+            resends: false,
             coming: Duration::ZERO,
             freed: Arc::new(ReleaseTimes::of(agents)),
         }
@@ -74,6 +77,8 @@ pub(super) struct Ledger {
     back: AtomicUsize,
     changed: Notify,
     made: AtomicU64,
+    messages_sent: AtomicU64,
+    pub(super) resends: bool,
     unacknowledged: AtomicI64,
     pub(super) freed: Arc<ReleaseTimes>,
     forgets: bool,
@@ -93,6 +98,11 @@ impl Ledger {
         let mut tasks = self.tasks.lock().unwrap_or_else(PoisonError::into_inner);
         tasks.insert(task.to_owned(), state);
         self.updates.lock().unwrap_or_else(PoisonError::into_inner).push(uuid);
+    }
+
+    /// Counts messages that an agent has sent to the master.
+    pub(super) fn sent(&self, count: usize) {
+        self.messages_sent.fetch_add(count as u64, Ordering::Relaxed);
     }
 
     pub(super) fn acknowledged(&self) {
@@ -133,6 +143,7 @@ impl Fleet {
         let ledger = Arc::new(Ledger {
             freed: options.freed.clone(),
             forgets: !options.remembers,
+            resends: options.resends,
             ..Ledger::default()
         });
         let masters = options.masters.addresses().to_vec();
@@ -192,6 +203,11 @@ impl Fleet {
     /// The number of unacknowledged updates.
     pub fn unacknowledged(&self) -> i64 {
         self.ledger.unacknowledged.load(Ordering::Relaxed)
+    }
+
+    /// The number of messages that all agents have sent.
+    pub fn messages_sent(&self) -> u64 {
+        self.ledger.messages_sent.load(Ordering::Relaxed)
     }
 
     /// The number of agents that have registered in this round.

@@ -19,6 +19,10 @@ pub(crate) struct Features {
     pub(crate) guest: bool,
     /// Schedulers with many unread events trigger backpressure.
     pub(crate) slow_readers: bool,
+    /// Every second agent retries its updates itself, as agents of older releases do.
+    pub(crate) old_agents: bool,
+    /// The masters' backlog limit is so small that admission control throttles frameworks.
+    pub(crate) throttling: bool,
 }
 
 impl Features {
@@ -31,6 +35,8 @@ impl Features {
             invalid_calls: rng.one_in(2),
             guest: rng.one_in(3),
             slow_readers: rng.one_in(2),
+            old_agents: rng.one_in(2),
+            throttling: rng.one_in(2),
         }
     }
 }

@@ -11,6 +11,7 @@
 //!   agents, behave like TCP: messages arrive in order, or the connection breaks and loses those in flight. They search
 //!   for the leader as real clients do.
 //! - `world`: the event loop, fault injection and message delivery.
+//! - [`overload`]: a separate, faultless world with one master that has a finite service rate.
 //! - [`checkers`]: the invariants. They see only applied entries and network messages.
 //!
 //! After a crash, a master recovers from its disk, and a framework from its persisted state. An agent recovers its
@@ -25,6 +26,7 @@ mod invalid_calls;
 mod masters;
 mod operator;
 mod options;
+pub mod overload;
 mod queue;
 mod report;
 mod rng;

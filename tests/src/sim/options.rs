@@ -20,6 +20,8 @@ pub struct Options {
     pub faults_ms: u64,
     /// The time allowed for recovery afterwards, in virtual milliseconds.
     pub settle_ms: u64,
+    /// Injects only one fault, repeatedly: the leader refuses one follower's connections. That leader must stay.
+    pub only_refused_link: bool,
     /// A known bug to inject, which shows that the checkers detect it.
     pub planted: Option<Planted>,
     /// Prints the trace to standard error.
@@ -37,6 +39,7 @@ impl Default for Options {
             state_calls: 16,
             faults_ms: 8_000,
             settle_ms: 60_000,
+            only_refused_link: false,
             planted: None,
             print: false,
         }
@@ -58,10 +61,11 @@ pub enum Planted {
 
 impl Planted {
     /// All of them, by name.
-    pub const ALL: [(&str, Planted); 19] = [
+    pub const ALL: [(&str, Planted); 21] = [
         ("removed-leader-stays", Planted::Member(PlantedBug::RemovedLeaderStays)),
         ("vote-before-durable", Planted::Member(PlantedBug::VoteBeforeDurable)),
         ("snapshot-ignored", Planted::Member(PlantedBug::SnapshotIgnored)),
+        ("pre-vote-skipped", Planted::Member(PlantedBug::PreVoteSkipped)),
         ("stale-read", Planted::Member(PlantedBug::StaleRead)),
         ("rescinded-stays-in-use", Planted::Core(CoreBug::RescindLeaksResources)),
         ("offer-numbers-again", Planted::Core(CoreBug::OfferIdsReused)),
@@ -75,6 +79,7 @@ impl Planted {
             "acknowledgements-kept-back",
             Planted::Core(CoreBug::AcknowledgementsDropped),
         ),
+        ("updates-not-retried", Planted::Core(CoreBug::UpdatesNotRetried)),
         ("limits-ignored", Planted::Core(CoreBug::LimitsIgnored)),
         ("gangs-in-part", Planted::Core(CoreBug::PartialGangs)),
         ("slow-readers-flooded", Planted::Core(CoreBug::SlowReadersFlooded)),

@@ -25,6 +25,8 @@ pub struct Report {
     pub wiped: u64,
     /// Network partitions between masters.
     pub partitions: u64,
+    /// Connections of a follower that a running leader refused.
+    pub refused_links: u64,
     /// Terms that had a leader.
     pub terms: u64,
     /// Applied membership changes.
@@ -80,6 +82,7 @@ impl Report {
             (&mut self.power_losses, other.power_losses),
             (&mut self.wiped, other.wiped),
             (&mut self.partitions, other.partitions),
+            (&mut self.refused_links, other.refused_links),
             (&mut self.terms, other.terms),
             (&mut self.group_changes, other.group_changes),
             (&mut self.snapshots, other.snapshots),
@@ -119,8 +122,9 @@ impl fmt::Display for Report {
         )?;
         writeln!(
             f,
-            "masters: {} leaders killed, {} others killed ({} by loss of power, {} lost their disk), {} partitions",
-            self.leader_kills, self.other_kills, self.power_losses, self.wiped, self.partitions
+            "masters: {} leaders killed, {} others killed ({} by loss of power, {} lost their disk), {} partitions, \
+             {} refused links",
+            self.leader_kills, self.other_kills, self.power_losses, self.wiped, self.partitions, self.refused_links
         )?;
         writeln!(
             f,

@@ -28,7 +28,7 @@ use journal::Journal;
 pub(crate) const AGENT_CPUS: f64 = 4.0;
 /// The statically reserved part of them.
 const RESERVED_CPUS: f64 = 1.5;
-const NANOSECONDS: u64 = 1_000_000;
+pub(super) const NANOSECONDS: u64 = 1_000_000;
 /// The maximum delay before written records are synced.
 const FLUSH_MS: u64 = 50;
 /// The maximum run time of a program that is not killed.
@@ -127,13 +127,21 @@ struct Process {
 }
 
 /// Deterministic id generator.
-struct Counter {
+pub(super) struct Counter {
     agent: usize,
     incarnation: u64,
     made: u64,
 }
 
 impl Counter {
+    pub(super) fn new(agent: usize, incarnation: u64) -> Self {
+        Counter {
+            agent,
+            incarnation,
+            made: 0,
+        }
+    }
+
     fn name(&mut self) -> String {
         self.made += 1;
         format!("c{}-{}-{}", self.agent, self.incarnation, self.made)
@@ -209,11 +217,7 @@ impl Agent {
 
     /// Starts the agent process, which recovers the state of the previous one.
     pub(crate) fn start(&mut self, now: u64, rng: &mut Rng, actions: &mut Vec<AgentAction>) {
-        let ids = Counter {
-            agent: self.index,
-            incarnation: self.incarnation,
-            made: 0,
-        };
+        let ids = Counter::new(self.index, self.incarnation);
         let mut effects = Vec::new();
         let (mut core, known) = Core::recover(self.settings(), Box::new(ids), self.journal.open(), &mut effects);
         for (container, found) in self.containers.recover(&known) {
@@ -623,7 +627,7 @@ fn is_stateless(message: &AgentMessage) -> bool {
     matches!(message.body, Some(Pong(_) | Freed(_)))
 }
 
-fn clock(now: u64) -> Timestamp {
+pub(super) fn clock(now: u64) -> Timestamp {
     Timestamp(now * NANOSECONDS)
 }
 

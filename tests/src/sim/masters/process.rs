@@ -274,7 +274,10 @@ impl Process {
             _ => None,
         };
         self.stepped = true;
-        self.core.step(Timestamp(clock), input, &mut self.effects);
+        self.core.step_batched(Timestamp(clock), input, &mut self.effects);
+        if self.inputs.is_empty() {
+            self.core.finish_batch(Timestamp(clock), &mut self.effects);
+        }
         let effects: Vec<Effect> = self.effects.drain().collect();
         for effect in effects {
             match effect {

@@ -23,7 +23,11 @@ impl World {
         }
         let connection = ConnectionId(self.open_link(LinkEnd::Agent(agent), target));
         self.agents[agent].connection = Some(connection);
-        self.agent_steps(agent, AgentInput::Connected(connection.0))
+        self.agent_steps(agent, AgentInput::Connected(connection.0))?;
+        if self.features.old_agents && agent.is_multiple_of(2) {
+            return Ok(());
+        }
+        self.agent_steps(agent, AgentInput::MasterRetriesUpdates(connection.0))
     }
 
     pub(super) fn agent_notices(&mut self, agent: usize, connection: ConnectionId) -> Step {

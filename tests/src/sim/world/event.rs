@@ -150,6 +150,10 @@ pub(crate) enum ToMaster {
     Unreachable {
         id: u64,
     },
+    /// The member's connection closed, and a new one was refused.
+    Down {
+        id: u64,
+    },
     Written {
         number: Option<u64>,
     },

@@ -1,5 +1,5 @@
 //! Fault injection: crashes of masters, agents and frameworks; paused masters; slow, full, corrupt and lost disks;
-//! network partitions.
+//! network partitions and refused links.
 
 use super::masters::End;
 use super::*;
@@ -14,7 +14,8 @@ impl World {
         let next = self.rng.range(50, 1_500);
         self.after(next, Event::Fault);
         self.report.faults += 1;
-        match self.rng.range(0, 31) {
+        match self.rng.range(0, 33) {
+            _ if self.options.only_refused_link => self.refuse_same_link(),
             0..3 => self.stop_random_master(End::Killed),
             3 => self.stop_gracefully()?,
             4..7 => self.stop_random_master(End::PowerLost),
@@ -28,6 +29,7 @@ impl World {
             22..24 => self.crash_agent()?,
             24..26 => self.crash_framework(),
             26..28 => self.stall_a_link(),
+            28..30 => self.refuse_random_link(),
             _ => {
                 if let Some(link) = self.random_link() {
                     self.note(format_args!("fault: link {link} breaks"));

@@ -71,6 +71,9 @@ impl World {
         }
         self.offers.master_ended(machine);
         self.end_links(machine, end);
+        if end == End::Killed {
+            self.report_exit(machine, process.id);
+        }
         if self.machines[machine].in_service {
             let delay = self.rng.range(50, 2_000);
             self.after(delay, Event::MasterStart { machine });
@@ -110,6 +113,7 @@ impl World {
             ToMaster::Message { from, bytes } => self.deliver_message(machine, from, &bytes)?,
             ToMaster::SnapshotSent { id, whole } => self.process(machine).member().snapshot_sent(id, whole),
             ToMaster::Unreachable { id } => self.process(machine).member().unreachable(id),
+            ToMaster::Down { id } => self.process(machine).member().peer_down(id),
             ToMaster::Written { number } => {
                 if let Some(number) = number {
                     self.process(machine).member().written(number);
@@ -195,6 +199,7 @@ impl World {
             Output::BecameLeader { term } => {
                 self.note(format_args!("member {member} leads term {term}"));
                 self.leaders.leads(term, member)?;
+                self.check_leader_kept(member, term)?;
                 self.committed.led(member, term)?;
             }
             Output::Restored { index } => {

@@ -13,6 +13,7 @@ mod masters;
 mod membership;
 mod operator_calls;
 mod peers;
+mod refused_links;
 mod setup;
 mod state;
 mod watch;
@@ -46,6 +47,7 @@ use backpressure::Reader;
 pub(crate) use event::Event;
 use event::ToMaster;
 use links::Link;
+use refused_links::RefusedLink;
 
 /// The start of virtual time, chosen so that timestamps look real.
 const START: u64 = 1_700_000_000_000;
@@ -97,6 +99,7 @@ struct World {
     /// The machine of each current or former member.
     member_machines: BTreeMap<u64, usize>,
     network: Network,
+    refused_link: Option<RefusedLink>,
     operator: Operator,
     /// Members that never come back.
     lost: Vec<u64>,

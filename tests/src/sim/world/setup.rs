@@ -23,6 +23,7 @@ impl World {
         let mut rng = Rng::new(seed);
         let size = options.masters.unwrap_or(if rng.one_in(3) { 5 } else { 3 });
         let policy = match rng.range(0, 3) {
+            _ if options.only_refused_link => Policy::Idle,
             0 => Policy::Idle,
             1 => Policy::Repairs,
             _ => Policy::Restless,
@@ -30,7 +31,7 @@ impl World {
         // In half of the runs, the state store is too small for all writes.
         let state_bytes_max = rng.one_in(2).then(|| rng.range(300, 700));
         let features = Features::draw(&mut rng);
-        let config = config(&mut rng, state_bytes_max, options.planted);
+        let config = config(&mut rng, features, state_bytes_max, options.planted);
         let frameworks = (0..options.frameworks)
             // One framework in four has a failover timeout that can expire.
             .map(|index| {
@@ -55,6 +56,7 @@ impl World {
             machines: (0..size + spares).map(machine).collect(),
             member_machines: BTreeMap::new(),
             network: Network::default(),
+            refused_link: None,
             operator: Operator::new(policy, size),
             lost: Vec::new(),
             outputs: Vec::new(),
@@ -104,6 +106,7 @@ impl World {
         for target in targets.chain(world.clients.iter_mut().map(|client| &mut client.target)) {
             *target %= machines;
         }
+        world.network.calm |= world.options.only_refused_link;
         world.found(size);
         world
     }
@@ -178,7 +181,7 @@ impl World {
     }
 }
 
-fn config(rng: &mut Rng, state_bytes_max: Option<u64>, planted: Option<Planted>) -> Config {
+fn config(rng: &mut Rng, features: Features, state_bytes_max: Option<u64>, planted: Option<Planted>) -> Config {
     let usual = Config::default();
     Config {
         planted: match planted {
@@ -194,6 +197,7 @@ fn config(rng: &mut Rng, state_bytes_max: Option<u64>, planted: Option<Planted>)
         heartbeat_interval: Duration::from_secs(5),
         offer_timeout: rng.one_in(2).then(|| Duration::from_secs(2)),
         statuses_per_step_max: 2,
+        backlog_max: if features.throttling { 3 } else { usual.backlog_max },
         idle_after: Duration::from_millis(rng.range(0, 1_000)),
         revocable_grace: Duration::from_millis(rng.range(100, 2_000)),
         ..usual

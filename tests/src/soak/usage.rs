@@ -1,0 +1,99 @@
+//! Samples of the memory, file descriptors and disk space of a process.
+
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+use proffer::local::LocalProcess;
+
+use crate::bench;
+
+/// The unit of `st_blocks`.
+const BLOCK_BYTES: u64 = 512;
+
+pub(super) struct Resource {
+    pub(super) name: &'static str,
+    /// Growth by this amount is always tolerated.
+    pub(super) tolerance: f64,
+}
+
+/// Memory and disk are in MiB.
+pub(super) const RESOURCES: [Resource; 3] = [
+    Resource {
+        name: "memory",
+        tolerance: 3.0,
+    },
+    Resource {
+        name: "descriptors",
+        tolerance: 5.0,
+    },
+    Resource {
+        name: "disk",
+        tolerance: 2.0,
+    },
+];
+
+/// A process and its samples.
+#[derive(Debug)]
+pub(super) struct Monitored {
+    pub(super) name: String,
+    pub(super) pid: u32,
+    /// The samples of each of the [`RESOURCES`].
+    pub(super) series: [Vec<f64>; 3],
+    directory: PathBuf,
+    /// Its standard error, which does not count. In production, a service manager rotates it.
+    log: PathBuf,
+}
+
+impl Monitored {
+    pub(super) fn new(name: &str, process: &LocalProcess) -> anyhow::Result<Self> {
+        Ok(Monitored {
+            name: name.to_owned(),
+            pid: process.pid().context("the process runs")?,
+            series: Default::default(),
+            directory: process.spec().directory.clone(),
+            log: process.log_file(),
+        })
+    }
+
+    /// Fails if the process has exited.
+    pub(super) fn sample(&mut self) -> anyhow::Result<()> {
+        let memory = bench::anonymous_mib(self.pid)?;
+        let descriptors = std::fs::read_dir(format!("/proc/{}/fd", self.pid))?.count();
+        let disk = allocated_bytes(&self.directory, self.directory.metadata()?.dev(), &self.log)?;
+        let values = [memory, descriptors as f64, disk as f64 / f64::from(1 << 20)];
+        for (series, value) in self.series.iter_mut().zip(values) {
+            series.push(value);
+        }
+        Ok(())
+    }
+
+    /// The latest sample as table cells.
+    pub(super) fn latest(&self) -> String {
+        let latest = |series: &Vec<f64>| series.last().copied().unwrap_or(f64::NAN);
+        let [memory, descriptors, disk] = self.series.each_ref().map(latest);
+        format!(" | {memory:>6.1} {descriptors:>3.0} {disk:>6.1}")
+    }
+}
+
+/// The space that a tree takes on one device, as `du -x` counts it. Files may vanish during the walk.
+fn allocated_bytes(path: &Path, device: u64, excluded: &Path) -> io::Result<u64> {
+    let walk = || {
+        let status = path.symlink_metadata()?;
+        if status.dev() != device || path == excluded {
+            return Ok(0);
+        }
+        let mut bytes = status.blocks() * BLOCK_BYTES;
+        if status.is_dir() {
+            for entry in path.read_dir()? {
+                bytes += allocated_bytes(&entry?.path(), device, excluded)?;
+            }
+        }
+        io::Result::Ok(bytes)
+    };
+    match walk() {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(0),
+        result => result,
+    }
+}
