@@ -1,4 +1,4 @@
-//! Enables packed relative relocations (`DT_RELR`) where glibc supports them, so that each process touches 3 MiB less
+//! Linker flags. Packed relative relocations (`DT_RELR`), where glibc supports them, make each process touch 3 MiB less
 //! of the executable.
 
 use std::env;
@@ -6,6 +6,8 @@ use std::process::Command;
 
 /// The first glibc with `DT_RELR`. A program that uses it does not start with an older one.
 const GLIBC_MIN: (u32, u32) = (2, 36);
+/// The stack of the main thread on Linux and macOS. Parsing the command line or deep SQL overflows the default of Windows.
+const STACK_BYTES: u32 = 8 << 20;
 
 fn main() {
     // Rerun only when this script changes. The tests crate uses it too.
@@ -13,6 +15,14 @@ fn main() {
     let is_native = env::var("HOST") == env::var("TARGET");
     if is_native && env::var("CARGO_CFG_TARGET_ENV").as_deref() == Ok("gnu") && glibc() >= Some(GLIBC_MIN) {
         println!("cargo:rustc-link-arg-bins=-Wl,-z,pack-relative-relocs");
+    }
+    match (
+        env::var("CARGO_CFG_WINDOWS"),
+        env::var("CARGO_CFG_TARGET_ENV").as_deref(),
+    ) {
+        (Ok(_), Ok("msvc")) => println!("cargo:rustc-link-arg-bins=/STACK:{STACK_BYTES}"),
+        (Ok(_), _) => println!("cargo:rustc-link-arg-bins=-Wl,--stack,{STACK_BYTES}"),
+        (Err(_), _) => {}
     }
 }
 

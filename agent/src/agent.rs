@@ -168,7 +168,9 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
             false => tracing::warn!(isolator = note.isolator, text = note.text, "isolation is not enforced"),
         }
     }
-    config::check_offered(&config.resources, &config.policy, |name| containerizer.device_count(name))?;
+    config::check_offered(&config.resources, &config.policy, |name| {
+        containerizer.device_count(name)
+    })?;
     let disk = Disk::open(&layout.sandboxes(), layout.sandbox_images(), config.disk);
     let disk = disk.map_err(system_error(format!(
         "set up --disk-isolation in {}",
@@ -327,7 +329,14 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
             tracing::warn!(%error, "failed to remove the rules of the default network");
         }
     }
-    for task in [stop_forwarder, disk_monitor, network_monitor, device_monitor, garbage_collector, link] {
+    for task in [
+        stop_forwarder,
+        disk_monitor,
+        network_monitor,
+        device_monitor,
+        garbage_collector,
+        link,
+    ] {
         task.abort();
     }
     server.abort();

@@ -1,9 +1,9 @@
 //! The container spec and related plain data types: resources, volumes, policy, exit status and usage.
 
-pub mod output_labels;
 mod refused_binds;
 
-pub(crate) use output_labels::task_label;
+pub use proffer_proto::output_labels;
+pub(crate) use proffer_proto::output_labels::task_label;
 
 use std::collections::BTreeMap;
 use std::fmt;

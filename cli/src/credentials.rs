@@ -10,19 +10,20 @@
 //! with `#`, so that older releases skip it.
 
 use std::fmt;
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, DirBuilder};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use proffer_files::atomic::write_private;
+use proffer_files::platform::{DirBuilderExt as _, mode};
 use proffer_identity::{Pin, Token};
 use proffer_proto::masters::MastersList;
 use proffer_proto::permissions::shell_word;
 use proffer_sdk::Masters;
 
 use crate::exit::Failure;
+use crate::platform;
 
 /// Default address of a master on this machine.
 pub(crate) const DEFAULT_MASTER: &str = "127.0.0.1:5050";
@@ -151,7 +152,7 @@ impl Contexts {
         let failed = |error: io::Error| Failure::failed(format!("cannot write {}: {error}", path.display()));
         let directory = path.parent().unwrap_or(&path);
         let created = DirBuilder::new().recursive(true).mode(0o700).create(directory);
-        let lock = created.and_then(|()| File::open(directory)).map_err(failed)?;
+        let lock = created.and_then(|()| platform::open_lock(directory)).map_err(failed)?;
         // Some network file systems cannot lock a directory.
         let _ = lock.lock();
         let mut contexts = Self::parse(&read(&path)?);
@@ -272,13 +273,7 @@ pub(crate) fn age() -> Option<Duration> {
 }
 
 pub(crate) fn file() -> Option<PathBuf> {
-    let path_from_env = |name: &str| {
-        std::env::var_os(name)
-            .filter(|value| !value.is_empty())
-            .map(PathBuf::from)
-    };
-    let directory = path_from_env("XDG_CONFIG_HOME").or_else(|| path_from_env("HOME").map(|home| home.join(".config")));
-    Some(directory?.join("proffer/credentials"))
+    Some(platform::config_directory()?.join("proffer").join("credentials"))
 }
 
 /// The host of `host:port`.
@@ -296,14 +291,15 @@ fn is_name_char(c: char) -> bool {
     c.is_ascii_alphanumeric() || "._@-".contains(c)
 }
 
-/// Reads the file; a missing one is empty. Rejects a file that other users can read.
+/// Reads the file; a missing one is empty. Rejects a file whose mode lets other users read it. On Windows the
+/// access control list of its directory protects it, and is not checked.
 fn read(path: &Path) -> Result<String, Failure> {
     let failed = |error: io::Error| Failure::usage(format!("cannot read {}: {error}", path.display()));
     let metadata = match fs::metadata(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(String::new()),
         metadata => metadata.map_err(failed)?,
     };
-    if metadata.mode() & 0o077 != 0 {
+    if mode(&metadata).is_ok_and(|mode| mode & 0o077 != 0) {
         let path = path.display().to_string();
         let text = format!("{path}: others can read it; run `chmod 600 {}`", shell_word(&path));
         return Err(Failure::usage(text));

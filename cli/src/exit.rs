@@ -3,8 +3,6 @@
 use std::fmt;
 use std::process::ExitCode;
 
-use proffer_errors::with_causes;
-
 /// The class of a failure, whose value is the exit code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FailureKind {
@@ -82,12 +80,6 @@ impl fmt::Display for Failure {
 }
 
 impl std::error::Error for Failure {}
-
-impl From<crate::local::LocalError> for Failure {
-    fn from(error: crate::local::LocalError) -> Self {
-        Failure::failed(with_causes(&error))
-    }
-}
 
 impl From<std::io::Error> for Failure {
     fn from(error: std::io::Error) -> Self {

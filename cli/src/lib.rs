@@ -2,6 +2,10 @@
 //!
 //! It is also a multi-call binary that contains the master, the agent and the bundled schedulers, so a machine needs
 //! only one file. The cargo features `services`, `jobs`, `streaming` and `demo` add the parts beyond the resource manager.
+//! On macOS and Windows it is only the client.
+
+// The build for Linux finds the code that no platform uses.
+#![cfg_attr(not(target_os = "linux"), allow(dead_code))]
 
 /// Shadows the standard macro, so that no message passes untrusted control characters to a terminal.
 macro_rules! eprintln {
@@ -15,8 +19,9 @@ mod command_line;
 mod commands;
 mod completions;
 mod credentials;
-#[cfg(feature = "demo")]
+#[cfg(all(target_os = "linux", feature = "demo"))]
 mod demo;
+#[cfg(target_os = "linux")]
 mod dev;
 #[cfg(test)]
 mod doc_link_tests;
@@ -25,10 +30,15 @@ mod help;
 #[cfg(test)]
 #[path = "../../tests/imports.rs"]
 mod imports;
+#[cfg(target_os = "linux")]
 pub mod local;
 mod multicall;
 mod output;
+mod platform;
+#[cfg(target_os = "linux")]
 pub mod preflight;
+#[cfg_attr(not(target_os = "linux"), path = "programs/unsupported.rs")]
+mod programs;
 mod suggestion;
 mod times;
 mod ui_url;
@@ -40,6 +50,7 @@ use clap::{Parser, Subcommand};
 
 use commands::{ClusterArgs, ListArgs, Listing, OnCluster, OutputArgs};
 pub use exit::{Failure, FailureKind};
+use programs::{Daemon, Program};
 
 #[derive(Debug, Parser)]
 #[command(
@@ -58,11 +69,6 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Start a cluster on this machine and run it until Ctrl-C.
-    Dev(dev::DevArgs),
-    /// Run a demo: a cluster with a web service, a streaming job and injected failures.
-    #[cfg(feature = "demo")]
-    Demo(demo::DemoArgs),
     /// Check cluster health and list problems. Exit codes: 0 healthy, 7 unhealthy, 3 no master reachable.
     Status(OnCluster<commands::status::StatusArgs>),
     /// Open the cluster's web UI in a browser.
@@ -178,44 +184,10 @@ enum Command {
     /// Start and stop workers for another program, which speaks JSON lines on standard input and output.
     #[cfg(feature = "pool")]
     Pool(OnCluster<commands::pool::PoolArgs>),
-    /// Validate settings files, and show a program's effective settings.
-    #[command(subcommand)]
-    Config(commands::config::ConfigCommand),
     /// Print shell completions.
     Completions(completions::CompletionsArgs),
     #[command(flatten)]
-    Daemon(Daemon),
-    /// Run the services scheduler.
-    #[cfg(feature = "services")]
-    Services(proffer_services::Args),
-    /// Run the scheduler of batch jobs.
-    #[cfg(feature = "jobs")]
-    Jobs(proffer_jobs::Args),
-    /// Run the streaming scheduler.
-    #[cfg(feature = "streaming")]
-    Streaming(proffer_streaming::scheduler::Args),
-    /// Run one worker of a streaming job (started by the streaming framework).
-    #[command(hide = true)]
-    #[cfg(feature = "streaming")]
-    StreamWorker(proffer_streaming::worker::WorkerArgs),
-    /// Run the example web service.
-    #[command(hide = true)]
-    #[cfg(feature = "demo")]
-    ExampleWeb(proffer_examples::web::Args),
-    /// Run the example framework with a custom executor.
-    #[command(hide = true)]
-    #[cfg(feature = "demo")]
-    ExamplePrimes(proffer_examples::primes::Args),
-}
-
-/// The daemons that run on every machine. They are parsed without building the other commands, whose memory they would
-/// keep.
-#[derive(Debug, Subcommand)]
-enum Daemon {
-    /// Run a master.
-    Master(Box<proffer_master::Args>),
-    /// Run an agent.
-    Agent(Box<proffer_agent::Args>),
+    Program(Program),
 }
 
 /// Returns the tree of commands and their flags.
@@ -225,48 +197,18 @@ pub fn command() -> clap::Command {
 
 /// Parses the process's arguments and runs the command.
 pub fn main() -> ExitCode {
-    // mimalloc disables transparent huge pages for the process, which an agent's tasks would inherit. This call fails
-    // only on kernels without them.
-    let _ = rustix::thread::disable_transparent_huge_pages(false);
-    #[cfg(feature = "streaming")]
-    if is_stream_worker(std::env::args_os()) {
-        return proffer_streaming::worker::main(proffer_streaming::worker::WorkerArgs {});
+    platform::prepare_process();
+    if let Some(code) = programs::run_unparsed() {
+        return code;
     }
     let command_line::Parsed { cli, origins, watch } = command_line::parse(multicall::arguments(std::env::args_os()));
     if let Some((seconds, format)) = watch {
         return exit(watch::run(std::time::Duration::from_secs(seconds), format));
     }
     match cli.command {
-        Command::Daemon(Daemon::Master(args)) => {
-            program(proffer_master::main_with(proffer_master::Args { origins, ..*args }))
-        }
-        Command::Daemon(Daemon::Agent(args)) => proffer_agent::main_with(proffer_agent::Args { origins, ..*args }),
-        #[cfg(feature = "services")]
-        Command::Services(args) => program(proffer_services::main_with(args)),
-        #[cfg(feature = "streaming")]
-        Command::Streaming(args) => program(proffer_streaming::scheduler::main_with(args)),
-        #[cfg(feature = "streaming")]
-        Command::StreamWorker(args) => proffer_streaming::worker::main(args),
-        #[cfg(feature = "demo")]
-        Command::ExampleWeb(args) => program(proffer_examples::web::main_with(args)),
-        #[cfg(feature = "demo")]
-        Command::ExamplePrimes(args) => program(proffer_examples::primes::main_with(args)),
-        #[cfg(feature = "jobs")]
-        Command::Jobs(args) => program(proffer_jobs::main_with(args)),
-        Command::Config(command) => exit(commands::config::run(command)),
-        command => run_async(command).unwrap_or_else(|failure| failure.report()),
+        Command::Program(program) => programs::run(program, origins),
+        command => block_on(run_async(command)),
     }
-}
-
-/// Detects a worker before clap runs: a job may have many workers, and each would keep the memory of the whole command
-/// tree.
-#[cfg(feature = "streaming")]
-fn is_stream_worker(mut args: impl ExactSizeIterator<Item = std::ffi::OsString>) -> bool {
-    args.len() == 2 && args.nth(1).is_some_and(|name| name == "stream-worker")
-}
-
-fn program(result: anyhow::Result<()>) -> ExitCode {
-    exit(result.map_err(Failure::from))
 }
 
 fn exit(result: Result<(), Failure>) -> ExitCode {
@@ -276,84 +218,86 @@ fn exit(result: Result<(), Failure>) -> ExitCode {
     }
 }
 
-fn run_async(command: Command) -> Result<ExitCode, Failure> {
+/// Runs a command in a new runtime, and meanwhile refreshes the addresses of the current context.
+fn block_on(execution: impl Future<Output = Result<ExitCode, Failure>>) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()
-        .build()?;
-    cluster_selection::warn_about_expiry();
-    let execution = async {
-        let result = match command {
-            // These commands choose their own exit code.
-            Command::Run(run) => return commands::run::run(&run.cluster, &run.args).await,
-            Command::Exec(OnCluster { cluster, args }) => return commands::exec::run(&cluster, &args).await,
-            #[cfg(feature = "services")]
-            Command::Service(command) => return commands::service::run(command).await,
-            #[cfg(feature = "services")]
-            Command::Package(command) => commands::package::run(command).await,
-            Command::Status(OnCluster { cluster, args }) => return commands::status::run(&cluster, &args).await,
-            Command::Attach(OnCluster { cluster, args }) => return commands::attach::run(&cluster, &args).await,
-            Command::Dev(args) => dev::run(&args).await,
-            #[cfg(feature = "demo")]
-            Command::Demo(args) => demo::run(&args).await,
-            Command::Open(OnCluster { cluster, args }) => commands::open::run(&cluster, &args).await,
-            Command::Top(OnCluster { cluster, args }) => commands::top::run(&cluster, &args).await,
-            Command::Agents {
-                cluster,
-                output,
-                command: None,
-            } => commands::agents::list(&cluster, &output).await,
-            Command::Agents {
-                command: Some(command), ..
-            } => commands::agents::run(command).await,
-            Command::Maintenance(command) => commands::maintenance::run(command).await,
-            Command::Frameworks {
-                command: Some(command), ..
-            } => commands::frameworks::run(command).await,
-            Command::Frameworks {
-                cluster, output, all, ..
-            } => commands::frameworks::list(&cluster, &output, all).await,
-            Command::Events(Listing { cluster, output, args }) => commands::events::run(&cluster, &output, &args).await,
-            Command::Tasks(Listing { cluster, output, args }) => commands::tasks::run(&cluster, &output, &args).await,
-            Command::Offers(ListArgs { cluster, output }) => commands::offers::run(&cluster, &output).await,
-            Command::Roles(ListArgs { cluster, output }) => commands::roles::run(&cluster, &output).await,
-            Command::Quota(command) => commands::quota::run(command).await,
-            Command::Weights(command) => commands::weights::run(command).await,
-            Command::Revocable(ListArgs { cluster, output }) => commands::revocable::run(&cluster, &output).await,
-            Command::Why(Listing { cluster, output, args }) => commands::why::run(&cluster, &output, &args).await,
-            Command::Reserve(OnCluster { cluster, args }) => commands::reservations::reserve(&cluster, &args).await,
-            Command::Unreserve(OnCluster { cluster, args }) => commands::reservations::unreserve(&cluster, &args).await,
-            Command::Volumes(command) => commands::volumes::run(command).await,
-            Command::Logs(OnCluster { cluster, args }) => commands::logs::run(&cluster, &args).await,
-            Command::Stats(Listing { cluster, output, args }) => commands::stats::run(&cluster, &output, &args).await,
-            Command::Kill(OnCluster { cluster, args }) => commands::kill::run(&cluster, &args).await,
-            Command::Masters(command) => commands::masters::run(command).await,
-            Command::Access(command) => commands::access::run(command).await,
-            Command::Login(selection) => commands::login::login(&selection).await,
-            Command::Logout(selection) => commands::login::logout(&selection),
-            Command::Whoami { cluster, format } => commands::login::whoami(&cluster, &format).await,
-            Command::Context(command) => commands::context::run(command),
-            Command::Secret(command) => commands::secret::run(command).await,
-            Command::State(command) => commands::state::run(command).await,
-            #[cfg(feature = "streaming")]
-            Command::Stream(command) => commands::stream::run(command).await,
-            #[cfg(feature = "pool")]
-            Command::Pool(OnCluster { cluster, args }) => commands::pool::run(&cluster, &args).await,
-            #[cfg(feature = "jobs")]
-            Command::Job(command) => commands::job::run(command).await,
-            Command::Completions(args) => completions::run(command_line::command(), &args).await,
-            _ => unreachable!("`main` handles the other commands"),
-        };
-        result.map(|()| ExitCode::SUCCESS)
+        .build();
+    let result = runtime.map_err(Failure::from).and_then(|runtime| {
+        cluster_selection::warn_about_expiry();
+        runtime.block_on(async {
+            let refresh = cluster_selection::AddressRefresh::start();
+            let result = execution.await;
+            if let Some(refresh) = refresh {
+                refresh.finish().await;
+            }
+            result
+        })
+    });
+    result.unwrap_or_else(|failure| failure.report())
+}
+
+async fn run_async(command: Command) -> Result<ExitCode, Failure> {
+    let result = match command {
+        // These commands choose their own exit code.
+        Command::Run(run) => return commands::run::run(&run.cluster, &run.args).await,
+        Command::Exec(OnCluster { cluster, args }) => return commands::exec::run(&cluster, &args).await,
+        #[cfg(feature = "services")]
+        Command::Service(command) => return commands::service::run(command).await,
+        #[cfg(feature = "services")]
+        Command::Package(command) => commands::package::run(command).await,
+        Command::Status(OnCluster { cluster, args }) => return commands::status::run(&cluster, &args).await,
+        Command::Attach(OnCluster { cluster, args }) => return commands::attach::run(&cluster, &args).await,
+        Command::Open(OnCluster { cluster, args }) => commands::open::run(&cluster, &args).await,
+        Command::Top(OnCluster { cluster, args }) => commands::top::run(&cluster, &args).await,
+        Command::Agents {
+            cluster,
+            output,
+            command: None,
+        } => commands::agents::list(&cluster, &output).await,
+        Command::Agents {
+            command: Some(command), ..
+        } => commands::agents::run(command).await,
+        Command::Maintenance(command) => commands::maintenance::run(command).await,
+        Command::Frameworks {
+            command: Some(command), ..
+        } => commands::frameworks::run(command).await,
+        Command::Frameworks {
+            cluster, output, all, ..
+        } => commands::frameworks::list(&cluster, &output, all).await,
+        Command::Events(Listing { cluster, output, args }) => commands::events::run(&cluster, &output, &args).await,
+        Command::Tasks(Listing { cluster, output, args }) => commands::tasks::run(&cluster, &output, &args).await,
+        Command::Offers(ListArgs { cluster, output }) => commands::offers::run(&cluster, &output).await,
+        Command::Roles(ListArgs { cluster, output }) => commands::roles::run(&cluster, &output).await,
+        Command::Quota(command) => commands::quota::run(command).await,
+        Command::Weights(command) => commands::weights::run(command).await,
+        Command::Revocable(ListArgs { cluster, output }) => commands::revocable::run(&cluster, &output).await,
+        Command::Why(Listing { cluster, output, args }) => commands::why::run(&cluster, &output, &args).await,
+        Command::Reserve(OnCluster { cluster, args }) => commands::reservations::reserve(&cluster, &args).await,
+        Command::Unreserve(OnCluster { cluster, args }) => commands::reservations::unreserve(&cluster, &args).await,
+        Command::Volumes(command) => commands::volumes::run(command).await,
+        Command::Logs(OnCluster { cluster, args }) => commands::logs::run(&cluster, &args).await,
+        Command::Stats(Listing { cluster, output, args }) => commands::stats::run(&cluster, &output, &args).await,
+        Command::Kill(OnCluster { cluster, args }) => commands::kill::run(&cluster, &args).await,
+        Command::Masters(command) => commands::masters::run(command).await,
+        Command::Access(command) => commands::access::run(command).await,
+        Command::Login(selection) => commands::login::login(&selection).await,
+        Command::Logout(selection) => commands::login::logout(&selection),
+        Command::Whoami { cluster, format } => commands::login::whoami(&cluster, &format).await,
+        Command::Context(command) => commands::context::run(command),
+        Command::Secret(command) => commands::secret::run(command).await,
+        Command::State(command) => commands::state::run(command).await,
+        #[cfg(feature = "streaming")]
+        Command::Stream(command) => commands::stream::run(command).await,
+        #[cfg(feature = "pool")]
+        Command::Pool(OnCluster { cluster, args }) => commands::pool::run(&cluster, &args).await,
+        #[cfg(feature = "jobs")]
+        Command::Job(command) => commands::job::run(command).await,
+        Command::Completions(args) => completions::run(command_line::command(), &args).await,
+        Command::Program(_) => unreachable!("`main` runs the programs"),
     };
-    runtime.block_on(async {
-        let refresh = cluster_selection::AddressRefresh::start();
-        let result = execution.await;
-        if let Some(refresh) = refresh {
-            refresh.finish().await;
-        }
-        result
-    })
+    result.map(|()| ExitCode::SUCCESS)
 }
 
 #[cfg(test)]

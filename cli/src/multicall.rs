@@ -3,8 +3,12 @@
 use std::ffi::OsString;
 use std::path::Path;
 
+use crate::platform::IS_LINUX;
+
 /// The long-running programs in this build. Each reads a settings file, and can be started through a link named `proffer-NAME`.
-pub(crate) const PROGRAMS: &[&str] = &[
+pub(crate) const PROGRAMS: &[&str] = if IS_LINUX { LINUX_PROGRAMS } else { &[] };
+
+const LINUX_PROGRAMS: &[&str] = &[
     "master",
     "agent",
     #[cfg(feature = "services")]

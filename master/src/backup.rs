@@ -1,11 +1,7 @@
 //! Backup and restore of the registry, as a single file from which a new group of masters can start.
 //!
-//! ```text
-//! magic 8 | length of the head u32 | head | registry | crc32c of all before u32      (numbers little-endian)
-//! ```
-//! The head and the registry are the protobuf messages `BackupHead` and `Registry`. A running group backs up its latest
-//! state. The work directory of a stopped master can be backed up too, which is how a group recovers after losing its
-//! quorum.
+//! [`backup_file`] has the format. A running group backs up its latest state. The work directory of a stopped master can
+//! be backed up too, which is how a group recovers after losing its quorum.
 //!
 //! A restored group keeps the cluster id, so agents and frameworks reconnect to it. The old group may have advanced
 //! after the backup, so all counters jump ahead: the term, which is part of new ids; the log index, which versions
@@ -18,17 +14,14 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use proffer_master_core::{Config, Effects, Input, Master, REMOVED_MEMBERS_MAX, Timestamp};
+use proffer_proto::backup_file;
 use proffer_proto::masters::BackupHead;
 use proffer_proto::registry::{Layout, Member, Registry};
 use proffer_units::unix_time;
-use prost::Message as _;
 
 use crate::driver::{self, RegistryBackup};
 use crate::log::Position;
 use crate::work_directory::{self, WorkDirectory};
-
-const MAGIC: &[u8; 8] = b"PROFBAK\x01";
-const CHECKSUM_LENGTH: usize = 4;
 
 /// The amount by which a restore raises the term. It exceeds the number of elections since any useful backup.
 const TERM_JUMP: u64 = 1_000_000;
@@ -71,7 +64,7 @@ pub enum Error {
 /// Encodes a backup file. This is slow for a large registry.
 pub fn encode(cluster_id: &str, cluster: &str, version: &str, backup: &RegistryBackup) -> Vec<u8> {
     let registry = driver::snapshots::encode(&backup.image);
-    encode_file(&head(cluster_id, cluster, version, backup.position), &registry)
+    backup_file::encode(&head(cluster_id, cluster, version, backup.position), &registry)
 }
 
 fn head(cluster_id: &str, cluster: &str, version: &str, position: Position) -> BackupHead {
@@ -84,18 +77,6 @@ fn head(cluster_id: &str, cluster: &str, version: &str, position: Position) -> B
         taken_ms: i64::try_from(now.as_millis()).unwrap_or(i64::MAX),
         version: version.to_owned(),
     }
-}
-
-fn encode_file(head: &BackupHead, registry: &[u8]) -> Vec<u8> {
-    let head = head.encode_to_vec();
-    let mut file = Vec::with_capacity(MAGIC.len() + 2 * CHECKSUM_LENGTH + head.len() + registry.len());
-    file.extend_from_slice(MAGIC);
-    // A head is a few hundred bytes long.
-    file.extend_from_slice(&(head.len() as u32).to_le_bytes());
-    file.extend_from_slice(&head);
-    file.extend_from_slice(registry);
-    file.extend_from_slice(&crc32c::crc32c(&file).to_le_bytes());
-    file
 }
 
 /// Takes a backup from the work directory of a stopped master.
@@ -159,26 +140,7 @@ impl Backup {
     /// # Errors
     /// The content is not a valid backup.
     pub fn decode(bytes: Bytes) -> Result<Self, &'static str> {
-        if !bytes.starts_with(&MAGIC[..MAGIC.len() - 1]) {
-            return Err("the file does not start with the signature of a Proffer backup");
-        }
-        if !bytes.starts_with(MAGIC) {
-            return Err("the backup was written by a newer version; restore it with that version");
-        }
-        let start = MAGIC.len() + CHECKSUM_LENGTH;
-        let end = bytes.len().saturating_sub(CHECKSUM_LENGTH);
-        if end < start || bytes[end..] != crc32c::crc32c(&bytes[..end]).to_le_bytes() {
-            return Err("the backup's checksum does not match, so the file is truncated or corrupt");
-        }
-        let length = bytes[MAGIC.len()..start].try_into().map(u32::from_le_bytes);
-        let head_end = start.saturating_add(length.map_or(usize::MAX, |length| length as usize));
-        if head_end > end {
-            return Err("the backup header is longer than the file");
-        }
-        let head =
-            BackupHead::decode(bytes.slice(start..head_end)).map_err(|_| "the backup header cannot be decoded")?;
-        let registry =
-            Registry::decode(bytes.slice(head_end..end)).map_err(|_| "the registry in the backup cannot be decoded")?;
+        let (head, registry) = backup_file::decode(bytes)?;
         Ok(Self { head, registry })
     }
 
@@ -232,6 +194,7 @@ fn reset_for_restore(registry: &mut Registry) {
 #[cfg(test)]
 mod tests {
     use proffer_proto::registry::StateEntry;
+    use prost::Message as _;
 
     use super::*;
 
@@ -256,7 +219,7 @@ mod tests {
 
     fn sample_file() -> Vec<u8> {
         let position = Position { index: 9, term: 2 };
-        encode_file(&head("c-1", "blue", "0", position), &sample().encode_to_vec())
+        backup_file::encode(&head("c-1", "blue", "0", position), &sample().encode_to_vec())
     }
 
     #[test]

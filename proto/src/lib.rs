@@ -8,6 +8,7 @@
 
 pub mod abridge;
 pub mod agent_rights;
+pub mod backup_file;
 #[cfg(feature = "grpc")]
 pub mod codec;
 pub mod compiled;
@@ -24,6 +25,7 @@ pub mod lifecycle;
 pub mod limits;
 pub mod metadata;
 pub mod networks;
+pub mod output_labels;
 pub mod permissions;
 pub mod recordio;
 pub mod redact;

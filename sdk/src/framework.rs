@@ -1,6 +1,5 @@
 //! A builder for the `FrameworkInfo` that a framework subscribes with.
 
-use std::os::unix::fs::MetadataExt as _;
 use std::time::Duration;
 
 use proffer_proto::Rejection;
@@ -184,18 +183,6 @@ fn capability(kind: capability::Type) -> Capability {
 fn default_user() -> String {
     match Credential::from_environment() {
         Ok(Some(_)) => String::new(),
-        _ => process_user(),
+        _ => crate::platform::process_user(),
     }
-}
-
-/// Returns this process's user name, or its uid if it has no name.
-fn process_user() -> String {
-    let uid = std::fs::metadata("/proc/self").map_or(0, |process| process.uid());
-    let users = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
-    let name = users.lines().find_map(|line| {
-        let mut fields = line.split(':');
-        let name = fields.next()?;
-        (fields.nth(1)?.parse() == Ok(uid)).then(|| name.to_owned())
-    });
-    name.unwrap_or_else(|| uid.to_string())
 }

@@ -38,6 +38,7 @@ use tokio::time::Instant;
 
 pub use self::control_listener::ControlListener;
 use crate::masters::Masters;
+use crate::platform::{host_name, network_id};
 use crate::state::{Entry, Outcome, State, StateError};
 
 /// The state key of the lease.
@@ -328,15 +329,7 @@ pub fn reachable(address: SocketAddr) -> String {
     if !address.ip().is_unspecified() {
         return address.to_string();
     }
-    let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-    format!("{}:{}", name.trim(), address.port())
-}
-
-/// Identifies this boot and network namespace, which determine what 127.0.0.1 refers to.
-fn network_id() -> String {
-    let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
-    let namespace = std::fs::read_link("/proc/self/ns/net").unwrap_or_default();
-    format!("{} {}", boot.trim(), namespace.display())
+    format!("{}:{}", host_name(), address.port())
 }
 
 fn failed(action: &'static str) -> impl FnOnce(StateError) -> LeadershipError {

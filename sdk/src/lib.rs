@@ -122,6 +122,7 @@ pub mod offers;
 pub mod operations;
 pub mod operator;
 mod outgoing_calls;
+mod platform;
 pub mod pod;
 #[cfg(feature = "program")]
 pub mod program;

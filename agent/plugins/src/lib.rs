@@ -81,7 +81,11 @@ fn execute(mut command: Command, input: &Value, timeout: Duration, started: impl
         Ok(Value::Object(response)) if response.contains_key("msg") => Err(format_error(&response)),
         _ => {
             let errors = errors.recv_timeout(Duration::from_secs(1)).unwrap_or_default();
-            Err(format!("failed with {status}: {}{}", excerpt(&stdout), excerpt(&errors)))
+            Err(format!(
+                "failed with {status}: {}{}",
+                excerpt(&stdout),
+                excerpt(&errors)
+            ))
         }
     }
 }

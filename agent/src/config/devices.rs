@@ -105,7 +105,9 @@ pub(crate) fn check_offered(
 pub(super) fn flags(policy: &Policy) -> [(&'static str, String); 4] {
     let discovery = &policy.discovery;
     let named = policy.devices.iter().map(DeviceUnit::to_string);
-    let devices: Vec<_> = named.chain(discovery.cdi_devices.iter().map(CdiSelector::to_string)).collect();
+    let devices: Vec<_> = named
+        .chain(discovery.cdi_devices.iter().map(CdiSelector::to_string))
+        .collect();
     [
         ("devices", devices.join(",")),
         ("cdi-spec-dirs", super::paths(&discovery.cdi_dirs)),
@@ -122,7 +124,9 @@ fn split_resource(text: &str) -> Option<(&str, &str)> {
 /// Parses `NAME=VENDOR/CLASS[=DEVICE]`.
 fn cdi_selector(text: &str) -> Option<CdiSelector> {
     let (resource, rest) = split_resource(text)?;
-    let (kind, name) = rest.split_once('=').map_or((rest, None), |(kind, name)| (kind, Some(name)));
+    let (kind, name) = rest
+        .split_once('=')
+        .map_or((rest, None), |(kind, name)| (kind, Some(name)));
     // `dev/fpga0` is a mistyped path. Vendors are domain names.
     let is_valid = cdi::is_kind(kind) && !kind.starts_with("dev/") && name.is_none_or(cdi::is_device_name);
     is_valid.then(|| CdiSelector {
@@ -236,7 +240,11 @@ mod tests {
 
     #[test]
     fn devices_are_named_by_nodes_or_by_cdi() {
-        let specs = ["fpgas=/dev/null+/dev/zero", "gpus=intel.com/gpu", "small=nvidia.com/gpu=0:1"];
+        let specs = [
+            "fpgas=/dev/null+/dev/zero",
+            "gpus=intel.com/gpu",
+            "small=nvidia.com/gpu=0:1",
+        ];
         assert_eq!(flags(&policy(&specs, "cpus:1").unwrap())[0].1, specs.join(","));
         for bad in [
             "fpgas",

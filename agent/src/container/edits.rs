@@ -12,8 +12,20 @@ use crate::spec::ContainerSpec;
 
 /// Mount options that change nothing here: every mount is recursive, `nosuid`, `nodev`, and a slave of the host's.
 const IMPLIED_OPTIONS: [&str; 14] = [
-    "bind", "rbind", "rw", "exec", "nosuid", "nodev", "private", "rprivate", "slave", "rslave", "defaults", "relatime",
-    "noatime", "strictatime",
+    "bind",
+    "rbind",
+    "rw",
+    "exec",
+    "nosuid",
+    "nodev",
+    "private",
+    "rprivate",
+    "slave",
+    "rslave",
+    "defaults",
+    "relatime",
+    "noatime",
+    "strictatime",
 ];
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -358,7 +370,9 @@ fn file_mode<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u32>, 
     match Option::deserialize(deserializer)? {
         None => Ok(None),
         Some(Mode::Number(mode)) => Ok(Some(mode)),
-        Some(Mode::Octal(text)) => u32::from_str_radix(&text, 8).map(Some).map_err(serde::de::Error::custom),
+        Some(Mode::Octal(text)) => u32::from_str_radix(&text, 8)
+            .map(Some)
+            .map_err(serde::de::Error::custom),
     }
 }
 
@@ -383,7 +397,10 @@ mod tests {
             ("mounts: [{hostPath: /a}]", "containerPath must"),
             ("mounts: [{hostPath: /a, containerPath: /}]", "containerPath must"),
             ("mounts: [{hostPath: a, containerPath: /a}]", "hostPath must"),
-            ("mounts: [{hostPath: /a, containerPath: /a, options: [rshared]}]", "rshared"),
+            (
+                "mounts: [{hostPath: /a, containerPath: /a, options: [rshared]}]",
+                "rshared",
+            ),
             ("hooks: [{hookName: later, path: /a}]", "unknown variant"),
             ("hooks: [{hookName: poststop, path: a}]", "must be absolute"),
             ("hooks: [{hookName: poststop, path: /a, timeout: 0}]", "greater than 0"),
@@ -405,10 +422,23 @@ mod tests {
             first_id: 1000,
         };
         let nodes = edits.unwrap().resolve_nodes(owner).unwrap();
-        let fields = |node: &DeviceNode| (node.major, node.minor, node.mode, node.owner, node.readable, node.writable);
+        let fields = |node: &DeviceNode| {
+            (
+                node.major,
+                node.minor,
+                node.mode,
+                node.owner,
+                node.readable,
+                node.writable,
+            )
+        };
         assert_eq!(fields(&nodes[0]), (1, 5, 0o640, (1007, 1044), true, false));
         assert_eq!(fields(&nodes[1]), (7, 3, 0o660, (1007, 1008), false, false));
-        for node in ["{path: /dev/none}", "{path: /dev/zero, type: b}", "{path: /dev/a, hostPath: /}"] {
+        for node in [
+            "{path: /dev/none}",
+            "{path: /dev/zero, type: b}",
+            "{path: /dev/a, hostPath: /}",
+        ] {
             let edits = parse(&format!("deviceNodes: [{node}]")).unwrap();
             assert!(edits.resolve_nodes(owner).is_err(), "{node}");
         }

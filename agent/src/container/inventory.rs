@@ -206,7 +206,8 @@ impl Inventory {
                 let amount = match supply {
                     Supply::Amount(amount) => *amount,
                     Supply::Units(ids) => {
-                        let unit = |id: &String| Unit::new(resource, vec![PathBuf::from(id)], ContainerEdits::default());
+                        let unit =
+                            |id: &String| Unit::new(resource, vec![PathBuf::from(id)], ContainerEdits::default());
                         found.units.extend(ids.iter().map(unit));
                         ids.len() as f64
                     }

@@ -84,8 +84,9 @@ impl Modules {
     /// Calls a module. `request` is an object with the command's own fields. An error names module and command.
     pub(crate) fn call<T: DeserializeOwned>(&self, name: &str, command: Command, request: Value) -> Result<T, String> {
         let response = self.execute(name, command, request);
-        let parsed = response
-            .and_then(|response| serde_json::from_value(response).map_err(|error| format!("invalid response: {error}")));
+        let parsed = response.and_then(|response| {
+            serde_json::from_value(response).map_err(|error| format!("invalid response: {error}"))
+        });
         parsed.map_err(|problem| format!("module {name}: {}: {problem}", command.name()))
     }
 
@@ -108,7 +109,13 @@ impl Modules {
         proffer_plugins::call(process, &request, self.timeout, || ()).map(Value::Object)
     }
 
-    fn describe(&self, directory: &Path, name: String, previous: Option<&Module>, problems: &mut Vec<String>) -> Module {
+    fn describe(
+        &self,
+        directory: &Path,
+        name: String,
+        previous: Option<&Module>,
+        problems: &mut Vec<String>,
+    ) -> Module {
         let changed = |path: PathBuf| path.metadata().ok().map(|file| (file.ctime(), file.ctime_nsec()));
         let times = [directory.join(&name), config_file(directory, &name)].map(changed);
         let is_current = |module: &&Module| {
@@ -144,7 +151,9 @@ fn executables(directory: &Path) -> io::Result<Vec<String>> {
         let file = directory.join(name).metadata();
         name.bytes().all(is_plain) && file.is_ok_and(|file| file.is_file() && file.mode() & 0o111 != 0)
     };
-    let names = entries.flatten().filter_map(|entry| entry.file_name().into_string().ok());
+    let names = entries
+        .flatten()
+        .filter_map(|entry| entry.file_name().into_string().ok());
     let mut names: Vec<String> = names.filter(is_module).collect();
     names.sort();
     Ok(names)
@@ -152,7 +161,9 @@ fn executables(directory: &Path) -> io::Result<Vec<String>> {
 
 /// A module runs with the agent's privileges, so no other user may be able to replace it.
 fn check_owner(path: &Path) -> Result<(), String> {
-    let file = path.metadata().map_err(|error| format!("{}: {error}", path.display()))?;
+    let file = path
+        .metadata()
+        .map_err(|error| format!("{}: {error}", path.display()))?;
     let is_trusted = file.uid() == 0 || file.uid() == rustix::process::geteuid().as_raw();
     match is_trusted && file.mode() & 0o022 == 0 {
         true => Ok(()),

@@ -9,9 +9,7 @@ use crate::container::shell;
 use crate::core::ResourceShare;
 use crate::launch::task_environment;
 use crate::launch::task_environment::HostContext;
-use crate::spec::{
-    ContainerId, ContainerInput, ContainerSpec, Limit, Resources, WindowSize, output_labels,
-};
+use crate::spec::{ContainerId, ContainerInput, ContainerSpec, Limit, Resources, WindowSize, output_labels};
 
 /// The defaults for a task without `mem` or `cpus`: the amounts that Mesos adds to every command.
 const DEFAULT_MEMORY_BYTES: u64 = 32 << 20;

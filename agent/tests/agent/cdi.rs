@@ -126,7 +126,13 @@ impl Fixture {
 
     fn make_node(&self, name: &str, major: u32, minor: u32) -> anyhow::Result<()> {
         let (path, mode) = (self.directory.join("dev").join(name), Mode::from_raw_mode(0o666));
-        Ok(mknodat(CWD, path, FileType::CharacterDevice, mode, makedev(major, minor))?)
+        Ok(mknodat(
+            CWD,
+            path,
+            FileType::CharacterDevice,
+            mode,
+            makedev(major, minor),
+        )?)
     }
 
     /// The kernel log stands in for the node: anybody can open it for writing, unless the cgroup denies that.
@@ -217,7 +223,11 @@ async fn an_image_gets_the_driver_as_it_does_from_podman() -> anyhow::Result<()>
     let expected = "startContainer hook /bin/sh: failed with exit status: 3: 0";
     assert!(failed.message().contains(expected), "{failed:?}");
     fixture.take_hooks().await?;
-    let is_clean = || ["run/edits", "run/devices"].iter().all(|name| is_empty(&agent.path(name)));
+    let is_clean = || {
+        ["run/edits", "run/devices"]
+            .iter()
+            .all(|name| is_empty(&agent.path(name)))
+    };
     until("the cleanup", || is_clean().then_some(())).await?;
 
     if has_program("podman") && has_program("runc") {

@@ -394,7 +394,11 @@ async fn executors_speak_json_over_http_on_the_socket() -> anyhow::Result<()> {
 }
 
 /// Returns the output of a command exec'd in a container.
-pub(crate) async fn said_within(agent: &AgentProcess, container: v1::ContainerId, script: &str) -> anyhow::Result<String> {
+pub(crate) async fn said_within(
+    agent: &AgentProcess,
+    container: v1::ContainerId,
+    script: &str,
+) -> anyhow::Result<String> {
     use proffer_proto::api::agent_operator_client::AgentOperatorClient;
     use proffer_proto::v1::agent::call::{LaunchNestedContainerSession, Type};
     let address = std::fs::read_to_string(agent.path("address"))?;

@@ -72,7 +72,10 @@ impl Fixture {
     /// Waits until no container has a record, and removes the log of calls.
     async fn take_calls(&self) -> anyhow::Result<String> {
         let records = self.agent.path("run/edits");
-        until("the cleanup", || fs::read_dir(&records).ok()?.next().is_none().then_some(())).await?;
+        until("the cleanup", || {
+            fs::read_dir(&records).ok()?.next().is_none().then_some(())
+        })
+        .await?;
         let calls = fs::read_to_string(self.directory.join("calls.log"))?;
         fs::remove_file(self.directory.join("calls.log"))?;
         Ok(calls.trim().replace('\n', " "))
@@ -127,7 +130,8 @@ async fn a_module_offers_resources_and_sets_up_the_containers_that_request_them(
     master.launch(task("first")).await?;
     let has_slots = |command: &str, slots: Value| {
         let request = fixture.request(command).ok()?;
-        (request["container"]["assigned"]["slots"] == slots && request["container"]["id"] != container["id"]).then_some(())
+        (request["container"]["assigned"]["slots"] == slots && request["container"]["id"] != container["id"])
+            .then_some(())
     };
     until("the executor starts", || has_slots("isolate", json!(["a"]))).await?;
     master.launch(requesting(task("second"), "slots", 1.0)).await?;
@@ -144,18 +148,40 @@ async fn a_failing_module_fails_the_task_with_its_message() -> anyhow::Result<()
     fixture.master.offers("slots", 2.0).await?;
     let cases = [
         ("prepare", r#"echo '{"msg": "no license"}'; exit 1"#, "no license"),
-        ("prepare", "echo rubbish; exit", "the plugin's output is not a JSON object"),
-        ("prepare", r#"echo '{"env": []}'; exit"#, "invalid response: unknown field `env`"),
-        ("isolate", "echo crashed >&2; exit 7", "failed with exit status: 7: crashed"),
+        (
+            "prepare",
+            "echo rubbish; exit",
+            "the plugin's output is not a JSON object",
+        ),
+        (
+            "prepare",
+            r#"echo '{"env": []}'; exit"#,
+            "invalid response: unknown field `env`",
+        ),
+        (
+            "isolate",
+            "echo crashed >&2; exit 7",
+            "failed with exit status: 7: crashed",
+        ),
         ("isolate", HANG, "timed out after 3 s"),
     ];
     for (number, (command, script, expected)) in cases.into_iter().enumerate() {
         fixture.replace(command, script)?;
         let task = format!("task-{number}");
         let message = fixture.failure(&task).await?;
-        assert!(message.contains(&format!("module recorder: {command}: {expected}")), "{message}");
+        assert!(
+            message.contains(&format!("module recorder: {command}: {expected}")),
+            "{message}"
+        );
         assert!(fixture.take_calls().await?.ends_with(&format!("{command} cleanup")));
-        assert!(!fixture.agent.output(&task).await.unwrap_or_default().contains("started"));
+        assert!(
+            !fixture
+                .agent
+                .output(&task)
+                .await
+                .unwrap_or_default()
+                .contains("started")
+        );
         fixture.replace(command, "")?;
     }
 
@@ -187,7 +213,13 @@ async fn a_restarted_agent_finishes_the_cleanup_and_survives_a_broken_module() -
     fixture.replace("isolate", HANG)?;
     let interrupted = requesting(shell("interrupted", "echo started"), "slots", 2.0);
     fixture.master.launch(interrupted).await?;
-    let hung = || fs::read_to_string(fixture.directory.join("hung.pid")).ok()?.trim().parse::<u32>().ok();
+    let hung = || {
+        fs::read_to_string(fixture.directory.join("hung.pid"))
+            .ok()?
+            .trim()
+            .parse::<u32>()
+            .ok()
+    };
     let hung = until("the module hangs", hung).await?;
 
     fixture.agent.kill().await?;
@@ -198,17 +230,28 @@ async fn a_restarted_agent_finishes_the_cleanup_and_survives_a_broken_module() -
     assert!(environment.is_empty(), "the module still runs");
     assert_ne!(fixture.master.terminal("interrupted").await?.0, TaskFinished);
     assert!(!fixture.agent.output("interrupted").await?.contains("started"));
-    assert_eq!(fixture.request("cleanup")?["container"]["assigned"], json!({"slots": ["a", "b"]}));
+    assert_eq!(
+        fixture.request("cleanup")?["container"]["assigned"],
+        json!({"slots": ["a", "b"]})
+    );
     fixture.master.offers("watts", 40.0).await?;
 
     // Nobody knows which tasks the module would isolate.
     fixture.master.launch(shell("any", "true")).await?;
     let failed = fixture.master.update("any", TaskFailed).await?;
-    assert!(failed.message().contains("describe: failed with exit status: 1: no driver"), "{failed:?}");
+    assert!(
+        failed
+            .message()
+            .contains("describe: failed with exit status: 1: no driver"),
+        "{failed:?}"
+    );
     fixture.replace("describe", "")?;
     fixture.master.offers("slots", 2.0).await?;
     fixture.master.kill("survivor", Duration::ZERO).await?;
-    assert_eq!(fixture.take_calls().await?, "prepare isolate prepare isolate cleanup cleanup");
+    assert_eq!(
+        fixture.take_calls().await?,
+        "prepare isolate prepare isolate cleanup cleanup"
+    );
     Ok(())
 }
 
@@ -252,5 +295,8 @@ async fn the_example_pins_tasks_to_exclusive_cores() -> anyhow::Result<()> {
     assert_eq!(output(agent, "next").await?, "0 0\n");
     assert!(!cpuset.join(format!("proffer-{}", container.value)).exists());
     let records = agent.path("run/edits");
-    until("the cleanup", || fs::read_dir(&records).ok()?.next().is_none().then_some(())).await
+    until("the cleanup", || {
+        fs::read_dir(&records).ok()?.next().is_none().then_some(())
+    })
+    .await
 }

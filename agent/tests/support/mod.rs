@@ -215,9 +215,19 @@ impl FakeMaster {
             status.task_id.value == task
                 && !matches!(status.state(), TaskStaging | TaskStarting | TaskRunning | TaskKilling)
         };
-        let find = |state: &mut State| state.updates.iter().map(|update| &update.status).find(is_terminal).cloned();
+        let find = |state: &mut State| {
+            state
+                .updates
+                .iter()
+                .map(|update| &update.status)
+                .find(is_terminal)
+                .cloned()
+        };
         let status = until(&format!("{task} terminates"), || self.look(find)).await?;
-        Ok((status.state(), status.message.clone().filter(|_| status.state() != TaskFinished)))
+        Ok((
+            status.state(),
+            status.message.clone().filter(|_| status.state() != TaskFinished),
+        ))
     }
 
     /// Waits for an update of a task with this state.

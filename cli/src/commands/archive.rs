@@ -5,17 +5,17 @@
 
 use std::fs::{self, File, Metadata};
 use std::io::{self, Read as _, Seek as _};
-use std::os::fd::AsRawFd as _;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Component, Path, PathBuf};
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use proffer_images::checksum;
+use proffer_files::platform::mode;
 use proffer_units::format_bytes;
+use ring::digest::{Context, SHA256};
 use tar::{EntryType, Header};
 
 use crate::exit::Failure;
+use crate::platform::TemporaryFile;
 
 /// The limit on the sum of the files' sizes. It leaves room for headers within [`proffer_sdk::upload::BYTES_MAX`].
 const BYTES_MAX: u64 = 250 << 20;
@@ -24,10 +24,10 @@ const ENTRIES_MAX: usize = 100_000;
 /// The names that the agent uses at the top of a sandbox.
 const RESERVED: [&str; 5] = ["stdout", "stderr", "fetch.log", ".tmp", ".fetched"];
 
-/// A `.tar.gz` file. It is unlinked, so a killed process leaves nothing behind.
+/// A temporary `.tar.gz` file.
 #[derive(Debug)]
 pub(crate) struct Archive {
-    file: File,
+    temporary: TemporaryFile,
     /// `sha256:HEX`.
     pub(crate) checksum: String,
 }
@@ -41,12 +41,13 @@ impl Archive {
 
     /// A path at which this process can open it.
     pub(crate) fn path(&self) -> PathBuf {
-        format!("/proc/self/fd/{}", self.file.as_raw_fd()).into()
+        self.temporary.path.clone()
     }
 
     fn write(directory: &Path, entries: &[(PathBuf, Metadata)]) -> io::Result<Self> {
-        let mut file = tempfile::tempfile()?;
-        let mut builder = tar::Builder::new(GzEncoder::new(&file, Compression::new(2)));
+        let temporary = TemporaryFile::new()?;
+        let mut file = &temporary.file;
+        let mut builder = tar::Builder::new(GzEncoder::new(file, Compression::new(2)));
         // An agent rejects an archive without entries.
         builder.append_data(&mut header(EntryType::Directory, 0o755, 0), ".", io::empty())?;
         for (name, metadata) in entries {
@@ -54,9 +55,17 @@ impl Archive {
         }
         builder.into_inner()?.finish()?;
         file.rewind()?;
-        let checksum = checksum::copy(&mut file, &mut io::sink(), |_| Ok(()))?.to_string();
-        Ok(Self { file, checksum })
+        let checksum = checksum(file)?;
+        Ok(Self { temporary, checksum })
     }
+}
+
+fn checksum(mut file: &File) -> io::Result<String> {
+    let (mut digest, mut buffer) = (Context::new(&SHA256), vec![0; 64 << 10]);
+    while let length @ 1.. = file.read(&mut buffer)? {
+        digest.update(&buffer[..length]);
+    }
+    Ok(format!("sha256:{}", proffer_units::hex(digest.finish().as_ref())))
 }
 
 /// Returns the sorted entries below a directory. It checks the limits before any file is read.
@@ -119,7 +128,9 @@ fn append(builder: &mut tar::Builder<impl io::Write>, root: &Path, name: &Path, 
             root.join(name).read_link()?,
         );
     }
-    let mode = if metadata.mode() & 0o100 == 0 { 0o644 } else { 0o755 };
+    // Windows has no modes, so any file from there may be a script.
+    let is_executable = mode(metadata).map_or(true, |mode| mode & 0o100 != 0);
+    let mode = if is_executable { 0o755 } else { 0o644 };
     let mut content = File::open(root.join(name))?.take(metadata.len());
     builder.append_data(
         &mut header(EntryType::Regular, mode, metadata.len()),

@@ -4,7 +4,6 @@ use std::process::ExitCode;
 
 use proffer_proto::v1::agent::{Call, call};
 use proffer_proto::v1::{ContainerId, Task};
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -14,6 +13,7 @@ use super::session::{self, TargetArgs, agent_failure};
 use super::terminal::{self, RawTerminal};
 use super::{ClusterArgs, logs, state_name};
 use crate::exit::Failure;
+use crate::platform;
 
 const INPUT_QUEUE_CAPACITY: usize = 4;
 
@@ -155,7 +155,7 @@ async fn forward_input(
         let _ = calls.send(session::resized(size)).await;
     }
     let mut stdin = stdio::read_input();
-    let mut window_changes = signal(SignalKind::window_change())?;
+    let mut window_changes = platform::window_changes()?;
     loop {
         let call = tokio::select! {
             Some(chunk) = stdin.recv() => {

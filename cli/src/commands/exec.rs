@@ -6,7 +6,6 @@ use proffer_proto::v1::agent::{Call, call};
 use proffer_proto::v1::{CommandInfo, ContainerId, ContainerInfo, Environment, container_info, environment};
 use proffer_sdk::operator::AgentClient;
 use proffer_units::unix_time;
-use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -16,6 +15,7 @@ use super::session::{self, TargetArgs, agent_failure};
 use super::terminal::{self, RawTerminal};
 use crate::commands::name_and_value;
 use crate::exit::Failure;
+use crate::platform;
 
 /// Capacity of the queue of messages that carry standard input to the agent. A full queue applies backpressure.
 const INPUT_QUEUE_CAPACITY: usize = 4;
@@ -163,7 +163,7 @@ async fn forward_input(
     if !interactive && !tty {
         let _ = calls.send(session::input_data(&[])).await;
     }
-    let mut window_changes = signal(SignalKind::window_change())?;
+    let mut window_changes = platform::window_changes()?;
     loop {
         let call = tokio::select! {
             Some(chunk) = stdin.recv() => session::input_data(&chunk?),
@@ -179,24 +179,27 @@ async fn forward_input(
 /// Receives the signals that are forwarded to the remote program. In raw mode, keys such as Ctrl-C go to the remote
 /// terminal instead.
 pub(crate) struct Signals {
-    interrupt: Signal,
-    terminate: Signal,
-    hang_up: Signal,
+    interrupt: platform::Interrupt,
+    terminate: platform::Terminate,
+    hang_up: platform::HangUp,
 }
 
 impl Signals {
+    /// The number of SIGTERM on Linux.
+    pub(crate) const TERMINATE: i32 = 15;
+
     pub(crate) fn new() -> Result<Self, Failure> {
         Ok(Signals {
-            interrupt: signal(SignalKind::interrupt())?,
-            terminate: signal(SignalKind::terminate())?,
-            hang_up: signal(SignalKind::hangup())?,
+            interrupt: platform::interrupts()?,
+            terminate: platform::terminations()?,
+            hang_up: platform::hang_ups()?,
         })
     }
 
     pub(crate) async fn next(&mut self) -> i32 {
         tokio::select! {
             _ = self.interrupt.recv() => 2,
-            _ = self.terminate.recv() => 15,
+            _ = self.terminate.recv() => Self::TERMINATE,
             _ = self.hang_up.recv() => 1,
         }
     }

@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use proffer_agent::spec::output_labels;
 use proffer_proto::access::Right;
+use proffer_proto::output_labels;
 use proffer_proto::v1::Task;
 use proffer_sdk::CallError;
 use proffer_sdk::operator::{AgentClient, AgentTokens, OperatorClient};

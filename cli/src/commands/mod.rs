@@ -4,7 +4,6 @@ pub(crate) mod access;
 pub(crate) mod agents;
 mod archive;
 pub(crate) mod attach;
-pub(crate) mod config;
 pub(crate) mod context;
 pub(crate) mod events;
 pub(crate) mod exec;

@@ -7,10 +7,7 @@ use proffer_sdk::CallError;
 use super::ClusterArgs;
 use crate::commands::OrFail;
 use crate::exit::Failure;
-use crate::{output, ui_url};
-
-/// The program that opens a URL on a desktop.
-const OPENER: &str = "xdg-open";
+use crate::{output, platform, ui_url};
 
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct OpenArgs {
@@ -37,8 +34,10 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &OpenArgs) -> Result<(), Fa
     if args.print {
         return Ok(());
     }
+    let (program, arguments) = platform::OPENER;
     // Discard the browser's terminal output.
-    let opener = Command::new(OPENER)
+    let opener = Command::new(program)
+        .args(arguments)
         .arg(&address)
         .stdout(Stdio::null())
         .stderr(Stdio::null())
@@ -46,10 +45,10 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &OpenArgs) -> Result<(), Fa
     match opener {
         Ok(status) if status.success() => Ok(()),
         Ok(_) => Err(Failure::failed(format!(
-            "{OPENER} found no browser; open the address above"
+            "{program} found no browser; open the address above"
         ))),
         Err(_) => {
-            let text = format!("{OPENER} is not installed; open the address above in a browser");
+            let text = format!("{program} is not installed; open the address above in a browser");
             Err(Failure::unsupported(text))
         }
     }

@@ -6,6 +6,7 @@ use proffer_sdk::Framework;
 
 use super::ClusterArgs;
 use crate::exit::Failure;
+use crate::platform;
 
 /// Default task user when root runs the command, because agents reject root tasks.
 const UNPRIVILEGED_USER: &str = "nobody";
@@ -33,7 +34,7 @@ pub(super) async fn role(cluster: &ClusterArgs, chosen: Option<&str>) -> Result<
 
 pub(super) fn framework(cluster: &ClusterArgs, name: &str, role: &str, user: Option<&str>) -> Framework {
     let framework = Framework::new(name).role(role);
-    let default = match (has_credential(cluster), rustix::process::geteuid().is_root()) {
+    let default = match (has_credential(cluster), platform::is_root()) {
         // The master fills in the Unix user of the credential.
         (true, _) => Some(""),
         (false, true) => Some(UNPRIVILEGED_USER),

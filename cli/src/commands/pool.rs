@@ -64,6 +64,6 @@ async fn interrupt(mut signals: Signals) {
         return;
     }
     for _ in 0..2 {
-        while signals.next().await != rustix::process::Signal::TERM.as_raw() {}
+        while signals.next().await != Signals::TERMINATE {}
     }
 }

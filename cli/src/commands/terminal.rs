@@ -4,14 +4,14 @@ use std::io::IsTerminal;
 
 use proffer_proto::v1::TtyInfo;
 use proffer_proto::v1::tty_info::WindowSize;
-use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetwinsize, tcsetattr};
 
 use crate::exit::Failure;
+use crate::platform::{self, TerminalMode};
 
 /// Keeps the terminal in raw mode until it is dropped. A panic also restores the terminal.
 #[derive(Debug)]
 pub(crate) struct RawTerminal {
-    original: Option<Termios>,
+    original: Option<TerminalMode>,
 }
 
 impl RawTerminal {
@@ -20,15 +20,13 @@ impl RawTerminal {
         if !std::io::stdin().is_terminal() {
             return Ok(RawTerminal { original: None });
         }
-        let original = tcgetattr(std::io::stdin()).map_err(std::io::Error::from)?;
-        let mut raw = original.clone();
-        raw.make_raw();
+        let original = TerminalMode::current()?;
         let (saved, hook) = (original.clone(), std::panic::take_hook());
         std::panic::set_hook(Box::new(move |panic| {
             restore(&saved);
             hook(panic);
         }));
-        tcsetattr(std::io::stdin(), OptionalActions::Now, &raw).map_err(std::io::Error::from)?;
+        original.clone().raw().apply()?;
         Ok(RawTerminal {
             original: Some(original),
         })
@@ -43,18 +41,17 @@ impl Drop for RawTerminal {
     }
 }
 
-fn restore(original: &Termios) {
-    let _ = tcsetattr(std::io::stdin(), OptionalActions::Now, original);
+fn restore(original: &TerminalMode) {
+    let _ = original.apply();
 }
 
 /// Returns the window size, which is unset without a terminal.
 pub(crate) fn size() -> TtyInfo {
-    let found = tcgetwinsize(std::io::stdin()).or_else(|_| tcgetwinsize(std::io::stdout()));
-    let size = found.ok().filter(|size| size.ws_row > 0 && size.ws_col > 0);
+    let size = platform::window_size().filter(|&(rows, columns)| rows > 0 && columns > 0);
     TtyInfo {
-        window_size: size.map(|size| WindowSize {
-            rows: size.ws_row.into(),
-            columns: size.ws_col.into(),
+        window_size: size.map(|(rows, columns)| WindowSize {
+            rows: rows.into(),
+            columns: columns.into(),
         }),
     }
 }

@@ -12,11 +12,11 @@ mod tests;
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Read as _, Seek as _};
-use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
+use proffer_files::platform::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _};
 use proffer_proto::Rejection;
 use proffer_sdk::upload::BYTES_MAX;
 use proffer_units::format_bytes;

@@ -6,7 +6,6 @@
 
 pub mod message;
 mod server;
-mod udp;
 pub mod zone;
 
 use std::net::{IpAddr, SocketAddr};

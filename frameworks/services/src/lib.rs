@@ -47,6 +47,7 @@ pub mod per_agent;
 pub mod placeholders;
 pub mod placement;
 pub mod plan;
+mod platform;
 pub mod preview;
 mod program;
 pub mod proxy_config;

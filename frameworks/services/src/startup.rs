@@ -89,7 +89,7 @@ pub(crate) async fn listen_with(config: Config, specs: Vec<ServiceSpec>) -> Resu
 /// Sets `TCP_USER_TIMEOUT`, so that the kernel closes a connection whose peer stops reading.
 fn close_if_stalled(stream: &TcpStream, timeout: Duration) {
     let timeout_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
-    if let Err(error) = rustix::net::sockopt::set_tcp_user_timeout(stream, timeout_ms) {
+    if let Err(error) = crate::platform::set_tcp_user_timeout(stream, timeout_ms) {
         tracing::debug!(%error, "failed to set the write timeout of a connection");
     }
 }

@@ -19,6 +19,7 @@ pub mod assignment;
 #[path = "../../../tests/imports.rs"]
 mod imports;
 mod metrics;
+mod platform;
 mod program;
 mod redact;
 pub mod report;

@@ -16,7 +16,7 @@ use proffer_files::atomic::write_private;
 use proffer_identity::{Authority, KeyError, Pin};
 
 /// The file's name in the work directory.
-pub const FILE: &str = "cluster.key";
+pub const FILE: &str = proffer_identity::KEY_FILE;
 const OWNER_ONLY: u32 = 0o600;
 
 /// A failure to load or store the cluster key.

@@ -7,12 +7,11 @@ use hyper_util::rt::TokioIo;
 use proffer_proto::api::executor_client::ExecutorClient;
 use proffer_proto::v1::executor::event::Subscribed;
 use proffer_proto::v1::executor::{Call, Event, call};
-use tokio::net::UnixStream;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status, Streaming};
 
 use super::options::Options;
-use crate::masters;
+use crate::{masters, platform};
 
 /// The timeout for connecting and receiving SUBSCRIBED.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -92,7 +91,7 @@ async fn unix_channel(path: &Path) -> Result<Channel, String> {
     let socket_path = path.to_owned();
     let dial = move |_| {
         let path = socket_path.clone();
-        async move { UnixStream::connect(path).await.map(TokioIo::new) }
+        async move { platform::connect_unix(&path).await.map(TokioIo::new) }
     };
     // The URI is a placeholder.
     let endpoint = Endpoint::from_static("http://agent");

@@ -2,20 +2,22 @@
 
 use std::fs;
 use std::net::{IpAddr, SocketAddr};
-use std::os::unix::fs::MetadataExt as _;
+
+use crate::platform;
 
 const ESTABLISHED: &str = "01";
 
-/// Returns true if this process's user owns the socket at `peer` that is connected to `port`.
+/// Returns true if this process's user owns the socket at `peer` that is connected to `port`. Only Linux has the
+/// tables, so elsewhere no peer passes.
 pub(super) fn is_own(peer: SocketAddr, port: u16) -> bool {
-    let Ok(process) = fs::metadata("/proc/self") else {
+    let Some(uid) = platform::proc_uid() else {
         return false;
     };
     // An IPv6 socket may have an IPv4 address.
     let mut tables = ["/proc/net/tcp", "/proc/net/tcp6"]
         .into_iter()
         .flat_map(fs::read_to_string);
-    tables.find_map(|table| owner(&table, peer, port)) == Some(process.uid())
+    tables.find_map(|table| owner(&table, peer, port)) == Some(uid)
 }
 
 fn owner(table: &str, peer: SocketAddr, port: u16) -> Option<u32> {

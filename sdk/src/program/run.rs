@@ -4,10 +4,10 @@ use std::io::IsTerminal as _;
 use std::path::Path;
 
 use proffer_files::atomic::write_atomically;
-use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing_subscriber::EnvFilter;
 
 use super::{Args, Ended, Error, Program, Standby, listen};
+use crate::platform::ShutdownSignals;
 
 impl Args {
     /// Runs a program until SIGTERM or SIGINT, or until its scheduler stops. Its tasks keep running unless the
@@ -56,7 +56,7 @@ pub async fn run<P: Program>(
     address_file: Option<&Path>,
     standby: impl Future<Output = Result<Standby<P>, P::Error>>,
 ) -> Result<(), P::Error> {
-    let mut signals = Signals::new().map_err(Error::Start)?;
+    let mut signals = ShutdownSignals::new().map_err(Error::Start)?;
     let mut standby = standby.await?;
     if let Some(path) = address_file {
         let written = write_atomically(path, standby.control().to_string());
@@ -68,11 +68,11 @@ pub async fn run<P: Program>(
     loop {
         let mut handle = tokio::select! {
             elected = standby.lead() => elected?,
-            () = signals.end() => return Ok(()),
+            () = signals.recv() => return Ok(()),
         };
         let ended = tokio::select! {
             ended = handle.ended() => ended,
-            () = signals.end() => return handle.stop().await,
+            () = signals.recv() => return handle.stop().await,
         };
         standby = match ended {
             Ended::Stopped => return Ok(()),
@@ -83,26 +83,5 @@ pub async fn run<P: Program>(
             Ended::Removed(standby) => standby,
             Ended::Failed(error) => return Err(error),
         };
-    }
-}
-
-struct Signals {
-    terminate: Signal,
-    interrupt: Signal,
-}
-
-impl Signals {
-    fn new() -> std::io::Result<Self> {
-        Ok(Self {
-            terminate: signal(SignalKind::terminate())?,
-            interrupt: signal(SignalKind::interrupt())?,
-        })
-    }
-
-    async fn end(&mut self) {
-        tokio::select! {
-            _ = self.terminate.recv() => {}
-            _ = self.interrupt.recv() => {}
-        }
     }
 }

@@ -2,10 +2,10 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use crate::modes::{PRIVATE_FILE, PUBLIC_FILE};
+use crate::platform::{self, OpenOptionsExt as _};
 
 /// Replaces a file atomically, without fsync. After a power loss it may be the old file, or empty; see
 /// [`write_durably`].
@@ -20,7 +20,8 @@ pub fn write_durably(path: &Path, content: impl AsRef<[u8]>) -> io::Result<()> {
     write_synced(path, content.as_ref(), PUBLIC_FILE)
 }
 
-/// Like [`write_durably`], for a file that only its owner may read.
+/// Like [`write_durably`], for a file that only its owner may read. On Windows its directory must ensure that: see
+/// [`platform`].
 pub fn write_private(path: &Path, content: impl AsRef<[u8]>) -> io::Result<()> {
     write_synced(path, content.as_ref(), PRIVATE_FILE)
 }
@@ -32,7 +33,7 @@ fn write_synced(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
     file.sync_all()?;
     fs::rename(&temporary, path)?;
     let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
-    File::open(parent.unwrap_or(Path::new(".")))?.sync_all()
+    platform::sync_directory(parent.unwrap_or(Path::new(".")))
 }
 
 /// Creates a new file with this mode. The umask may remove permissions from the mode.

@@ -7,3 +7,4 @@ pub mod atomic;
 #[path = "../../../tests/imports.rs"]
 mod imports;
 pub mod modes;
+pub mod platform;

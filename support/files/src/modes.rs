@@ -1,9 +1,10 @@
 //! File permissions that do not depend on the umask, and repair of existing ones.
 
-use std::fs::{self, DirBuilder, Permissions};
+use std::fs::{self, DirBuilder};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::Path;
+
+use crate::platform::{self, DirBuilderExt as _};
 
 /// A file that only its owner can read.
 pub const PRIVATE_FILE: u32 = 0o600;
@@ -41,10 +42,11 @@ pub fn create_directory(path: &Path, mode: u32) -> io::Result<()> {
 /// The file is missing, or belongs to another user.
 pub fn set(path: &Path, mode: u32) -> io::Result<()> {
     let current = fs::metadata(path)?;
-    let wanted = mode | if current.is_dir() { current.mode() & SETGID } else { 0 };
-    match current.mode() & 0o7777 == wanted {
+    let current_mode = platform::mode(&current)?;
+    let wanted = mode | if current.is_dir() { current_mode & SETGID } else { 0 };
+    match current_mode & 0o7777 == wanted {
         true => Ok(()),
-        false => fs::set_permissions(path, Permissions::from_mode(wanted)),
+        false => fs::set_permissions(path, platform::permissions(wanted)?),
     }
 }
 
@@ -61,7 +63,7 @@ pub fn set_own(path: &Path, mode: u32) -> io::Result<()> {
 
 /// Removes the write permission of group and others, except from a shared directory such as `/tmp`.
 pub fn deny_writing(path: &Path) -> io::Result<()> {
-    match fs::metadata(path)?.mode() {
+    match platform::mode(&fs::metadata(path)?)? {
         mode if mode & STICKY != 0 => Ok(()),
         mode => set(path, mode & 0o777 & !WRITABLE_BY_OTHERS),
     }
@@ -83,10 +85,12 @@ pub fn protect_state(directory: &Path, names: &[&str]) -> io::Result<()> {
             false => is_shared = true,
         }
     }
-    result.and(match is_shared || fs::metadata(directory)?.mode() & STICKY != 0 {
-        true => deny_writing(directory),
-        false => set(directory, PRIVATE_DIRECTORY),
-    })
+    result.and(
+        match is_shared || platform::mode(&fs::metadata(directory)?)? & STICKY != 0 {
+            true => deny_writing(directory),
+            false => set(directory, PRIVATE_DIRECTORY),
+        },
+    )
 }
 
 /// Recursively removes all access for group and others. A symbolic link is followed only at the top level, where an
@@ -96,11 +100,12 @@ fn make_private(path: &Path, is_top_level: bool) -> io::Result<()> {
     let link_metadata = path.symlink_metadata()?;
     if link_metadata.is_symlink() {
         let target = path.metadata().ok().filter(|target| is_top_level && target.is_dir());
-        if !target.is_some_and(|target| [0, target.uid()].contains(&link_metadata.uid())) {
+        if !target.is_some_and(|target| [Some(0), platform::owner(&target)].contains(&platform::owner(&link_metadata)))
+        {
             return Ok(());
         }
     } else if !link_metadata.is_dir() {
-        return set(path, link_metadata.mode() & PRIVATE_FILE);
+        return set(path, platform::mode(&link_metadata)? & PRIVATE_FILE);
     }
     set(path, PRIVATE_DIRECTORY)?;
     fs::read_dir(path)?.try_for_each(|entry| make_private(&entry?.path(), false))
@@ -108,6 +113,8 @@ fn make_private(path: &Path, is_top_level: bool) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::MetadataExt as _;
+
     use super::*;
 
     #[test]

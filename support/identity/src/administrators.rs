@@ -6,8 +6,11 @@
 
 use std::fs::{self, DirBuilder};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, symlink};
 use std::path::{Path, PathBuf};
+
+use proffer_files::platform::{DirBuilderExt as _, owner, symlink};
+
+use crate::platform::HAS_MASTERS;
 
 /// The link directory of masters that run as root.
 const ROOT_LINK_DIRECTORY: &str = "/run/proffer/administrators";
@@ -34,12 +37,12 @@ pub fn state_directory() -> Option<PathBuf> {
 /// Returns the absolute path in a variable, unless it belongs to another user, as it may after `su`.
 fn own_directory(variable: &str) -> Option<PathBuf> {
     let path = PathBuf::from(std::env::var_os(variable)?);
-    let is_foreign = fs::metadata(&path).is_ok_and(|directory| Some(directory.uid()) != own_uid());
+    let is_foreign = fs::metadata(&path).is_ok_and(|directory| owner(&directory) != own_uid());
     (path.is_absolute() && !is_foreign).then_some(path)
 }
 
 fn own_uid() -> Option<u32> {
-    fs::metadata("/proc/self").ok().map(|process| process.uid())
+    owner(&fs::metadata("/proc/self").ok()?)
 }
 
 /// Links a master's token file under each of its addresses (`host:port`), and removes dangling links.
@@ -86,7 +89,7 @@ fn name(address: &str) -> String {
 /// Returns the readable token file of a local master with one of these addresses. Falls back to the file of the
 /// packaged master, which may turn out to belong to another cluster.
 pub fn find(addresses: &[String]) -> Option<PathBuf> {
-    find_in(directory().as_deref(), Path::new(PACKAGED_TOKEN_FILE), addresses)
+    find_in(directory().as_deref(), Path::new(PACKAGED_TOKEN_FILE), addresses).filter(|_| HAS_MASTERS)
 }
 
 fn find_in(directory: Option<&Path>, packaged_file: &Path, addresses: &[String]) -> Option<PathBuf> {
@@ -100,6 +103,8 @@ fn find_in(directory: Option<&Path>, packaged_file: &Path, addresses: &[String])
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::MetadataExt as _;
+
     use super::*;
 
     #[test]

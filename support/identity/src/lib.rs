@@ -17,10 +17,12 @@ pub mod client;
 #[cfg(test)]
 #[path = "../../../tests/imports.rs"]
 mod imports;
+pub mod join;
 mod join_token;
 mod key_derivation;
 mod pem;
 mod pin;
+mod platform;
 mod provider;
 mod scoped_token;
 pub mod server;
@@ -37,6 +39,9 @@ pub use provider::{provider, random, sha256};
 pub use scoped_token::{ScopedToken, ScopedTokenError, ScopedTokenVerifier, is_scoped_token};
 pub use shared_key::SharedKey;
 pub use token::{CredentialError, ID_MAX, Kind, Secret, Token, TokenError};
+
+/// The name of the cluster key's file in a master's work directory.
+pub const KEY_FILE: &str = "cluster.key";
 
 /// The TLS server name that Proffer's own programs use for every master.
 pub const MASTER_NAME: &str = "master.proffer.internal";

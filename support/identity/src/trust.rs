@@ -22,6 +22,7 @@ use rustls::{
 };
 use webpki::EndEntityCert;
 
+use crate::platform::HAS_CA_BUNDLE;
 use crate::provider::provider;
 
 /// The DER of the object identifier 2.5.4.3, without tag and length.
@@ -38,7 +39,9 @@ pub const CA_BUNDLES: [&str; 5] = [
 
 /// The path of the host's CA bundle, if it has one.
 pub fn system_bundle() -> Option<&'static str> {
-    CA_BUNDLES.into_iter().find(|path| Path::new(path).exists())
+    CA_BUNDLES
+        .into_iter()
+        .find(|path| HAS_CA_BUNDLE && Path::new(path).exists())
 }
 
 /// The certificates that a client trusts.

@@ -25,7 +25,10 @@ fn offered(files: &[(&str, &str)]) -> (Vec<Device>, Vec<String>) {
     }
     let mut problems = Vec::new();
     let kinds = scan(&["etc", "run"].map(|name| root.path().join(name)), &mut problems);
-    (kinds.values().flat_map(|kind| distinct(kind)).cloned().collect(), problems)
+    (
+        kinds.values().flat_map(|kind| distinct(kind)).cloned().collect(),
+        problems,
+    )
 }
 
 fn names(devices: &[(&str, &str)]) -> Vec<String> {
@@ -55,9 +58,18 @@ fn aliases_and_groups_do_not_count() {
 fn mig_instances_replace_their_card() {
     let devices = [
         ("0", "nvidia0 nvidiactl dri/card1"),
-        ("0:0", "nvidia0 nvidiactl nvidia-caps/nvidia-cap12 nvidia-caps/nvidia-cap13"),
-        ("0:1", "nvidia0 nvidiactl nvidia-caps/nvidia-cap12 nvidia-caps/nvidia-cap14"),
-        ("MIG-aa", "nvidia0 nvidiactl nvidia-caps/nvidia-cap12 nvidia-caps/nvidia-cap13"),
+        (
+            "0:0",
+            "nvidia0 nvidiactl nvidia-caps/nvidia-cap12 nvidia-caps/nvidia-cap13",
+        ),
+        (
+            "0:1",
+            "nvidia0 nvidiactl nvidia-caps/nvidia-cap12 nvidia-caps/nvidia-cap14",
+        ),
+        (
+            "MIG-aa",
+            "nvidia0 nvidiactl nvidia-caps/nvidia-cap12 nvidia-caps/nvidia-cap13",
+        ),
         ("1", "nvidia1 nvidiactl"),
     ];
     assert_eq!(names(&devices), ["1", "0:0", "0:1"]);

@@ -26,7 +26,8 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) fn write_bundle(inner: &Inner, spec: &ContainerSpec, edits: &ContainerEdits) -> io::Result<Option<PathBuf>> {
     let bundle = inner.edit_records.bundle(&spec.id);
     // Unlike the sandbox, the bundle cannot be changed by a task.
-    let staged = (spec.image.is_some() && CREATE.iter().any(|name| edits.has_hook(*name))).then(|| bundle.join("rootfs"));
+    let staged =
+        (spec.image.is_some() && CREATE.iter().any(|name| edits.has_hook(*name))).then(|| bundle.join("rootfs"));
     staged.iter().try_for_each(std::fs::create_dir)?;
     std::fs::create_dir_all(inner.inventory.modules.marker())?;
     let root = match (&staged, &spec.image) {
@@ -103,7 +104,11 @@ pub(super) fn timeout(hook: &Hook) -> Duration {
 
 pub(super) fn failure(hook: &Hook, problem: &str) -> String {
     let name = json!(hook.hook_name);
-    format!("{} hook {}: {problem}", name.as_str().unwrap_or_default(), hook.path.display())
+    format!(
+        "{} hook {}: {problem}",
+        name.as_str().unwrap_or_default(),
+        hook.path.display()
+    )
 }
 
 /// Calls `run` on a temporary thread in the namespaces of a paused container. The root of its mount namespace is still

@@ -70,7 +70,9 @@ fn start(
     let created = inner.cgroups.create(&spec.id);
     created.map_err(|error| isolation_error(spec, "cgroups", error.into()))?;
     let record = edits::prepare(inner, spec).map_err(|reason| edit_error(spec, reason))?;
-    let edited = record.as_ref().map(|record| apply_edits(inner, spec, record, launch_plan));
+    let edited = record
+        .as_ref()
+        .map(|record| apply_edits(inner, spec, record, launch_plan));
     let edited = edited.transpose().map_err(|reason| edit_error(spec, reason))?;
     let spec = edited.as_ref().unwrap_or(spec);
     let pauses = record.as_ref().map_or_else(Vec::new, pauses);
@@ -124,7 +126,13 @@ fn start(
         .and_then(|container| container.ok_or_else(|| io::Error::from(io::ErrorKind::NotFound)))
         .map_err(|error| failed(spec, "open a pidfd of the supervisor", &error))?;
     if let Some(record) = &record
-        && let Err(error) = hooks::run(inner, &spec.id, &record.edits(), HookName::Poststart, Some(report.task.pid))
+        && let Err(error) = hooks::run(
+            inner,
+            &spec.id,
+            &record.edits(),
+            HookName::Poststart,
+            Some(report.task.pid),
+        )
     {
         tracing::warn!(container_id = %spec.id, error, "a hook failed");
     }
@@ -152,7 +160,9 @@ fn apply_edits(
         ("user", "groups", !edits.additional_gids.is_empty()),
     ];
     if let Some((name, what, _)) = (needed.iter()).find(|(name, _, is_used)| *is_used && is_disabled(inner, name)) {
-        return Err(format!("{what} need the isolator {name}, which this agent does not use"));
+        return Err(format!(
+            "{what} need the isolator {name}, which this agent does not use"
+        ));
     }
     edits.apply_to_process(&mut spec);
     plan.devices = edits.resolve_nodes(record.owner)?;

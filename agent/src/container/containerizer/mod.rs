@@ -49,8 +49,8 @@ use crate::faults;
 
 pub use crate::container::isolators::{Config, ISOLATORS};
 pub use crate::spec::{
-    Confinement, ContainerId, ContainerInput, ContainerSpec, DeviceUnit, Discovery, EnforcementNote, Exit, ImageRoot, IoMax,
-    JoinedNetwork, Launched, Limit, LogLimits, Oom, Policy, Pressure, Recovered, RefusedBinds, ResourceLimit,
+    Confinement, ContainerId, ContainerInput, ContainerSpec, DeviceUnit, Discovery, EnforcementNote, Exit, ImageRoot,
+    IoMax, JoinedNetwork, Launched, Limit, LogLimits, Oom, Policy, Pressure, Recovered, RefusedBinds, ResourceLimit,
     Resources, SecretBytes, Usage, User, Volume, VolumeSource, WindowSize,
 };
 pub use console::Console;
@@ -177,7 +177,8 @@ impl Containerizer {
         let has_devices = isolators.iter().any(|isolator| isolator.name() == "devices");
         let inventory = Inventory::open(&config.policy, &config.runtime_dir, has_devices)
             .map_err(system_error("read the device assignments"))?;
-        let edit_records = EditRecords::open(&config.runtime_dir).map_err(system_error("read the containers' edits"))?;
+        let edit_records =
+            EditRecords::open(&config.runtime_dir).map_err(system_error("read the containers' edits"))?;
         let boot_id = boot_id.trim().to_owned();
         let shared_mount = isolators.iter().find_map(|isolator| isolator.shared_mount());
         let shared_mount = shared_mount.map(|mount| mount.try_clone_to_owned()).transpose();

@@ -27,15 +27,17 @@ pub(super) fn run(
 ) -> Result<(), String> {
     let container = Container::adopt(&spec.id, (paused.shim, paused.task), None);
     let container = container.ok().flatten().ok_or("the container has exited")?;
-    edits.hooks(HookName::StartContainer).try_for_each(|hook| {
-        run_one(inner, spec, &container, hook).map_err(|problem| hooks::failure(hook, &problem))
-    })
+    edits
+        .hooks(HookName::StartContainer)
+        .try_for_each(|hook| run_one(inner, spec, &container, hook).map_err(|problem| hooks::failure(hook, &problem)))
 }
 
 fn run_one(inner: &Arc<Inner>, spec: &ContainerSpec, container: &Container, hook: &Hook) -> Result<(), String> {
     let arguments = hook.args.iter().skip(1).cloned();
     let spec = ContainerSpec {
-        argv: std::iter::once(hook.path.display().to_string()).chain(arguments).collect(),
+        argv: std::iter::once(hook.path.display().to_string())
+            .chain(arguments)
+            .collect(),
         environment: (edits::variables(&hook.env))
             .map(|(name, value)| (name.to_owned(), value.to_owned()))
             .collect(),
@@ -56,7 +58,10 @@ fn run_one(inner: &Arc<Inner>, spec: &ContainerSpec, container: &Container, hook
         let exit = runtime.block_on(async { tokio::time::timeout(timeout, process.wait()).await });
         // Kills a hook that has timed out, which closes its streams.
         drop(process);
-        let output: Vec<u8> = readers.into_iter().flat_map(|reader| reader.join().unwrap_or_default()).collect();
+        let output: Vec<u8> = readers
+            .into_iter()
+            .flat_map(|reader| reader.join().unwrap_or_default())
+            .collect();
         let exit = exit.map_err(|_| format!("timed out after {} s", timeout.as_secs()))?;
         let status = match (exit.code, exit.signal) {
             (Some(0), _) => return Ok(()),

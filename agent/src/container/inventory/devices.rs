@@ -27,7 +27,11 @@ pub(super) fn scan(named: &[DeviceUnit], discovery: &Discovery, problems: &mut V
         if selected.is_empty() {
             problems.push(format!("--devices {selector}: no CDI specification has such a device"));
         }
-        units.extend(selected.iter().filter_map(|device| from_cdi(&selector.resource, device, problems)));
+        units.extend(
+            selected
+                .iter()
+                .filter_map(|device| from_cdi(&selector.resource, device, problems)),
+        );
     }
 
     let is_named = |resource: &str| {
@@ -117,7 +121,10 @@ mod tests {
     fn found(named: &[DeviceUnit], discovery: &Discovery) -> Vec<String> {
         let units = scan(named, discovery, &mut Vec::new());
         let prefix = format!("{}/", discovery.nvidia_dev.clone().unwrap_or("-".into()).display());
-        units.iter().map(|unit| unit.id.to_string().replace(&prefix, "")).collect()
+        units
+            .iter()
+            .map(|unit| unit.id.to_string().replace(&prefix, ""))
+            .collect()
     }
 
     #[test]
@@ -133,7 +140,10 @@ mod tests {
         let expected = ["gpus=nvidia2+nvidiactl", "gpus=nvidia10+nvidiactl"];
         assert_eq!(found(&[], &discovery), expected);
         std::fs::write(dev.path().join("nvidia-uvm"), "").unwrap();
-        assert_eq!(found(&[], &discovery), expected.map(|unit| format!("{unit}+nvidia-uvm")));
+        assert_eq!(
+            found(&[], &discovery),
+            expected.map(|unit| format!("{unit}+nvidia-uvm"))
+        );
     }
 
     #[test]
@@ -144,7 +154,8 @@ mod tests {
             ("b.json", "management.nvidia.com/gpu", &["null"]),
             ("c.json", "amd.com/gpu", &["full"]),
         ] {
-            let device = |node| json!({"name": node, "containerEdits": {"deviceNodes": [{"path": format!("/dev/{node}")}]}});
+            let device =
+                |node| json!({"name": node, "containerEdits": {"deviceNodes": [{"path": format!("/dev/{node}")}]}});
             let devices: Vec<_> = nodes.iter().map(device).collect();
             let spec = json!({"cdiVersion": "0.6.0", "kind": kind, "devices": devices});
             std::fs::write(directory.path().join(file), spec.to_string()).unwrap();

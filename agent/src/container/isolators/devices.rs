@@ -152,7 +152,12 @@ fn make_nodes(root: &OwnedFd, nodes: &[DeviceNode]) -> io::Result<()> {
             result => result?,
         }
         // The container's root may replace the node at any time, so it is changed through a descriptor.
-        let created = rustix::fs::openat(&parent, name, flags.difference(OFlags::DIRECTORY) | OFlags::NOFOLLOW, mode)?;
+        let created = rustix::fs::openat(
+            &parent,
+            name,
+            flags.difference(OFlags::DIRECTORY) | OFlags::NOFOLLOW,
+            mode,
+        )?;
         let status = rustix::fs::fstat(&created)?;
         if (FileType::from_raw_mode(status.st_mode), status.st_rdev) != (node.kind, device) {
             return Err(io::ErrorKind::AlreadyExists.into());

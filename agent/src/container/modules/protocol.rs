@@ -92,7 +92,10 @@ impl Command {
 impl Description {
     pub(super) fn validate(&self) -> Result<(), String> {
         if self.version != VERSION {
-            return Err(format!("version: is {}, but this agent supports {VERSION}", self.version));
+            return Err(format!(
+                "version: is {}, but this agent supports {VERSION}",
+                self.version
+            ));
         }
         if self.resources.len() > RESOURCES_MAX {
             return Err(format!("resources: at most {RESOURCES_MAX} are accepted"));

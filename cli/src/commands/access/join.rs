@@ -3,9 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use proffer_identity::{Authority, JoinToken, Kind, administrators};
-use proffer_master::access::keys;
-use proffer_master::access::welcome::{AGENT_TOKEN_TTL, MASTER_TOKEN_TTL, agent_line, master_line};
+use proffer_identity::join::{AGENT_TOKEN_TTL, MASTER_TOKEN_TTL, agent_line, master_line};
+use proffer_identity::{Authority, JoinToken, KEY_FILE, Kind, administrators};
 use proffer_sdk::Masters;
 use proffer_settings::OrNever;
 use proffer_units::{format_timestamp, unix_time};
@@ -48,7 +47,7 @@ impl JoinArgs {
         let next_to_admin_token = || {
             // The administrator token is a symlink into the master's work directory.
             let token = administrators::find(self.master.addresses())?.canonicalize().ok()?;
-            Some(token.with_file_name(keys::FILE)).filter(|key| key.exists())
+            Some(token.with_file_name(KEY_FILE)).filter(|key| key.exists())
         };
         self.key
             .clone()

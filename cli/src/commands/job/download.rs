@@ -1,11 +1,11 @@
 //! `proffer job download`: copies the declared outputs of the tasks that have succeeded.
 
 use std::io::Write as _;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use proffer_files::platform::permissions;
 use proffer_jobs::outputs::{CHUNK_BYTES, StepOutputs, TaskOutputs};
 use proffer_units::format_bytes;
 use tokio::task::JoinSet;
@@ -152,8 +152,11 @@ impl TaskDownload {
         let directory = destination.parent().unwrap_or(&self.destination);
         let failed = |error| Failure::failed(format!("cannot write {}: {error}", destination.display()));
         std::fs::create_dir_all(directory).map_err(failed)?;
-        let permissions = std::fs::Permissions::from_mode(if is_executable { 0o777 } else { 0o666 });
-        let part = tempfile::Builder::new().permissions(permissions).tempfile_in(directory);
+        let part = match permissions(if is_executable { 0o777 } else { 0o666 }) {
+            Ok(permissions) => tempfile::Builder::new().permissions(permissions).tempfile_in(directory),
+            // Windows has no modes.
+            Err(_) => tempfile::NamedTempFile::new_in(directory),
+        };
         let (mut part, mut offset) = (part.map_err(failed)?, 0);
         loop {
             let route = format!("{}/file?path={}&offset={offset}", self.route, percent_encoded(file));

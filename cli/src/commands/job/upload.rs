@@ -1,9 +1,9 @@
 //! The transfer of an upload to the scheduler, in chunks that fit into requests through the masters.
 
 use std::fs::File;
-use std::os::unix::fs::FileExt as _;
 use std::time::Duration;
 
+use proffer_files::platform::FileExt as _;
 use proffer_jobs::spec::UploadId;
 
 use super::{JobScheduler, decode};

@@ -1,23 +1,17 @@
 //! `proffer masters backup` and `proffer masters restore`.
 
-use std::fs::{self, Metadata, Permissions};
-use std::io;
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, lchown};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use proffer_errors::with_causes;
 use proffer_files::atomic::write_private;
-use proffer_master::access::keys;
-use proffer_master::backup::{self, Backup};
+use proffer_proto::backup_file;
+use proffer_proto::masters::BackupHead;
+use proffer_proto::registry::Registry;
 use serde::Serialize;
 
 use crate::commands::{ClusterArgs, OutputArgs};
-use crate::exit::{Failure, FailureKind};
+use crate::exit::Failure;
 use crate::output::{self, columns};
-
-const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// Parent of the state directories of systemd units.
-const SYSTEMD_STATE_ROOT: &str = "/var/lib";
+use crate::platform::work_directory;
 
 #[derive(Debug, Serialize)]
 struct BackupRow {
@@ -38,15 +32,15 @@ columns!(row: BackupRow {
     "STATE KEYS" => row.state_keys,
 });
 
-fn row(path: &Path, backup: &Backup) -> BackupRow {
+fn row(path: &Path, head: &BackupHead, registry: &Registry) -> BackupRow {
     BackupRow {
         file: path.display().to_string(),
-        cluster: backup.head.cluster.clone(),
-        cluster_id: backup.head.cluster_id.clone(),
-        taken_ms: backup.head.taken_ms,
-        agents: backup.registry.agents.len(),
-        frameworks: backup.registry.frameworks.len(),
-        state_keys: backup.registry.state.len(),
+        cluster: head.cluster.clone(),
+        cluster_id: head.cluster_id.clone(),
+        taken_ms: head.taken_ms,
+        agents: registry.agents.len(),
+        frameworks: registry.frameworks.len(),
+        state_keys: registry.state.len(),
     }
 }
 
@@ -57,11 +51,7 @@ pub(super) async fn create(
     path: &Path,
 ) -> Result<(), Failure> {
     let bytes = match work_dir {
-        Some(directory) if !directory.join("identity").exists() => {
-            let text = format!("{} is not the work directory of a master", directory.display());
-            return Err(Failure::not_found(text));
-        }
-        Some(directory) => backup::from_work_directory(directory, VERSION).map_err(failed)?,
+        Some(directory) => work_directory::back_up(directory)?,
         None => cluster
             .group()
             .backup()
@@ -69,119 +59,15 @@ pub(super) async fn create(
             .map_err(|error| cluster.group_failure(error))?,
     };
     // Validate now, so that a truncated backup is not first noticed during a restore.
-    let backup = Backup::decode(bytes.clone().into())
+    let (head, registry) = backup_file::decode(bytes.clone().into())
         .map_err(|problem| Failure::failed(format!("the backup is incomplete: {problem}")))?;
     // The backup holds the state of all frameworks, so only its owner may read it.
     write_private(path, &bytes)
         .map_err(|error| Failure::failed(format!("cannot write {}: {error}", path.display())))?;
-    Ok(output::print(output.output, &[row(path, &backup)])?)
+    Ok(output::print(output.output, &[row(path, &head, &registry)])?)
 }
 
 pub(super) fn restore(output: &OutputArgs, work_dir: &Path, path: &Path) -> Result<(), Failure> {
-    let backup = Backup::read(path).map_err(failed)?;
-    let row = row(path, &backup);
-    let directory = real_directory(&std::path::absolute(work_dir)?, Path::new(SYSTEMD_STATE_ROOT));
-    // The master often runs as another user than this command. So the restored files get the owner of the directory, or
-    // of its nearest existing parent.
-    let owner = directory.ancestors().find_map(|path| path.metadata().ok());
-    let is_new = !directory.exists();
-    backup.restore(&directory, "", VERSION).map_err(failed)?;
-    let owner = owner.filter(|_| rustix::process::geteuid().is_root());
-    protect_work_directory(&directory, owner.as_ref()).map_err(|error| {
-        let text = format!("cannot set the owner and mode of {}: {error}", directory.display());
-        Failure::failed(text)
-    })?;
-    if is_new && owner.is_some_and(|owner| owner.uid() == 0) {
-        eprintln!(
-            "{0} belongs to root; for a master of another user, run `chown -R USER: {0}` (the packaged unit does this itself)",
-            directory.display()
-        );
-    }
-    let key = directory.join(keys::FILE);
-    if !key.exists() {
-        eprintln!(
-            "copy the cluster's key to {}, if it had one: without it, agents with certificates cannot connect",
-            key.display()
-        );
-    }
-    eprintln!(
-        "start the master with --work-dir {}; the other masters need empty work directories and --join, then `proffer masters add ADDRESS`",
-        work_dir.display()
-    );
-    eprintln!("credentials that were revoked after the backup are valid again: revoke them once more");
+    let row = work_directory::restore(work_dir, path, |head, registry| row(path, head, registry))?;
     Ok(output::print(output.output, &[row])?)
-}
-
-/// Resolves the directory that a master will use for an absolute path, which need not exist.
-///
-/// With `DynamicUser=yes`, systemd keeps `/var/lib/NAME` in `/var/lib/private/NAME`, and makes the former a link. If an
-/// operator has moved the private directory away, the link dangles. If only the link was moved away, systemd still uses
-/// the private directory.
-fn real_directory(path: &Path, state: &Path) -> PathBuf {
-    if let Ok(real) = path.canonicalize() {
-        return real;
-    }
-    // Remove any trailing slash, which would make the kernel follow the link.
-    let path = path.components().as_path();
-    if let Ok(target) = path.read_link() {
-        return path.with_file_name(target);
-    }
-    let private = path.strip_prefix(state).map(|name| state.join("private").join(name));
-    private
-        .ok()
-        .filter(|private| private.is_dir())
-        .unwrap_or_else(|| path.to_owned())
-}
-
-fn failed(error: backup::Error) -> Failure {
-    let kind = match error {
-        backup::Error::Occupied { .. } => FailureKind::Rejected,
-        _ => FailureKind::Failed,
-    };
-    Failure::new(kind, with_causes(&error))
-}
-
-/// Sets the owner and mode of the directory and of the master's files in it. Other files are not changed.
-fn protect_work_directory(directory: &Path, owner: Option<&Metadata>) -> io::Result<()> {
-    let names = ["lock", "identity", "log", "snapshots", keys::FILE];
-    let mut pending: Vec<PathBuf> = names.iter().map(|name| directory.join(name)).collect();
-    pending.retain(|path| path.exists());
-    while let Some(path) = pending.pop() {
-        protect(&path, owner)?;
-        if path.symlink_metadata()?.is_dir() {
-            for entry in fs::read_dir(&path)? {
-                pending.push(entry?.path());
-            }
-        }
-    }
-    protect(directory, owner)
-}
-
-/// Makes a file or directory accessible to its owner alone, and changes the owner if one is given. A link is not followed.
-fn protect(path: &Path, owner: Option<&Metadata>) -> io::Result<()> {
-    let kind = path.symlink_metadata()?.file_type();
-    if !kind.is_symlink() {
-        fs::set_permissions(path, Permissions::from_mode(if kind.is_dir() { 0o700 } else { 0o600 }))?;
-    }
-    owner.map_or(Ok(()), |owner| lchown(path, Some(owner.uid()), Some(owner.gid())))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_private_directory_of_systemd_is_found_without_its_link_or_its_contents() {
-        let state = tempfile::tempdir().unwrap();
-        let state = state.path().canonicalize().unwrap();
-        let (link, private) = (state.join("master"), state.join("private/master"));
-        assert_eq!(real_directory(&link, &state), link);
-        fs::create_dir_all(&private).unwrap();
-        assert_eq!(real_directory(&link, &state), private);
-        std::os::unix::fs::symlink("private/master", &link).unwrap();
-        assert_eq!(real_directory(&link, &state), private);
-        fs::remove_dir(&private).unwrap();
-        assert_eq!(real_directory(&link, &state), private);
-        assert_eq!(real_directory(&state.join("master/"), &state), private);
-    }
 }

@@ -5,7 +5,6 @@ use std::time::Duration;
 use proffer_proto::v1::ContainerId;
 use proffer_sdk::CallError;
 use proffer_sdk::operator::AgentClient;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -13,6 +12,7 @@ use super::output::AgentEndpoint;
 use crate::commands::session::{self, agent_failure, stdio};
 use crate::commands::terminal;
 use crate::exit::Failure;
+use crate::platform;
 
 /// Capacity of the queue of input chunks; a full queue blocks the writer.
 const CHUNKS_MAX: usize = 4;
@@ -31,7 +31,7 @@ pub(super) async fn forward(
     // Without input, the channel stays open and empty.
     let (_sender, empty) = mpsc::channel(1);
     let mut input = if has_input { stdio::read_input() } else { empty };
-    let mut window_changes = signal(SignalKind::window_change())?;
+    let mut window_changes = platform::window_changes()?;
     let mut has_sent = false;
     loop {
         let (calls, outbound) = mpsc::channel(CHUNKS_MAX);

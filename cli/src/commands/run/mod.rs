@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use proffer_agent::spec::output_labels;
+use proffer_proto::output_labels;
 use proffer_proto::v1::framework_info::capability;
 use proffer_proto::v1::{ContainerId, TaskStatus};
 use proffer_sdk::offers::Constraint;

@@ -1,6 +1,6 @@
 //! The exit code of `proffer run`. It is 0 only if the command succeeded and all of its output was delivered.
 
-use proffer_agent::spec::output_labels;
+use proffer_proto::output_labels;
 use proffer_proto::v1::task_status::Reason;
 use proffer_proto::v1::{TaskState, TaskStatus};
 

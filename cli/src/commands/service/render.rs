@@ -9,13 +9,13 @@ use proffer_services::proxy_config::{
     BUILT_IN, Installed, Output, RenderError, Renderer, Template, TemplateError, Workers,
 };
 use serde_json::Value;
-use tokio::signal::unix::{SignalKind, signal};
 
 use super::local::print;
 use crate::commands::name_and_value;
 use crate::commands::workload::client::SchedulerClient;
 use crate::commands::workload::{SchedulerArgs, percent_encoded};
 use crate::exit::Failure;
+use crate::platform;
 
 /// Timeout of one long poll for changes.
 const POLL_TIMEOUT: Duration = Duration::from_secs(50);
@@ -86,7 +86,7 @@ pub(super) async fn run(scheduler: &SchedulerArgs, args: &RenderArgs) -> Result<
     if args.out == Path::new("-") {
         return Err(Failure::rejected("--watch needs a file for --out"));
     }
-    let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    let (mut terminate, mut interrupt) = (platform::terminations()?, platform::interrupts()?);
     tokio::select! {
         _ = terminate.recv() => Ok(()),
         _ = interrupt.recv() => Ok(()),

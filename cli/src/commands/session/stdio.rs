@@ -1,14 +1,12 @@
 //! Reading and writing the standard streams of this process, with errors kept distinct from the end of the data.
 
 use std::fmt;
-use std::io::{self, Read as _};
-use std::os::fd::{AsFd, BorrowedFd};
+use std::io;
 
-use rustix::event::{PollFd, PollFlags};
-use rustix::io::Errno;
 use tokio::sync::mpsc;
 
 use crate::exit::Failure;
+use crate::platform;
 
 /// The exit code after the reader closed the pipe, as a shell reports SIGPIPE.
 pub(crate) const BROKEN_PIPE_CODE: u8 = 141;
@@ -35,12 +33,12 @@ impl Stream {
     /// Writes all bytes, and blocks while the reader is slow.
     pub(crate) fn write(self, bytes: &[u8]) -> Result<(), WriteError> {
         let written = tokio::task::block_in_place(|| match self {
-            Stream::Stdout => write_all(io::stdout().lock().as_fd(), bytes),
-            Stream::Stderr => write_all(io::stderr().lock().as_fd(), bytes),
+            Stream::Stdout => platform::write_all(io::stdout().lock(), bytes),
+            Stream::Stderr => platform::write_all(io::stderr().lock(), bytes),
         });
-        written.map_err(|errno| match errno {
-            Errno::PIPE => WriteError::Closed,
-            errno => WriteError::Failed(Failure::failed(format!("cannot write to {self}: {errno}"))),
+        written.map_err(|error| match error.kind() {
+            io::ErrorKind::BrokenPipe => WriteError::Closed,
+            _ => WriteError::Failed(Failure::failed(format!("cannot write to {self}: {error}"))),
         })
     }
 }
@@ -65,12 +63,8 @@ pub(crate) fn read_input() -> mpsc::Receiver<Result<Vec<u8>, Failure>> {
     std::thread::spawn(move || {
         let mut buffer = vec![0; CHUNK_BYTES];
         loop {
-            let chunk = match io::stdin().read(&mut buffer) {
+            let chunk = match platform::read_input(&mut buffer) {
                 Ok(length) => Ok(buffer[..length].to_vec()),
-                Err(error) if matches!(error.kind(), io::ErrorKind::Interrupted | io::ErrorKind::WouldBlock) => {
-                    wait(io::stdin().as_fd(), PollFlags::IN);
-                    continue;
-                }
                 Err(error) => Err(Failure::failed(format!("cannot read standard input: {error}"))),
             };
             let has_more = chunk.as_ref().is_ok_and(|chunk| !chunk.is_empty());
@@ -80,21 +74,4 @@ pub(crate) fn read_input() -> mpsc::Receiver<Result<Vec<u8>, Failure>> {
         }
     });
     receiver
-}
-
-/// Retries on `EAGAIN`, because the parent process may have made the descriptor non-blocking.
-fn write_all(descriptor: BorrowedFd<'_>, mut bytes: &[u8]) -> Result<(), Errno> {
-    while !bytes.is_empty() {
-        match rustix::io::write(descriptor, bytes) {
-            Ok(count) => bytes = &bytes[count..],
-            Err(Errno::INTR | Errno::AGAIN) => wait(descriptor, PollFlags::OUT),
-            Err(errno) => return Err(errno),
-        }
-    }
-    Ok(())
-}
-
-fn wait(descriptor: BorrowedFd<'_>, event: PollFlags) {
-    // The next read or write reports any error.
-    let _ = rustix::event::poll(&mut [PollFd::from_borrowed_fd(descriptor, event)], None);
 }

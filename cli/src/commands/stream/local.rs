@@ -10,7 +10,6 @@ use proffer_stream_engine::local::{Handle, Local, LocalError, Outcome};
 use proffer_stream_engine::peek::{PeekError, peek_topic};
 use proffer_stream_engine::sql;
 use proffer_streaming::scheduler::JobSpec;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinHandle;
 
 use super::listing::print;
@@ -18,6 +17,7 @@ use super::spec::{ParameterArgs, name_of, text};
 use super::summary::{Connectors, all_rejected, summary};
 use crate::exit::{Failure, FailureKind};
 use crate::output::printable;
+use crate::platform;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a problem, such as an unreachable source, may block all progress before the run is aborted.
@@ -146,7 +146,7 @@ impl<'a> RunMonitor<'a> {
     }
 
     async fn wait_for_end(&mut self, mut running: JoinHandle<RunResult>) -> Result<RunResult, Failure> {
-        let mut interrupts = signal(SignalKind::interrupt())?;
+        let mut interrupts = platform::interrupts()?;
         let mut ticker = tokio::time::interval(POLL_INTERVAL);
         loop {
             tokio::select! {

@@ -17,6 +17,7 @@ use tokio::time::Instant;
 
 use super::{SchedulerArgs, scheduler_choice};
 use crate::exit::{Failure, FailureKind};
+use crate::platform;
 
 /// Default timeout of a request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -356,11 +357,7 @@ fn with_author(method: &str, path: &str) -> String {
 
 /// Returns the author of a change as `USER@HOST`.
 fn author() -> Option<String> {
-    let user = ["SUDO_USER", "USER", "LOGNAME"]
-        .iter()
-        .find_map(|name| std::env::var(name).ok().filter(|user| !user.is_empty()))?;
-    let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-    let author = format!("{user}@{}", host.trim());
+    let author = format!("{}@{}", platform::user_name()?, platform::host_name());
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "@._-".contains(c);
     author.chars().all(is_plain).then_some(author)
 }

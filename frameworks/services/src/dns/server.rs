@@ -11,10 +11,10 @@ use tokio::sync::{Semaphore, oneshot, watch};
 
 use super::DnsConfig;
 use super::message::{Transport, respond};
-use super::udp::UdpEndpoint;
 use super::zone::Zone;
 use crate::Error;
 use crate::discovery::LatestDirectory;
+use crate::platform::UdpEndpoint;
 use proffer_sdk::restart_backoff::Jitter;
 
 /// The size limit of a UDP query.

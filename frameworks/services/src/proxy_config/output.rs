@@ -1,13 +1,15 @@
 //! Atomic installation of a generated file, with a check command before and a reload command after.
 
 use std::io::Write as _;
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
+use proffer_files::platform::{OpenOptionsExt as _, permissions};
 use tokio::io::AsyncReadExt as _;
 use tokio::process::Command;
+
+use crate::platform;
 
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -155,7 +157,10 @@ impl Output {
         let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(path)?;
         file.write_all(bytes)?;
         let existing = std::fs::metadata(&self.path).map(|existing| existing.permissions());
-        file.set_permissions(existing.unwrap_or_else(|_| std::fs::Permissions::from_mode(0o644)))?;
+        // Windows has no modes.
+        if let Ok(wanted) = existing.or_else(|_| permissions(0o644)) {
+            file.set_permissions(wanted)?;
+        }
         file.sync_all()
     }
 }
@@ -166,8 +171,7 @@ async fn run(command: &str, file: &Path) -> Result<Option<(String, String)>, Out
         command: command.to_owned(),
         source,
     };
-    let (writer, mut reader) = tokio::net::unix::pipe::pipe().map_err(run_error)?;
-    let writer = writer.into_blocking_fd().map_err(run_error)?;
+    let (writer, mut reader) = platform::shell_pipe().map_err(run_error)?;
     let mut child = Command::new("/bin/sh")
         .args(["-c", command])
         .env("FILE", file)

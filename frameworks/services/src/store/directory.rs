@@ -17,11 +17,11 @@
 use std::collections::{BTreeMap, HashMap};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use proffer_files::atomic;
 use proffer_files::modes::{self, PRIVATE_DIRECTORY, PRIVATE_FILE};
+use proffer_files::platform::OpenOptionsExt as _;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 

@@ -48,6 +48,7 @@ mod options;
 pub mod peek;
 pub mod plan;
 mod planner;
+mod platform;
 mod read_result;
 pub mod sql;
 pub mod state;

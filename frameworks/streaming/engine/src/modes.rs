@@ -2,10 +2,10 @@
 
 use std::fs::{self, DirBuilder, File};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
 use proffer_files::modes;
+use proffer_files::platform::{DirBuilderExt as _, OpenOptionsExt as _};
 
 /// The mode of a file or directory that is created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -242,6 +242,6 @@ fn configure_socket(socket: &TcpStream, peer_timeout: Duration) -> io::Result<()
     sockopt::set_tcp_keepidle(socket, keepalive_interval)?;
     sockopt::set_tcp_keepintvl(socket, keepalive_interval)?;
     sockopt::set_tcp_keepcnt(socket, 2)?;
-    sockopt::set_tcp_user_timeout(socket, u32::try_from(peer_timeout.as_millis()).unwrap_or(u32::MAX))?;
+    crate::platform::set_tcp_user_timeout(socket, u32::try_from(peer_timeout.as_millis()).unwrap_or(u32::MAX))?;
     Ok(())
 }

@@ -2,10 +2,10 @@
 //! so this must be reported early.
 
 use std::collections::BTreeSet;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use proffer_files::platform::device_and_inode;
 use proffer_stream_engine::plan::{Kind, Plan};
 use proffer_stream_engine::state::location::StoreLocation;
 use proffer_stream_engine::state::manifest::Manifest;
@@ -70,20 +70,23 @@ pub(super) fn check_files(plan: &Plan) -> Result<(), String> {
     Ok(())
 }
 
+fn file_id(path: &Path) -> Option<(u64, u64)> {
+    device_and_inode(path, &path.metadata().ok()?)
+}
+
 /// Returns true if the path is on the root file system rather than on a mount.
 fn is_on_root_file_system(path: &Path) -> bool {
-    let device = |path: &Path| std::fs::metadata(path).ok().map(|found| found.dev());
+    let device = |path: &Path| file_id(path).map(|(device, _)| device);
     path.ancestors().find_map(device) == device(Path::new("/"))
 }
 
 /// Returns true if the path resolves into one of the directories. A missing path counts by its nearest existing
 /// ancestor.
 fn is_within(path: &Path, directories: &[&Path]) -> bool {
-    let file = |path: &Path| std::fs::metadata(path).ok().map(|found| (found.dev(), found.ino()));
-    let directories: Vec<_> = directories.iter().filter_map(|directory| file(directory)).collect();
+    let directories: Vec<_> = directories.iter().filter_map(|directory| file_id(directory)).collect();
     let existing = path.ancestors().find_map(|path| path.canonicalize().ok());
     let existing = existing.unwrap_or_default();
-    let mut ancestors = existing.ancestors().filter_map(file);
+    let mut ancestors = existing.ancestors().filter_map(file_id);
     ancestors.any(|directory| directories.contains(&directory))
 }
 

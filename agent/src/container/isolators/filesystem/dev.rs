@@ -85,7 +85,9 @@ impl Dev {
     pub(super) fn prepare(&self, container: &ContainerSpec, plan: &mut LaunchPlan) {
         let (steps, devices) = (&mut plan.mounts, &plan.devices);
         let mounts = plan.edit_mounts.iter();
-        let mounts: Vec<_> = mounts.filter(|mount| mount.container_path.starts_with("/dev")).collect();
+        let mounts: Vec<_> = mounts
+            .filter(|mount| mount.container_path.starts_with("/dev"))
+            .collect();
         let shared_memory = mount(c"tmpfs", c"/dev/shm", MS_NOSUID | MS_NODEV, c"mode=1777");
         if self.is_host {
             return steps.push(&shared_memory);

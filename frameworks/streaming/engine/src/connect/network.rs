@@ -7,10 +7,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::{Builder, Runtime};
 
 use super::{ConnectError, OptionError, Options};
+use crate::platform::{UnixListener, connect_unix};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Address {
@@ -50,7 +51,7 @@ impl Address {
                 stream.set_nodelay(true)?;
                 Box::new(stream)
             }
-            Address::Unix(path) => Box::new(UnixStream::connect(path).await?),
+            Address::Unix(path) => Box::new(connect_unix(path).await?),
         })
     }
 
@@ -61,7 +62,7 @@ impl Address {
             Address::Unix(path) => {
                 let listener = match UnixListener::bind(path) {
                     Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
-                        if UnixStream::connect(path).await.is_ok() {
+                        if connect_unix(path).await.is_ok() {
                             return Err(error);
                         }
                         std::fs::remove_file(path)?;

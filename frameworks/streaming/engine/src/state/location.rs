@@ -90,7 +90,7 @@ impl FromStr for StoreLocation {
             });
         }
         let path = place.strip_prefix("file://").unwrap_or(place);
-        match path.starts_with('/') {
+        match std::path::Path::new(path).has_root() {
             true => Ok(StoreLocation::Directory(path.into())),
             false => Err(invalid()),
         }

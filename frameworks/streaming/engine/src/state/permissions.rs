@@ -8,14 +8,14 @@
 //! Workers of different teams can have the same user id if they run in container images. File permissions do not
 //! separate such workers. They rely on being unable to list the store or to guess the random id of another job.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use rustix::fs::{Access, access};
+use proffer_files::platform::{mode, sync_directory};
 
 use crate::modes::{Mode, PRIVATE};
+use crate::platform::check_owner;
 
 /// The mode of a store that several users share.
 pub const SHARED_STORE_MODE: u32 = 0o1733;
@@ -28,7 +28,9 @@ pub(super) fn create_store(store: &Path) -> io::Result<()> {
     }
     let parent = store.parent().unwrap_or(store);
     Mode::Exact(0o755).create_directories(parent)?;
-    let is_shared = fs::metadata(parent).is_ok_and(|parent| parent.mode() & 0o1002 == 0o1002);
+    let is_shared = fs::metadata(parent)
+        .and_then(|parent| mode(&parent))
+        .is_ok_and(|mode| mode & 0o1002 == 0o1002);
     Mode::Exact(if is_shared { SHARED_STORE_MODE } else { 0o755 }).create_directories(store)
 }
 
@@ -40,11 +42,11 @@ pub(super) fn create_private(directory: &Path) -> io::Result<()> {
     }
     PRIVATE.for_directories().create_directories(directory)?;
     for path in directory.ancestors().take(missing + 1) {
-        match File::open(path) {
+        match sync_directory(path) {
             // A shared store is not readable, so it cannot be opened and synced. Journaling file systems commit its new
             // entry together with the child directory.
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {}
-            opened => opened?.sync_all()?,
+            synced => synced?,
         }
     }
     Ok(())
@@ -52,17 +54,9 @@ pub(super) fn create_private(directory: &Path) -> io::Result<()> {
 
 /// Makes the existing snapshots of a job private, and checks that this process can add more.
 pub(super) fn protect(job: &Path) -> io::Result<()> {
-    let owner = match fs::metadata(job) {
+    match fs::metadata(job) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        found => found?.uid(),
-    };
-    let user = rustix::process::geteuid().as_raw();
-    if owner != user && access(job, Access::WRITE_OK) == Err(rustix::io::Errno::ACCESS) {
-        let text = format!(
-            "the snapshot directory belongs to user id {owner}, but this job runs as {user}; run the job as \
-             its former user, change the owner of the directory, or remove the job and submit it again"
-        );
-        return Err(io::Error::new(io::ErrorKind::PermissionDenied, text));
+        found => check_owner(job, &found?)?,
     }
     protect_tree(job)
 }

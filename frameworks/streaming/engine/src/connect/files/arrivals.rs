@@ -7,7 +7,6 @@
 
 use std::collections::{HashMap, HashSet};
 use std::fs::Metadata;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -89,9 +88,7 @@ impl ArrivalTracker {
     }
 
     fn quiet_period(&self, metadata: &Metadata) -> Duration {
-        // A rename updates ctime, unless it happens in the same clock tick as the last write.
-        let was_renamed = (metadata.ctime(), metadata.ctime_nsec()) > (metadata.mtime(), metadata.mtime_nsec());
-        match (was_renamed, self.has_new_files) {
+        match (crate::platform::was_renamed(metadata), self.has_new_files) {
             (true, _) => QUIET_AFTER_RENAME,
             (false, true) => QUIET_AFTER_NEW_FILE,
             (false, false) => QUIET_DEFAULT,

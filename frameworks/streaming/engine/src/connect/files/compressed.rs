@@ -7,11 +7,13 @@
 use std::collections::{BTreeSet, HashMap};
 use std::fs::{File, Metadata};
 use std::io;
-use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use proffer_files::platform::FileExt;
 
 /// The attributes that survive compression: base name, modification time, and size modulo 2^32.
-type LogSignature = (PathBuf, i64, i64, u32);
+type LogSignature = (PathBuf, Option<SystemTime>, u32);
 
 /// Tracks the files of a source to recognize compressed copies.
 #[derive(Debug, Default)]
@@ -38,7 +40,7 @@ pub(super) fn is_gzip(path: &Path) -> bool {
 }
 
 fn log_signature(path: &Path, metadata: &Metadata, size: u32) -> LogSignature {
-    (log_name(path), metadata.mtime(), metadata.mtime_nsec(), size)
+    (log_name(path), metadata.modified().ok(), size)
 }
 
 /// Strips rotation and compression suffixes: `a.log` for `a.log.2.gz` and `a.log-20260301`.

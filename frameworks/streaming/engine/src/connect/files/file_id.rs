@@ -1,9 +1,12 @@
 //! File identity by inode and creation time. It survives rotation by renaming, and is the same on every host.
 
 use std::fs::{self, Metadata};
-use std::os::unix::fs::{DirEntryExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
+
+use proffer_files::platform::device_and_inode;
+
+use crate::platform::may_have_inode;
 
 /// Identifies a file within a directory. Each file is one split (unit of input) of a source, and the text form of its
 /// id is the split's name.
@@ -27,7 +30,7 @@ impl FileId {
             created_ns: created
                 .and_then(|created| u64::try_from(created.as_nanos()).ok())
                 .unwrap_or(0),
-            inode: metadata.ino(),
+            inode: device_and_inode(path, metadata).map_or(0, |(_, inode)| inode),
         }
     }
 
@@ -51,7 +54,7 @@ impl FileId {
     pub(super) fn find(&self) -> Option<PathBuf> {
         let entries = fs::read_dir(&self.directory).ok()?.flatten();
         entries
-            .filter(|entry| entry.ino() == self.inode)
+            .filter(|entry| may_have_inode(entry, self.inode))
             .map(|entry| entry.path())
             .find(|path| fs::metadata(path).is_ok_and(|metadata| FileId::new(path, &metadata) == *self))
     }

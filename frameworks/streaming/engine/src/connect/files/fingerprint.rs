@@ -4,7 +4,8 @@
 
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::FileExt;
+
+use proffer_files::platform::FileExt;
 
 use crate::key;
 

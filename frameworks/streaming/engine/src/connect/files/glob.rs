@@ -21,6 +21,8 @@ const DEPTH_MAX: usize = 16;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Pattern {
+    /// `/`, after the drive or share if the path has one.
+    root: PathBuf,
     segments: Vec<Segment>,
 }
 
@@ -35,10 +37,11 @@ impl Pattern {
     /// Parses an absolute path or pattern. The error describes the accepted syntax.
     pub(super) fn parse(text: &str) -> Result<Pattern, &'static str> {
         let path = Path::new(text);
-        if !path.is_absolute() {
+        // `is_absolute` would make a client on Windows reject the paths of its cluster.
+        if !path.has_root() {
             return Err("an absolute path or s3://BUCKET/PREFIX, optionally with the wildcards *, ? and **");
         }
-        let mut segments = Vec::new();
+        let (mut root, mut segments) = (PathBuf::new(), Vec::new());
         for component in path.components() {
             match component {
                 Component::Normal(name) => {
@@ -49,14 +52,14 @@ impl Pattern {
                         _ => Segment::Literal(name.to_owned()),
                     });
                 }
-                Component::RootDir => {}
+                Component::Prefix(_) | Component::RootDir => root.push(component),
                 _ => return Err("a path without `..`"),
             }
         }
         if !matches!(segments.last(), Some(Segment::Literal(_) | Segment::Wildcard(_))) {
             return Err("a path that ends with a file name");
         }
-        Ok(Pattern { segments })
+        Ok(Pattern { root, segments })
     }
 
     /// Returns true if the pattern has no wildcards.
@@ -83,7 +86,7 @@ impl Pattern {
                 Segment::Literal(name) => Some(name),
                 Segment::Wildcard(_) | Segment::AnyDepth => None,
             });
-        let mut directory = PathBuf::from("/");
+        let mut directory = self.root.clone();
         directory.extend(names);
         directory
     }
@@ -110,7 +113,7 @@ impl Pattern {
 
     pub(super) fn find(&self) -> GlobMatches {
         let mut result = GlobMatches::default();
-        walk(Path::new("/"), &self.segments, &mut result);
+        walk(&self.root, &self.segments, &mut result);
         result
     }
 }

@@ -3,8 +3,9 @@
 use std::fmt;
 use std::fs::File;
 use std::io::{self, Read};
-use std::os::unix::fs::FileExt;
 use std::sync::Arc;
+
+use proffer_files::platform::FileExt;
 
 /// Bytes that can be read at any offset.
 pub(super) trait RandomAccess: fmt::Debug + Send + Sync {

@@ -51,7 +51,7 @@ impl SinkConfig {
         options: &mut Options,
     ) -> Result<SinkConfig, OptionError> {
         let directory = PathBuf::from(path);
-        if !directory.is_absolute() {
+        if !directory.has_root() {
             return Err(OptionError::new("path", PATH_EXPECTED));
         }
         let roll_bytes = options.parsed("roll_bytes", "a number of bytes")?.unwrap_or(128 << 20);

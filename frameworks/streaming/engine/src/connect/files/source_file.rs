@@ -2,7 +2,6 @@
 
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -133,8 +132,7 @@ impl SourceFile {
 
     /// Opens a regular file, without blocking if the path has become a pipe.
     fn open_path(&self) -> io::Result<(FileId, File)> {
-        let flags = rustix::fs::OFlags::NONBLOCK.bits().cast_signed();
-        let file = File::options().read(true).custom_flags(flags).open(&self.path)?;
+        let file = crate::platform::open_without_blocking(&self.path)?;
         let metadata = file.metadata()?;
         if !metadata.is_file() {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "not a regular file"));

@@ -4,9 +4,10 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Read as _, Seek, SeekFrom, Write};
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
+
+use proffer_files::{modes, platform};
 
 use super::parquet::ParquetBuffer;
 use crate::connect::ConnectError;
@@ -159,7 +160,8 @@ impl HandleEntry {
         // Attempt 0 does not exist, so the next attempt removes a leftover copy.
         copy.push(".0.part");
         let copied = File::open(&self.staging_path).and_then(|file| {
-            let mode = Mode::Exact(file.metadata()?.mode() & 0o777);
+            // Windows has no modes.
+            let mode = Mode::Exact(platform::mode(&file.metadata()?).unwrap_or(modes::PRIVATE_FILE) & 0o777);
             let mut copied = mode.open(File::options().create(true).truncate(true), copy.as_ref())?;
             io::copy(&mut file.take(self.bytes), &mut copied)?;
             copied.sync_all()?;
@@ -217,6 +219,5 @@ pub(super) fn io_error(action: &str, path: &Path, error: io::Error) -> ConnectEr
 
 /// Makes the entries of a directory durable.
 pub(super) fn sync_directory(path: &Path) -> Result<(), ConnectError> {
-    let synced = File::open(path).and_then(|directory| directory.sync_all());
-    synced.map_err(|error| io_error("sync", path, error))
+    platform::sync_directory(path).map_err(|error| io_error("sync", path, error))
 }

@@ -32,9 +32,7 @@ impl RowNumbers {
 
     /// The column `emitted`: the current time in nanoseconds of the monotonic clock, repeated for each row.
     pub(super) fn emitted(&self) -> ArrayRef {
-        let now = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
-        let nanoseconds = now.tv_sec * 1_000_000_000 + now.tv_nsec;
-        Arc::new(Int64Array::from(vec![nanoseconds; self.count]))
+        Arc::new(Int64Array::from(vec![crate::platform::monotonic_ns(); self.count]))
     }
 }
 

@@ -10,7 +10,7 @@ use rustix::net::sockopt;
 use rustls::pki_types::ServerName;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::TcpStream;
 use tokio_postgres::config::SslMode;
 use tokio_postgres::error::DbError;
 use tokio_postgres::{Client, NoTls};
@@ -20,6 +20,7 @@ use crate::connect::network::Stream;
 use crate::connect::secret::{Secret, secret_options};
 use crate::connect::tls::Tls;
 use crate::connect::{ConnectError, OptionError, Options};
+use crate::platform;
 
 /// The timeout for connecting, including the TLS handshake, and again for authenticating.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -101,7 +102,7 @@ impl Database {
         let unreachable = |error| self.unreachable(error);
         if self.host.starts_with('/') {
             let path = format!("{}/.s.PGSQL.{}", self.host, self.port);
-            return Ok(Box::new(UnixStream::connect(path).await.map_err(unreachable)?));
+            return Ok(Box::new(platform::connect_unix(path).await.map_err(unreachable)?));
         }
         let mut stream = self.connect_tcp().await.map_err(unreachable)?;
         let Some(tls) = &self.tls else {
@@ -136,7 +137,7 @@ impl Database {
         sockopt::set_socket_keepalive(&stream, true)?;
         sockopt::set_tcp_keepidle(&stream, KEEPALIVE_INTERVAL)?;
         sockopt::set_tcp_keepintvl(&stream, KEEPALIVE_INTERVAL)?;
-        sockopt::set_tcp_user_timeout(&stream, TCP_TIMEOUT_MS)?;
+        platform::limit_unacknowledged_time(&stream, TCP_TIMEOUT_MS)?;
         Ok(stream)
     }
 

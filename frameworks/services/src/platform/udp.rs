@@ -16,20 +16,20 @@ use tokio::io::Interest;
 use tokio::net::UdpSocket;
 
 #[derive(Debug)]
-pub(super) struct UdpEndpoint {
+pub(crate) struct UdpEndpoint {
     socket: UdpSocket,
 }
 
 /// The sender of a query and, on a wildcard socket, the local address that it queried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Client {
-    pub(super) address: SocketAddr,
+pub(crate) struct Client {
+    pub(crate) address: SocketAddr,
     local: Option<IpAddr>,
 }
 
 impl UdpEndpoint {
     /// `socket` must be non-blocking.
-    pub(super) fn new(socket: StdSocket) -> Result<Self> {
+    pub(crate) fn new(socket: StdSocket) -> Result<Self> {
         match socket.local_addr()?.ip() {
             IpAddr::V4(address) if address.is_unspecified() => setsockopt(&socket, sockopt::Ipv4PacketInfo, &true)?,
             IpAddr::V6(address) if address.is_unspecified() => setsockopt(&socket, sockopt::Ipv6RecvPacketInfo, &true)?,
@@ -40,7 +40,7 @@ impl UdpEndpoint {
     }
 
     /// Receives a datagram, and returns its length and sender.
-    pub(super) async fn receive(&self, buffer: &mut [u8]) -> Result<(usize, Client)> {
+    pub(crate) async fn receive(&self, buffer: &mut [u8]) -> Result<(usize, Client)> {
         let mut control = nix::cmsg_space!(in6_pktinfo);
         let receive = || {
             let mut parts = [IoSliceMut::new(buffer)];
@@ -61,7 +61,7 @@ impl UdpEndpoint {
         self.socket.async_io(Interest::READABLE, receive).await
     }
 
-    pub(super) async fn reply(&self, response: &[u8], client: Client) -> Result<()> {
+    pub(crate) async fn reply(&self, response: &[u8], client: Client) -> Result<()> {
         let address = SockaddrStorage::from(client.address);
         let send = |from: &[ControlMessage<'_>]| {
             let socket = self.socket.as_raw_fd();

@@ -10,8 +10,8 @@ use proffer_settings::Effective;
 use serde::Serialize;
 use serde_json::{Number, Value};
 
-use super::OutputArgs;
 use crate::command_line;
+use crate::commands::OutputArgs;
 use crate::exit::{Failure, FailureKind};
 use crate::multicall::PROGRAMS;
 use crate::output::{self, Dual, columns};

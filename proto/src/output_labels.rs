@@ -1,7 +1,7 @@
 //! Labels about the output of a task. An *attached* task has output backpressure: its output is kept until a reader has
 //! acknowledged it. The task's terminal status reports how many bytes were stored and lost.
 
-use proffer_proto::v1;
+use crate::v1;
 
 /// The task label that enables output backpressure, with the value `true`.
 pub const ATTACHED: &str = "output_attached";
@@ -10,6 +10,7 @@ pub const BYTES: &str = "output_bytes";
 /// The label of a task's terminal status, with the bytes that could not be stored.
 pub const LOST_BYTES: &str = "output_lost_bytes";
 
+/// Returns the number in a label of a status.
 pub fn count(status: &v1::TaskStatus, key: &str) -> Option<u64> {
     value(status.labels.as_ref(), key)?.parse().ok()
 }
@@ -19,12 +20,13 @@ pub fn describe_loss(bytes: u64) -> String {
     format!("{bytes} bytes of output were lost: the agent's disk is full or failed")
 }
 
-pub(crate) fn is_attached(task: &v1::TaskInfo) -> bool {
+/// Returns true if the task asks for output backpressure.
+pub fn is_attached(task: &v1::TaskInfo) -> bool {
     task_label(task, ATTACHED) == Some("true")
 }
 
 /// Returns the value of any label of a task.
-pub(crate) fn task_label<'a>(task: &'a v1::TaskInfo, key: &str) -> Option<&'a str> {
+pub fn task_label<'a>(task: &'a v1::TaskInfo, key: &str) -> Option<&'a str> {
     value(task.labels.as_ref(), key)
 }
 

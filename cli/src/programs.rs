@@ -1,0 +1,107 @@
+//! The commands that need Linux: masters, agents, bundled schedulers and local clusters. On other platforms,
+//! `programs/unsupported.rs` replaces this module.
+
+mod config;
+
+use std::process::ExitCode;
+
+use clap::Subcommand;
+use proffer_errors::with_causes;
+use proffer_settings::Origins;
+
+#[cfg(feature = "demo")]
+use crate::demo;
+use crate::exit::Failure;
+use crate::{block_on, dev, exit};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Program {
+    /// Start a cluster on this machine and run it until Ctrl-C.
+    Dev(dev::DevArgs),
+    /// Run a demo: a cluster with a web service, a streaming job and injected failures.
+    #[cfg(feature = "demo")]
+    Demo(demo::DemoArgs),
+    /// Validate settings files, and show a program's effective settings.
+    #[command(subcommand)]
+    Config(config::ConfigCommand),
+    #[command(flatten)]
+    Daemon(Daemon),
+    /// Run the services scheduler.
+    #[cfg(feature = "services")]
+    Services(proffer_services::Args),
+    /// Run the scheduler of batch jobs.
+    #[cfg(feature = "jobs")]
+    Jobs(proffer_jobs::Args),
+    /// Run the streaming scheduler.
+    #[cfg(feature = "streaming")]
+    Streaming(proffer_streaming::scheduler::Args),
+    /// Run one worker of a streaming job (started by the streaming framework).
+    #[command(hide = true)]
+    #[cfg(feature = "streaming")]
+    StreamWorker(proffer_streaming::worker::WorkerArgs),
+    /// Run the example web service.
+    #[command(hide = true)]
+    #[cfg(feature = "demo")]
+    ExampleWeb(proffer_examples::web::Args),
+    /// Run the example framework with a custom executor.
+    #[command(hide = true)]
+    #[cfg(feature = "demo")]
+    ExamplePrimes(proffer_examples::primes::Args),
+}
+
+/// The daemons that run on every machine. They are parsed without building the other commands, whose memory they would
+/// keep.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Daemon {
+    /// Run a master.
+    Master(Box<proffer_master::Args>),
+    /// Run an agent.
+    Agent(Box<proffer_agent::Args>),
+}
+
+/// Runs a streaming worker, if the arguments ask for one. It starts before clap: a job may have many workers, and each
+/// would keep the memory of the whole command tree.
+pub(crate) fn run_unparsed() -> Option<ExitCode> {
+    #[cfg(feature = "streaming")]
+    if std::env::args_os().skip(1).eq(["stream-worker"]) {
+        return Some(proffer_streaming::worker::main(
+            proffer_streaming::worker::WorkerArgs {},
+        ));
+    }
+    None
+}
+
+pub(crate) fn run(command: Program, origins: Origins) -> ExitCode {
+    match command {
+        Program::Dev(args) => block_on(async { dev::run(&args).await.map(|()| ExitCode::SUCCESS) }),
+        #[cfg(feature = "demo")]
+        Program::Demo(args) => block_on(async { demo::run(&args).await.map(|()| ExitCode::SUCCESS) }),
+        Program::Daemon(Daemon::Master(args)) => {
+            program(proffer_master::main_with(proffer_master::Args { origins, ..*args }))
+        }
+        Program::Daemon(Daemon::Agent(args)) => proffer_agent::main_with(proffer_agent::Args { origins, ..*args }),
+        #[cfg(feature = "services")]
+        Program::Services(args) => program(proffer_services::main_with(args)),
+        #[cfg(feature = "streaming")]
+        Program::Streaming(args) => program(proffer_streaming::scheduler::main_with(args)),
+        #[cfg(feature = "streaming")]
+        Program::StreamWorker(args) => proffer_streaming::worker::main(args),
+        #[cfg(feature = "demo")]
+        Program::ExampleWeb(args) => program(proffer_examples::web::main_with(args)),
+        #[cfg(feature = "demo")]
+        Program::ExamplePrimes(args) => program(proffer_examples::primes::main_with(args)),
+        #[cfg(feature = "jobs")]
+        Program::Jobs(args) => program(proffer_jobs::main_with(args)),
+        Program::Config(command) => exit(config::run(command)),
+    }
+}
+
+fn program(result: anyhow::Result<()>) -> ExitCode {
+    exit(result.map_err(Failure::from))
+}
+
+impl From<crate::local::LocalError> for Failure {
+    fn from(error: crate::local::LocalError) -> Self {
+        Failure::failed(with_causes(&error))
+    }
+}

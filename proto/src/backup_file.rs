@@ -1,0 +1,55 @@
+//! The file format of a registry backup.
+//!
+//! ```text
+//! magic 8 | length of the head u32 | head | registry | crc32c of all before u32      (numbers little-endian)
+//! ```
+//! The head and the registry are the protobuf messages [`BackupHead`] and [`Registry`].
+
+use bytes::Bytes;
+use prost::Message as _;
+
+use crate::masters::BackupHead;
+use crate::registry::Registry;
+
+const MAGIC: &[u8; 8] = b"PROFBAK\x01";
+const CHECKSUM_LENGTH: usize = 4;
+
+/// Builds a file from its head and an encoded registry.
+pub fn encode(head: &BackupHead, registry: &[u8]) -> Vec<u8> {
+    let head = head.encode_to_vec();
+    let mut file = Vec::with_capacity(MAGIC.len() + 2 * CHECKSUM_LENGTH + head.len() + registry.len());
+    file.extend_from_slice(MAGIC);
+    // A head is a few hundred bytes long.
+    file.extend_from_slice(&(head.len() as u32).to_le_bytes());
+    file.extend_from_slice(&head);
+    file.extend_from_slice(registry);
+    file.extend_from_slice(&crc32c::crc32c(&file).to_le_bytes());
+    file
+}
+
+/// Checks and decodes the content of a file.
+///
+/// # Errors
+/// The content is not a valid backup.
+pub fn decode(bytes: Bytes) -> Result<(BackupHead, Registry), &'static str> {
+    if !bytes.starts_with(&MAGIC[..MAGIC.len() - 1]) {
+        return Err("the file does not start with the signature of a Proffer backup");
+    }
+    if !bytes.starts_with(MAGIC) {
+        return Err("the backup was written by a newer version; restore it with that version");
+    }
+    let start = MAGIC.len() + CHECKSUM_LENGTH;
+    let end = bytes.len().saturating_sub(CHECKSUM_LENGTH);
+    if end < start || bytes[end..] != crc32c::crc32c(&bytes[..end]).to_le_bytes() {
+        return Err("the backup's checksum does not match, so the file is truncated or corrupt");
+    }
+    let length = bytes[MAGIC.len()..start].try_into().map(u32::from_le_bytes);
+    let head_end = start.saturating_add(length.map_or(usize::MAX, |length| length as usize));
+    if head_end > end {
+        return Err("the backup header is longer than the file");
+    }
+    let head = BackupHead::decode(bytes.slice(start..head_end)).map_err(|_| "the backup header cannot be decoded")?;
+    let registry =
+        Registry::decode(bytes.slice(head_end..end)).map_err(|_| "the registry in the backup cannot be decoded")?;
+    Ok((head, registry))
+}

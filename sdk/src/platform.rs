@@ -1,0 +1,119 @@
+//! The differences between Linux, macOS and Windows: the identity of this process and host, signals and Unix sockets.
+
+use std::io;
+
+pub(crate) use self::host::*;
+pub(crate) use self::native::connect_unix;
+use self::native::{Interrupt, Terminate, listen};
+
+/// SIGTERM and SIGINT, or Ctrl-Break and Ctrl-C on Windows.
+#[cfg_attr(not(feature = "program"), allow(dead_code))]
+pub(crate) struct ShutdownSignals(Terminate, Interrupt);
+
+#[cfg_attr(not(feature = "program"), allow(dead_code))]
+impl ShutdownSignals {
+    pub(crate) fn new() -> io::Result<Self> {
+        listen().map(|(terminate, interrupt)| Self(terminate, interrupt))
+    }
+
+    pub(crate) async fn recv(&mut self) {
+        tokio::select! {
+            _ = self.0.recv() => {}
+            _ = self.1.recv() => {}
+        }
+    }
+}
+
+/// Returns this process's user id, if there is a proc file system.
+#[cfg_attr(not(any(target_os = "linux", feature = "program")), allow(dead_code))]
+pub(crate) fn proc_uid() -> Option<u32> {
+    proffer_files::platform::owner(&std::fs::metadata("/proc/self").ok()?)
+}
+
+#[cfg(target_os = "linux")]
+mod host {
+    use std::fs;
+
+    /// Returns this process's user name, or its uid if it has no name.
+    pub(crate) fn process_user() -> String {
+        let uid = super::proc_uid().unwrap_or(0);
+        let users = fs::read_to_string("/etc/passwd").unwrap_or_default();
+        let name = users.lines().find_map(|line| {
+            let mut fields = line.split(':');
+            let name = fields.next()?;
+            (fields.nth(1)?.parse() == Ok(uid)).then(|| name.to_owned())
+        });
+        name.unwrap_or_else(|| uid.to_string())
+    }
+
+    pub(crate) fn host_name() -> String {
+        let name = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+        name.trim().to_owned()
+    }
+
+    /// Identifies this boot and network namespace, which determine what 127.0.0.1 refers to.
+    pub(crate) fn network_id() -> String {
+        let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
+        let namespace = fs::read_link("/proc/self/ns/net").unwrap_or_default();
+        format!("{} {}", boot.trim(), namespace.display())
+    }
+}
+
+#[cfg(not(target_os = "linux"))]
+mod host {
+    /// Returns the login name, or `nobody` if the environment has none.
+    pub(crate) fn process_user() -> String {
+        let variable = if cfg!(windows) { "USERNAME" } else { "USER" };
+        std::env::var(variable).unwrap_or_else(|_| "nobody".to_owned())
+    }
+
+    pub(crate) fn host_name() -> String {
+        cfg_select! {
+            target_os = "macos" => rustix::system::uname().nodename().to_string_lossy().into_owned(),
+            windows => std::env::var("COMPUTERNAME").unwrap_or_default(),
+        }
+    }
+
+    /// Identifies what 127.0.0.1 refers to. A host has only one loopback network.
+    pub(crate) fn network_id() -> String {
+        host_name()
+    }
+}
+
+#[cfg(unix)]
+mod native {
+    use std::io;
+    use std::path::Path;
+
+    use tokio::net::UnixStream;
+    pub(super) use tokio::signal::unix::{Signal as Interrupt, Signal as Terminate};
+    use tokio::signal::unix::{SignalKind, signal};
+
+    pub(super) fn listen() -> io::Result<(Terminate, Interrupt)> {
+        Ok((signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?))
+    }
+
+    pub(crate) async fn connect_unix(path: &Path) -> io::Result<UnixStream> {
+        UnixStream::connect(path).await
+    }
+}
+
+#[cfg(windows)]
+mod native {
+    use std::io;
+    use std::path::Path;
+
+    pub(super) use tokio::signal::windows::{CtrlBreak as Terminate, CtrlC as Interrupt};
+    use tokio::signal::windows::{ctrl_break, ctrl_c};
+
+    pub(super) fn listen() -> io::Result<(Terminate, Interrupt)> {
+        Ok((ctrl_break()?, ctrl_c()?))
+    }
+
+    pub(crate) async fn connect_unix(_path: &Path) -> io::Result<tokio::net::TcpStream> {
+        Err(io::Error::new(
+            io::ErrorKind::Unsupported,
+            "Unix sockets are not supported on Windows",
+        ))
+    }
+}
