@@ -113,20 +113,7 @@ impl Systems {
 
     /// Packs the program that was built with the tests. Returns the path of the Debian package on the hosts.
     pub fn build_package(&self) -> anyhow::Result<String> {
-        let program = self.directory.join("proffer");
-        // Stripped and uncompressed, it packs and installs much faster.
-        let built = built("proffer-under-test")?;
-        output(Command::new("strip").arg("-o").arg(&program).arg(built))?;
-        let package = output(
-            Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("../packaging/build"))
-                .args(["deb", "--binary"])
-                .arg(&program)
-                .arg("--out")
-                .arg(&self.directory)
-                .env("DPKG_DEB_COMPRESSOR_TYPE", "none"),
-        )?;
-        let (_, name) = package.trim().rsplit_once('/').context("no package was built")?;
-        Ok(format!("/mnt/{name}"))
+        Ok(format!("/mnt/{}", package("deb", &self.directory)?))
     }
 
     /// Lets root of each host log in to all of them.
@@ -207,6 +194,24 @@ impl Drop for Systems {
         }
         let _ = std::fs::remove_dir_all(&self.directory);
     }
+}
+
+/// Packages the program that was built with the tests, as a `kind` of `packaging/build`. Returns the name of the new file.
+pub fn package(kind: &str, directory: &Path) -> anyhow::Result<String> {
+    let program = directory.join("proffer");
+    // Stripped and uncompressed, it packs and installs much faster.
+    let built = built("proffer-under-test")?;
+    output(Command::new("strip").arg("-o").arg(&program).arg(built))?;
+    let package = output(
+        Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("../packaging/build"))
+            .args([kind, "--binary"])
+            .arg(&program)
+            .arg("--out")
+            .arg(directory)
+            .env("DPKG_DEB_COMPRESSOR_TYPE", "none"),
+    )?;
+    let (_, name) = package.trim().rsplit_once('/').context("no package was built")?;
+    Ok(name.to_owned())
 }
 
 fn output(command: &mut Command) -> anyhow::Result<String> {

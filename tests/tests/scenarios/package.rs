@@ -1,9 +1,11 @@
-//! Installs the Debian package on a systemd host, runs a cluster, and upgrades and purges the package.
+//! Installs the Debian package on a systemd host, runs a cluster, and upgrades and purges the package. Runs the OCI
+//! image with podman.
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use proffer_tests::cluster::released;
-use proffer_tests::require_isolation;
+use proffer_tests::images::{ImageRegistry, has};
 use proffer_tests::system::{self, Systems};
+use proffer_tests::{Cluster, credential, require_isolation};
 
 const HOST: &str = "host";
 const SERVICE: &str = "{id: web, command: exec sleep 1000, instances: 1, cpus: 0.1, mem: 32, user: nobody}";
@@ -63,6 +65,29 @@ fn the_package_makes_a_cluster_and_leaves_nothing_when_purged() -> anyhow::Resul
         assert_eq!(run(FILES)?, before);
         Ok(())
     })
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_image_can_be_pushed_and_its_client_reaches_a_cluster() -> anyhow::Result<()> {
+    require_isolation!();
+    if !has(&["podman", "runc", "strip"]) {
+        return Ok(());
+    }
+    let registry = ImageRegistry::open()?;
+    let archive = format!("oci-archive:{}", system::package("image", &registry.path(""))?);
+    let image = format!("{}/proffer:1", registry.registry_address);
+    let destination = format!("docker://{image}");
+    registry.tool("skopeo", &["copy", "--dest-tls-verify=false", &archive, &destination])?;
+
+    let mut cluster = Cluster::builder("image").start().await?;
+    let masters = cluster.masters().to_string();
+    let token = format!(
+        "--env=PROFFER_CREDENTIAL={}",
+        credential::token(&masters).context("no token")?
+    );
+    let command = ["run", "--master", &masters, "--cpus", "0.1", "--", "echo", "hello"];
+    assert_eq!(registry.podman(&image, &[&token], &command)?, "hello\n");
+    Ok(())
 }
 
 /// Starts all units and a service. The program is that of the last release if `PROFFER_RELEASED` names one.
