@@ -10,6 +10,10 @@ mod pattern;
 mod predict;
 mod upserts;
 
+/// The allocator of `proffer`.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// A comparison, whose argument scales its number of rows.
 type Comparison = fn(f64);
 

@@ -163,6 +163,22 @@ pub(super) fn parse_split(split: &str) -> Option<(&str, i32)> {
     Some((topic, partition.parse().ok()?))
 }
 
+fn split_of(record: &ConsumerRecord) -> String {
+    format!("{}/{}", record.topic, record.partition)
+}
+
+/// Splits fetched records into runs of one partition. Records are large, so each is moved at most once.
+fn split_by_partition(records: Vec<ConsumerRecord>) -> Vec<Vec<ConsumerRecord>> {
+    let runs = records.chunk_by(|a, b| a.partition == b.partition && a.topic == b.topic);
+    let lengths: Vec<usize> = runs.map(<[_]>::len).collect();
+    if lengths.len() == 1 {
+        return vec![records];
+    }
+    let mut records = records.into_iter();
+    let chunk = |length| records.by_ref().take(length).collect();
+    lengths.into_iter().map(chunk).collect()
+}
+
 async fn read(settings: Settings, shared: Arc<Shared>, started: &mpsc::Sender<Result<(), ConnectError>>) {
     let mut reader = match Reader::connect(settings, shared).await {
         Ok(reader) => reader,
@@ -302,10 +318,7 @@ impl Reader {
         let is_current =
             |topic: &str, partition| recreated.is_empty() || !recreated.contains(&format!("{topic}/{partition}"));
         match polled {
-            Ok(mut records) => {
-                records.retain(|record| is_current(&record.topic, record.partition));
-                self.deliver(records, &recreated).await;
-            }
+            Ok(records) => self.deliver(records, &recreated).await,
             Err(KrafkaError::NoOffset { mut partitions }) => {
                 partitions.retain(|(topic, partition)| is_current(topic, *partition));
                 self.handle_out_of_range(partitions).await;
@@ -616,15 +629,8 @@ impl Reader {
     }
 
     async fn deliver(&mut self, records: Vec<ConsumerRecord>, recreated: &BTreeSet<String>) {
-        let mut chunks: Vec<Vec<ConsumerRecord>> = Vec::new();
-        for record in records {
-            match chunks.last_mut() {
-                Some(chunk) if chunk[0].partition == record.partition && chunk[0].topic == record.topic => {
-                    chunk.push(record);
-                }
-                _ => chunks.push(vec![record]),
-            }
-        }
+        let mut chunks = split_by_partition(records);
+        chunks.retain(|chunk| !recreated.contains(&split_of(&chunk[0])));
         let fetch_error = match self.settings.uses_timestamps {
             true => self.set_append_times(&mut chunks).await,
             false => None,
@@ -635,13 +641,12 @@ impl Reader {
         state.fetch_error = fetch_error;
         let mut has_progress = !chunks.is_empty();
         for mut chunk in chunks {
-            let split = format!("{}/{}", chunk[0].topic, chunk[0].partition);
-            let Some(queue) = state.queues.get_mut(&split) else {
+            let Some(queue) = state.queues.get_mut(&split_of(&chunk[0])) else {
                 continue;
             };
             let Some(position) = queue.position else { continue };
             if let Some(end) = position.end {
-                chunk.retain(|record| record.offset < end);
+                chunk.truncate(chunk.partition_point(|record| record.offset < end));
             }
             if !chunk.is_empty() {
                 queue.bytes += bytes(&chunk);
