@@ -56,9 +56,9 @@ pub struct Model {
 pub struct QueueDelay {
     /// The queue's name, such as `agents`.
     pub queue: String,
-    /// How long requests wait.
+    /// The waiting time of requests.
     pub delay: Millis,
-    /// When the delay began.
+    /// The start of the delay.
     pub since: Millis,
 }
 

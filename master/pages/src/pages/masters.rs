@@ -46,6 +46,10 @@ pub(super) fn show(view: &View<'_>) -> PageContent {
             format!("of {}", text::bytes(total)),
         ));
     }
+    stats.extend(model.queue_delays.iter().map(|queue| {
+        let delay = format!("{:.1} s", queue.delay as f64 / 1000.0);
+        Stat::new("Queue delay", delay, format!("for {}", queue.queue))
+    }));
     let sections = vec![Section::new("figures", "", Body::Stats(stats)), masters_table(view)];
     let heading = Heading::new(title, line);
     PageContent::new(heading, sections)

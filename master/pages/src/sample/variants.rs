@@ -2,7 +2,7 @@
 
 use super::{NOW, healthy, troubled};
 use crate::Model;
-use crate::model::{AgentState, FrameworkState};
+use crate::model::{AgentState, FrameworkState, QueueDelay};
 
 const HOUR: i64 = 3_600_000;
 
@@ -29,6 +29,13 @@ pub fn with_every_finding() -> Vec<Model> {
         }),
         with(|model| model.frameworks[1].state = FrameworkState::Throttled),
         with(|model| model.state_bytes = Some((250, 256))),
+        with(|model| {
+            model.queue_delays.push(QueueDelay {
+                queue: "agents".to_owned(),
+                delay: 1200,
+                since: NOW - HOUR,
+            });
+        }),
         with(|model| {
             let research = model.roles.get_mut("research").expect("the sample has this role");
             research.waiting = 1;
