@@ -124,17 +124,17 @@ async fn a_module_offers_resources_and_sets_up_the_containers_that_request_them(
     info.resources = requesting(shell("", ""), "slots", 1.0).resources;
     let task = |id: &str| proffer_proto::v1::TaskInfo {
         command: None,
-        executor: Some(info.clone().into()),
         ..shell(id, "")
     };
-    master.launch(task("first")).await?;
+    master.launch_on(info.clone(), vec![task("first")], false, true).await?;
     let has_slots = |command: &str, slots: Value| {
         let request = fixture.request(command).ok()?;
         (request["container"]["assigned"]["slots"] == slots && request["container"]["id"] != container["id"])
             .then_some(())
     };
     until("the executor starts", || has_slots("isolate", json!(["a"]))).await?;
-    master.launch(requesting(task("second"), "slots", 1.0)).await?;
+    let second = requesting(task("second"), "slots", 1.0);
+    master.launch_on(info, vec![second], false, false).await?;
     until("the update", || has_slots("update", json!(["a", "b"]))).await
 }
 

@@ -320,7 +320,7 @@ fn the_host_forwards_for_a_network_that_is_added_after_the_default_one() {
         reaches_out();
         assert!(host.on_other(|| is_silent("198.51.100.2:80")), "and for nobody else");
         next.disconnect("a");
-        wait_for_records(host, 2);
+        wait_for_records(host, 1);
         assert!(!run("nft", &["list set ip proffer-test cni"]).contains("10.88."));
     });
 }

@@ -188,6 +188,16 @@ impl Job {
         renameat_with(CWD, &link, CWD, &seen, RenameFlags::EXCHANGE).unwrap();
     }
 
+    /// Returns the workers' resident pages of files, in bytes. They vary with the build and with the page cache.
+    pub(crate) fn mapped_file_bytes(&self) -> u64 {
+        let kibibytes = |worker: &Child| -> u64 {
+            let status = std::fs::read_to_string(format!("/proc/{}/status", worker.id())).unwrap();
+            let line = status.lines().find_map(|line| line.strip_prefix("RssFile:")).unwrap();
+            line.trim_end_matches("kB").trim().parse().unwrap()
+        };
+        self.workers.iter().map(kibibytes).sum::<u64>() << 10
+    }
+
     pub(crate) fn signal(&self, worker: usize, signal: Signal) {
         kill_process(Pid::from_child(&self.workers[worker]), signal).unwrap();
     }

@@ -288,8 +288,13 @@ fn reads_are_open_and_commands_need_the_token() {
         ]
     );
     assert!(status.vertices[0].rows_in > 0 && status.snapshot.unwrap().bytes > 0);
-    // An idle worker of a debug build, with its test harness.
-    assert!(status.memory_bytes < 120 << 20, "{} bytes", status.memory_bytes);
+    // Two idle workers of a debug build, with their test harness.
+    let limit = job.mapped_file_bytes() + (40 << 20);
+    assert!(
+        (1..limit).contains(&status.memory_bytes),
+        "{} bytes",
+        status.memory_bytes
+    );
     let (code, metrics) = job.ask(0, "GET", "/metrics", "", "").unwrap();
     assert_eq!(code, 200);
     assert!(
