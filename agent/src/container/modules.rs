@@ -36,10 +36,12 @@ pub(crate) struct Module {
     pub(crate) name: String,
     /// The last valid description. An error if there has been none.
     pub(crate) description: Result<Arc<Description>, String>,
-    /// The change times of its program and its configuration, and when it last described itself. `None` after a
-    /// failure.
-    described: Option<([Option<(i64, i64)>; 2], Instant)>,
+    /// The state of its files, and the time, when it last described itself. `None` after a failure.
+    described: Option<(ChangeTimes, Instant)>,
 }
+
+/// The change times of a module's program and configuration, in seconds and nanoseconds.
+type ChangeTimes = [Option<(i64, i64)>; 2];
 
 impl Modules {
     pub(crate) fn new(discovery: &Discovery, runtime_dir: &Path) -> Self {
