@@ -35,9 +35,9 @@ const CAPACITY: u64 = 1000 / (SERVICE_MS * INPUTS_PER_TASK);
 const LIFE_MS: u64 = (AGENTS * TASKS_PER_AGENT) as u64 * 1000 / (3 * CAPACITY);
 const BATCH_INPUTS_MAX: usize = 16;
 const NETWORK_MS: u64 = 1;
-/// When the frameworks subscribe. All agents have registered by then.
+/// The time at which the frameworks subscribe, after all agents have registered.
 const START_MS: u64 = 1000;
-const END_MS: u64 = START_MS + 50_000;
+const END_MS: u64 = START_MS + 90_000;
 
 /// The variants of the run.
 #[derive(Debug, Clone, Copy)]

@@ -3,10 +3,11 @@
 use super::{CAPACITY, END_MS, SERVICE_MS};
 use crate::sim::checkers::Violation;
 
-/// The late rate is measured over this last part of the run.
-const LATE_MS: u64 = 20_000;
-/// The longest time that the master may need for its queue.
-const QUEUE_MS_MAX: u64 = 1000;
+/// The late rate is measured over this last part of the run. Launches and completions alternate in waves of about two
+/// task lifetimes, so it spans several waves.
+const LATE_MS: u64 = 56_000;
+/// The longest time that the master may need for its queue. Admission control cannot slow a wave of completions.
+const QUEUE_MS_MAX: u64 = 1500;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct OverloadReport {
