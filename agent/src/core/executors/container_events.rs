@@ -28,6 +28,9 @@ pub(in crate::core) fn launched(
         (Ok(pid), None) => {
             executor.phase = Phase::Running { pid };
             effects.push(Effect::Watch(container));
+            if executor.needs_resize {
+                terminate::resize(core, name, effects);
+            }
         }
         (Ok(pid), Some(cause)) => {
             executor.phase = Phase::Terminating(Termination::new(pid, cause, None));

@@ -246,7 +246,7 @@ fn start_or_resize(
                 })));
             }
         }
-        _ if exists => effects.push(Effect::Resize(Box::new(size))),
+        _ if exists => super::terminate::resize(core, name, effects),
         _ => effects.push(Effect::Launch(Box::new(LaunchRequest {
             container: executor.container.clone(),
             framework,

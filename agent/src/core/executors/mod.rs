@@ -83,6 +83,8 @@ pub struct Executor {
     subscribed: bool,
     /// The deadline for subscribing.
     subscribe_deadline: Option<Timestamp>,
+    /// True if its tasks changed during its launch, before it had a container to resize.
+    needs_resize: bool,
     timer: Option<Timestamp>,
 }
 
@@ -122,6 +124,7 @@ impl Executor {
             stream: None,
             subscribed: false,
             subscribe_deadline: None,
+            needs_resize: false,
             timer: None,
         }
     }

@@ -283,13 +283,16 @@ pub(super) fn finish_delegated_task(
     }
 }
 
-/// Shrinks a custom executor's container to its remaining tasks.
-pub(super) fn resize(core: &Core, name: &ExecutorName, effects: &mut Vec<Effect>) {
-    let is_active = core
-        .executors
-        .get(name)
-        .is_some_and(|executor| !executor.is_terminating());
-    if let Some(size) = core.executor_resources(name).filter(|_| is_active) {
+/// Resizes a custom executor's container to its current tasks, or defers that until its launch is complete.
+pub(super) fn resize(core: &mut Core, name: &ExecutorName, effects: &mut Vec<Effect>) {
+    let executor = core.executors.get_mut(name);
+    let Some(executor) = executor.filter(|executor| !executor.is_terminating()) else {
+        return;
+    };
+    executor.needs_resize = matches!(executor.phase, Phase::Launching { .. });
+    if !executor.needs_resize
+        && let Some(size) = core.executor_resources(name)
+    {
         effects.push(Effect::Resize(Box::new(size)));
     }
 }

@@ -432,6 +432,20 @@ fn what_an_executor_may_not_say_is_refused() {
 }
 
 #[test]
+fn a_task_that_arrives_during_the_launch_of_its_executor_enlarges_the_container() {
+    go("> 1 custom e new t1
+          checkpoint framework f
+          checkpoint executor e
+          checkpoint launch t1
+          start c1
+        > 2 custom e old t2
+          checkpoint launch t2
+        > 3 started c1 42
+          watch c1
+          resize c1 to 3 parts");
+}
+
+#[test]
 fn an_executor_that_never_subscribes_is_killed() {
     go("> 1 custom e new t1
           checkpoint framework f
