@@ -18,7 +18,7 @@ use crate::spec::Discovery;
 
 /// The variable that marks the processes of one agent's modules and hooks, so that its successor can kill them.
 pub(crate) const MARKER: &str = "PROFFER_MODULES";
-/// How often an unchanged module is asked for its resources.
+/// The interval of `describe` calls to an unchanged module.
 const DESCRIBE_INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]

@@ -23,7 +23,7 @@ use crate::storage::checkpoint::state::remember_uuid;
 const IMAGE_LABEL: &str = "image_digest";
 const RETRY_MIN: Duration = Duration::from_secs(10);
 const RETRY_MAX: Duration = Duration::from_secs(60);
-/// How long a newer state waits for the acknowledgement of the update in flight, which usually makes a repeat needless.
+/// The delay before a newer state is reported. The acknowledgement of the update in flight usually arrives first.
 const LATEST_STATE_DELAY: Duration = Duration::from_secs(1);
 
 /// The contents of a status update, before IDs and the timestamp are added.

@@ -15,7 +15,7 @@ use crate::spec::EnforcementNote;
 /// The isolators that work only together, in a user namespace.
 const IN_USER_NAMESPACE: [&str; 3] = ["namespaces", "filesystem", "capabilities"];
 
-/// What the host allows an unprivileged agent.
+/// The features that the host grants to an unprivileged agent.
 #[derive(Debug)]
 pub(super) struct Host {
     /// The delegated cgroups.

@@ -15,7 +15,7 @@ use super::{Inner, hooks};
 use crate::container::edits::{self, ContainerEdits, Hook, HookName};
 use crate::spec::ContainerSpec;
 
-/// How much of a hook's output is kept for the error message.
+/// The limit for a hook's output in an error message.
 const OUTPUT_BYTES_MAX: u64 = 4096;
 
 /// Runs the hooks in a container whose process is paused. Must be called on a blocking thread of the runtime.

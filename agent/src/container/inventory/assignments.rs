@@ -13,14 +13,14 @@ use parking_lot::{Condvar, Mutex};
 use crate::container::edits::ContainerEdits;
 use crate::spec::{ContainerId, DeviceUnit};
 
-/// How long a launch waits for units to become free. A container's exit is reported before its units are released, so
+/// The timeout for units to become free at a launch. A container's exit is reported before its units are released, so
 /// the next task that needs them may arrive before they are free.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A device, or a unit of a module's resource.
 #[derive(Debug)]
 pub(super) struct Unit {
-    /// What an assignment stores. A unit without device nodes has its name as the only node.
+    /// The stored identity. A unit without device nodes has its name as the only node.
     pub(super) id: DeviceUnit,
     pub(super) edits: ContainerEdits,
     /// The edits that it shares with other units.
