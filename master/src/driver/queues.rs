@@ -99,7 +99,7 @@ struct Entry<T> {
     request: T,
     /// The capacity that it occupies.
     cost: u32,
-    /// When the sender began to wait for room.
+    /// The time at which the sender began to wait for room.
     arrived: Instant,
 }
 

@@ -12,7 +12,7 @@ use axum::middleware::Next;
 use axum::response::Response;
 use tokio::sync::{Semaphore, watch};
 
-/// How long calls are held after the leader is lost. It is far below the response timeouts of clients.
+/// The timeout for held calls, from the loss of the leader. It is far below the response timeouts of clients.
 const HOLD_TIMEOUT: Duration = Duration::from_millis(500);
 /// The maximum number of held calls. Further calls are not held.
 const HELD_MAX: usize = 4096;

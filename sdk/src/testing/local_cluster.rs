@@ -75,7 +75,7 @@ pub enum LocalClusterError {
     /// The cluster exited, or was not ready in time.
     #[error("the local cluster did not start: {reason}; its output:\n{output}")]
     NotReady {
-        /// What happened instead.
+        /// The cause.
         reason: String,
         /// The output of `proffer dev`.
         output: String,

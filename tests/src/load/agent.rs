@@ -17,7 +17,7 @@ use super::fleet::Ledger;
 
 const RETRY_MIN: Duration = Duration::from_secs(10);
 const RETRY_MAX: Duration = Duration::from_secs(60);
-/// How long a terminal state waits for the acknowledgement of the update in flight.
+/// The delay before a terminal state is reported, unless the update in flight is acknowledged first.
 const LATEST_STATE_DELAY: Duration = Duration::from_secs(1);
 
 /// The effect of a master's message on the agent's connection.

@@ -49,7 +49,7 @@ struct Window {
     sent: u64,
     answered: u64,
     written_off: u64,
-    /// When `answered` last advanced, or the window became non-empty.
+    /// The time at which `answered` last advanced, or the window became non-empty.
     progress_at: Timestamp,
     /// The reading of the offer clock at that time.
     progress_reading: Duration,
