@@ -167,7 +167,7 @@ pub(super) async fn authenticate_request(
 
 /// Returns the label of an unauthenticated request in `access status`. The core tracks schedulers and agents itself.
 fn caller_label(path: &str) -> Option<&'static str> {
-    let Some((name, required)) = METHODS.iter().find(|(method_path, _)| *method_path == path) else {
+    let Some((name, required, _)) = METHODS.iter().find(|(method_path, ..)| *method_path == path) else {
         let is_known = is_health_check(path) || path.ends_with("/api/v1/scheduler");
         return (!is_known).then_some("requests over HTTP");
     };

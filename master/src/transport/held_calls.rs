@@ -10,30 +10,13 @@ use std::time::Duration;
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
+use proffer_master_core::access::is_held;
 use tokio::sync::{Semaphore, watch};
 
 /// The timeout for held calls, from the loss of the leader. It is far below the response timeouts of clients.
 const HOLD_TIMEOUT: Duration = Duration::from_millis(500);
 /// The maximum number of held calls. Further calls are not held.
 const HELD_MAX: usize = 4096;
-
-/// The gRPC methods that clients call in their search for the leader.
-const METHODS: [&str; 14] = [
-    "Access/Submit",
-    "AgentLink/Attach",
-    "Backups/Take",
-    "Joining/Join",
-    "Keys/Rotate",
-    "Masters/Add",
-    "Masters/Remove",
-    "Masters/Transfer",
-    "Operator/Submit",
-    "Operator/Subscribe",
-    "Scheduler/Subscribe",
-    "State/Submit",
-    "State/SubmitMany",
-    "State/Watch",
-];
 
 /// The middleware's state.
 #[derive(Debug, Clone)]
@@ -83,10 +66,7 @@ pub(super) async fn hold(State(held): State<HeldCalls>, request: Request, next: 
 }
 
 fn needs_leader(path: &str) -> bool {
-    match path.strip_prefix("/proffer.api.v1.") {
-        Some(method) => METHODS.contains(&method),
-        None => path.strip_prefix("/master").unwrap_or(path).starts_with("/api/v1"),
-    }
+    path.strip_prefix("/master").unwrap_or(path).starts_with("/api/v1") || is_held(path)
 }
 
 async fn time_elections(mut leader: watch::Receiver<Option<String>>, timed_out: watch::Sender<bool>) {
@@ -161,7 +141,22 @@ mod tests {
 
     #[test]
     fn health_checks_and_raft_are_never_held() {
-        for name in METHODS {
+        for name in [
+            "Access/Submit",
+            "AgentLink/Attach",
+            "Backups/Take",
+            "Joining/Join",
+            "Keys/Rotate",
+            "Masters/Add",
+            "Masters/Remove",
+            "Masters/Transfer",
+            "Operator/Submit",
+            "Operator/Subscribe",
+            "Scheduler/Subscribe",
+            "State/Submit",
+            "State/SubmitMany",
+            "State/Watch",
+        ] {
             let path = format!("/proffer.api.v1.{name}");
             assert!(method(&path).is_some() && needs_leader(&path), "{path}");
         }

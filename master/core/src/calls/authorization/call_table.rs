@@ -1,5 +1,7 @@
-//! The required permission of every gRPC method, and of every operator, state and access call. The table is complete: a
-//! missing call type fails to compile, and a missing method fails a test.
+//! The call tables: the required permission of every gRPC method and of every operator, state and access call, and
+//! the methods that are held during an election.
+//!
+//! The tables are complete: a missing call type fails to compile, and a missing method fails a test.
 
 // Deprecated calls need permissions too.
 #![allow(deprecated)]
@@ -8,75 +10,78 @@ use proffer_proto::access::{Right, call as access};
 use proffer_proto::state::call as state;
 use proffer_proto::v1::master;
 
-use super::required_permission::RequiredPermission;
+use self::DuringElection::{Hold, Serve};
+use super::required_permission::RequiredPermission::{self, *};
 
-pub const METHODS: &[(&str, RequiredPermission)] = &[
-    ("/proffer.api.v1.Scheduler/Subscribe", RequiredPermission::Run),
-    ("/proffer.api.v1.Scheduler/Submit", RequiredPermission::Stream),
-    ("/proffer.api.v1.Scheduler/SubmitMany", RequiredPermission::Stream),
-    ("/proffer.api.v1.Operator/Submit", RequiredPermission::PerCall),
-    (
-        "/proffer.api.v1.Operator/Subscribe",
-        RequiredPermission::AnyRole(Right::List),
-    ),
-    ("/proffer.api.v1.State/Submit", RequiredPermission::PerCall),
-    ("/proffer.api.v1.State/SubmitMany", RequiredPermission::PerCall),
-    ("/proffer.api.v1.State/Watch", RequiredPermission::State(Right::Read)),
-    ("/proffer.api.v1.Masters/List", RequiredPermission::AnyRole(Right::List)),
-    (
-        "/proffer.api.v1.Masters/Add",
-        RequiredPermission::Cluster(Right::Operate),
-    ),
-    (
-        "/proffer.api.v1.Masters/Remove",
-        RequiredPermission::Cluster(Right::Operate),
-    ),
-    (
-        "/proffer.api.v1.Masters/Transfer",
-        RequiredPermission::Cluster(Right::Operate),
-    ),
+/// The handling of a call that arrives while the master knows no leader.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DuringElection {
+    /// The call waits briefly for the new leader. This suits every method with which clients search for the leader.
+    Hold,
+    /// The call goes to its handler immediately.
+    Serve,
+}
+
+pub const METHODS: &[(&str, RequiredPermission, DuringElection)] = &[
+    ("/proffer.api.v1.Scheduler/Subscribe", Run, Hold),
+    // These two need a subscription, which ends with its leader.
+    ("/proffer.api.v1.Scheduler/Submit", Stream, Serve),
+    ("/proffer.api.v1.Scheduler/SubmitMany", Stream, Serve),
+    ("/proffer.api.v1.Operator/Submit", PerCall, Hold),
+    ("/proffer.api.v1.Operator/Subscribe", AnyRole(Right::List), Hold),
+    ("/proffer.api.v1.State/Submit", PerCall, Hold),
+    ("/proffer.api.v1.State/SubmitMany", PerCall, Hold),
+    ("/proffer.api.v1.State/Watch", State(Right::Read), Hold),
+    ("/proffer.api.v1.Masters/List", AnyRole(Right::List), Serve),
+    ("/proffer.api.v1.Masters/Add", Cluster(Right::Operate), Hold),
+    ("/proffer.api.v1.Masters/Remove", Cluster(Right::Operate), Hold),
+    ("/proffer.api.v1.Masters/Transfer", Cluster(Right::Operate), Hold),
     // A backup contains the data of all roles.
-    (
-        "/proffer.api.v1.Backups/Take",
-        RequiredPermission::Cluster(Right::Admin),
-    ),
-    ("/proffer.api.v1.Access/Submit", RequiredPermission::PerCall),
-    ("/proffer.api.v1.Keys/Rotate", RequiredPermission::Cluster(Right::Admin)),
-    ("/proffer.api.v1.Keys/Next", RequiredPermission::Authenticated),
-    ("/proffer.api.v1.Keys/Stage", RequiredPermission::Master),
-    ("/proffer.api.v1.Keys/Renew", RequiredPermission::Agent),
+    ("/proffer.api.v1.Backups/Take", Cluster(Right::Admin), Hold),
+    ("/proffer.api.v1.Access/Submit", PerCall, Hold),
+    ("/proffer.api.v1.Keys/Rotate", Cluster(Right::Admin), Hold),
+    ("/proffer.api.v1.Keys/Next", Authenticated, Serve),
+    ("/proffer.api.v1.Keys/Stage", Master, Serve),
+    ("/proffer.api.v1.Keys/Renew", Agent, Serve),
     // The handler authenticates the caller by the join token in the request.
-    ("/proffer.api.v1.Joining/Join", RequiredPermission::Public),
-    ("/proffer.api.v1.AgentLink/Attach", RequiredPermission::Agent),
-    ("/proffer.api.v1.Raft/Deliver", RequiredPermission::Master),
-    ("/proffer.api.v1.Raft/SendSnapshot", RequiredPermission::Master),
-    ("/proffer.api.v1.Raft/Introduce", RequiredPermission::Master),
-    ("/proffer.api.v1.Raft/Found", RequiredPermission::Master),
-    ("/proffer.api.v1.Raft/Join", RequiredPermission::Master),
+    ("/proffer.api.v1.Joining/Join", Public, Hold),
+    ("/proffer.api.v1.AgentLink/Attach", Agent, Hold),
+    ("/proffer.api.v1.Raft/Deliver", Master, Serve),
+    ("/proffer.api.v1.Raft/SendSnapshot", Master, Serve),
+    ("/proffer.api.v1.Raft/Introduce", Master, Serve),
+    ("/proffer.api.v1.Raft/Found", Master, Serve),
+    ("/proffer.api.v1.Raft/Join", Master, Serve),
     // Served by agents.
-    ("/proffer.api.v1.AgentOperator/Submit", RequiredPermission::PerCall),
-    ("/proffer.api.v1.AgentOperator/Output", RequiredPermission::PerCall),
-    ("/proffer.api.v1.AgentOperator/Input", RequiredPermission::PerCall),
-    ("/proffer.api.v1.Executor/Subscribe", RequiredPermission::PerCall),
-    ("/proffer.api.v1.Executor/Submit", RequiredPermission::PerCall),
+    ("/proffer.api.v1.AgentOperator/Submit", PerCall, Serve),
+    ("/proffer.api.v1.AgentOperator/Output", PerCall, Serve),
+    ("/proffer.api.v1.AgentOperator/Input", PerCall, Serve),
+    ("/proffer.api.v1.Executor/Subscribe", PerCall, Serve),
+    ("/proffer.api.v1.Executor/Submit", PerCall, Serve),
 ];
 
 /// Returns the required permission of a gRPC path, or `None` for an unknown one.
 pub fn method(path: &str) -> Option<RequiredPermission> {
-    let row = METHODS.iter().find(|(method, _)| *method == path);
-    row.map(|(_, required)| *required)
+    let row = METHODS.iter().find(|(method, ..)| *method == path);
+    row.map(|(_, required, _)| *required)
+}
+
+/// Returns true if calls to this gRPC path are held during an election.
+pub fn is_held(path: &str) -> bool {
+    METHODS
+        .iter()
+        .any(|(method, _, during_election)| *during_election == Hold && *method == path)
 }
 
 /// Returns the required permission of a call of the master's operator API.
 pub fn operator(kind: master::call::Type) -> RequiredPermission {
     use master::call::Type;
     match kind {
-        Type::GetHealth => RequiredPermission::Public,
-        Type::Unknown | Type::GetVersion | Type::GetMaster => RequiredPermission::Authenticated,
+        Type::GetHealth => Public,
+        Type::Unknown | Type::GetVersion | Type::GetMaster => Authenticated,
         Type::GetFlags | Type::GetLoggingLevel | Type::SetLoggingLevel | Type::ListFiles | Type::ReadFile => {
-            RequiredPermission::Cluster(Right::Operate)
+            Cluster(Right::Operate)
         }
-        Type::GetMetrics => RequiredPermission::Metrics,
+        Type::GetMetrics => Metrics,
         Type::GetState
         | Type::GetAgents
         | Type::GetFrameworks
@@ -94,7 +99,7 @@ pub fn operator(kind: master::call::Type) -> RequiredPermission {
         | Type::Explain
         | Type::Subscribe
         | Type::GetMaintenanceStatus
-        | Type::GetMaintenanceSchedule => RequiredPermission::AnyRole(Right::List),
+        | Type::GetMaintenanceSchedule => AnyRole(Right::List),
         Type::UpdateWeights
         | Type::UpdateQuota
         | Type::SetQuota
@@ -104,23 +109,23 @@ pub fn operator(kind: master::call::Type) -> RequiredPermission {
         | Type::CreateVolumes
         | Type::DestroyVolumes
         | Type::GrowVolume
-        | Type::ShrinkVolume => RequiredPermission::EachRole(Right::Manage),
-        Type::Teardown | Type::KillTask => RequiredPermission::EachRoleOrOwner(Right::Manage),
+        | Type::ShrinkVolume => EachRole(Right::Manage),
+        Type::Teardown | Type::KillTask => EachRoleOrOwner(Right::Manage),
         Type::UpdateMaintenanceSchedule
         | Type::StartMaintenance
         | Type::StopMaintenance
         | Type::DrainAgent
         | Type::DeactivateAgent
         | Type::ReactivateAgent
-        | Type::MarkAgentGone => RequiredPermission::Cluster(Right::Operate),
+        | Type::MarkAgentGone => Cluster(Right::Operate),
     }
 }
 
 /// Returns the required permission of a framework state call.
 pub(super) fn state(body: &state::Body) -> RequiredPermission {
     match body {
-        state::Body::Get(_) | state::Body::List(_) => RequiredPermission::State(Right::Read),
-        state::Body::Put(_) | state::Body::Delete(_) => RequiredPermission::State(Right::Manage),
+        state::Body::Get(_) | state::Body::List(_) => State(Right::Read),
+        state::Body::Put(_) | state::Body::Delete(_) => State(Right::Manage),
     }
 }
 
@@ -128,15 +133,15 @@ pub(super) fn state(body: &state::Body) -> RequiredPermission {
 pub(super) fn access(body: &access::Body) -> RequiredPermission {
     match body {
         // The scope of a scoped token is checked when it is issued.
-        access::Body::Whoami(_) | access::Body::Pass(_) | access::Body::Page(_) => RequiredPermission::Authenticated,
-        access::Body::Task(_) => RequiredPermission::Run,
+        access::Body::Whoami(_) | access::Body::Pass(_) | access::Body::Page(_) => Authenticated,
+        access::Body::Task(_) => Run,
         access::Body::Show(_)
         | access::Body::Add(_)
         | access::Body::Remove(_)
         | access::Body::Change(_)
         | access::Body::Renew(_)
         | access::Body::Apply(_)
-        | access::Body::Switch(_) => RequiredPermission::Cluster(Right::Admin),
+        | access::Body::Switch(_) => Cluster(Right::Admin),
     }
 }
 
@@ -158,7 +163,7 @@ mod tests {
                 methods.extend(service.method.iter().map(|method| path(method.name())));
             }
         }
-        let rows: BTreeSet<String> = METHODS.iter().map(|(path, _)| (*path).to_owned()).collect();
+        let rows: BTreeSet<String> = METHODS.iter().map(|(path, ..)| (*path).to_owned()).collect();
         assert_eq!(rows, methods);
         assert_eq!(rows.len(), METHODS.len(), "a method has two rows");
     }

@@ -26,7 +26,7 @@ use proffer_proto::v1::master::Call;
 use proffer_proto::v1::master::call::Type;
 
 pub(crate) use admin_calls::{call, call_on_follower, on_committed, run_deferred};
-pub use call_table::{METHODS, method, operator as operator_need};
+pub use call_table::{METHODS, is_held, method, operator as operator_need};
 pub(crate) use event_streams::RevokedStreams;
 pub(crate) use forwarded_requests::{authorize_ask, served_roles};
 pub(crate) use namespaces::{authorize_state_call, authorize_watch};
