@@ -2,7 +2,6 @@
 
 use std::convert::Infallible;
 
-use axum::Json;
 use axum::extract::FromRequestParts;
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
@@ -10,7 +9,8 @@ use http::request::Parts;
 use proffer_proto::access::{Grants, Right};
 use proffer_proto::permissions::refusal;
 use proffer_proto::v1::scheduler::event::Ask;
-use serde_json::json;
+
+use crate::http_api::error_response;
 
 /// The placeholder for contents that a caller may not [read](Caller::reads_in).
 pub const HIDDEN: &str = "hidden";
@@ -166,6 +166,6 @@ impl<S: Sync> FromRequestParts<S> for Caller {
 
 impl IntoResponse for Forbidden {
     fn into_response(self) -> Response {
-        (StatusCode::FORBIDDEN, Json(json!({ "error": self.0 }))).into_response()
+        error_response(StatusCode::FORBIDDEN, &self.0)
     }
 }

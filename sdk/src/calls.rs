@@ -376,6 +376,26 @@ pub(crate) mod build {
         }
     }
 
+    pub(crate) fn accept_inverse_offers(inverse_offer_ids: Vec<OfferId>) -> Call {
+        Call {
+            accept_inverse_offers: Some(call::AcceptInverseOffers {
+                inverse_offer_ids,
+                filters: None,
+            }),
+            ..call(call::Type::AcceptInverseOffers)
+        }
+    }
+
+    pub(crate) fn decline_inverse_offers(inverse_offer_ids: Vec<OfferId>, filters: Option<Filters>) -> Call {
+        Call {
+            decline_inverse_offers: Some(call::DeclineInverseOffers {
+                inverse_offer_ids,
+                filters,
+            }),
+            ..call(call::Type::DeclineInverseOffers)
+        }
+    }
+
     pub(crate) fn revive(roles: Vec<String>) -> Call {
         Call {
             revive: Some(call::Revive { roles }),

@@ -26,13 +26,11 @@ use crate::forwarded_requests::Requests;
 use crate::framework_id_store::FrameworkIdStore;
 use crate::messages::{self, Sender};
 use crate::offer_gate::{OfferGate, ProbeOutcome};
-use crate::offers::accepts;
+use crate::offers::{accepts, filters};
 use crate::outgoing_calls::CallQueues;
 use crate::publisher::Publisher;
 use crate::reconcile::Reconciler;
-use crate::scheduler::{
-    Context, ExitMode, Offers, Options, Outbox, Scheduler, Stopper, filters, outlives_subscription,
-};
+use crate::scheduler::{Context, ExitMode, Offers, Options, Outbox, Scheduler, Stopper, outlives_subscription};
 use crate::tasks::launched_tasks;
 
 /// How long to wait for queued calls at shutdown.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use proffer_proto::v1::scheduler::call::accept;
-use proffer_proto::v1::{DurationInfo, Offer, TaskInfo};
+use proffer_proto::v1::{Offer, TaskInfo};
 
 use crate::task::Task;
 
@@ -68,8 +68,7 @@ impl Gang {
 
     /// Sets how long to wait for enough resources. By default the gang does not wait.
     pub fn max_wait(mut self, wait: Duration) -> Self {
-        let nanoseconds = i64::try_from(wait.as_nanos()).unwrap_or(i64::MAX);
-        self.wire.max_wait = Some(DurationInfo { nanoseconds });
+        self.wire.max_wait = Some(crate::task::duration(wait));
         self
     }
 

@@ -19,6 +19,7 @@
 //! | [`upload`] | sending an archive to the agent of a task |
 //! | [`testing`] | testing a framework with a fake master or a local cluster |
 //! | `program` (feature `program`) | a complete scheduler binary: flags, logging, signals and standbys |
+//! | [`http_api`] | error responses and CSRF protection for a scheduler's HTTP API |
 //! | [`leadership`] | leader election among a framework's schedulers |
 //! | [`executor`] | custom executors, for tasks that are not plain commands |
 //! | [`operator`] | clients for the operator APIs |
@@ -108,6 +109,7 @@ mod framework;
 mod framework_id_store;
 pub mod gang;
 mod gzip;
+pub mod http_api;
 #[cfg(test)]
 #[path = "../../tests/imports.rs"]
 mod imports;
@@ -154,6 +156,7 @@ pub use framework::Framework;
 pub use gang::Gang;
 pub use masters::{DEFAULT_PORT, InvalidMasters, LEADER_METADATA, Masters, Unreachable};
 pub use messages::Sender;
+pub use platform::host_name;
 pub use pod::Pod;
 pub use proffer_proto as proto;
 pub use publisher::Publisher;

@@ -194,12 +194,6 @@ impl Masters {
         !self.was_trusted.load(Ordering::Relaxed) && key_mismatches.len() * 2 >= self.addresses.len()
     }
 
-    /// The former name of [`have_key_mismatch`](Self::have_key_mismatch).
-    #[deprecated(note = "renamed to `have_key_mismatch`")]
-    pub fn have_other_key(&self) -> bool {
-        self.have_key_mismatch()
-    }
-
     fn wrap_channel(&self, channel: Channel, credential: Option<Credential>) -> MasterChannel {
         self.was_trusted.fetch_or(credential.is_some(), Ordering::Relaxed);
         let channel = MasterChannel::new(channel, self.cluster.clone(), credential);

@@ -12,7 +12,7 @@ use proffer_proto::networks::FIRST_DYNAMIC_PORT;
 use proffer_proto::resources::{Ranges, Scalar};
 use proffer_proto::v1::scheduler::Call;
 use proffer_proto::v1::{
-    AgentId, Attribute, Filters, Offer, OfferId, Resource, TaskInfo, TaskStatus, TimeInfo, offer, task_status, value,
+    AgentId, Attribute, Filters, Offer, OfferId, Resource, TaskInfo, TaskStatus, TimeInfo, offer, task_status,
 };
 
 use crate::calls::build;
@@ -38,6 +38,13 @@ pub fn patient_until(offer: &Offer) -> Option<SystemTime> {
 /// offer.
 pub fn is_conflict(status: &TaskStatus) -> bool {
     status.reason() == task_status::Reason::OfferConflict
+}
+
+/// Returns filters that keep declined resources from being offered again for this time.
+pub fn filters(duration: Duration) -> Filters {
+    Filters {
+        refuse_seconds: Some(duration.as_secs_f64()),
+    }
 }
 
 fn time(time: TimeInfo) -> SystemTime {
@@ -324,7 +331,7 @@ impl Agent {
                 continue;
             }
             let remaining = match (resource.name.as_str(), &resource.scalar, &resource.ranges) {
-                ("ports", _, Some(ranges)) => Portion::Ports(ports_of(ranges)),
+                ("ports", _, Some(_)) => Portion::Ports(ports([resource])),
                 // An invalid amount counts as zero.
                 (_, Some(scalar), _) => Portion::Scalar(Scalar::from_f64(scalar.value).unwrap_or_default()),
                 _ => continue,
@@ -354,34 +361,18 @@ impl Agent {
 
     /// Returns what the task would take from each resource, or `None` if it does not fit.
     fn try_fit(&self, shape: &TaskShape) -> Option<Vec<(usize, Portion)>> {
-        if shape.role.is_some() && shape.role != self.role {
+        let is_satisfied = |constraint: &Constraint| constraint.is_satisfied(&self.hostname, &self.attributes);
+        if (shape.role.is_some() && shape.role != self.role) || !shape.constraints.iter().all(is_satisfied) {
             return None;
         }
-        if !shape
-            .constraints
-            .iter()
-            .all(|constraint| constraint.is_satisfied(&self.hostname, &self.attributes))
-        {
-            return None;
-        }
+        // Whether to use revocable resources, in order of preference.
+        let kinds = || shape.revocable.then_some(true).into_iter().chain([false]);
         let mut portions = Vec::new();
         for (name, amount) in &shape.scalars {
             let wanted = rounded_up(*amount)?;
-            let revocable = || {
-                shape
-                    .revocable
-                    .then(|| self.scalar_portions(name, wanted, true))
-                    .flatten()
-            };
-            portions.extend(revocable().or_else(|| self.scalar_portions(name, wanted, false))?);
+            portions.extend(kinds().find_map(|revocable| self.scalar_portions(name, wanted, revocable))?);
         }
-        let revocable = || {
-            shape
-                .revocable
-                .then(|| self.port_portions(&shape.ports, true))
-                .flatten()
-        };
-        portions.extend(revocable().or_else(|| self.port_portions(&shape.ports, false))?);
+        portions.extend(kinds().find_map(|revocable| self.port_portions(&shape.ports, revocable))?);
         Some(portions)
     }
 
@@ -596,11 +587,12 @@ pub(crate) fn rounded_up(amount: f64) -> Option<Scalar> {
     Some(nearest + Scalar::from_thousandths(u64::from(was_rounded_down)))
 }
 
-/// Returns the offered ports, clamped to valid port numbers.
-fn ports_of(offered: &value::Ranges) -> Ranges {
-    let last = u64::from(u16::MAX);
-    let ports = offered.range.iter().map(|range| (range.begin, range.end.min(last)));
-    Ranges::from_intervals(ports.filter(|(begin, end)| begin <= end)).unwrap_or_default()
+/// Returns the ports among the resources, clamped to valid port numbers.
+pub fn ports<'a>(resources: impl IntoIterator<Item = &'a Resource>) -> Ranges {
+    let ports = resources.into_iter().filter(|resource| resource.name == "ports");
+    let ranges = ports.flat_map(|ports| &ports.ranges).flat_map(|ranges| &ranges.range);
+    let intervals = ranges.map(|range| (range.begin, range.end.min(u16::MAX.into())));
+    Ranges::from_intervals(intervals.filter(|(begin, end)| begin <= end)).unwrap_or_default()
 }
 
 /// Returns the fixed ports, or `None` if one is listed twice.

@@ -2,7 +2,7 @@
 
 use std::io;
 
-pub(crate) use self::host::*;
+pub(crate) use self::host::{network_id, process_user};
 pub(crate) use self::native::connect_unix;
 use self::native::{Interrupt, Terminate, listen};
 
@@ -21,6 +21,18 @@ impl ShutdownSignals {
             _ = self.0.recv() => {}
             _ = self.1.recv() => {}
         }
+    }
+}
+
+/// Returns the name of this host, or an empty string if it is unknown.
+pub fn host_name() -> String {
+    cfg_select! {
+        target_os = "linux" => {
+            let name = std::fs::read_to_string("/proc/sys/kernel/hostname");
+            name.unwrap_or_default().trim().to_owned()
+        }
+        target_os = "macos" => rustix::system::uname().nodename().to_string_lossy().into_owned(),
+        windows => std::env::var("COMPUTERNAME").unwrap_or_default(),
     }
 }
 
@@ -46,11 +58,6 @@ mod host {
         name.unwrap_or_else(|| uid.to_string())
     }
 
-    pub(crate) fn host_name() -> String {
-        let name = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-        name.trim().to_owned()
-    }
-
     /// Identifies this boot and network namespace, which determine what 127.0.0.1 refers to.
     pub(crate) fn network_id() -> String {
         let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
@@ -67,16 +74,9 @@ mod host {
         std::env::var(variable).unwrap_or_else(|_| "nobody".to_owned())
     }
 
-    pub(crate) fn host_name() -> String {
-        cfg_select! {
-            target_os = "macos" => rustix::system::uname().nodename().to_string_lossy().into_owned(),
-            windows => std::env::var("COMPUTERNAME").unwrap_or_default(),
-        }
-    }
-
     /// Identifies what 127.0.0.1 refers to. A host has only one loopback network.
     pub(crate) fn network_id() -> String {
-        host_name()
+        super::host_name()
     }
 }
 

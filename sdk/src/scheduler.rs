@@ -16,7 +16,7 @@ use crate::calls::build;
 use crate::gang::Gang;
 use crate::masters::Masters;
 use crate::messages::Sender;
-use crate::offers::{Launch, Placement};
+use crate::offers::{Launch, Placement, filters};
 use crate::operations::OperationTable;
 use crate::pod::Pod;
 use crate::publisher::Publisher;
@@ -431,9 +431,10 @@ impl<M> Context<M> {
     }
 
     /// Launches a [`Gang`](crate::Gang) on the given offers and on any free resources. The offers may come from any
-    /// agents but must belong to one role, and the list may be empty. Unused resources are declined.¶A waiting gang is
-    /// cancelled when the subscription ends. Each member then gets `TASK_DROPPED`, and the scheduler can launch the
-    /// gang again.
+    /// agents but must belong to one role, and the list may be empty. Unused resources are declined.
+    ///
+    /// A waiting gang is cancelled when the subscription ends. Each member then gets `TASK_DROPPED`, and the scheduler
+    /// can launch the gang again.
     pub fn launch_gang(&mut self, offer_ids: Vec<OfferId>, gang: Gang) {
         self.queue(build::launch_gang(offer_ids, gang.build(), None));
     }
@@ -446,6 +447,16 @@ impl<M> Context<M> {
     /// Declines offers that were taken from [`Offers`].
     pub fn decline(&mut self, offer_ids: Vec<OfferId>, filters: Option<Filters>) {
         self.queue(build::decline(offer_ids, filters));
+    }
+
+    /// Accepts inverse offers, which tells the operator that their agents are ready for maintenance.
+    pub fn accept_inverse_offers(&mut self, ids: Vec<OfferId>) {
+        self.queue(build::accept_inverse_offers(ids));
+    }
+
+    /// Declines inverse offers. The master repeats them after `retry_delay`.
+    pub fn decline_inverse_offers(&mut self, ids: Vec<OfferId>, retry_delay: Duration) {
+        self.queue(build::decline_inverse_offers(ids, Some(filters(retry_delay))));
     }
 
     /// Clears all filters and resumes offers for all roles. This persists across resubscriptions.
@@ -708,12 +719,6 @@ impl Drop for Offers {
         if !ids.is_empty() {
             self.outbox.push(build::decline(ids, Some(filters(self.filter))));
         }
-    }
-}
-
-pub(crate) fn filters(duration: Duration) -> Filters {
-    Filters {
-        refuse_seconds: Some(duration.as_secs_f64()),
     }
 }
 

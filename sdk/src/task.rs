@@ -5,8 +5,8 @@ use std::time::Duration;
 use proffer_proto::secrets;
 use proffer_proto::v1::{
     CommandInfo, ContainerInfo, DiscoveryInfo, DurationInfo, Environment, ExecutorInfo, HealthCheck, Image, KillPolicy,
-    Label, Labels, Port, Ports, Resource, TaskId, TaskInfo, command_info, container_info, discovery_info, environment,
-    image, value,
+    Label, Labels, Port, Ports, Resource, Secret, TaskId, TaskInfo, Volume, command_info, container_info,
+    discovery_info, environment, image, value, volume,
 };
 
 use crate::offers::{Constraint, Placement, Strategy, TaskShape, WantedPort};
@@ -220,9 +220,7 @@ impl Task {
 
     /// Sets the grace period between SIGTERM and SIGKILL.
     pub fn kill_grace(mut self, grace: Duration) -> Self {
-        self.info.kill_policy = Some(KillPolicy {
-            grace_period: Some(duration(grace)),
-        });
+        self.info.kill_policy = Some(kill_policy(grace));
         self
     }
 
@@ -449,7 +447,46 @@ impl From<TaskInfo> for Task {
     }
 }
 
-fn duration(duration: Duration) -> DurationInfo {
+/// Returns a kill policy with this grace period between SIGTERM and SIGKILL.
+pub fn kill_policy(grace: Duration) -> KillPolicy {
+    KillPolicy {
+        grace_period: Some(duration(grace)),
+    }
+}
+
+/// Returns a volume that mounts a path of the agent's host in the container.
+pub fn host_volume(container_path: &str, host_path: &str, mode: volume::Mode) -> Volume {
+    let source = volume::Source {
+        r#type: Some(volume::source::Type::HostPath.into()),
+        host_path: Some(volume::source::HostPath {
+            path: host_path.to_owned(),
+            ..Default::default()
+        }),
+        ..Default::default()
+    };
+    volume_of(container_path, mode, source)
+}
+
+/// Returns a volume that mounts a secret as a read-only file.
+pub fn secret_volume(container_path: &str, secret: Secret) -> Volume {
+    let source = volume::Source {
+        r#type: Some(volume::source::Type::Secret.into()),
+        secret: Some(secret),
+        ..Default::default()
+    };
+    volume_of(container_path, volume::Mode::Ro, source)
+}
+
+fn volume_of(container_path: &str, mode: volume::Mode, source: volume::Source) -> Volume {
+    Volume {
+        container_path: container_path.to_owned(),
+        mode: mode.into(),
+        source: Some(source),
+        ..Default::default()
+    }
+}
+
+pub(crate) fn duration(duration: Duration) -> DurationInfo {
     DurationInfo {
         nanoseconds: i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX),
     }

@@ -219,19 +219,10 @@ pub(crate) fn launched_tasks(call: &Call) -> impl Iterator<Item = (&TaskId, &Age
 }
 
 /// A set that evicts its oldest members.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct BoundedSet<T> {
     members: HashSet<T>,
     order: VecDeque<T>,
-}
-
-impl<T> Default for BoundedSet<T> {
-    fn default() -> Self {
-        BoundedSet {
-            members: HashSet::new(),
-            order: VecDeque::new(),
-        }
-    }
 }
 
 impl<T: Clone + Eq + std::hash::Hash> BoundedSet<T> {

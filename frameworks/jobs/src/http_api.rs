@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use axum::body::Bytes;
-use axum::extract::{self, DefaultBodyLimit, Path, Query, State};
+use axum::extract::{DefaultBodyLimit, Path, Query, State};
 use axum::http::{StatusCode, header};
-use axum::middleware::{Next, from_fn};
+use axum::middleware::from_fn;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
-use proffer_http::guard::{Hosts, check_page};
 use proffer_http::metrics::CONTENT_TYPE;
+use proffer_sdk::http_api::{error_response, reject_cross_site, rejected};
 use proffer_sdk::{Caller, Masters, Sender};
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
@@ -31,13 +31,16 @@ struct FilePart {
 }
 
 pub(crate) fn router(scheduler: Sender<Request>, uploads: Arc<Uploads>, masters: Masters) -> Router {
+    let by_id = |action: fn(String) -> Action| {
+        move |scheduler: Scheduler, caller: Caller, Path(id): Path<String>| send(scheduler, caller, action(id))
+    };
     Router::new()
         .route("/v1/jobs", get(list).post(submit))
-        .route("/v1/jobs/{id}", get(show))
-        .route("/v1/jobs/{id}/runs", get(runs))
-        .route("/v1/jobs/{id}/cancel", post(cancel))
-        .route("/v1/jobs/{id}/retry", post(retry))
-        .route("/v1/jobs/{id}/outputs", get(list_outputs))
+        .route("/v1/jobs/{id}", get(by_id(Action::Show)))
+        .route("/v1/jobs/{id}/runs", get(by_id(Action::Runs)))
+        .route("/v1/jobs/{id}/cancel", post(by_id(Action::Cancel)))
+        .route("/v1/jobs/{id}/retry", post(by_id(Action::Retry)))
+        .route("/v1/jobs/{id}/outputs", get(by_id(Action::ListOutputs)))
         .route("/v1/jobs/{id}/outputs/{step}/{index}", get(list_task_outputs))
         .route("/v1/jobs/{id}/outputs/{step}/{index}/file", get(read_output))
         .route("/v1/plan", post(plan))
@@ -63,30 +66,10 @@ async fn plan(scheduler: Scheduler, caller: Caller, body: Bytes) -> Reply {
     send(scheduler, caller, Action::Plan(parse(&body)?)).await
 }
 
-async fn show(scheduler: Scheduler, caller: Caller, Path(id): Path<String>) -> Reply {
-    send(scheduler, caller, Action::Show(id)).await
-}
-
-async fn runs(scheduler: Scheduler, caller: Caller, Path(id): Path<String>) -> Reply {
-    send(scheduler, caller, Action::Runs(id)).await
-}
-
 async fn metrics(scheduler: Scheduler, caller: Caller) -> Result<Response, RequestError> {
     let Json(page) = send(scheduler, caller, Action::Metrics).await?;
     let page = page.as_str().unwrap_or_default().to_owned();
     Ok(([(header::CONTENT_TYPE, CONTENT_TYPE)], page).into_response())
-}
-
-async fn cancel(scheduler: Scheduler, caller: Caller, Path(id): Path<String>) -> Reply {
-    send(scheduler, caller, Action::Cancel(id)).await
-}
-
-async fn retry(scheduler: Scheduler, caller: Caller, Path(id): Path<String>) -> Reply {
-    send(scheduler, caller, Action::Retry(id)).await
-}
-
-async fn list_outputs(scheduler: Scheduler, caller: Caller, Path(id): Path<String>) -> Reply {
-    send(scheduler, caller, Action::ListOutputs(id)).await
 }
 
 async fn list_task_outputs(
@@ -129,27 +112,15 @@ async fn send(State(scheduler): Scheduler, caller: Caller, action: Action) -> Re
     response.await.map_err(stopped)?.map(Json)
 }
 
-/// CSRF protection.
-async fn reject_cross_site(request: extract::Request, next: Next) -> Response {
-    match check_page(&request, &Hosts::default()) {
-        Ok(()) => next.run(request).await,
-        Err(rejection) => (rejection.status, Json(json!({ "error": rejection.text }))).into_response(),
-    }
-}
-
 impl IntoResponse for RequestError {
     fn into_response(self) -> Response {
-        let mut body = json!({ "error": self.to_string() });
-        let status = match self {
-            Self::Rejected(rejection) => {
-                body["field"] = rejection.field.into();
-                StatusCode::BAD_REQUEST
-            }
+        let status = match &self {
+            Self::Rejected(rejection) => return rejected(rejection),
             Self::Forbidden(_) => StatusCode::FORBIDDEN,
             Self::NotFound(_) => StatusCode::NOT_FOUND,
             Self::Conflict(_) => StatusCode::CONFLICT,
             Self::Unavailable(_) => StatusCode::SERVICE_UNAVAILABLE,
         };
-        (status, Json(body)).into_response()
+        error_response(status, &self.to_string())
     }
 }

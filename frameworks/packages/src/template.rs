@@ -139,5 +139,6 @@ fn xml(text: &str) -> String {
         ('"', "&quot;"),
         ('\'', "&apos;"),
     ];
-    { entities.iter() }.fold(text.to_owned(), |text, (c, entity)| text.replace(*c, entity))
+    let escape = |text: String, (c, entity): (char, &str)| text.replace(c, entity);
+    entities.into_iter().fold(text.to_owned(), escape)
 }

@@ -1,17 +1,18 @@
 //! The connection between the SDK's driver and the state machine.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
-use proffer_proto::v1::scheduler::{Call, OfferConstraints, call};
-use proffer_proto::v1::{Filters, FrameworkId, InverseOffer, OfferId, Task, TaskId, TaskState, TaskStatus};
+use proffer_proto::v1::scheduler::OfferConstraints;
+use proffer_proto::v1::{FrameworkId, InverseOffer, Task, TaskId, TaskState, TaskStatus};
 use proffer_sdk::offer_constraints::{self, Attribute};
 use proffer_sdk::{Context, Offers, Scheduler};
 use proffer_units::unix_time;
 
 use crate::config::Config;
 use crate::held_offers::HeldOffers;
-use crate::pool::{Demand, Effect, Input, Launched, Millis, Pool};
+use crate::pool::{Demand, Effect, Input, Launched, Pool};
 use crate::stdio::Output;
 use crate::{monitor, recovery};
 
@@ -48,8 +49,10 @@ impl PoolScheduler {
                 }
                 Effect::Kill(task_id) => context.kill(&task_id),
                 Effect::Declare(demand) => self.declare(context, &demand),
-                Effect::AcceptInverseOffer(id) => context.submit(accept_inverse_offer(id)),
-                Effect::DeclineInverseOffer(id, retry) => context.submit(decline_inverse_offer(id, retry)),
+                Effect::AcceptInverseOffer(id) => context.accept_inverse_offers(vec![id]),
+                Effect::DeclineInverseOffer(id, retry) => {
+                    context.decline_inverse_offers(vec![id], Duration::from_millis(retry))
+                }
                 Effect::Detach => context.stop(),
                 Effect::Teardown => context.teardown(),
             }
@@ -179,28 +182,4 @@ fn constraints(role: &str, demand: &Demand) -> Option<OfferConstraints> {
     let sets = demand.attributes.iter();
     let groups = sets.map(|set| set.iter().map(constraint).collect::<Vec<_>>());
     Some(offer_constraints::constraints([(role, groups)]))
-}
-
-fn accept_inverse_offer(id: OfferId) -> Call {
-    Call {
-        r#type: Some(call::Type::AcceptInverseOffers.into()),
-        accept_inverse_offers: Some(call::AcceptInverseOffers {
-            inverse_offer_ids: vec![id],
-            filters: None,
-        }),
-        ..Call::default()
-    }
-}
-
-fn decline_inverse_offer(id: OfferId, retry: Millis) -> Call {
-    Call {
-        r#type: Some(call::Type::DeclineInverseOffers.into()),
-        decline_inverse_offers: Some(call::DeclineInverseOffers {
-            inverse_offer_ids: vec![id],
-            filters: Some(Filters {
-                refuse_seconds: Some(retry as f64 / 1000.0),
-            }),
-        }),
-        ..Call::default()
-    }
 }

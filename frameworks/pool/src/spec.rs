@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use proffer_proto::lifecycle::{ORDERED_DRAIN_LABEL, STOP_SIGNAL_LABEL, parse_signal};
 use proffer_proto::secrets;
-use proffer_proto::v1::{ContainerInfo, TaskInfo, Volume, container_info, volume};
+use proffer_proto::v1::{TaskInfo, container_info, volume};
 use proffer_sdk::Task;
 use proffer_sdk::offers::{Constraint, Strategy, TaskShape};
+use proffer_sdk::task::{host_volume, secret_volume};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
@@ -156,41 +157,16 @@ impl Spec {
 
     /// Adds the host volumes, and the files as secret volumes, whose content the masters never list.
     pub(crate) fn add_volumes(&self, task: &mut TaskInfo) {
-        let directories = self.volumes.iter().map(|directory| {
-            let source = volume::Source {
-                r#type: Some(volume::source::Type::HostPath.into()),
-                host_path: Some(volume::source::HostPath {
-                    path: directory.host.clone(),
-                    ..Default::default()
-                }),
-                ..Default::default()
-            };
-            (&directory.path, directory.mode, source)
+        let directories = self.volumes.iter().map(|directory| match directory.mode {
+            Mode::Ro => host_volume(&directory.path, &directory.host, volume::Mode::Ro),
+            Mode::Rw => host_volume(&directory.path, &directory.host, volume::Mode::Rw),
         });
-        let files = self.files.iter().map(|(path, content)| {
-            let source = volume::Source {
-                r#type: Some(volume::source::Type::Secret.into()),
-                secret: Some(secrets::of(content.as_bytes())),
-                ..Default::default()
-            };
-            (path, Mode::Ro, source)
-        });
-        for (path, mode, source) in directories.chain(files) {
-            let container = task.container.get_or_insert_with(|| {
-                Box::new(ContainerInfo {
-                    r#type: container_info::Type::Mesos.into(),
-                    ..Default::default()
-                })
-            });
-            container.volumes.push(Volume {
-                container_path: path.clone(),
-                mode: match mode {
-                    Mode::Ro => volume::Mode::Ro.into(),
-                    Mode::Rw => volume::Mode::Rw.into(),
-                },
-                source: Some(source),
-                ..Default::default()
-            });
+        let files = self.files.iter();
+        let files = files.map(|(path, content)| secret_volume(path, secrets::of(content.as_bytes())));
+        for volume in directories.chain(files) {
+            let container = task.container.get_or_insert_default();
+            container.r#type = container_info::Type::Mesos.into();
+            container.volumes.push(volume);
         }
     }
 

@@ -62,9 +62,7 @@ pub struct ServiceStatus {
     pub instance_version: u64,
     /// The creation sequence number. Newer services have higher numbers.
     pub created: u64,
-    /// A service's labels can claim host names and listeners of a reverse proxy. This field has the sequence number of
-    /// each claim that was added after the service was created. If two services make the same claim, the lower number
-    /// wins.
+    /// The order of the proxy claims that were added after the service was created.
     #[serde(skip_serializing_if = "ClaimSequences::is_empty")]
     pub claimed: ClaimSequences,
     /// The progress of the rolling update.

@@ -31,18 +31,18 @@ use std::convert::Infallible;
 
 use axum::body::Bytes;
 use axum::extract::rejection::QueryRejection;
-use axum::extract::{DefaultBodyLimit, FromRequestParts, Path, Query, Request};
+use axum::extract::{DefaultBodyLimit, FromRequestParts, Path, Query};
 use axum::http::request::Parts;
 use axum::http::{StatusCode, header};
-use axum::middleware::{Next, from_fn};
+use axum::middleware::from_fn;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use proffer_errors::with_causes;
-use proffer_http::guard::{Hosts, check_page};
 use proffer_http::metrics::CONTENT_TYPE;
 use proffer_proto::Rejection;
 use proffer_sdk::Caller;
+use proffer_sdk::http_api::{error_response, field_error_response, health_response, reject_cross_site, rejected};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -50,7 +50,6 @@ use crate::catalogue::Catalogue;
 use crate::discovery;
 use crate::metrics;
 use crate::plan::InstanceId;
-use crate::rejection::rejected;
 use crate::spec::ServiceSpec;
 use crate::versions::Change;
 use crate::{ChangeError, InstanceChange, Remote, RequestError};
@@ -112,14 +111,6 @@ pub(crate) fn router(remote: Remote) -> Router {
         .layer(from_fn(reject_cross_site))
 }
 
-/// Rejects cross-site requests from browsers (CSRF protection).
-async fn reject_cross_site(request: Request, next: Next) -> Response {
-    match check_page(&request, &Hosts::default()) {
-        Ok(()) => next.run(request).await,
-        Err(rejection) => (rejection.status, Json(json!({ "error": rejection.text }))).into_response(),
-    }
-}
-
 async fn services(Authorized(remote): Authorized) -> Response {
     Json(remote.catalogue().services).into_response()
 }
@@ -166,7 +157,7 @@ async fn plan(Authorized(remote): Authorized, Path(id): Path<String>, body: Byte
     };
     match remote.preview(&spec).await {
         Ok(preview) => Json(preview).into_response(),
-        Err(error) => error_response(error),
+        Err(error) => failure_response(error),
     }
 }
 
@@ -206,7 +197,7 @@ async fn generated(Authorized(remote): Authorized, Path(id): Path<String>) -> Re
     match remote.generated(&id).await {
         Ok(Some(values)) => ([(header::CACHE_CONTROL, "no-store")], Json(values)).into_response(),
         Ok(None) => not_found(&id, &remote.catalogue()),
-        Err(error) => error_response(error),
+        Err(error) => failure_response(error),
     }
 }
 
@@ -216,7 +207,7 @@ async fn change(remote: &Remote, id: &str, change: Change, params: ChangeParams)
         Ok(accepted) if accepted.created => (StatusCode::CREATED, Json(accepted)).into_response(),
         Ok(accepted) => Json(accepted).into_response(),
         Err(RequestError::Change(ChangeError::Unknown(id))) => not_found(&id, &remote.catalogue()),
-        Err(error) => error_response(error),
+        Err(error) => failure_response(error),
     }
 }
 
@@ -256,7 +247,7 @@ async fn change_instance(
     match remote.change_instance(&instance, change, params.version).await {
         Ok(accepted) => (StatusCode::ACCEPTED, Json(accepted)).into_response(),
         Err(RequestError::Change(ChangeError::Unknown(id))) => not_found(&id, &remote.catalogue()),
-        Err(error) => error_response(error),
+        Err(error) => failure_response(error),
     }
 }
 
@@ -286,7 +277,7 @@ async fn remove(Authorized(remote): Authorized, Path(id): Path<String>) -> Respo
     match remote.remove(&id).await {
         Ok(true) => StatusCode::ACCEPTED.into_response(),
         Ok(false) => not_found(&id, &remote.catalogue()),
-        Err(error) => error_response(error),
+        Err(error) => failure_response(error),
     }
 }
 
@@ -309,13 +300,7 @@ async fn endpoints(Authorized(remote): Authorized, Query(query): Query<Endpoints
 }
 
 async fn health(Authorized(remote): Authorized) -> Response {
-    let connected = remote.is_connected();
-    let status = if connected {
-        StatusCode::OK
-    } else {
-        StatusCode::SERVICE_UNAVAILABLE
-    };
-    (status, Json(json!({ "connected": connected }))).into_response()
+    health_response(remote.is_connected())
 }
 
 fn parse_spec(id: &str, body: &[u8]) -> Result<ServiceSpec, Rejection> {
@@ -339,10 +324,10 @@ fn parse_spec(id: &str, body: &[u8]) -> Result<ServiceSpec, Rejection> {
 fn not_found(id: &str, catalogue: &Catalogue) -> Response {
     let existing: Vec<_> = catalogue.services.keys().take(20).map(String::as_str).collect();
     let error = format!("no service `{id}`; existing services: {}", existing.join(", "));
-    (StatusCode::NOT_FOUND, Json(json!({ "error": error, "field": "id" }))).into_response()
+    field_error_response(StatusCode::NOT_FOUND, &error, "id")
 }
 
-fn error_response(error: RequestError) -> Response {
+fn failure_response(error: RequestError) -> Response {
     match error {
         RequestError::Rejected(rejection) => rejected(&rejection),
         RequestError::Change(ChangeError::Conflict { found, .. }) => {
@@ -350,16 +335,10 @@ fn error_response(error: RequestError) -> Response {
             (StatusCode::CONFLICT, Json(body)).into_response()
         }
         RequestError::Change(ChangeError::Taken(_)) => {
-            let body = json!({ "error": error.to_string(), "field": "id" });
-            (StatusCode::CONFLICT, Json(body)).into_response()
+            field_error_response(StatusCode::CONFLICT, &error.to_string(), "id")
         }
-        RequestError::Change(ChangeError::Forbidden(reason)) => {
-            (StatusCode::FORBIDDEN, Json(json!({ "error": reason }))).into_response()
-        }
-        error => {
-            let body = json!({ "error": with_causes(&error) });
-            (StatusCode::SERVICE_UNAVAILABLE, Json(body)).into_response()
-        }
+        RequestError::Change(ChangeError::Forbidden(reason)) => error_response(StatusCode::FORBIDDEN, &reason),
+        error => error_response(StatusCode::SERVICE_UNAVAILABLE, &with_causes(&error)),
     }
 }
 

@@ -27,7 +27,7 @@
 //! | [`proxy_config`] | client side: generates proxy configurations and other files from the directory |
 //! | `web_ui` | the data that the masters' web UI shows |
 //! | `remote` | a handle for requests to a running scheduler |
-//! | `http_api`, `rejection` | the HTTP API |
+//! | `http_api` | the HTTP API |
 //! | `startup` | activation and standby |
 //! | `program` | command-line arguments |
 
@@ -52,7 +52,6 @@ pub mod preview;
 mod program;
 pub mod proxy_config;
 pub mod proxy_labels;
-mod rejection;
 mod remote;
 mod scheduler;
 pub mod spec;

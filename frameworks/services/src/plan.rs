@@ -486,7 +486,7 @@ impl Plan {
         for service in self.services.values_mut() {
             service.apply_liveness(self.outage_detector.unresponsive());
         }
-        self.reconcile_services(now, effects);
+        self.reconcile_matching(now, |_| true, effects);
     }
 
     /// Applies the set of draining agents to all services.
@@ -494,7 +494,7 @@ impl Plan {
         for service in self.services.values_mut() {
             service.apply_draining(&self.draining);
         }
-        self.reconcile_services(now, effects);
+        self.reconcile_matching(now, |_| true, effects);
     }
 
     fn apply_desired(&mut self, now: Millis, desired: DesiredService, effects: &mut Vec<Effect>) {
@@ -599,9 +599,9 @@ impl Plan {
         let free = service.filter(|service| {
             let slot = service.slots.get(&instance.index);
             let vacant = slot.is_some_and(|slot| slot.task.is_none());
-            let stray = self.orphans.contains(&update.task_id) || self.orphans.contains(main);
+            let is_orphan = self.orphans.contains(&update.task_id) || self.orphans.contains(main);
             let is_parked = slot.is_none() && service.is_parked(instance.index);
-            (vacant && service.is_wanted(instance.index) || is_parked) && !stray && !has_lost_volumes
+            (vacant && service.is_wanted(instance.index) || is_parked) && !is_orphan && !has_lost_volumes
         });
         let abandoned = self.abandoned.remove(main);
         // A sidecar's id alone is not enough to rebuild its instance's launch.
@@ -681,10 +681,6 @@ impl Plan {
             self.abandon(abandoned, effects);
             self.advance_rollout(now, id, effects);
         }
-    }
-
-    fn reconcile_services(&mut self, now: Millis, effects: &mut Vec<Effect>) {
-        self.reconcile_matching(now, |_| true, effects);
     }
 
     fn reconcile_matching(&mut self, now: Millis, is_match: fn(&ServiceSpec) -> bool, effects: &mut Vec<Effect>) {

@@ -227,16 +227,16 @@ fn plan_starts(
         .iter()
         .filter_map(|agent| free_capacity_offer(agent, role))
         .collect();
-    let machines: Vec<AgentMetadata> = agents.iter().map(machine).collect();
-    let has_instance_on = |service: &str, machine: &AgentMetadata| {
+    let all_metadata: Vec<AgentMetadata> = agents.iter().map(agent_metadata).collect();
+    let has_instance_on = |service: &str, metadata: &AgentMetadata| {
         let status = catalogue.services.get(service).filter(|status| status.role == role);
         let mut instances = status.into_iter().flat_map(|service| &service.instances);
-        instances.any(|instance| instance.agent_id.as_deref() == Some(machine.agent_id.as_str()))
+        instances.any(|instance| instance.agent_id.as_deref() == Some(metadata.agent_id.as_str()))
     };
     let existing = catalogue.services.get(&spec.id);
     let existing = existing.into_iter().flat_map(|service| &service.instances);
     let placed = existing.filter_map(occupied_agent);
-    let placed = placed.filter_map(|agent_id| machines.iter().find(|machine| machine.agent_id == agent_id));
+    let placed = placed.filter_map(|agent_id| all_metadata.iter().find(|metadata| metadata.agent_id == agent_id));
     // An instance that has volumes returns to their agent, and to its reservation.
     let status = catalogue.services.get(&spec.id).filter(|_| spec.is_stateful());
     let locations = status.into_iter().flat_map(|status| {
@@ -264,7 +264,7 @@ fn occupied_agent(instance: &Instance) -> Option<&str> {
     instance.agent_id.as_deref().or(pinned)
 }
 
-fn machine(agent: &Agent) -> AgentMetadata {
+fn agent_metadata(agent: &Agent) -> AgentMetadata {
     AgentMetadata::from_agent_info(&agent.agent_info)
 }
 

@@ -15,7 +15,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::spec::ServiceSpec;
 
 /// The sequence numbers of the claims that a service added after its creation, by [`Claim::key`]. They come from the
-/// same counter as the creation sequence numbers of services.
+/// same counter as the creation sequence numbers of services. If two services claim the same host name or listener of
+/// a reverse proxy, the lower number wins.
 pub type ClaimSequences = BTreeMap<String, u64>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

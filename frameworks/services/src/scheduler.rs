@@ -78,7 +78,6 @@ pub struct Services {
     versions: BTreeMap<String, Versions>,
     version_counters: version_counters::VersionCounters,
     counts: SchedulerStats,
-    latencies: VecDeque<u64>,
     /// The placement time of each task that is not running yet.
     placed: HashMap<String, Instant>,
     /// Ports that other programs seem to use.
@@ -182,7 +181,6 @@ impl Services {
             versions,
             version_counters,
             counts,
-            latencies: VecDeque::new(),
             placed: HashMap::new(),
             failed_ports: FailedPorts::default(),
             draining: HashSet::new(),

@@ -12,7 +12,7 @@ pub(crate) use proffer_task_spec::constraints;
 use proffer_task_spec::resources::read_size;
 use proffer_task_spec::{artifacts, document, fields, files, problems, run, values, volumes};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 mod backoff;
 mod checks;
@@ -67,6 +67,12 @@ pub use volumes::{MOUNTS_MAX, Mode, PersistentVolume, VolumeSource, VolumeSpec};
 
 /// The maximum number of instances of one service.
 pub const INSTANCES_MAX: u32 = 100_000;
+
+/// The default resources of the main task and of each sidecar.
+const DEFAULT_CPUS: f64 = 0.1;
+const DEFAULT_MEM_MIB: f64 = 64.0;
+
+const DEFAULT_KILL_GRACE_SECONDS: f64 = 5.0;
 
 /// The JSON schema of specifications.
 pub const SCHEMA: &str = include_str!("../service.schema.json");
@@ -203,51 +209,11 @@ impl ServiceSpec {
     ///
     /// Call [`ServiceSpec::validate`] after changing fields.
     pub fn command(id: impl Into<String>, command: impl Into<String>) -> Self {
+        let (defaults, _) = Self::read(json!({})).expect("an empty map has only default values");
         Self {
             id: id.into(),
-            role: None,
-            image: None,
             run: Run::Command(command.into()),
-            init: Vec::new(),
-            sidecars: Vec::new(),
-            instances: 1,
-            per_agent: false,
-            autoscale: None,
-            members: None,
-            cpus: 0.1,
-            mem: 64.0,
-            disk: None,
-            shared_disk: None,
-            limits: Limits::default(),
-            gpus: 0,
-            resources: BTreeMap::new(),
-            ports: Vec::new(),
-            network: None,
-            port_mappings: Vec::new(),
-            env: BTreeMap::new(),
-            labels: BTreeMap::new(),
-            annotations: BTreeMap::new(),
-            artifacts: Vec::new(),
-            files: Vec::new(),
-            generated: BTreeMap::new(),
-            on_secret_change: OnChange::Ignore,
-            volumes: Vec::new(),
-            persistence: Persistence::default(),
-            user: None,
-            host_user: None,
-            health: None,
-            readiness: None,
-            after_ready: Vec::new(),
-            constraints: Vec::new(),
-            spread: Vec::new(),
-            affinity: Vec::new(),
-            drain_seconds: 0.0,
-            before_stop: None,
-            stop_signal: None,
-            kill_grace_seconds: 5.0,
-            backoff: Backoff::default(),
-            partition: Partition::default(),
-            update: UpdatePolicy::default(),
+            ..defaults
         }
     }
 
@@ -311,11 +277,10 @@ impl ServiceSpec {
         let mut fields = FieldReader::new(value)?;
         let instead = "`command` with `sidecars`; Marathon pods are not supported";
         let has_unsupported = fields.reject_unsupported("containers", instead);
-        let defaults = Self::command(String::new(), String::new());
         let texts = "a map of strings; quote numbers";
         let image = fields.optional("image", "the name of an image");
         let autoscale = fields.nested("autoscale", Autoscale::read);
-        let initial = autoscale.as_ref().map_or(defaults.instances, |bounds| bounds.min);
+        let initial = autoscale.as_ref().map_or(1, |bounds| bounds.min);
         let count = fields
             .nested("instances", scaling::read_instances)
             .unwrap_or(Some(initial));
@@ -323,7 +288,7 @@ impl ServiceSpec {
             id: fields.required("id", "a string"),
             role: fields.optional("role", "the name of a role"),
             run: match has_unsupported && !fields.has("command") && !fields.has("argv") {
-                true => defaults.run,
+                true => Run::Command(String::new()),
                 false => Run::read(&mut fields, image.as_ref()),
             },
             image,
@@ -333,8 +298,8 @@ impl ServiceSpec {
             per_agent: count.is_none(),
             autoscale,
             members: fields.nested("members", MembersPolicy::read),
-            cpus: fields.optional("cpus", "a number").unwrap_or(defaults.cpus),
-            mem: fields.nested("mem", read_size).unwrap_or(defaults.mem),
+            cpus: fields.optional("cpus", "a number").unwrap_or(DEFAULT_CPUS),
+            mem: fields.nested("mem", read_size).unwrap_or(DEFAULT_MEM_MIB),
             disk: fields.nested("disk", read_size),
             shared_disk: fields.nested("shared_disk", read_size),
             limits: fields.nested("limits", Limits::read).unwrap_or_default(),
@@ -362,10 +327,10 @@ impl ServiceSpec {
             constraints: fields.list("constraints", Constraint::read),
             spread: fields.list("spread", Spread::read),
             affinity: fields.list("affinity", Affinity::read),
-            drain_seconds: fields.seconds("drain_seconds", defaults.drain_seconds),
+            drain_seconds: fields.seconds("drain_seconds", 0.0),
             before_stop: fields.optional("before_stop", "a shell command"),
             stop_signal: fields.nested("stop_signal", lifecycle::read_signal),
-            kill_grace_seconds: fields.seconds("kill_grace_seconds", defaults.kill_grace_seconds),
+            kill_grace_seconds: fields.seconds("kill_grace_seconds", DEFAULT_KILL_GRACE_SECONDS),
             backoff: fields.nested("backoff", Backoff::read).unwrap_or_default(),
             partition: fields.nested("partition", Partition::read).unwrap_or_default(),
             update: fields.nested("update", UpdatePolicy::read).unwrap_or_default(),
@@ -406,13 +371,12 @@ impl ServiceSpec {
         problems.push(self.validate_lifecycle());
         problems.push(self.validate_generated());
         problems.push(self.validate_watched_secrets());
-        problems.push(check_range("drain_seconds", self.drain_seconds, 0.0, 86_400.0));
-        problems.push(check_range(
-            "kill_grace_seconds",
-            self.kill_grace_seconds,
-            0.0,
-            86_400.0,
-        ));
+        for (field, seconds) in [
+            ("drain_seconds", self.drain_seconds),
+            ("kill_grace_seconds", self.kill_grace_seconds),
+        ] {
+            problems.push(check_range(field, seconds, 0.0, 86_400.0));
+        }
         for (field, user) in [("user", &self.user), ("host_user", &self.host_user)] {
             if let Some(user) = user {
                 problems.push(check_text(field, user, 1, 256));
@@ -446,16 +410,8 @@ impl ServiceSpec {
         }
         problems.push(constraints::validate(&self.constraints));
         problems.push(preferences::validate(&self.spread, &self.affinity));
-        problems.push(
-            self.persistence
-                .validate()
-                .map_err(|rejection| rejection.within("persistence")),
-        );
-        problems.push(
-            self.partition
-                .validate()
-                .map_err(|rejection| rejection.within("partition")),
-        );
+        problems.push(Problems::from(self.persistence.validate()).within("persistence"));
+        problems.push(Problems::from(self.partition.validate()).within("partition"));
         problems.push(self.update.validate().within("update"));
         if self.drain_seconds >= self.update.progress_deadline_seconds {
             let accepted = "less than `update.progress_deadline_seconds`";
@@ -583,14 +539,6 @@ impl Serialize for ServiceSpec {
 impl<'de> Deserialize<'de> for ServiceSpec {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         Self::from_value(Value::deserialize(deserializer)?).map_err(de::Error::custom)
-    }
-}
-
-impl TryFrom<Value> for ServiceSpec {
-    type Error = Rejection;
-
-    fn try_from(value: Value) -> Result<Self, Rejection> {
-        Self::from_value(value)
     }
 }
 

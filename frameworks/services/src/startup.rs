@@ -11,7 +11,7 @@ use proffer_sdk::state::State;
 use proffer_sdk::{Driver, Options, Roles};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
+use tokio::task::JoinSet;
 
 use crate::discovery::LatestDirectory;
 use crate::scheduler::{self, Services};
@@ -50,13 +50,8 @@ pub struct ServicesProgram {
 #[derive(Debug)]
 struct Mirror {
     active: String,
-    task: JoinHandle<()>,
-}
-
-impl Drop for Mirror {
-    fn drop(&mut self) {
-        self.task.abort();
-    }
+    /// Aborted on drop.
+    _task: JoinSet<()>,
 }
 
 /// Opens the control port, which serves the scheduler's HTTP API. [`Standby::lead`] then starts the scheduler.
@@ -115,15 +110,15 @@ impl ServicesProgram {
     fn start_mirror(&mut self, active: &str) {
         let is_unchanged = self.mirror.as_ref().is_some_and(|mirror| mirror.active == active);
         if self.dns.is_some() && !is_unchanged {
-            self.mirror = Some(Mirror {
-                active: active.to_owned(),
-                task: tokio::spawn(discovery::mirror(
-                    active.to_owned(),
-                    self.config.program.masters.clone(),
-                    State::of(self.config.program.masters.clone(), &*self.config.program.namespace),
-                    self.directory.clone(),
-                )),
-            });
+            let (active, masters) = (active.to_owned(), self.config.program.masters.clone());
+            let state = State::of(masters.clone(), &*self.config.program.namespace);
+            let _task = JoinSet::from_iter([discovery::mirror(
+                active.clone(),
+                masters,
+                state,
+                self.directory.clone(),
+            )]);
+            self.mirror = Some(Mirror { active, _task });
         }
     }
 

@@ -51,9 +51,7 @@ pub struct Versions {
     /// The creation sequence number; 0 if an older release stored the service.
     #[serde(default)]
     pub created: u64,
-    /// A service's labels can claim host names and listeners of a reverse proxy. This field has the sequence number of
-    /// each claim that was added after the service was created. If two services make the same claim, the lower number
-    /// wins.
+    /// The order of the proxy claims that were added after the service was created.
     #[serde(default, skip_serializing_if = "ClaimSequences::is_empty")]
     pub claimed: ClaimSequences,
     /// The first index of the instances that get traffic. Blue-green updates alternate it between 0 and
@@ -164,12 +162,11 @@ impl Versions {
         let done = equivalent.map_or(Some(false), |equivalent| equivalent.done);
         let mut history = self.history.clone();
         history.push(self.current.clone());
-        let stable = self.stable;
         let surplus = history.len().saturating_sub(HISTORY_MAX);
         let mut number = 0;
         history.retain(|past| {
             number += 1;
-            number > surplus || Some(past.version) == stable
+            number > surplus || Some(past.version) == self.stable
         });
         Some(Self {
             current: Version {
@@ -181,17 +178,9 @@ impl Versions {
                 done,
                 spec,
             },
-            created: self.created,
-            claimed: self.claimed.clone(),
-            stable,
-            base: self.base,
-            generated: self.generated.clone(),
-            secret_versions: self.secret_versions.clone(),
-            stop_requests: self.stop_requests.clone(),
-            after_ready_done: self.after_ready_done.clone(),
-            visible_services: self.visible_services.clone(),
             autoscaled,
             history,
+            ..self.clone()
         })
     }
 

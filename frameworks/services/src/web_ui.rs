@@ -40,15 +40,6 @@ pub(crate) async fn follow(mut catalogue: watch::Receiver<Catalogue>, publisher:
     }
 }
 
-/// The health summary of a service. `finding` is the id under which the masters list the problem, if there is one.
-struct HealthSummary {
-    condition: Condition,
-    state: &'static str,
-    text: String,
-    finding: Option<&'static str>,
-    reason: Option<String>,
-}
-
 fn to_workload(id: &str, service: &ServiceStatus) -> Subject {
     let wanted = if service.removed { 0 } else { service.spec.instances };
     let health = summarize(id, service, wanted);
@@ -70,10 +61,6 @@ fn to_workload(id: &str, service: &ServiceStatus) -> Subject {
         kind: KIND.to_owned(),
         name: id.to_owned(),
         role: Some(service.role.clone()),
-        condition: Some(health.condition.into()),
-        state: Some(health.state.to_owned()),
-        text: Some(health.text),
-        since: None,
         figures: vec![
             metric("ready", service.ready.into()),
             metric("wanted", wanted.into()),
@@ -85,23 +72,23 @@ fn to_workload(id: &str, service: &ServiceStatus) -> Subject {
         parts: instances.into_iter().map(to_part).collect(),
         path: Some(format!("/v1/services/{id}")),
         details: Some(details.to_string()),
-        finding: health.finding.map(str::to_owned),
-        reason: (health.reason).or_else(|| waits_for(id, service)),
+        reason: health.reason.or_else(|| waits_for(id, service)),
+        ..health
     }
 }
 
-fn summarize(id: &str, service: &ServiceStatus, wanted: u32) -> HealthSummary {
+/// Returns the health fields of a workload. `finding` is the id under which the masters list a problem.
+fn summarize(id: &str, service: &ServiceStatus, wanted: u32) -> Subject {
     let (ready, update) = (service.ready, &service.update);
     let is_degraded = ready < wanted;
-    let summary = |condition, state, text: String| HealthSummary {
-        condition,
-        state,
-        text,
-        finding: None,
-        reason: None,
+    let summary = |condition: Condition, state: &str, text: String| Subject {
+        condition: Some(condition.into()),
+        state: Some(state.to_owned()),
+        text: Some(text),
+        ..Subject::default()
     };
-    let failed = |state, text: String, reason: &str| HealthSummary {
-        finding: Some("service-failing"),
+    let failed = |state, text: String, reason: &str| Subject {
+        finding: Some("service-failing".to_owned()),
         reason: Some(reason.to_owned()),
         ..summary(Condition::Bad, state, text)
     };
@@ -153,8 +140,8 @@ fn summarize(id: &str, service: &ServiceStatus, wanted: u32) -> HealthSummary {
     if let Some(worst) = restarting.max_by_key(|instance| instance.recent_restarts) {
         let (index, times, minutes) = (worst.index, worst.recent_restarts, RESTART_WINDOW / 60_000);
         let text = format!("{id} restarts frequently: instance {index} exited {times} times in {minutes} minutes.");
-        return HealthSummary {
-            finding: Some("service-restarts"),
+        return Subject {
+            finding: Some("service-restarts".to_owned()),
             reason: worst.last_exit.clone(),
             ..summary(Condition::Troubled, "restarts", text)
         };
@@ -179,8 +166,8 @@ fn summarize(id: &str, service: &ServiceStatus, wanted: u32) -> HealthSummary {
         (false, false) if wanted == 0 => summary(Condition::Away, "no instances", format!("{id} is scaled to zero.")),
         (false, false) => summary(Condition::Good, "healthy", text),
     };
-    HealthSummary {
-        finding: is_degraded.then_some("service-short"),
+    Subject {
+        finding: is_degraded.then(|| "service-short".to_owned()),
         reason: silent.filter(|_| is_degraded),
         ..health
     }

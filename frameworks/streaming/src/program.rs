@@ -99,7 +99,7 @@ fn run_locally(job: &Job, threads: usize) -> Result<(), (Exit, String)> {
     let (mut printed_count, mut last_printed) = (0, BTreeMap::new());
     let outcome = loop {
         let outcome = outcome_rx.recv_timeout(REPORT_INTERVAL);
-        let troubles = handle.troubles();
+        let troubles = handle.problems();
         for (step, trouble) in &troubles[printed_count..] {
             // A persistent problem is reported repeatedly, so print only changes.
             if last_printed.insert(step.clone(), trouble.clone()).as_ref() != Some(trouble) {

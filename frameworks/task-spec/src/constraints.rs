@@ -6,7 +6,7 @@ use std::fmt;
 
 use proffer_proto::Rejection;
 use regex::Regex;
-use serde::ser::{Serialize, SerializeSeq as _, Serializer};
+use serde::ser::{Serialize, Serializer};
 use serde_json::Value;
 
 use crate::agent_metadata::AgentMetadata;
@@ -85,6 +85,16 @@ impl Constraint {
 }
 
 impl Operator {
+    /// Returns true if the operator depends only on the agent, and not on where other instances run.
+    pub fn is_filter(&self) -> bool {
+        matches!(self, Self::Like(_) | Self::Unlike(_) | Self::Cluster(Some(_)))
+    }
+
+    /// Returns true if the operator limits the number of instances for each value.
+    pub fn limits_count(&self) -> bool {
+        matches!(self, Self::Unique | Self::MaxPer(_))
+    }
+
     fn read(name: &str, argument: Option<&str>) -> Result<Self, Rejection> {
         let count = |text: &str| {
             let count = text.parse::<u32>();
@@ -131,13 +141,8 @@ impl fmt::Display for Constraint {
 impl Serialize for Constraint {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let (name, argument) = self.operator.words();
-        let mut words = serializer.serialize_seq(Some(2 + usize::from(argument.is_some())))?;
-        words.serialize_element(&self.attribute)?;
-        words.serialize_element(name)?;
-        if let Some(argument) = argument {
-            words.serialize_element(&argument)?;
-        }
-        words.end()
+        let words = [Some(self.attribute.as_str()), Some(name), argument.as_deref()];
+        serializer.collect_seq(words.into_iter().flatten())
     }
 }
 

@@ -37,7 +37,7 @@ impl FieldReader {
     }
 
     pub fn reject(&mut self, problems: impl Into<Problems>) {
-        self.problems.0.extend(problems.into().0);
+        self.problems.push(problems);
     }
 
     /// Removes and rejects an unsupported field. `instead` names the alternative for the error message. Returns true if

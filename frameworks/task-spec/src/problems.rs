@@ -15,7 +15,7 @@ impl Problems {
     }
 
     /// Validates each element of the list field `name`.
-    pub fn push_each<T, R: Into<Self>>(&mut self, name: &str, list: &[T], mut validate: impl FnMut(&T) -> R) {
+    pub fn push_each<'a, T, R: Into<Self>>(&mut self, name: &str, list: &'a [T], mut validate: impl FnMut(&'a T) -> R) {
         for (index, element) in list.iter().enumerate() {
             self.push(validate(element).into().at(index).within(name));
         }

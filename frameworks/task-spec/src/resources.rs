@@ -79,6 +79,16 @@ impl Limits {
     }
 }
 
+/// Validates the fields `cpus`, `mem` and `disk`.
+pub fn validate_requests(cpus: f64, mem: f64, disk: Option<f64>) -> Problems {
+    let mut problems = Problems::from(check_range("cpus", cpus, 0.001, 1_000_000.0));
+    problems.push(check_range("mem", mem, 1.0, 1e12));
+    if let Some(disk) = disk {
+        problems.push(check_range("disk", disk, 0.0, 1e15));
+    }
+    problems
+}
+
 /// Validates the resources of a task. `custom` is the field `resources`.
 pub fn validate(
     cpus: f64,
@@ -88,11 +98,7 @@ pub fn validate(
     gpus: u32,
     custom: &BTreeMap<String, f64>,
 ) -> Problems {
-    let mut problems = Problems::from(check_range("cpus", cpus, 0.001, 1_000_000.0));
-    problems.push(check_range("mem", mem, 1.0, 1e12));
-    if let Some(disk) = disk {
-        problems.push(check_range("disk", disk, 0.0, 1e15));
-    }
+    let mut problems = validate_requests(cpus, mem, disk);
     for (name, limit, request, max) in [("cpus", limits.cpus, cpus, 1_000_000.0), ("mem", limits.mem, mem, 1e12)] {
         let Some(limit) = limit else { continue };
         let field = format!("limits.{name}");

@@ -5,9 +5,10 @@ use std::time::Duration;
 use proffer_proto::lifecycle::FILE_MODE_LABEL_PREFIX;
 use proffer_proto::secrets;
 use proffer_proto::v1::{
-    CommandInfo, ContainerInfo, DurationInfo, Image, KillPolicy, Label, Secret, Volume, command_info, container_info,
-    environment, image, volume,
+    CommandInfo, ContainerInfo, Image, KillPolicy, Label, Secret, Volume, command_info, container_info, environment,
+    image, volume,
 };
+use proffer_sdk::task;
 
 use crate::artifacts::Artifact;
 use crate::files::FileSpec;
@@ -43,11 +44,7 @@ pub fn exec_command(argv: Vec<String>) -> CommandInfo {
 
 /// A kill policy with this grace period.
 pub fn kill_policy(seconds: f64) -> KillPolicy {
-    let grace = Duration::from_secs_f64(seconds);
-    let nanoseconds = i64::try_from(grace.as_nanos()).unwrap_or(i64::MAX);
-    KillPolicy {
-        grace_period: Some(DurationInfo { nanoseconds }),
-    }
+    task::kill_policy(Duration::from_secs_f64(seconds))
 }
 
 pub fn plain_variable(name: &str, value: String) -> environment::Variable {
@@ -81,41 +78,17 @@ pub fn uris(artifacts: &[Artifact]) -> Vec<command_info::Uri> {
 
 /// The mounts of host paths and of files. Inline files are sent as secret values.
 pub fn mounts(volumes: &[VolumeSpec], files: &[FileSpec], fill: impl Fn(&str) -> String) -> Vec<Volume> {
-    let host_volume = volumes.iter().filter_map(|volume| match &volume.source {
-        VolumeSource::Host(host) => Some((volume, host)),
+    let host_volumes = volumes.iter().filter_map(|spec| match (&spec.source, spec.mode) {
+        (VolumeSource::Host(host), Mode::Ro) => Some(task::host_volume(&spec.path, host, volume::Mode::Ro)),
+        (VolumeSource::Host(host), Mode::Rw) => Some(task::host_volume(&spec.path, host, volume::Mode::Rw)),
         // Persistent volumes are among the task's resources.
-        VolumeSource::Persistent(_) => None,
+        (VolumeSource::Persistent(_), _) => None,
     });
-    let host_volume = host_volume.map(|(host_volume, host)| Volume {
-        container_path: host_volume.path.clone(),
-        mode: match host_volume.mode {
-            Mode::Ro => volume::Mode::Ro.into(),
-            Mode::Rw => volume::Mode::Rw.into(),
-        },
-        source: Some(volume::Source {
-            r#type: Some(volume::source::Type::HostPath.into()),
-            host_path: Some(volume::source::HostPath {
-                path: host.clone(),
-                ..Default::default()
-            }),
-            ..Default::default()
-        }),
-        ..Default::default()
+    let files = files.iter().map(|file| match &file.secret {
+        Some(name) => task::secret_volume(&file.path, secrets::reference(name)),
+        None => task::secret_volume(&file.path, secrets::of(fill(&file.content).as_bytes())),
     });
-    let files = files.iter().map(|file| Volume {
-        container_path: file.path.clone(),
-        mode: volume::Mode::Ro.into(),
-        source: Some(volume::Source {
-            r#type: Some(volume::source::Type::Secret.into()),
-            secret: Some(match &file.secret {
-                Some(name) => secrets::reference(name),
-                None => secrets::of(fill(&file.content).as_bytes()),
-            }),
-            ..Default::default()
-        }),
-        ..Default::default()
-    });
-    host_volume.chain(files).collect()
+    host_volumes.chain(files).collect()
 }
 
 /// The task labels that set the permissions of files.

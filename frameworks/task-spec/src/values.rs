@@ -89,3 +89,12 @@ pub fn check_file_path(field: &str, path: &str, has_image: bool) -> Result<(), R
 fn is_normalized(relative: &str) -> bool {
     relative.split('/').all(|part| !matches!(part, "" | "." | ".."))
 }
+
+/// Rejects a value that is in `seen`, and adds it otherwise.
+pub fn check_unique<'a>(seen: &mut Vec<&'a str>, field: &str, value: &'a str, accepted: &str) -> Result<(), Rejection> {
+    if seen.contains(&value) {
+        return Err(Rejection::new(field, format!("repeats {value:?}"), accepted));
+    }
+    seen.push(value);
+    Ok(())
+}

@@ -8,7 +8,7 @@ use crate::fields::FieldReader;
 use crate::files::{FILES_BYTES_MAX, FileSpec};
 use crate::problems::Problems;
 use crate::resources::{SIZE_ACCEPTED, read_size};
-use crate::values::{check_count, check_range, check_sandbox_path, check_text};
+use crate::values::{check_count, check_range, check_sandbox_path, check_text, check_unique};
 
 /// The limit on volumes and files together, which is the agent's mount limit.
 pub const MOUNTS_MAX: usize = 32;
@@ -123,33 +123,21 @@ pub fn validate(volumes: &[VolumeSpec], files: &[FileSpec], has_image: bool) -> 
         problems.push(Rejection::new("files", problem, accepted));
     }
     let mut paths = Vec::new();
-    for (index, volume) in volumes.iter().enumerate() {
-        let mut volume_problems = Problems::from(volume.validate());
-        volume_problems.push(check_unique_path(&mut paths, &volume.path));
-        problems.push(volume_problems.at(index).within("volumes"));
-    }
-    for (index, file) in files.iter().enumerate() {
-        let mut file_problems = file.validate(has_image);
-        file_problems.push(check_unique_path(&mut paths, &file.path));
-        problems.push(file_problems.at(index).within("files"));
-    }
+    let accepted = "unique paths across `volumes` and `files`";
+    problems.push_each("volumes", volumes, |volume| {
+        let mut problems = Problems::from(volume.validate());
+        problems.push(check_unique(&mut paths, "path", &volume.path, accepted));
+        problems
+    });
+    problems.push_each("files", files, |file| {
+        let mut problems = file.validate(has_image);
+        problems.push(check_unique(&mut paths, "path", &file.path, accepted));
+        problems
+    });
     let bytes: usize = files.iter().map(|file| file.content.len()).sum();
     if bytes > FILES_BYTES_MAX {
         let accepted = format!("up to {FILES_BYTES_MAX} bytes in all files together; use `artifacts` for larger files");
         problems.push(Rejection::new("files", format!("has {bytes} bytes"), accepted));
     }
     problems
-}
-
-fn check_unique_path<'a>(paths: &mut Vec<&'a str>, path: &'a str) -> Result<(), Rejection> {
-    if paths.contains(&path) {
-        let problem = format!("repeats {path:?}");
-        return Err(Rejection::new(
-            "path",
-            problem,
-            "unique paths across `volumes` and `files`",
-        ));
-    }
-    paths.push(path);
-    Ok(())
 }

@@ -94,8 +94,8 @@ async fn dispatch(State(mut backend): State<watch::Receiver<Backend>>, request: 
         Some(Backend::Local(router)) => return router.oneshot(request).await.into_response(),
         Some(Backend::Redirect(active)) => active,
         Some(Backend::Unknown) | None => {
-            let body = json!({ "error": "the active scheduler is not known yet; retry later" });
-            return (StatusCode::SERVICE_UNAVAILABLE, axum::Json(body)).into_response();
+            let message = "the active scheduler is not known yet; retry later";
+            return crate::http_api::error_response(StatusCode::SERVICE_UNAVAILABLE, message);
         }
     };
     // A metrics collector also scrapes the active scheduler directly. If it followed a redirect from a standby, it

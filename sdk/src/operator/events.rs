@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use proffer_proto::v1::master::response::{GetEvents, Incomplete};
-use proffer_proto::v1::{DurationInfo, TimeInfo, master};
+use proffer_proto::v1::{TimeInfo, master};
 
 use super::{OperatorClient, missing};
 use crate::calls::CallError;
@@ -17,11 +17,10 @@ impl OperatorClient {
         since: Option<TimeInfo>,
         wait: Duration,
     ) -> Result<GetEvents, CallError> {
-        let nanoseconds = i64::try_from(wait.as_nanos()).unwrap_or(i64::MAX);
         let payload = master::call::GetEvents {
             after: Some(after),
             since,
-            wait: Some(DurationInfo { nanoseconds }),
+            wait: Some(crate::task::duration(wait)),
         };
         let call = api_call!(master, GetEvents, get_events, payload);
         self.submit(call).await?.get_events.ok_or_else(|| missing("get_events"))

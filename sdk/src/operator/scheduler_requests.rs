@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
+use proffer_proto::v1::master;
 use proffer_proto::v1::master::response::get_subjects::Published;
-use proffer_proto::v1::{DurationInfo, master};
 use tokio::time::Instant;
 
 use super::{OperatorClient, missing, submit_with_timeout};
@@ -27,9 +27,8 @@ impl OperatorClient {
         timeout: Duration,
     ) -> Result<master::response::Ask, CallError> {
         let is_read = request.method == "GET";
-        let nanoseconds = i64::try_from(timeout.as_nanos()).unwrap_or(i64::MAX);
         let payload = master::call::Ask {
-            timeout: Some(DurationInfo { nanoseconds }),
+            timeout: Some(crate::task::duration(timeout)),
             accept_encoding: Some(GZIP.to_owned()),
             ..request
         };

@@ -7,19 +7,19 @@
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use axum::Router;
 use axum::extract::connect_info::ConnectInfo;
 use axum::extract::{Request, State};
 use axum::http::{Method, StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
-use axum::response::{IntoResponse as _, Response};
-use axum::{Json, Router};
+use axum::response::Response;
+use parking_lot::Mutex;
 use proffer_proto::access::{Grant, Grants, Me, Right};
 use proffer_proto::permissions::{ADMINISTRATOR, ALL, NotForwarded, Recipient, is_shared, refusal};
 use proffer_proto::v1::FrameworkInfo;
-use serde_json::json;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -27,6 +27,7 @@ use super::{Config, peer_user};
 use crate::caller::{AtOpenPath, Caller};
 use crate::calls::CallError;
 use crate::credential::Credential;
+use crate::http_api::error_response;
 use crate::operator::AccessClient;
 use crate::publisher::Publisher;
 
@@ -145,8 +146,7 @@ impl Guard {
     /// Resolves a token to its principal, through the masters.
     async fn identify(&self, token: &str) -> Result<Me, (StatusCode, String)> {
         let unauthorized = |reason: String| (StatusCode::UNAUTHORIZED, reason);
-        let credential_cache = || self.0.credential_cache.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((at, identity)) = credential_cache().get(token)
+        if let Some((at, identity)) = self.0.credential_cache.lock().get(token)
             && at.elapsed() < CREDENTIAL_CACHE_TTL
         {
             return Ok(identity.clone());
@@ -158,7 +158,7 @@ impl Guard {
             CallError::Rejected(reason) => unauthorized(reason),
             error => (StatusCode::SERVICE_UNAVAILABLE, error.to_string()),
         })?;
-        let mut credential_cache = credential_cache();
+        let mut credential_cache = self.0.credential_cache.lock();
         credential_cache.retain(|_, (at, _)| at.elapsed() < CREDENTIAL_CACHE_TTL);
         if credential_cache.len() < CREDENTIAL_CACHE_ENTRIES_MAX {
             credential_cache.insert(token.to_owned(), (Instant::now(), identity.clone()));
@@ -243,7 +243,7 @@ async fn check(State(guard): State<Guard>, mut request: Request, next: Next) -> 
             request.extensions_mut().insert(caller);
             next.run(request).await
         }
-        Err((status, reason)) => (status, Json(json!({ "error": reason }))).into_response(),
+        Err((status, reason)) => error_response(status, &reason),
     }
 }
 

@@ -3,7 +3,7 @@
 use proffer_proto::Rejection;
 use proffer_task_spec::fields::FieldReader;
 use proffer_task_spec::problems::Problems;
-use proffer_task_spec::values::check_count;
+use proffer_task_spec::values::{check_count, check_unique};
 use serde::Serialize;
 
 use super::{STEPS_MAX, StepSpec};
@@ -53,8 +53,8 @@ impl Dependencies {
             ("after_failure", Condition::Failure, &self.after_failure),
             ("always_after", Condition::Always, &self.always_after),
         ];
-        { fields.into_iter() }
-            .flat_map(|(field, condition, names)| names.iter().map(move |name| (field, condition, name.as_str())))
+        let fields = fields.into_iter();
+        fields.flat_map(|(field, condition, names)| names.iter().map(move |name| (field, condition, name.as_str())))
     }
 }
 
@@ -90,14 +90,7 @@ fn check_names(steps: &[StepSpec]) -> Problems {
     let mut problems = Problems::default();
     let mut seen = Vec::new();
     problems.push_each("steps", steps, |step| {
-        if seen.contains(&step.name) {
-            return Err(Rejection::new(
-                "name",
-                format!("repeats {:?}", step.name),
-                "a unique name for each step",
-            ));
-        }
-        seen.push(step.name.clone());
+        check_unique(&mut seen, "name", &step.name, "a unique name for each step")?;
         let mut named = Vec::new();
         for (field, _, name) in step.dependencies.iter() {
             if position(steps, name).is_none() {
@@ -107,14 +100,7 @@ fn check_names(steps: &[StepSpec]) -> Problems {
                     "the names of steps of this job",
                 ));
             }
-            if named.contains(&name) {
-                return Err(Rejection::new(
-                    field,
-                    format!("repeats {name:?}"),
-                    "one dependency on each step",
-                ));
-            }
-            named.push(name);
+            check_unique(&mut named, field, name, "one dependency on each step")?;
         }
         Ok(())
     });

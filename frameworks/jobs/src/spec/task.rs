@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use proffer_proto::Rejection;
 use proffer_task_spec::agent_metadata::AgentMetadata;
 use proffer_task_spec::artifacts::{self, Artifact};
-use proffer_task_spec::constraints::{self, Constraint, Operator};
+use proffer_task_spec::constraints::{self, Constraint};
 use proffer_task_spec::fields::FieldReader;
 use proffer_task_spec::files::FileSpec;
 use proffer_task_spec::problems::Problems;
@@ -129,11 +129,11 @@ impl TaskSpec {
             reject_if(file.on_change.is_some(), "on_change", "a file without it")
         });
         problems.push_each("constraints", &self.constraints, |constraint| {
-            let is_filter = matches!(
-                constraint.operator,
-                Operator::Like(_) | Operator::Unlike(_) | Operator::Cluster(Some(_))
-            );
-            reject_if(!is_filter, "[1]", "LIKE, UNLIKE, or CLUSTER with a value")
+            reject_if(
+                !constraint.operator.is_filter(),
+                "[1]",
+                "LIKE, UNLIKE, or CLUSTER with a value",
+            )
         });
         problems
     }

@@ -46,9 +46,7 @@ pub struct Entry {
     /// The creation sequence number. Newer services have higher numbers.
     #[serde(default)]
     pub created: u64,
-    /// A service's labels can claim host names and listeners of a reverse proxy. This field has the sequence number of
-    /// each claim that was added after the service was created. If two services make the same claim, the lower number
-    /// wins.
+    /// The order of the proxy claims that were added after the service was created.
     #[serde(default, skip_serializing_if = "ClaimSequences::is_empty")]
     pub claimed: ClaimSequences,
     /// The service's role. Empty if the entry comes from an older scheduler version, in which all services have the

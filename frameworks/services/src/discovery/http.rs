@@ -14,16 +14,15 @@ use axum::extract::{Query, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::sse::{Event, KeepAlive};
 use axum::response::{IntoResponse, Response, Sse};
-use axum::{Json, Router, routing::get};
+use axum::{Router, routing::get};
 use futures_util::stream::{self, Stream};
 use proffer_proto::Rejection;
 use proffer_proto::permissions::ALL;
 use proffer_sdk::Caller;
-use serde_json::json;
+use proffer_sdk::http_api::{error_response, rejected};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 use super::{Directory, LatestDirectory, View};
-use crate::rejection::rejected;
 
 /// The maximum number of concurrent watchers.
 const WATCHERS_MAX: usize = 1_024;
@@ -204,7 +203,7 @@ fn events(
 
 fn unavailable(reason: &str) -> Response {
     let retry = [(header::RETRY_AFTER, "1")];
-    (StatusCode::SERVICE_UNAVAILABLE, retry, Json(json!({ "error": reason }))).into_response()
+    (retry, error_response(StatusCode::SERVICE_UNAVAILABLE, reason)).into_response()
 }
 
 #[cfg(test)]

@@ -134,7 +134,7 @@ async fn serve_udp(socket: UdpEndpoint, responder: Arc<Responder>) {
         if let Some(response) = responder.respond(&buffer[..length], Transport::Udp, &mut jitter)
             && let Err(error) = socket.reply(&response, client).await
         {
-            tracing::debug!(%error, asker = %client.address, "failed to send a dns response");
+            tracing::debug!(%error, client = %client.address, "failed to send a dns response");
         }
     }
 }

@@ -4,10 +4,11 @@ use axum::Json;
 use axum::extract::{Path, Query};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use proffer_sdk::http_api::field_error_response;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{Authorized, error_response, not_found};
+use super::{Authorized, failure_response, not_found};
 use crate::diff::FieldDiff;
 use crate::spec::ServiceSpec;
 use crate::versions::{Version, Versions};
@@ -130,7 +131,7 @@ async fn respond(remote: &Remote, id: &str, read: impl FnOnce(&Versions) -> Resu
     let versions = match remote.versions(id).await {
         Ok(Some(versions)) => versions,
         Ok(None) => return not_found(id, &remote.catalogue()),
-        Err(error) => return error_response(error),
+        Err(error) => return failure_response(error),
     };
     match read(&versions) {
         Ok(body) => Json(body).into_response(),
@@ -140,11 +141,7 @@ async fn respond(remote: &Remote, id: &str, read: impl FnOnce(&Versions) -> Resu
                 "the service `{id}` {problem}; existing versions: {}",
                 numbers.join(", ")
             );
-            (
-                StatusCode::NOT_FOUND,
-                Json(json!({ "error": error, "field": "version" })),
-            )
-                .into_response()
+            field_error_response(StatusCode::NOT_FOUND, &error, "version")
         }
     }
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use axum::body::{Body, to_bytes};
+use axum::extract::Request;
 use proffer_proto::access::{Grant, Grants, Right};
 use proffer_proto::v1::master::response::{GetFrameworks, get_frameworks};
 use proffer_proto::v1::scheduler::call;

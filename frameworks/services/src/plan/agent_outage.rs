@@ -179,7 +179,7 @@ impl OutageDetector {
                 agents: count(agents),
             });
             self.settles_at = None;
-            // Without a liveness poll, `any` being false does not prove that there is no other agent.
+            // Without a liveness poll, no agent is known to be connected, although there may be one.
             let no_agent_left = !self.liveness.has_connected_agent && !self.liveness.disconnected.is_empty();
             self.replaceable_since = (!no_agent_left).then(|| self.replaceable_since.unwrap_or(now));
         } else if let Some(outage) = &mut self.outage {

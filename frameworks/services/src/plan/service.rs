@@ -174,8 +174,8 @@ impl Service {
     fn surge(&self) -> u32 {
         // A paused update keeps its surge, because those instances may be the only ready ones.
         let is_blue_green = self.spec.update.strategy == Strategy::BlueGreen;
-        let aside = self.blue_green.is_awaiting() || is_blue_green && self.draining.is_empty();
-        let needs_no_surge = self.removed || self.rollout.state == RolloutState::Done || aside;
+        let uses_other_side = self.blue_green.is_awaiting() || is_blue_green && self.draining.is_empty();
+        let needs_no_surge = self.removed || self.rollout.state == RolloutState::Done || uses_other_side;
         if needs_no_surge || self.outdated() == 0 && !self.needs_surge() {
             return 0;
         }

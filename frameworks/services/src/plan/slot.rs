@@ -34,6 +34,17 @@ pub enum Phase {
     },
 }
 
+impl Phase {
+    /// When the task started running, even if its agent has become unreachable since.
+    fn running_since(self) -> Option<Millis> {
+        match self {
+            Self::Running { since } => Some(since),
+            Self::Unreachable { running_since, .. } => running_since,
+            Self::Missing { .. } | Self::Starting => None,
+        }
+    }
+}
+
 /// A task on an unreachable agent. The scheduler has stopped waiting for the task, and launches a replacement.
 #[derive(Debug)]
 pub(super) struct AbandonedTask {
@@ -130,12 +141,7 @@ impl Slot {
 
     /// Returns true if its task is running and passes its checks.
     pub fn is_ready(&self) -> bool {
-        let is_running = matches!(self.phase, Phase::Running { .. }) && !self.is_terminating();
-        is_running
-            && self
-                .task
-                .as_ref()
-                .is_some_and(|task| task.gates.are_passed(self.checks))
+        matches!(self.phase, Phase::Running { .. }) && self.was_ready()
     }
 
     /// Since when its task has been ready, if it is.
@@ -145,17 +151,8 @@ impl Slot {
 
     /// Returns true if its task was ready at its last report.
     pub(super) fn was_ready(&self) -> bool {
-        let was_running = match self.phase {
-            Phase::Running { .. } => true,
-            Phase::Unreachable { running_since, .. } => running_since.is_some(),
-            Phase::Missing { .. } | Phase::Starting => false,
-        };
-        was_running
-            && !self.is_terminating()
-            && self
-                .task
-                .as_ref()
-                .is_some_and(|task| task.gates.are_passed(self.checks))
+        let passes_checks = |task: &Launch| task.gates.are_passed(self.checks);
+        self.phase.running_since().is_some() && !self.is_terminating() && self.task.as_ref().is_some_and(passes_checks)
     }
 
     pub(super) fn agent_id(&self) -> Option<&str> {
@@ -257,24 +254,14 @@ impl Slot {
         self.phase = match (state, self.phase) {
             (_, Phase::Missing { due }) => Phase::Missing { due },
             (ObservedState::Starting, phase) => phase,
-            (ObservedState::Running, Phase::Running { since }) => Phase::Running { since },
-            (
-                ObservedState::Running,
-                Phase::Unreachable {
-                    running_since: Some(since),
-                    ..
-                },
-            ) => Phase::Running { since },
-            (ObservedState::Running, Phase::Starting | Phase::Unreachable { .. }) => Phase::Running { since: now },
-            (ObservedState::Unreachable, Phase::Starting) => Phase::Unreachable {
-                since: now,
-                running_since: None,
-            },
-            (ObservedState::Unreachable, Phase::Running { since }) => Phase::Unreachable {
-                since: now,
-                running_since: Some(since),
+            (ObservedState::Running, phase) => Phase::Running {
+                since: phase.running_since().unwrap_or(now),
             },
             (ObservedState::Unreachable, phase @ Phase::Unreachable { .. }) => phase,
+            (ObservedState::Unreachable, phase) => Phase::Unreachable {
+                since: now,
+                running_since: phase.running_since(),
+            },
             (ObservedState::Ended | ObservedState::Lost, _) => {
                 let wait = self.record_termination(now, state, backoff, jitter);
                 self.last_exit = Some(update.message);
@@ -297,11 +284,7 @@ impl Slot {
         backoff: &Backoff,
         jitter: &mut Jitter,
     ) -> Millis {
-        let started_at = match self.phase {
-            Phase::Running { since } => Some(since),
-            Phase::Unreachable { running_since, .. } => running_since,
-            Phase::Missing { .. } | Phase::Starting => None,
-        };
+        let started_at = self.phase.running_since();
         let stable = started_at.is_some_and(|since| now.saturating_sub(since) >= millis(backoff.reset_after_seconds));
         if stable && state == ObservedState::Ended && !self.killing {
             if self.recent_restarts.len() == RECENT_RESTARTS_MAX {

@@ -9,7 +9,7 @@ use proffer_proto::v1::{Offer, Resource};
 use proffer_sdk::offers::{Matcher, TaskShape, WantedPort};
 use proffer_sdk::unschedulable::{Obstacle, Summary};
 
-use super::{Cluster, Scope, free_capacity_offer, impact, machine, occupied_agent, per_agent};
+use super::{Cluster, Scope, agent_metadata, free_capacity_offer, impact, occupied_agent, per_agent};
 use crate::catalogue::{Catalogue, Instance, ServiceStatus, State, VolumeLocation};
 use crate::placement::{AgentMetadata, missing_network, reservation, volume_affinity};
 use crate::plan::Millis;
@@ -169,12 +169,12 @@ pub(super) fn explain_placement<'a>(
             quota.role, quota.used, quota.additional
         );
     }
-    let machines: Vec<AgentMetadata> = cluster.agents.iter().map(machine).collect();
+    let all_metadata: Vec<AgentMetadata> = cluster.agents.iter().map(agent_metadata).collect();
     let existing = catalogue.services.get(&spec.id);
     let existing = existing.into_iter().flat_map(|service| &service.instances);
     let existing = existing.filter_map(occupied_agent);
     let placed: Vec<&AgentMetadata> = existing
-        .filter_map(|agent| machines.iter().find(|machine| machine.agent_id == agent))
+        .filter_map(|agent| all_metadata.iter().find(|metadata| metadata.agent_id == agent))
         .collect();
     let volumes = spec.volumes.iter().filter_map(|volume| volume.persistent_mib());
     let volumes_mib = if has_volumes { 0.0 } else { volumes.sum() };
@@ -182,8 +182,8 @@ pub(super) fn explain_placement<'a>(
     // Constraints do not move an instance that has volumes.
     let constraints: &[Constraint] = if has_volumes { &[] } else { &spec.constraints };
     let mut summary = Summary::default();
-    for (agent, machine) in cluster.agents.iter().zip(&machines) {
-        if let Some((singular, plural)) = constraints.iter().find_map(|rule| violation(rule, machine, &placed)) {
+    for (agent, metadata) in cluster.agents.iter().zip(&all_metadata) {
+        if let Some((singular, plural)) = constraints.iter().find_map(|rule| violation(rule, metadata, &placed)) {
             summary.add(Obstacle::Rule { singular, plural });
         } else if let Some(network) = missing_network(spec, &agent.agent_info.attributes) {
             summary.add(Obstacle::MissingNetwork(network.to_owned()));
@@ -291,9 +291,9 @@ fn port_owner(catalogue: &Catalogue, agent: &Agent, port: u16) -> Option<String>
 }
 
 /// If the agent violates the constraint, describes that in singular and plural.
-fn violation(rule: &Constraint, machine: &AgentMetadata, placed: &[&AgentMetadata]) -> Option<(String, String)> {
+fn violation(rule: &Constraint, metadata: &AgentMetadata, placed: &[&AgentMetadata]) -> Option<(String, String)> {
     let attribute = rule.attribute.as_str();
-    let value = machine.value(attribute);
+    let value = metadata.value(attribute);
     let singular_and_plural =
         |one: &str, plural_verb: &str, rest: String| Some((format!("{one} {rest}"), format!("{plural_verb} {rest}")));
     let mismatch =
@@ -311,7 +311,7 @@ fn violation(rule: &Constraint, machine: &AgentMetadata, placed: &[&AgentMetadat
         return singular_and_plural("has no", "have no", format!("`{attribute}`"));
     };
     let mut counts: BTreeMap<&str, u32> = BTreeMap::new();
-    for value in placed.iter().filter_map(|machine| machine.value(attribute)) {
+    for value in placed.iter().filter_map(|metadata| metadata.value(attribute)) {
         *counts.entry(value).or_default() += 1;
     }
     let count = counts.get(value).copied().unwrap_or_default();

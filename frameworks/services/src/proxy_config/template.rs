@@ -90,11 +90,11 @@ impl Template {
 
     /// Renders a response of `GET /v1/discovery`.
     pub fn render(&self, directory: &serde_json::Value) -> Result<String, TemplateError> {
-        self.make(directory).map(|rendered| rendered.text)
+        self.render_with_warnings(directory).map(|rendered| rendered.text)
     }
 
     /// Like [`Self::render`], and also returns warnings.
-    pub fn make(&self, directory: &serde_json::Value) -> Result<Rendered, TemplateError> {
+    pub fn render_with_warnings(&self, directory: &serde_json::Value) -> Result<Rendered, TemplateError> {
         self.render_with_probe(directory, &mut |_| Ok(()))
     }
 

@@ -153,8 +153,10 @@ fn volume_agents(catalogue: &Catalogue) -> BTreeSet<String> {
 fn metadata_of(agents: &GetAgents, is_used: impl Fn(&str) -> bool) -> AgentsById {
     let infos = agents.agents.iter().map(|agent| &agent.agent_info);
     let used = infos.filter(|info| info.id.as_ref().is_some_and(|id| is_used(&id.value)));
-    let machines = used.map(AgentMetadata::from_agent_info);
-    machines.map(|machine| (machine.agent_id.clone(), machine)).collect()
+    let all_metadata = used.map(AgentMetadata::from_agent_info);
+    all_metadata
+        .map(|metadata| (metadata.agent_id.clone(), metadata))
+        .collect()
 }
 
 fn is_deactivated(agent: &get_agents::Agent) -> bool {

@@ -32,7 +32,7 @@ impl Services {
                 Effect::DeleteVolumeSet(id) => {
                     if let Err(error) = self.store.delete_volume_set(&id).await {
                         tracing::warn!(
-                            home = id,
+                            volume_set = id,
                             error = &error as &dyn std::error::Error,
                             "failed to delete the stored record of persistent volumes that were destroyed; retrying"
                         );
@@ -67,7 +67,7 @@ impl Services {
     async fn save_volume_set(&mut self, volume_set: &VolumeSet) {
         if let Err(error) = self.store.save_volume_set(volume_set).await {
             tracing::warn!(
-                home = volume_set.id,
+                volume_set = volume_set.id,
                 error = &error as &dyn std::error::Error,
                 "failed to store which agent has the persistent volumes of an instance; retrying"
             );

@@ -162,9 +162,9 @@ impl Services {
 
     /// Returns a test for whether a service of this role has an instance on an agent.
     pub(super) fn has_instance_on(&self, role: &str) -> impl Fn(&str, &AgentMetadata) -> bool {
-        move |id, machine| {
+        move |id, metadata| {
             let other = self.plan.services().get(id).filter(|other| self.role_of(other) == role);
-            other.is_some_and(|other| instance_agents(other).any(|agent| agent.agent_id == machine.agent_id))
+            other.is_some_and(|other| instance_agents(other).any(|agent| agent.agent_id == metadata.agent_id))
         }
     }
 
@@ -274,15 +274,14 @@ fn instance_agents(service: &Service) -> impl Iterator<Item = &AgentMetadata> {
 
 /// The filter that has the unused resources of an ACCEPT offered again at once.
 pub(super) fn no_filter() -> Option<Filters> {
-    Some(Filters {
-        refuse_seconds: Some(0.0),
-    })
+    Some(proffer_sdk::offers::filters(std::time::Duration::ZERO))
 }
 
 /// Pins the image to the digest that instances of this version have used, because the tag may have moved.
 fn with_pinned_image(service: &Service) -> Cow<'_, ServiceSpec> {
     let spec = &service.spec;
-    let digest = { service.slots.values() }.find_map(|slot| slot.image_of(service.instance_version));
+    let mut slots = service.slots.values();
+    let digest = slots.find_map(|slot| slot.image_of(service.instance_version));
     match (&spec.image, digest) {
         (Some(image), Some(digest)) if !image.contains('@') => {
             let image = Some(format!("{image}@{digest}"));

@@ -9,10 +9,10 @@
 //! the drain by polling the masters, and stops them one at a time.
 
 use std::collections::{BTreeSet, HashMap};
+use std::time::Duration;
 
 use proffer_proto::v1::master::response::GetAgents;
-use proffer_proto::v1::scheduler::{Call, call};
-use proffer_proto::v1::{Filters, InverseOffer, Offer, OfferId, Unavailability};
+use proffer_proto::v1::{InverseOffer, Offer, OfferId, Unavailability};
 use proffer_sdk::Context;
 
 use super::{Message, Services};
@@ -36,13 +36,13 @@ impl Services {
             };
             let time_until_start = window_start(&offer.unavailability).saturating_sub(self.clock.now());
             if time_until_start > DRAIN_LEAD {
-                let seconds = (time_until_start - DRAIN_LEAD) as f64 / 1_000.0;
+                let delay = Duration::from_millis(time_until_start - DRAIN_LEAD);
                 tracing::info!(
                     agent_id,
-                    seconds,
+                    seconds = delay.as_secs_f64(),
                     "agent has scheduled maintenance; moving its instances later"
                 );
-                decline(context, offer.id, seconds);
+                context.decline_inverse_offers(vec![offer.id], delay);
                 continue;
             }
             tracing::info!(agent_id, "agent has scheduled maintenance; moving its instances");
@@ -79,14 +79,7 @@ impl Services {
         for agent_id in drained {
             tracing::info!(agent_id, "releasing agent for maintenance");
             let inverse_offer_ids = self.inverse_offers.remove(&agent_id).unwrap_or_default();
-            context.submit(Call {
-                r#type: Some(call::Type::AcceptInverseOffers.into()),
-                accept_inverse_offers: Some(call::AcceptInverseOffers {
-                    inverse_offer_ids,
-                    filters: None,
-                }),
-                ..Call::default()
-            });
+            context.accept_inverse_offers(inverse_offer_ids);
         }
     }
 
@@ -116,20 +109,6 @@ pub(super) fn drained_tasks(members: Vec<(String, String)>, agents: &GetAgents) 
         .into_iter()
         .filter(|(agent, _)| drained.contains(agent.as_str()));
     tasks.map(|(_, task_id)| task_id).collect()
-}
-
-/// Declines an inverse offer, so that the master repeats it after `seconds`.
-fn decline(context: &mut Context<Message>, inverse_offer: OfferId, seconds: f64) {
-    context.submit(Call {
-        r#type: Some(call::Type::DeclineInverseOffers.into()),
-        decline_inverse_offers: Some(call::DeclineInverseOffers {
-            inverse_offer_ids: vec![inverse_offer],
-            filters: Some(Filters {
-                refuse_seconds: Some(seconds),
-            }),
-        }),
-        ..Call::default()
-    });
 }
 
 /// Returns true if the agent has no maintenance within `lead_time`.

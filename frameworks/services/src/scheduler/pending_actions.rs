@@ -36,7 +36,7 @@ impl Services {
             StopBlocker::Rollout => "when the updated members have stayed ready".to_owned(),
             StopBlocker::Stopping(other) => format!("when {id}.{other} has stopped"),
             StopBlocker::NotReady(other) => format!("when {id}.{other} is ready"),
-            StopBlocker::Turn(other) => format!("after {id}.{other}"),
+            StopBlocker::After(other) => format!("after {id}.{other}"),
             StopBlocker::Gate => format!("when its gate succeeds{}", failures(gate)),
         };
         Some(PendingAction {

@@ -42,7 +42,6 @@ impl Services {
     }
 
     pub(super) fn publish(&mut self, context: &mut Context<Message>) {
-        self.counts.launch_us = self.latencies.iter().copied().collect();
         let framework_id = context.framework_id().map(|id| id.value.clone());
         let mut catalogue = Catalogue::build(
             &self.plan,
@@ -87,10 +86,10 @@ impl Services {
         let is_running = status.state() == TaskState::TaskRunning;
         if is_running && let Some(placed) = self.placed.remove(&status.task_id.value) {
             let latency_us = u64::try_from(placed.elapsed().as_micros()).unwrap_or(u64::MAX);
-            if self.latencies.len() == LATENCIES_MAX {
-                self.latencies.pop_front();
+            if self.counts.launch_us.len() == LATENCIES_MAX {
+                self.counts.launch_us.remove(0);
             }
-            self.latencies.push_back(latency_us);
+            self.counts.launch_us.push(latency_us);
         }
     }
 }

@@ -332,7 +332,7 @@ impl Services {
         match status.state() {
             OperationState::OperationFinished => self.step(context, Input::Destroyed(volume_set.to_owned())),
             state => tracing::warn!(
-                home = volume_set,
+                volume_set,
                 state = state.as_str_name(),
                 message = status.message(),
                 "failed to destroy volumes"

@@ -168,11 +168,7 @@ fn displayed_command(run: &Run) -> environment::Variable {
         Run::Command(line) => line.clone(),
         Run::Argv(words) | Run::Arguments(words) => serde_json::json!(words).to_string(),
     };
-    environment::Variable {
-        name: proffer_proto::lifecycle::COMMAND_LINE_VARIABLE.to_owned(),
-        value: Some(line),
-        ..Default::default()
-    }
+    task_info::plain_variable(proffer_proto::lifecycle::COMMAND_LINE_VARIABLE, line)
 }
 
 fn run_command(run: &Run, context: &InstanceContext<'_>) -> CommandInfo {

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::fields::FieldReader;
 use super::problems::Problems;
-use super::values::{check_count, check_label};
+use super::values::{check_count, check_label, check_unique};
 use super::{Mode, Run, ServiceSpec};
 
 /// The maximum number of init steps.
@@ -109,21 +109,16 @@ impl ServiceSpec {
     pub(super) fn validate_init(&self) -> Problems {
         let mut problems = Problems::from(check_count("init", self.init.len(), INIT_MAX));
         let mut names = Vec::new();
-        for (index, step) in self.init.iter().enumerate() {
-            let mut step_problems = Problems::default();
-            step_problems.push(check_label("name", &step.name));
+        problems.push_each("init", &self.init, |step| {
+            let mut step_problems = Problems::from(check_label("name", &step.name));
             step_problems.push(step.run.validate());
-            if names.contains(&step.name.as_str()) {
-                let problem = format!("repeats {:?}", step.name);
-                step_problems.push(Rejection::new("name", problem, "unique names"));
-            }
+            step_problems.push(check_unique(&mut names, "name", &step.name, "unique names"));
             if step.once.is_some() && self.marker_directories().next().is_none() {
                 let accepted = "`once: volume` together with a writable persistent volume";
                 step_problems.push(Rejection::new("once", "has no volume to apply to", accepted));
             }
-            names.push(&step.name);
-            problems.push(step_problems.at(index).within("init"));
-        }
+            step_problems
+        });
         problems
     }
 

@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::ServiceSpec;
 use super::fields::{FieldReader, describe_value};
 use super::problems::Problems;
-use super::values::{check_count, check_label, check_range, check_text};
+use super::values::{check_count, check_label, check_range, check_text, check_unique};
 
 /// The maximum number of `after_ready` steps.
 pub const AFTER_READY_MAX: usize = 16;
@@ -131,13 +131,10 @@ impl ServiceSpec {
             problems.push(members.validate().within("members"));
         }
         problems.push(check_count("after_ready", self.after_ready.len(), AFTER_READY_MAX));
-        let mut names = std::collections::BTreeSet::new();
+        let mut names = Vec::new();
         problems.push_each("after_ready", &self.after_ready, |step| {
             let mut problems = step.validate();
-            if !names.insert(step.name.clone()) {
-                let problem = format!("repeats {:?}", step.name);
-                problems.push(Rejection::new("name", problem, "unique names"));
-            }
+            problems.push(check_unique(&mut names, "name", &step.name, "unique names"));
             problems
         });
         problems

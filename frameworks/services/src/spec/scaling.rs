@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::fields::{FieldReader, describe_value};
 use super::problems::Problems;
 use super::values::check_range;
-use super::{INSTANCES_MAX, Operator, PortSpec, Probe, ServiceSpec};
+use super::{INSTANCES_MAX, PortSpec, Probe, ServiceSpec};
 
 /// The value of `instances` for one instance on every matching agent.
 pub const PER_AGENT: &str = "per-agent";
@@ -173,10 +173,7 @@ impl ServiceSpec {
     fn validate_per_agent(&self) -> Problems {
         let mut problems = Problems::default();
         for (index, constraint) in self.constraints.iter().enumerate() {
-            if !matches!(
-                constraint.operator,
-                Operator::Like(_) | Operator::Unlike(_) | Operator::Cluster(Some(_))
-            ) {
+            if !constraint.operator.is_filter() {
                 let accepted = "LIKE, UNLIKE, or CLUSTER with a value, for `instances: per-agent`";
                 problems.push(Rejection::new(
                     format!("constraints[{index}]"),

@@ -3,14 +3,17 @@
 use std::collections::BTreeMap;
 
 use proffer_proto::Rejection;
+use proffer_task_spec::resources;
 use serde::Serialize;
 use serde_json::Value;
 
 use super::fields::FieldReader;
 use super::problems::Problems;
 use super::read_size;
-use super::values::{check_count, check_label, check_range};
-use super::{Artifact, HealthCheck, MOUNTS_MAX, PortSpec, Run, ServiceSpec, artifacts, env, image};
+use super::values::{check_count, check_label, check_range, check_unique};
+use super::{
+    Artifact, DEFAULT_CPUS, DEFAULT_MEM_MIB, HealthCheck, MOUNTS_MAX, PortSpec, Run, ServiceSpec, artifacts, env, image,
+};
 
 pub const SIDECARS_MAX: usize = 8;
 
@@ -59,14 +62,13 @@ pub struct TotalResources {
 impl Sidecar {
     pub(super) fn read(value: Value) -> Result<Self, Problems> {
         let mut fields = FieldReader::new(value)?;
-        let defaults = ServiceSpec::command(String::new(), String::new());
         let image = fields.optional("image", "the name of an image");
         let sidecar = Self {
             name: fields.required("name", "a string"),
             run: Run::read(&mut fields, image.as_ref()),
             image,
-            cpus: fields.optional("cpus", "a number").unwrap_or(defaults.cpus),
-            mem: fields.nested("mem", read_size).unwrap_or(defaults.mem),
+            cpus: fields.optional("cpus", "a number").unwrap_or(DEFAULT_CPUS),
+            mem: fields.nested("mem", read_size).unwrap_or(DEFAULT_MEM_MIB),
             disk: fields.nested("disk", read_size),
             env: fields
                 .optional("env", "a map of strings; quote numbers")
@@ -82,11 +84,7 @@ impl Sidecar {
         let mut problems = Problems::from(check_label("name", &self.name));
         problems.push(self.run.validate());
         problems.push(image::validate(self.image.as_ref()));
-        problems.push(check_range("cpus", self.cpus, 0.001, 1_000_000.0));
-        problems.push(check_range("mem", self.mem, 1.0, 1e12));
-        if let Some(disk) = self.disk {
-            problems.push(check_range("disk", disk, 0.0, 1e15));
-        }
+        problems.push(resources::validate_requests(self.cpus, self.mem, self.disk));
         problems.push(env::validate(&self.env, ports));
         problems.push(artifacts::validate(&self.artifacts));
         if let Some(check) = &self.health {
@@ -114,15 +112,11 @@ impl ServiceSpec {
     pub(super) fn validate_sidecars(&self) -> Problems {
         let mut problems = Problems::from(check_count("sidecars", self.sidecars.len(), SIDECARS_MAX));
         let mut names = Vec::new();
-        for (index, sidecar) in self.sidecars.iter().enumerate() {
-            let mut sidecar_problems = sidecar.validate(&self.ports);
-            if names.contains(&sidecar.name.as_str()) {
-                let problem = format!("repeats {:?}", sidecar.name);
-                sidecar_problems.push(Rejection::new("name", problem, "unique names"));
-            }
-            names.push(&sidecar.name);
-            problems.push(sidecar_problems.at(index).within("sidecars"));
-        }
+        problems.push_each("sidecars", &self.sidecars, |sidecar| {
+            let mut problems = sidecar.validate(&self.ports);
+            problems.push(check_unique(&mut names, "name", &sidecar.name, "unique names"));
+            problems
+        });
         if let Some(disk) = self.shared_disk {
             problems.push(check_range("shared_disk", disk, 1.0, 1e15));
             if self.sidecars.is_empty() {

@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::fields::FieldReader;
 use super::problems::Problems;
 use super::values::check_range;
-use super::{INSTANCES_MAX, Mode, Operator, ServiceSpec};
+use super::{INSTANCES_MAX, Mode, ServiceSpec};
 
 /// The default of `update.min_ready_seconds`.
 const MIN_READY_SECONDS: f64 = 10.0;
@@ -251,14 +251,10 @@ impl ServiceSpec {
 
     /// Returns true if an instance needs something exclusive: a fixed port, a GPU, an agent or a writable directory.
     fn is_exclusive(&self) -> bool {
-        let limits_count = |operator: &Operator| matches!(operator, Operator::Unique | Operator::MaxPer(_));
         self.ports.iter().any(|port| port.port != 0)
             || self.forbids_surge().is_some()
             || self.gpus > 0
             || self.volumes.iter().any(|volume| volume.mode == Mode::Rw)
-            || self
-                .constraints
-                .iter()
-                .any(|constraint| limits_count(&constraint.operator))
+            || self.constraints.iter().any(|rule| rule.operator.limits_count())
     }
 }

@@ -11,7 +11,6 @@
 //! Cleanups are not stored. A new scheduler repeats them for jobs that ended within [`CLEANUP_TIMEOUT`].
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use proffer_sdk::offers::Matcher;
 use proffer_sdk::proto::v1::{TaskId, TaskStatus};
@@ -102,7 +101,7 @@ impl Streaming {
         for mut cleanup in std::mem::take(&mut self.cleanups) {
             if now.saturating_sub(cleanup.since) >= TIMEOUT_MS {
                 if let Some(task) = &cleanup.task {
-                    context.kill_with(task, Some(worker::kill_policy(Duration::ZERO)));
+                    worker::kill_now(context, task);
                 }
                 report_failure(context, &cleanup, "timed out");
                 continue;

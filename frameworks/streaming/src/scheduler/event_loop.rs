@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use proffer_sdk::clock::Clock;
-use proffer_sdk::proto::v1::scheduler::{Call, call};
+use proffer_sdk::proto::v1::scheduler::Call;
 use proffer_sdk::proto::v1::task_status::{Reason, Source};
 use proffer_sdk::proto::v1::{FrameworkId, InverseOffer, Offer, OfferId, TaskStatus};
 use proffer_sdk::{Caller, Context, Framework, KnownTask, Offers, Roles, Scheduler};
@@ -27,7 +27,7 @@ use super::shortfall::Shortfall;
 use super::silence::SilentAgents;
 use super::store::{Recovered, Store, StoreError};
 use super::supervision::AttemptMonitors;
-use super::worker::{Contact, kill_policy};
+use super::worker::{Contact, kill_now};
 use super::{Config, audit_events, task_updates, worker};
 use crate::assignment::CommitEntry;
 use crate::report::{Status, WorkerError};
@@ -95,7 +95,7 @@ pub struct Streaming {
     pub(super) monitors: HashMap<String, AttemptMonitors>,
     pub(super) worker_summaries: monitors::WorkerSummaries,
     pub(super) cleanups: Vec<Cleanup>,
-    watches: Vec<Monitor>,
+    watches: Monitor,
     catalogue: watch::Sender<Arc<Catalogue>>,
     /// The offers that the scheduler holds until they suffice for a whole job.
     pub(super) held_offers: Vec<Offer>,
@@ -129,23 +129,19 @@ impl Streaming {
         let mut known_tasks = Vec::new();
         let mut jobs = BTreeMap::new();
         for mut record in recovered.jobs {
+            let mut placements = Vec::new();
             if recovered.framework_id.is_none() {
                 // The framework was removed, and all its tasks with it.
                 record.attempt.iter_mut().for_each(|attempt| attempt.over = true);
-                let job = Job::recovered(record, Vec::new(), clock.now());
-                jobs.insert(job.record().name().to_owned(), job);
-                continue;
+            } else {
+                for recorded in record.attempt.iter().flat_map(|attempt| &attempt.workers) {
+                    let agent = Some(recorded.agent_id.as_str().into());
+                    known_tasks.push(KnownTask::new(recorded.task_id.as_str().into(), agent));
+                    placements.push(worker::place(record.spec(), &config.role, recorded));
+                }
             }
-            let workers = record.attempt.iter().flat_map(|attempt| &attempt.workers);
-            known_tasks.extend(workers.clone().map(|worker| {
-                let agent = Some(worker.agent_id.as_str().into());
-                KnownTask::new(worker.task_id.as_str().into(), agent)
-            }));
-            let placements = workers.map(|recorded| worker::place(record.spec(), &config.role, recorded));
-            let placements = placements.collect();
             let name = record.name().to_owned();
-            let job = Job::recovered(record, placements, clock.now());
-            jobs.insert(name, job);
+            jobs.insert(name, Job::recovered(record, placements, clock.now()));
         }
         let streaming = Self {
             roles: Roles::new(&config.role, framework, config.masters.clone()),
@@ -158,7 +154,7 @@ impl Streaming {
             monitors: HashMap::new(),
             worker_summaries: Arc::default(),
             cleanups: Vec::new(),
-            watches: Vec::new(),
+            watches: Monitor::new(),
             catalogue,
             held_offers: Vec::new(),
             offers_held_since: Instant::now(),
@@ -218,7 +214,7 @@ impl Streaming {
                 Effect::Keep => needs_save = true,
                 Effect::Kill(task_ids) => {
                     for task_id in task_ids {
-                        context.kill_with(&task_id.as_str().into(), Some(kill_policy(Duration::ZERO)));
+                        kill_now(context, &task_id.as_str().into());
                     }
                 }
                 Effect::Silent(agents) => {
@@ -363,14 +359,7 @@ impl Streaming {
                 continue;
             }
             tracing::info!(agent_id, "releasing agent for maintenance");
-            context.submit(Call {
-                r#type: Some(call::Type::AcceptInverseOffers.into()),
-                accept_inverse_offers: Some(call::AcceptInverseOffers {
-                    inverse_offer_ids: std::mem::take(inverse_offers),
-                    filters: None,
-                }),
-                ..Call::default()
-            });
+            context.accept_inverse_offers(std::mem::take(inverse_offers));
         }
     }
 
@@ -402,7 +391,7 @@ impl Scheduler for Streaming {
                 && let Some(attempt) = &job.record().attempt
             {
                 for worker in &attempt.workers {
-                    context.kill_with(&worker.task_id.as_str().into(), Some(kill_policy(Duration::ZERO)));
+                    kill_now(context, &worker.task_id.as_str().into());
                 }
             }
             self.update_monitors(context, &name);
@@ -484,7 +473,7 @@ impl Scheduler for Streaming {
         let is_current_task = self.jobs.get(&name).is_some_and(|job| job.has_task(task_id));
         if !is_current_task {
             if !proffer_sdk::is_terminal(state) && context.tasks().get(&status.task_id).is_some() {
-                context.kill_with(&status.task_id, Some(kill_policy(Duration::ZERO)));
+                kill_now(context, &status.task_id);
             }
             return;
         }

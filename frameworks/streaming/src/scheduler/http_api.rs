@@ -25,16 +25,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Bytes;
-use axum::extract::{DefaultBodyLimit, FromRequestParts, Path, Query, Request, State};
+use axum::extract::{DefaultBodyLimit, FromRequestParts, Path, Query, State};
 use axum::http::request::Parts;
 use axum::http::{StatusCode, header};
-use axum::middleware::{Next, from_fn};
+use axum::middleware::from_fn;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use proffer_errors::with_causes;
-use proffer_http::guard::{Hosts, check_page};
 use proffer_sdk::Caller;
+use proffer_sdk::http_api::{error_response, field_error_response, health_response, reject_cross_site, rejected};
 use proffer_sdk::proto::Rejection;
 use proffer_sdk::proto::access::Right;
 use proffer_sdk::proto::permissions::ALL;
@@ -115,11 +115,11 @@ impl Jobs {
         match changed {
             Ok(accepted) => Json(accepted).into_response(),
             Err(error @ (RequestError::Forbidden(_) | RequestError::SchedulerForbidden(_))) => {
-                (StatusCode::FORBIDDEN, Json(json!({ "error": error.to_string() }))).into_response()
+                error_response(StatusCode::FORBIDDEN, &error.to_string())
             }
             Err(RequestError::Change(ChangeError::Rejected(rejection))) => rejected(&rejection),
             Err(RequestError::Change(ChangeError::Unknown(name))) => self.not_found(&name),
-            Err(RequestError::Change(ChangeError::Conflict(text))) => conflict(&text),
+            Err(RequestError::Change(ChangeError::Conflict(text))) => error_response(StatusCode::CONFLICT, &text),
             Err(error @ (RequestError::Masters(_) | RequestError::Change(ChangeError::Store(_)))) => {
                 unavailable(&error)
             }
@@ -133,7 +133,7 @@ impl Jobs {
             true => format!("no job `{name}`; there are no jobs"),
             false => format!("no job `{name}`; existing jobs: {}", names.join(", ")),
         };
-        (StatusCode::NOT_FOUND, Json(json!({ "error": error, "field": "name" }))).into_response()
+        field_error_response(StatusCode::NOT_FOUND, &error, "name")
     }
 }
 
@@ -156,14 +156,6 @@ pub(crate) fn router(remote: Remote, default_role: String) -> Router {
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
         .layer(from_fn(reject_cross_site))
         .with_state(Api { remote, default_role })
-}
-
-/// Rejects cross-site requests from browsers (CSRF protection).
-async fn reject_cross_site(request: Request, next: Next) -> Response {
-    match check_page(&request, &Hosts::default()) {
-        Ok(()) => next.run(request).await,
-        Err(rejection) => (rejection.status, Json(json!({ "error": rejection.text }))).into_response(),
-    }
 }
 
 async fn list(jobs: Jobs) -> Response {
@@ -238,9 +230,8 @@ async fn savepoint(jobs: Jobs, Path(name): Path<String>) -> Response {
     let contact = match contact {
         Ok(Some(contact)) => contact,
         Ok(None) => {
-            return conflict(&format!(
-                "cannot take a savepoint of `{name}` because it is not running"
-            ));
+            let message = format!("cannot take a savepoint of `{name}` because it is not running");
+            return error_response(StatusCode::CONFLICT, &message);
         }
         Err(stopped) => return unavailable(&stopped),
     };
@@ -259,12 +250,7 @@ async fn show_metrics(jobs: Jobs) -> Response {
 }
 
 async fn health(State(api): State<Api>) -> Response {
-    let connected = api.remote.catalogue().connected;
-    let status = match connected {
-        true => StatusCode::OK,
-        false => StatusCode::SERVICE_UNAVAILABLE,
-    };
-    (status, Json(json!({ "connected": connected }))).into_response()
+    health_response(api.remote.catalogue().connected)
 }
 
 fn parse_spec(name: &str, body: &[u8]) -> Result<JobSpec, Rejection> {
@@ -283,16 +269,6 @@ fn parse_body<T: DeserializeOwned>(body: &[u8], accepted: &str) -> Result<T, Rej
     serde_json::from_slice(body).map_err(|error| Rejection::new("", format!("is not valid ({error})"), accepted))
 }
 
-fn rejected(rejection: &Rejection) -> Response {
-    let body = json!({ "error": rejection.to_string(), "field": rejection.field });
-    (StatusCode::BAD_REQUEST, Json(body)).into_response()
-}
-
-fn conflict(text: &str) -> Response {
-    (StatusCode::CONFLICT, Json(json!({ "error": text }))).into_response()
-}
-
 fn unavailable(error: &dyn std::error::Error) -> Response {
-    let body = json!({ "error": with_causes(error) });
-    (StatusCode::SERVICE_UNAVAILABLE, Json(body)).into_response()
+    error_response(StatusCode::SERVICE_UNAVAILABLE, &with_causes(error))
 }

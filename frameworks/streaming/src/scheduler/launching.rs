@@ -10,9 +10,9 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use proffer_sdk::offers::{Matcher, Placement};
+use proffer_sdk::offers::{Matcher, Placement, filters, ports};
 use proffer_sdk::operator::AccessClient;
-use proffer_sdk::proto::v1::{Filters, FrameworkId, Offer, OfferId};
+use proffer_sdk::proto::v1::{FrameworkId, Offer, OfferId};
 use proffer_sdk::{Context, Gang, Masters};
 use proffer_stream_engine::job_id;
 
@@ -336,18 +336,13 @@ impl Streaming {
 
 fn decline(context: &mut Context<Message>, offers: Vec<OfferId>, filter: Duration) {
     if !offers.is_empty() {
-        let refuse_seconds = Some(filter.as_secs_f64());
-        context.decline(offers, Some(Filters { refuse_seconds }));
+        context.decline(offers, Some(filters(filter)));
     }
 }
 
 /// Returns true if the offer contains the placement's port.
 fn contains_port(offer: &Offer, placement: &Placement) -> bool {
-    let ports = offer.resources.iter().filter(|resource| resource.name == "ports");
-    let mut ranges = ports
-        .filter_map(|resource| resource.ranges.as_ref())
-        .flat_map(|ranges| &ranges.range);
-    let is_offered = |port: u16| ranges.any(|range| (range.begin..=range.end).contains(&u64::from(port)));
+    let is_offered = |port: u16| ports(&offer.resources).contains_value(port.into());
     offer.agent_id == placement.agent_id && placement.ports.first().copied().is_some_and(is_offered)
 }
 

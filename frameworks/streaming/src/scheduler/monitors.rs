@@ -11,7 +11,7 @@ use proffer_sdk::Sender;
 use proffer_sdk::state::{Change, Entry, State};
 use proffer_stream_engine::state::location::StoreLocation;
 use tokio::net::TcpStream;
-use tokio::task::{JoinHandle, JoinSet};
+use tokio::task::JoinSet;
 
 use super::event_loop::Message;
 use super::job::ProbeResult;
@@ -40,20 +40,12 @@ const VISIBILITY_TIMEOUT: Duration = Duration::from_secs(3);
 /// The delay before a failed watch is retried.
 const WATCH_RETRY: Duration = Duration::from_secs(1);
 
-/// A background task that is aborted on drop.
-#[derive(Debug)]
-pub(super) struct Monitor(JoinHandle<()>);
-
-impl Drop for Monitor {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
-}
+/// Background tasks that are aborted on drop.
+pub(super) type Monitor = JoinSet<()>;
 
 /// Watches the keys that workers write in the masters' state, and sends each change to the scheduler's event loop.
-pub(super) fn watch_worker_entries(state: &State, sender: &Sender<Message>) -> Vec<Monitor> {
-    let follow = |prefix| Monitor(tokio::spawn(watch(state.clone(), prefix, sender.clone())));
-    PREFIXES.into_iter().map(follow).collect()
+pub(super) fn watch_worker_entries(state: &State, sender: &Sender<Message>) -> Monitor {
+    Monitor::from_iter(PREFIXES.map(|prefix| watch(state.clone(), prefix, sender.clone())))
 }
 
 async fn watch(state: State, prefix: &'static str, sender: Sender<Message>) {
@@ -104,7 +96,7 @@ pub(super) fn poll_status(
     summaries: WorkerSummaries,
     sender: Sender<Message>,
 ) -> Monitor {
-    Monitor(tokio::spawn(async move {
+    Monitor::from_iter([async move {
         let mut polls = 0;
         let mut is_running = false;
         loop {
@@ -127,33 +119,31 @@ pub(super) fn poll_status(
             };
             tokio::time::sleep(interval).await;
         }
-    }))
+    }])
 }
 
 /// Probes the hosts of an attempt's workers, at the workers' ports.
 pub(super) fn probe_hosts(name: String, attempt: u64, addresses: Vec<String>, sender: Sender<Message>) -> Monitor {
-    Monitor(tokio::spawn(async move {
-        let mut probes = JoinSet::new();
-        for (worker, address) in addresses.into_iter().enumerate() {
-            let (name, sender) = (name.clone(), sender.clone());
-            probes.spawn(async move {
-                loop {
-                    let (name, probe) = (name.clone(), probe(&address).await);
-                    let probed = Message::Probed {
-                        name,
-                        attempt,
-                        worker,
-                        probe,
-                    };
-                    if sender.send(probed).is_err() {
-                        return;
-                    }
-                    tokio::time::sleep(PROBE_INTERVAL).await;
+    let mut probes = Monitor::new();
+    for (worker, address) in addresses.into_iter().enumerate() {
+        let (name, sender) = (name.clone(), sender.clone());
+        probes.spawn(async move {
+            loop {
+                let (name, probe) = (name.clone(), probe(&address).await);
+                let probed = Message::Probed {
+                    name,
+                    attempt,
+                    worker,
+                    probe,
+                };
+                if sender.send(probed).is_err() {
+                    return;
                 }
-            });
-        }
-        while probes.join_next().await.is_some() {}
-    }))
+                tokio::time::sleep(PROBE_INTERVAL).await;
+            }
+        });
+    }
+    probes
 }
 
 /// Checks that the attempt's snapshot directory is visible on this host.
@@ -167,7 +157,7 @@ pub(super) fn check_snapshot_visible(
     // The path is built here, because one from a worker could point anywhere.
     let attempt_directory = format!("{id}/attempt-{attempt}");
     let place: Result<StoreLocation, _> = store.parse();
-    Monitor(tokio::spawn(async move {
+    Monitor::from_iter([async move {
         // A bucket is visible from every host.
         let Ok(StoreLocation::Directory(directory)) = place else {
             return;
@@ -182,7 +172,7 @@ pub(super) fn check_snapshot_visible(
             }
             tokio::time::sleep(PROBE_INTERVAL).await;
         }
-    }))
+    }])
 }
 
 async fn probe(address: &str) -> ProbeResult {

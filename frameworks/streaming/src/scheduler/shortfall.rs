@@ -97,15 +97,10 @@ fn free_by_agent<'a>(search: &Search<'_>, offers: impl Iterator<Item = &'a Offer
         let capacity = free_by_agent.entry(&offer.agent_id.value).or_default();
         for resource in offer.resources.iter().filter(|resource| resource.revocable.is_none()) {
             let amount = resource.scalar.as_ref().map_or(0.0, |scalar| scalar.value);
-            let ranges = resource.ranges.iter().flat_map(|ranges| &ranges.range);
             match resource.name.as_str() {
                 "cpus" => capacity.cpus += amount,
                 "mem" => capacity.mem += amount,
-                "ports" => {
-                    capacity.ports += ranges
-                        .map(|range| (range.end + 1).saturating_sub(range.begin))
-                        .sum::<u64>()
-                }
+                "ports" => capacity.ports += proffer_sdk::offers::ports([resource]).len(),
                 _ => {}
             }
         }

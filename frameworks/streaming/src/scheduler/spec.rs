@@ -154,26 +154,8 @@ mod defaults {
 impl JobSpec {
     /// Creates a SQL job with default settings.
     pub fn sql(name: impl Into<String>, script: impl Into<String>) -> Self {
-        Self {
-            name: name.into(),
-            sql: Some(script.into()),
-            program: Vec::new(),
-            image: None,
-            volumes: Vec::new(),
-            artifacts: Vec::new(),
-            env: BTreeMap::new(),
-            workers: defaults::workers(),
-            workers_min: None,
-            workers_max: None,
-            cpus: defaults::cpus(),
-            mem: defaults::mem(),
-            role: None,
-            user: None,
-            epoch_ms: defaults::epoch_ms(),
-            store: None,
-            restart: RestartPolicy::default(),
-            silence_ms: defaults::silence_ms(),
-        }
+        let fields = serde_json::json!({ "name": name.into(), "sql": script.into() });
+        serde_json::from_value(fields).expect("all other fields have defaults")
     }
 
     /// Parses and validates a specification in YAML or JSON.

@@ -27,7 +27,7 @@ pub(super) fn to_event(status: &TaskStatus) -> Option<TaskEvent> {
         // The task was never launched, or the master does not know it. `NoRoom` makes the job look for new resources.
         TaskDropped | TaskUnknown => Some(TaskEvent::NoRoom),
         TaskUnreachable | TaskLost | TaskGone | TaskGoneByOperator => lost(Fault::Agent),
-        TaskKilled if status.reason.is_some() && status.reason() == Reason::AgentDraining => lost(Fault::Agent),
+        TaskKilled if status.reason() == Reason::AgentDraining => lost(Fault::Agent),
         TaskKilled => lost(Fault::Others),
         TaskError => lost(Fault::Own),
         TaskFailed if status.reason() == Reason::ContainerLimitationMemory => lost(Fault::Own),

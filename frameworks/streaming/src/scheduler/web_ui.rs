@@ -104,34 +104,21 @@ fn percent(share: f64) -> f64 {
     (share * 100.0).round()
 }
 
-/// The health summary of a job. `finding` is the id under which the masters list the problem, if there is one.
-#[derive(Debug, Default)]
-struct HealthSummary {
-    condition: Condition,
-    state: &'static str,
-    text: String,
-    finding: Option<&'static str>,
-    reason: Option<String>,
+/// Returns the health fields of a workload.
+fn summary(condition: Condition, state: &str, text: String) -> Subject {
+    Subject {
+        condition: Some(condition.into()),
+        state: Some(state.to_owned()),
+        text: Some(text),
+        ..Subject::default()
+    }
 }
 
-impl HealthSummary {
-    fn new(condition: Condition, state: &'static str, text: String) -> Self {
-        Self {
-            condition,
-            state,
-            text,
-            ..Self::default()
-        }
-    }
-
-    fn with_finding(self, finding: &'static str, reason: Option<String>) -> Self {
-        let finding = Some(finding);
-        Self {
-            finding,
-            reason,
-            ..self
-        }
-    }
+/// Adds the id under which the masters list a problem, and its reason.
+fn with_finding(mut health: Subject, finding: &str, reason: Option<String>) -> Subject {
+    health.finding = Some(finding.to_owned());
+    health.reason = reason;
+    health
 }
 
 fn to_workload(job: &JobStatus, history: &JobHistory, workers: &[WorkerSummary], role: &str) -> Subject {
@@ -139,7 +126,6 @@ fn to_workload(job: &JobStatus, history: &JobHistory, workers: &[WorkerSummary],
     // `list` permission, so they are built from the redacted status.
     let (details, job) = (details(job, history, workers), &redact::job(job));
     let (spec, report) = (&job.versions.spec, job.report.as_ref());
-    let health = summarize(job, history);
     let has_ended = job.phase == JobPhase::Ended;
     let metric = |name: &str, value: f64, unit: &str| Figure {
         name: name.to_owned(),
@@ -167,35 +153,26 @@ fn to_workload(job: &JobStatus, history: &JobHistory, workers: &[WorkerSummary],
     }
     let workers = job.attempt.iter().filter(|attempt| !attempt.over);
     let workers = workers.flat_map(|attempt| attempt.workers.iter().enumerate());
-    let is_running = matches!(job.phase, JobPhase::Running | JobPhase::Draining | JobPhase::Stopping);
+    let (condition, state) = match job.phase {
+        JobPhase::Running | JobPhase::Draining | JobPhase::Stopping => (Condition::Good, "running"),
+        _ => (Condition::Changing, "starting"),
+    };
     let parts = workers.map(|(index, worker)| Part {
         name: index.to_string(),
         task_id: Some(worker.task_id.as_str().into()),
-        condition: Some(
-            if is_running {
-                Condition::Good
-            } else {
-                Condition::Changing
-            }
-            .into(),
-        ),
-        state: Some(if is_running { "running" } else { "starting" }.to_owned()),
+        condition: Some(condition.into()),
+        state: Some(state.to_owned()),
         text: trouble_of(report, index),
     });
     Subject {
         kind: KIND.to_owned(),
         name: spec.name.clone(),
         role: Some(spec.role_or(role).to_owned()),
-        condition: Some(health.condition.into()),
-        state: Some(health.state.to_owned()),
-        text: Some(health.text),
-        since: None,
         figures,
         parts: parts.collect(),
         path: Some(format!("/v1/jobs/{}", spec.name)),
         details: Some(details.to_string()),
-        finding: health.finding.map(str::to_owned),
-        reason: health.reason,
+        ..summarize(job, history)
     }
 }
 
@@ -249,27 +226,33 @@ fn trouble_of(report: Option<&Status>, worker: usize) -> Option<String> {
     Some(format!("{}: {}", trouble.place, trouble.text))
 }
 
-fn summarize(job: &JobStatus, history: &JobHistory) -> HealthSummary {
+fn summarize(job: &JobStatus, history: &JobHistory) -> Subject {
     let name = job.name();
-    let summary = HealthSummary::new;
     match (&job.outcome, job.phase) {
         (Some(Outcome::Finished), _) => summary(Condition::Away, "finished", format!("{name} has read all its input.")),
         (Some(Outcome::Stopped), _) => summary(Condition::Away, "stopped", format!("{name} was stopped.")),
         (Some(Outcome::Cancelled), _) => summary(Condition::Away, "cancelled", format!("{name} was cancelled.")),
-        (Some(Outcome::Failed(reason)), _) => summary(Condition::Bad, "failed", format!("{name} has failed."))
-            .with_finding("job-failed", Some(reason.clone())),
+        (Some(Outcome::Failed(reason)), _) => {
+            let failed = summary(Condition::Bad, "failed", format!("{name} has failed."));
+            with_finding(failed, "job-failed", Some(reason.clone()))
+        }
         (None, JobPhase::Waiting) => {
             let waits_for = job.waits_for.as_deref().unwrap_or("its restart backoff");
             let reason = job.shortfall.as_ref().or(job.last_failure.as_ref());
             let text = format!("{name} is not running: it is waiting for {waits_for}.");
             // The masters' findings compare this state.
-            summary(Condition::Troubled, "waits", text).with_finding("job-behind", reason.cloned())
+            with_finding(
+                summary(Condition::Troubled, "waits", text),
+                "job-behind",
+                reason.cloned(),
+            )
         }
         (None, JobPhase::Starting) => match job.report.as_ref().and_then(|report| report.troubles.first()) {
             None => summary(Condition::Changing, "starting", format!("{name} is starting.")),
             Some(trouble) => {
                 let text = format!("{name} is not running: its start is delayed.");
-                summary(Condition::Troubled, "starting", text).with_finding("job-behind", Some(trouble.text.clone()))
+                let delayed = summary(Condition::Troubled, "starting", text);
+                with_finding(delayed, "job-behind", Some(trouble.text.clone()))
             }
         },
         (None, JobPhase::Draining) => summary(
@@ -287,19 +270,18 @@ fn summarize(job: &JobStatus, history: &JobHistory) -> HealthSummary {
 }
 
 /// Summarizes a running job by its most serious problem.
-fn summarize_running(job: &JobStatus, history: &JobHistory) -> HealthSummary {
+fn summarize_running(job: &JobStatus, history: &JobHistory) -> Subject {
     let name = job.name();
     let Some(report) = &job.report else {
-        return HealthSummary::new(Condition::Good, "running", format!("{name} is running."));
+        return summary(Condition::Good, "running", format!("{name} is running."));
     };
-    let degraded =
-        |text, reason| HealthSummary::new(Condition::Troubled, "degraded", text).with_finding("job-restarts", reason);
+    let degraded = |text, reason| with_finding(summary(Condition::Troubled, "degraded", text), "job-restarts", reason);
     let restarts = history.restarts();
     if restarts >= FREQUENT_RESTARTS {
         let text = format!("{name} restarted {restarts} times within 10 min.");
         return degraded(text, job.last_failure.clone());
     }
-    let behind = |text, reason| HealthSummary::new(Condition::Bad, "behind", text).with_finding("job-behind", reason);
+    let behind = |text, reason| with_finding(summary(Condition::Bad, "behind", text), "job-behind", reason);
     let trouble = report.troubles.first();
     let trouble = trouble.map(|trouble| format!("{}: {}", trouble.place, trouble.text));
     let trouble = job.trouble.clone().or(trouble);
@@ -332,9 +314,9 @@ fn summarize_running(job: &JobStatus, history: &JobHistory) -> HealthSummary {
         ..=LAG_MAX_MS => format!("{name} is keeping up."),
         _ => format!("{name} is {lag_text} behind, and catching up."),
     };
-    HealthSummary {
+    Subject {
         reason: bottleneck(report),
-        ..HealthSummary::new(Condition::Good, "running", text)
+        ..summary(Condition::Good, "running", text)
     }
 }
 

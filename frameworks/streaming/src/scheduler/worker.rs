@@ -8,10 +8,11 @@ use proffer_http::client::{Answer, ClientError, Request};
 use proffer_sdk::offers::{Placement, TaskShape};
 use proffer_sdk::proto::secrets;
 use proffer_sdk::proto::v1::{
-    CommandInfo, DurationInfo, Environment, KillPolicy, Resource, TaskInfo, Volume, command_info, container_info,
-    environment, resource, value, volume,
+    CommandInfo, Environment, Resource, TaskId, TaskInfo, Volume, command_info, container_info, environment, resource,
+    value, volume,
 };
-use proffer_sdk::{CREDENTIAL_VARIABLE, Task};
+use proffer_sdk::task::kill_policy;
+use proffer_sdk::{CREDENTIAL_VARIABLE, Context, Task};
 use proffer_stream_engine::state::location::StoreLocation;
 use proffer_task_spec::env::secret_of;
 use proffer_task_spec::task_info;
@@ -86,14 +87,12 @@ pub(super) fn task(
         checksum: artifact.checksum.clone(),
     });
     let command = CommandInfo {
-        shell: Some(false),
-        value: argv.first().cloned(),
-        arguments: argv.clone(),
         environment: Some(Environment {
             variables: variables.chain([secret_variable(ASSIGNMENT_VARIABLE, &text)]).collect(),
         }),
         uris: uris.collect(),
         user: spec.user.clone(),
+        ..task_info::exec_command(argv.clone())
     };
     let info = TaskInfo {
         name: format!("{}.{}", spec.name, assignment.index),
@@ -160,12 +159,9 @@ fn secret_variable(name: &str, value: &str) -> environment::Variable {
     task_info::secret_variable(name, secrets::of(value.as_bytes()))
 }
 
-/// A kill policy with this grace period.
-pub(super) fn kill_policy(time: Duration) -> KillPolicy {
-    let nanoseconds = i64::try_from(time.as_nanos()).unwrap_or(i64::MAX);
-    KillPolicy {
-        grace_period: Some(DurationInfo { nanoseconds }),
-    }
+/// Kills a task without a grace period.
+pub(super) fn kill_now<M>(context: &mut Context<M>, task_id: &TaskId) {
+    context.kill_with(task_id, Some(kill_policy(Duration::ZERO)));
 }
 
 /// Reconstructs the placement of a worker that a previous scheduler launched.

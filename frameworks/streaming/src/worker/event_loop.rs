@@ -18,6 +18,7 @@ use proffer_stream_engine::dataflow::{End, Event, Graph, Order};
 use proffer_stream_engine::job_id;
 use proffer_stream_engine::sql::PlannerVersion;
 use proffer_stream_engine::state::manifest::Report;
+use proffer_units::unix_time;
 use tokio::sync::mpsc;
 use tokio::time::{Interval, MissedTickBehavior, interval, timeout};
 
@@ -553,7 +554,7 @@ impl EventLoop {
     }
 
     fn detailed_status(&self) -> DetailedStatus {
-        let clock = i64::try_from(now_ms()).unwrap_or(i64::MAX);
+        let clock = unix_time::milliseconds(unix_time::now());
         let per_worker = self.lead.iter().flat_map(|lead| &lead.worker_metrics).map(|metrics| {
             let mut vertices = rates::sum(std::iter::once(&*metrics.vertices), clock);
             self.connect_vertices(&mut vertices);
@@ -568,7 +569,7 @@ impl EventLoop {
     fn status(&self) -> Status {
         let local_metrics = std::slice::from_ref(&self.metrics);
         let worker_metrics = self.lead.as_ref().map_or(local_metrics, |lead| &lead.worker_metrics);
-        let clock = i64::try_from(now_ms()).unwrap_or(i64::MAX);
+        let clock = unix_time::milliseconds(unix_time::now());
         let troubles = worker_metrics
             .iter()
             .flat_map(|metrics| metrics.troubles.iter().cloned());

@@ -28,11 +28,7 @@ pub(super) fn expect_peer_exits() {
 pub(super) fn install_panic_hook(input_tx: mpsc::UnboundedSender<Input>) {
     let main_thread = thread::current().id();
     std::panic::set_hook(Box::new(move |info| {
-        let payload = info.payload();
-        let message = payload.downcast_ref::<&str>().copied();
-        let message = message
-            .or_else(|| payload.downcast_ref::<String>().map(String::as_str))
-            .unwrap_or("panic");
+        let message = info.payload_as_str().unwrap_or("panic");
         // timely documents this message prefix as stable, so that applications can match it.
         if message.starts_with("timely communication error:") {
             if PEERS_MAY_EXIT.load(Ordering::Acquire) {

@@ -48,7 +48,7 @@ pub enum StopBlocker {
     /// The member with this index is not ready.
     NotReady(u32),
     /// The member with this index stops first.
-    Turn(u32),
+    After(u32),
     /// The gate has not passed.
     Gate,
 }
@@ -305,7 +305,7 @@ impl Service {
             let blocker = match (blocker, next) {
                 (Some(blocker), _) => blocker,
                 (None, Some(next)) if is_cleared => StopBlocker::Stopping(next),
-                (None, Some(next)) if next != index => StopBlocker::Turn(next),
+                (None, Some(next)) if next != index => StopBlocker::After(next),
                 (None, _) => StopBlocker::Gate,
             };
             self.stops.pending.insert(index, (cause, blocker));
@@ -362,7 +362,7 @@ impl Service {
         }
         let highest = *self.slots.keys().next_back()?;
         (cause == StopCause::ScaleDown && index < highest && !self.is_wanted(highest))
-            .then_some(StopBlocker::Turn(highest))
+            .then_some(StopBlocker::After(highest))
     }
 
     /// Returns true if the next member needs no gate, or has passed it. Otherwise requests a run of the gate.

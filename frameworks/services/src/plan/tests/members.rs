@@ -245,7 +245,7 @@ fn a_gate_counts_only_if_all_peers_stayed_ready_while_it_ran() {
     bench.update();
     let first = bench.service().gate().unwrap().clone();
     assert_eq!((first.index, bench.blocker(0)), (0, Some(StopBlocker::Gate)));
-    assert_eq!(bench.blocker(2), Some(StopBlocker::Turn(0)));
+    assert_eq!(bench.blocker(2), Some(StopBlocker::After(0)));
     bench.set_ready(2, false);
     bench.set_ready(2, true);
     bench.pass_gate(first.serial);

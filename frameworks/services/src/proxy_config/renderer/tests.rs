@@ -158,7 +158,7 @@ fn a_specific_address_is_no_way_around_the_shared_listener() {
             ("90", true),
             ("91", false),
         ] {
-            let rendered = template.make(&json!({"services": {"a": service(1, "listen", listen, 1)}}));
+            let rendered = template.render_with_warnings(&json!({"services": {"a": service(1, "listen", listen, 1)}}));
             assert_eq!(
                 rendered.unwrap().listeners.len(),
                 usize::from(is_granted),

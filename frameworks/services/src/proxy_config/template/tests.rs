@@ -133,7 +133,7 @@ fn nginx_accepts_the_rendered_template() {
 fn skipped_items_produce_warnings() {
     for (name, _) in BUILT_IN {
         let template = Template::open(name, BTreeMap::new()).unwrap();
-        let warnings = template.make(&directory()).unwrap().warnings;
+        let warnings = template.render_with_warnings(&directory()).unwrap().warnings;
         let host = "skipping evil.1: its host \"h\" has no address";
         assert!(warnings.iter().any(|text| text == host), "{warnings:?}");
         assert!(

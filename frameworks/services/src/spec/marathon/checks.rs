@@ -80,11 +80,7 @@ fn convert_probe(kind: &str, value: Value, draft: &mut Draft) -> Option<Probe> {
     let mut fields = draft.open(&path, value)?;
     let probe = if kind == "exec" {
         let command: Option<Value> = fields.nullable("command", "a map with `shell`");
-        let line = command.as_ref().and_then(|command| command["shell"].as_str());
-        if line.is_none() {
-            fields.reject(Rejection::new("command.shell", "is missing", "a shell command"));
-        }
-        Probe::Command(escape_placeholders(line.unwrap_or_default()))
+        shell_probe(&mut fields, command, "shell")
     } else {
         let index = fields.integer("portIndex", "the index of a port");
         let number = fields.integer("port", "a port");
@@ -124,13 +120,7 @@ fn convert_health_check(fields: &mut FieldReader, path: &str, draft: &mut Draft)
             path: absolute_path(url),
         },
         "TCP" | "MESOS_TCP" => Probe::Tcp { port: port() },
-        "COMMAND" => {
-            let line = command.as_ref().and_then(|command| command["value"].as_str());
-            if line.is_none() {
-                fields.reject(Rejection::new("command.value", "is missing", "a shell command"));
-            }
-            Probe::Command(escape_placeholders(line.unwrap_or_default()))
-        }
+        "COMMAND" => shell_probe(fields, command, "value"),
         _ => {
             let accepted = "HTTP, MESOS_HTTP, TCP, MESOS_TCP or COMMAND";
             draft.add_unsupported(format!("{path}.protocol"), "is not supported", accepted);
@@ -171,6 +161,19 @@ fn convert_readiness_check(fields: &mut FieldReader, path: &str, draft: &mut Dra
             path: absolute_path(url),
         })
     })
+}
+
+/// Converts a `command` whose field `key` has the command line.
+fn shell_probe(fields: &mut FieldReader, command: Option<Value>, key: &str) -> Probe {
+    let line = command.as_ref().and_then(|command| command[key].as_str());
+    if line.is_none() {
+        fields.reject(Rejection::new(
+            format!("command.{key}"),
+            "is missing",
+            "a shell command",
+        ));
+    }
+    Probe::Command(escape_placeholders(line.unwrap_or_default()))
 }
 
 /// Adds a leading slash, as Marathon does.

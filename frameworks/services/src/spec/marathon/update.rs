@@ -4,7 +4,7 @@ use proffer_proto::Rejection;
 use serde_json::Value;
 
 use super::super::fields::{FieldReader, describe_value};
-use super::super::{Backoff, Operator, Partition, ServiceSpec, UpdatePolicy};
+use super::super::{Backoff, Partition, ServiceSpec, UpdatePolicy};
 use super::application::Draft;
 
 pub(super) fn convert(fields: &mut FieldReader, draft: &mut Draft) {
@@ -94,12 +94,8 @@ fn convert_upgrade_strategy(fields: &mut FieldReader, draft: &mut Draft) {
 /// Returns true if instances need something exclusive, such as a fixed port or a volume, so that no additional instance
 /// can be placed during an update.
 fn cannot_surge(spec: &ServiceSpec) -> bool {
-    let limits_count = |operator: &Operator| matches!(operator, Operator::Unique | Operator::MaxPer(_));
     spec.is_stateful()
         || spec.gpus > 0
         || spec.ports.iter().any(|port| port.port != 0)
-        || spec
-            .constraints
-            .iter()
-            .any(|constraint| limits_count(&constraint.operator))
+        || spec.constraints.iter().any(|rule| rule.operator.limits_count())
 }
