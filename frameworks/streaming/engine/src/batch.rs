@@ -71,11 +71,7 @@ pub(crate) fn row_text(batch: &RecordBatch, columns: std::ops::Range<usize>, row
         text.push_str(&if is_unquoted { value } else { quoted(&value) });
     }
     text.push('}');
-    let mut end = text.len().min(ROW_TEXT_BYTES_MAX);
-    while !text.is_char_boundary(end) {
-        end -= 1;
-    }
-    text.truncate(end);
+    text.truncate(text.floor_char_boundary(ROW_TEXT_BYTES_MAX));
     text
 }
 

@@ -43,21 +43,24 @@ pub enum Accepts {
     Changes,
 }
 
+pub(crate) fn has_option(options: &BTreeMap<String, String>, key: &str, value: &str) -> bool {
+    options.get(key).is_some_and(|text| text == value)
+}
+
 /// Returns true if a source with these validated options is bounded.
 pub fn has_end(options: &BTreeMap<String, String>) -> bool {
-    let has_option = |key: &str, value: &str| options.get(key).is_some_and(|text| text == value);
     match options.get("connector").map(String::as_str) {
         _ if is_lookup(options) => true,
-        Some("files" | "postgres" | "socket") => has_option("bounded", "true"),
+        Some("files" | "postgres" | "socket") => has_option(options, "bounded", "true"),
         Some("generator") => options.contains_key("rows"),
-        Some("kafka") => has_option("end", "latest"),
+        Some("kafka") => has_option(options, "end", "latest"),
         _ => false,
     }
 }
 
 /// Returns true if these options declare a lookup table, which joins query by key and nothing scans.
 pub(crate) fn is_lookup(options: &BTreeMap<String, String>) -> bool {
-    options.get("lookup").is_some_and(|value| value == "true")
+    has_option(options, "lookup", "true")
 }
 
 /// Returns the kinds of change that a sink with these validated options accepts.
@@ -74,14 +77,12 @@ pub fn accepts(schema: &SchemaRef, options: &BTreeMap<String, String>) -> Accept
 /// Returns the columns by which rows must be routed to a sink, or `None` if each worker writes its own rows. Without
 /// columns, one worker writes all rows.
 pub(crate) fn routing_key(schema: &SchemaRef, options: &BTreeMap<String, String>) -> Option<Vec<usize>> {
-    let has_option = |key: &str, value: &str| options.get(key).is_some_and(|text| text == value);
+    let is_postgres = has_option(options, "connector", "postgres");
     match accepts(schema, options) {
-        _ if has_option("format", TABLE_FORMAT) => Some(Vec::new()),
+        _ if has_option(options, "format", TABLE_FORMAT) => Some(Vec::new()),
         // In one transaction, a unique value can move from any row to any other.
-        Accepts::Keys(key) if has_option("connector", "postgres") => match has_option(PARALLEL_OPTION, "true") {
-            true => Some(key),
-            false => Some(Vec::new()),
-        },
+        Accepts::Keys(_) if is_postgres && !has_option(options, PARALLEL_OPTION, "true") => Some(Vec::new()),
+        Accepts::Keys(key) if is_postgres => Some(key),
         _ => None,
     }
 }
@@ -89,9 +90,9 @@ pub(crate) fn routing_key(schema: &SchemaRef, options: &BTreeMap<String, String>
 /// Returns true if a sink with these validated options stages output in another system, which a cancelled job must
 /// clean up: open Kafka transactions, or objects in S3.
 pub fn needs_cleanup(options: &BTreeMap<String, String>) -> bool {
-    let has_option = |key: &str, value: &str| options.get(key).is_some_and(|text| text.eq_ignore_ascii_case(value));
+    let is_set_to = |key: &str, value: &str| options.get(key).is_some_and(|text| text.eq_ignore_ascii_case(value));
     let is_in_s3 = options.get("path").is_some_and(|path| path.starts_with(S3_SCHEME));
-    is_in_s3 || has_option("connector", "kafka") && !has_option("guarantee", "at-least-once")
+    is_in_s3 || is_set_to("connector", "kafka") && !is_set_to("guarantee", "at-least-once")
 }
 
 /// Returns true if a sink is configured to write every change, even for bounded input.

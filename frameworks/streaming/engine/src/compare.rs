@@ -171,8 +171,8 @@ impl<'a> Pair<'a> {
             let bit = |word: u64, (left, right): (&T, &T)| word << 1 | u64::from(operator(*left, *right));
             left.iter().zip(right).rev().fold(0, bit).to_le()
         };
-        let compare_chunks: Vec<u64> = (0..self.rows).step_by(64).map(word).collect();
-        BooleanBuffer::new(Buffer::from_vec(compare_chunks), 0, self.rows)
+        let words: Vec<u64> = (0..self.rows).step_by(64).map(word).collect();
+        BooleanBuffer::new(Buffer::from_vec(words), 0, self.rows)
     }
 }
 

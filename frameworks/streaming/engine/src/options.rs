@@ -1,7 +1,10 @@
 //! Connector options from a `WITH` clause. All are validated at planning time, and unknown ones are rejected.
 
 use std::collections::BTreeMap;
+use std::ops::RangeBounds;
 use std::str::FromStr;
+
+use arrow_schema::Schema;
 
 /// An invalid option of a connector or a format.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -66,6 +69,19 @@ impl Options {
         self.text(key).map(parse).transpose()
     }
 
+    /// Takes and parses an optional number, which must be in `range`.
+    pub(crate) fn in_range<T: FromStr + PartialOrd>(
+        &mut self,
+        key: &'static str,
+        range: impl RangeBounds<T>,
+        expected: &str,
+    ) -> Result<Option<T>, OptionError> {
+        match self.parsed(key, expected)? {
+            Some(number) if !range.contains(&number) => Err(OptionError::new(key, expected)),
+            number => Ok(number),
+        }
+    }
+
     /// Takes an option that is `'true'` or `'false'`.
     pub fn flag(&mut self, key: &'static str, default: bool) -> Result<bool, OptionError> {
         Ok(self.parsed(key, "true or false")?.unwrap_or(default))
@@ -83,17 +99,25 @@ impl Options {
             .ok_or_else(|| OptionError::new(key, format!("one of {}", words())))
     }
 
+    /// Takes an optional, comma-separated list of column names, and returns their indices in `schema`.
+    pub(crate) fn columns(&mut self, key: &'static str, schema: &Schema) -> Result<Option<Vec<usize>>, OptionError> {
+        let index = |name: &str| {
+            schema.index_of(name.trim()).map_err(|_| {
+                let names: Vec<&str> = schema.fields().iter().map(|field| field.name().as_str()).collect();
+                OptionError::new(key, format!("comma-separated column names out of {}", names.join(", ")))
+            })
+        };
+        let names = self.text(key);
+        names.map(|names| names.split(',').map(index).collect()).transpose()
+    }
+
     /// Takes all options whose names start with `prefix`, keyed by the rest of their names.
     pub fn prefixed(&mut self, prefix: &'static str) -> BTreeMap<String, String> {
         self.known_keys.push(prefix);
-        let keys: Vec<String> = self
-            .remaining
-            .keys()
-            .filter(|key| key.starts_with(prefix))
-            .cloned()
-            .collect();
-        let take = |key: String| Some((key[prefix.len()..].to_owned(), self.remaining.remove(&key)?));
-        keys.into_iter().filter_map(take).collect()
+        let taken = self.remaining.extract_if(.., |key, _| key.starts_with(prefix));
+        taken
+            .map(|(key, value)| (key[prefix.len()..].to_owned(), value))
+            .collect()
     }
 
     /// Fails if an unknown option is left.

@@ -18,6 +18,18 @@ pub struct ReadResult {
     pub bytes: u64,
 }
 
+impl ReadResult {
+    /// Returns true if there are rows or rejected records.
+    pub(crate) fn has_records(&self) -> bool {
+        !self.batches.is_empty() || !self.rejected.is_empty()
+    }
+
+    /// Adds a dead letter.
+    pub(crate) fn reject(&mut self, error: &DecodeError, location: String, record: &[u8]) {
+        self.rejected.push(Rejected::new(error, location, record));
+    }
+}
+
 /// A record that failed to decode, and becomes a dead letter.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rejected {

@@ -57,20 +57,26 @@ impl Unit {
         ("YEAR", Unit::Year),
     ];
 
-    /// Returns the length in milliseconds as `Ok`. A month, quarter or year has its length in months, as `Err`.
-    pub(crate) fn length(self) -> Result<i64, i64> {
-        Ok(match self {
-            Unit::Millisecond => 1,
-            Unit::Second => 1_000,
-            Unit::Minute => 60_000,
-            Unit::Hour => 3_600_000,
-            Unit::Day => 86_400_000,
-            Unit::Week => 7 * 86_400_000,
-            Unit::Month => return Err(1),
-            Unit::Quarter => return Err(3),
-            Unit::Year => return Err(12),
-        })
+    pub(crate) fn length(self) -> Length {
+        match self {
+            Unit::Millisecond => Length::Ms(1),
+            Unit::Second => Length::Ms(1_000),
+            Unit::Minute => Length::Ms(60_000),
+            Unit::Hour => Length::Ms(3_600_000),
+            Unit::Day => Length::Ms(DAY),
+            Unit::Week => Length::Ms(7 * DAY),
+            Unit::Month => Length::Months(1),
+            Unit::Quarter => Length::Months(3),
+            Unit::Year => Length::Months(12),
+        }
     }
+}
+
+/// The length of a unit or an interval. Months have no fixed number of milliseconds.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Length {
+    Ms(i64),
+    Months(i64),
 }
 
 /// A field of a timestamp, as EXTRACT returns it.

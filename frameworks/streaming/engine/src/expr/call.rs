@@ -16,6 +16,7 @@ mod time_of_day;
 pub(crate) use self::arithmetic::integer_value;
 pub(crate) use self::datetime::{unit, unit_names};
 pub(super) use self::predicate::float_bits;
+pub(super) use self::signature::signature_name;
 
 use self::arithmetic::rounding;
 use self::predicate::{common, comparable};
@@ -51,46 +52,21 @@ impl CallError {
     }
 }
 
-/// The functions whose type checking needs more than a fixed signature.
-const SPECIAL: &[&str] = &[
-    "ABS",
-    "CEIL",
-    "CEILING",
-    "COALESCE",
-    "CONVERT_TZ",
-    "CURRENT_DATE",
-    "CURRENT_TIME",
-    "DATE_FORMAT",
-    "DATE_PART",
-    "DATE_TRUNC",
-    "DATEDIFF",
-    "DAYOFWEEK",
-    "FLOOR",
-    "FROM_UNIXTIME",
-    "GREATEST",
-    "IF",
-    "IFNULL",
-    "INSTR",
-    "JSON_QUERY",
-    "JSON_VALUE",
-    "LEAST",
-    "LOCALTIME",
-    "LOCATE",
-    "LOG",
-    "MOD",
-    "NULLIF",
-    "REGEXP_EXTRACT",
-    "REGEXP_LIKE",
-    "REGEXP_REPLACE",
-    "ROUND",
-    "SIGN",
-    "TIMESTAMPADD",
-    "TIMESTAMPDIFF",
-    "TO_DATE",
-    "TO_TIMESTAMP",
-    "TO_TIMESTAMP_LTZ",
-    "TRUNCATE",
-    "UNIX_TIMESTAMP",
+/// The functions whose type checking needs more than a fixed signature, by their minimum and maximum number of
+/// arguments.
+const SPECIAL: &[(usize, usize, &[&str])] = &[
+    (0, 0, &["CURRENT_DATE", "CURRENT_TIME", "LOCALTIME"]),
+    (0, 2, &["UNIX_TIMESTAMP"]),
+    (1, 1, &["ABS", "CEIL", "CEILING", "DAYOFWEEK", "FLOOR", "SIGN"]),
+    (1, 2, &["LOG", "ROUND", "TRUNCATE"]),
+    (1, 2, &["FROM_UNIXTIME", "TO_DATE", "TO_TIMESTAMP", "TO_TIMESTAMP_LTZ"]),
+    (1, usize::MAX, &["COALESCE", "GREATEST", "LEAST"]),
+    (2, 2, &["IFNULL", "MOD", "NULLIF"]),
+    (2, 2, &["DATE_FORMAT", "DATE_PART", "DATEDIFF"]),
+    (2, 2, &["INSTR", "JSON_QUERY", "JSON_VALUE", "LOCATE", "REGEXP_LIKE"]),
+    (2, 3, &["DATE_TRUNC", "REGEXP_EXTRACT"]),
+    (3, 3, &["IF", "REGEXP_REPLACE"]),
+    (3, 3, &["CONVERT_TZ", "TIMESTAMPADD", "TIMESTAMPDIFF"]),
 ];
 
 /// The names of all functions that [`Expr::call`] knows, sorted.
@@ -98,7 +74,7 @@ pub fn function_names() -> Vec<&'static str> {
     let mut names: Vec<&str> = SIGNATURES
         .iter()
         .map(|signature| signature.name)
-        .chain(SPECIAL.iter().copied())
+        .chain(SPECIAL.iter().flat_map(|(.., names)| names.iter().copied()))
         .chain(nested::NAMES)
         .chain(library::names())
         .collect();
@@ -119,40 +95,17 @@ impl Expr {
         if let Some(found) = SIGNATURES.iter().find(|signature| signature.name == name) {
             return found.call(arguments);
         }
-        let check_count = |range: std::ops::RangeInclusive<usize>| {
-            if range.contains(&arguments.len()) {
-                return Ok(());
-            }
-            let (min, max) = range.into_inner();
-            let expected = match min == max {
-                true => format!("{min}"),
-                false if max == usize::MAX => format!("at least {min}"),
-                false => format!("{min} to {max}"),
+        if let Some(&(min, max, _)) = SPECIAL.iter().find(|(.., names)| names.contains(&name.as_str()))
+            && !(min..=max).contains(&arguments.len())
+        {
+            let expected = match max {
+                usize::MAX => format!("at least {min}"),
+                _ if min == max => format!("{min}"),
+                _ => format!("{min} to {max}"),
             };
-            let message = format!(
-                "wrong number of arguments for {name}: expected {expected}, found {}",
-                arguments.len()
-            );
-            Err(CallError::new(message))
-        };
-        let checked = match name.as_str() {
-            "ABS" | "CEIL" | "CEILING" | "FLOOR" | "SIGN" => check_count(1..=1),
-            "CURRENT_DATE" | "CURRENT_TIME" | "LOCALTIME" => check_count(0..=0),
-            "UNIX_TIMESTAMP" => check_count(0..=2),
-            "DAYOFWEEK" => check_count(1..=1),
-            "ROUND" | "TRUNCATE" | "TO_DATE" | "TO_TIMESTAMP" | "TO_TIMESTAMP_LTZ" | "FROM_UNIXTIME" | "LOG" => {
-                check_count(1..=2)
-            }
-            "MOD" | "NULLIF" | "IFNULL" | "DATE_FORMAT" | "JSON_VALUE" | "JSON_QUERY" | "REGEXP_LIKE" | "INSTR"
-            | "LOCATE" | "DATEDIFF" | "DATE_PART" => check_count(2..=2),
-            "DATE_TRUNC" => check_count(2..=3),
-            "CONVERT_TZ" => check_count(3..=3),
-            "REGEXP_EXTRACT" => check_count(2..=3),
-            "IF" | "REGEXP_REPLACE" | "TIMESTAMPADD" | "TIMESTAMPDIFF" => check_count(3..=3),
-            _ => check_count(1..=usize::MAX),
-        };
-        if SPECIAL.contains(&name.as_str()) {
-            checked?;
+            let found = arguments.len();
+            let message = format!("wrong number of arguments for {name}: expected {expected}, found {found}");
+            return Err(CallError::new(message));
         }
         match nested::call(&name, &arguments).or_else(|| library::call(&name, &arguments)) {
             Some(result) => result,
@@ -172,16 +125,11 @@ pub(super) fn constant_text(expr: &Expr, argument: usize, description: &str) -> 
 }
 
 pub(super) fn constant_integer(expr: &Expr, argument: usize, description: &str) -> Result<i64, CallError> {
-    match expr.as_literal() {
-        Some(Value::Int(value)) => Ok(i64::from(*value)),
-        Some(Value::BigInt(value)) => Ok(*value),
-        _ => Err(CallError::at(
-            argument,
-            format!("{description} must be an integer constant"),
-        )),
-    }
+    let error = || CallError::at(argument, format!("{description} must be an integer constant"));
+    expr.as_integer().ok_or_else(error)
 }
 
+/// Binds a function of [`SPECIAL`], whose number of arguments is already checked. Any other name is unknown.
 fn bind_special(name: &str, arguments: Vec<Expr>) -> Result<Expr, CallError> {
     let mut args = arguments.into_iter();
     let mut next = || args.next().unwrap_or_else(|| Expr::literal(Value::Null));

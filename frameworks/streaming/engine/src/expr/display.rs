@@ -2,7 +2,8 @@
 
 use std::fmt;
 
-use super::function::{Change, Comparison, Ends, Function, Math, Part, Step, Unit};
+use super::call::signature_name;
+use super::function::{Comparison, Function, Part, Step, Unit};
 use super::value::type_name;
 use super::{Expr, Kind, Value};
 use crate::expr::call::library::Library;
@@ -55,14 +56,7 @@ impl Expr {
                 write!(f, "PREDICT({}, {})", model.name, Listed(arguments))
             }
             (Function::IsNull, [operand]) => write!(f, "{} IS NULL", Parenthesized(operand)),
-            (Function::Is(truth), [operand]) => {
-                write!(
-                    f,
-                    "{} IS {}",
-                    Parenthesized(operand),
-                    if *truth { "TRUE" } else { "FALSE" }
-                )
-            }
+            (Function::Is(truth), [operand]) => write!(f, "{} IS {}", Parenthesized(operand), Value::Boolean(*truth)),
             (Function::Not, [operand]) => match operand.as_call() {
                 Some((Function::IsNull, [operand])) => write!(f, "{} IS NOT NULL", Parenthesized(operand)),
                 _ => write!(f, "NOT {}", Parenthesized(operand)),
@@ -70,13 +64,8 @@ impl Expr {
             (Function::Negate, [operand]) => write!(f, "-{}", Parenthesized(operand)),
             (Function::In(set), [operand]) => write!(f, "{} IN ({})", Parenthesized(operand), Listed(&set.values)),
             (Function::Matches(matcher), [operand]) if matcher.operator != "REGEXP" => {
-                write!(
-                    f,
-                    "{} {} {}",
-                    Parenthesized(operand),
-                    matcher.operator,
-                    Quoted(&matcher.text)
-                )
+                let pattern = Quoted(&matcher.text);
+                write!(f, "{} {} {pattern}", Parenthesized(operand), matcher.operator)
             }
             (Function::Nested(Nested::Field(index)), [operand]) => match operand.data_type() {
                 crate::batch::DataType::Struct(fields) => {
@@ -100,17 +89,14 @@ impl Expr {
                 write!(f, "REGEXP_REPLACE({text}, {}, {replacement})", Quoted(&matcher.text))
             }
             (Function::NullIf, [first, _, second]) => write!(f, "NULLIF({first}, {second})"),
-            (Function::Part(part), [operand]) => write!(f, "EXTRACT({} FROM {operand})", part.name()),
-            (Function::Floored(unit), [operand]) => write!(f, "DATE_TRUNC('{}', {operand})", unit.name()),
-            (Function::Between(unit), [from, to]) => write!(f, "TIMESTAMPDIFF({}, {from}, {to})", unit.name()),
+            (Function::Part(part), [operand]) => write!(f, "EXTRACT({} FROM {operand})", name_in(&Part::ALL, part)),
+            (Function::Floored(unit), [operand]) => write!(f, "DATE_TRUNC('{}', {operand})", name_in(&Unit::ALL, unit)),
+            (Function::Between(unit), [from, to]) => {
+                write!(f, "TIMESTAMPDIFF({}, {from}, {to})", name_in(&Unit::ALL, unit))
+            }
             (function, [left, right]) if function.is_operator() => {
-                write!(
-                    f,
-                    "{} {} {}",
-                    Parenthesized(left),
-                    function.sql_name(),
-                    Parenthesized(right)
-                )
+                let operator = function.sql_name();
+                write!(f, "{} {operator} {}", Parenthesized(left), Parenthesized(right))
             }
             (Function::Join, parts) => {
                 for (index, part) in parts.iter().enumerate() {
@@ -119,13 +105,10 @@ impl Expr {
                 }
                 Ok(())
             }
-            _ => write!(
-                f,
-                "{}({}{})",
-                function.sql_name(),
-                Listed(arguments),
-                Constants(function)
-            ),
+            _ => {
+                let name = function.sql_name();
+                write!(f, "{name}({}{})", Listed(arguments), Constants(function))
+            }
         }
     }
 }
@@ -188,22 +171,10 @@ impl fmt::Display for Constants<'_> {
     }
 }
 
-impl Part {
-    fn name(self) -> &'static str {
-        Part::ALL
-            .iter()
-            .find(|(_, part)| *part == self)
-            .map_or("?", |(name, _)| name)
-    }
-}
-
-impl Unit {
-    fn name(self) -> &'static str {
-        Unit::ALL
-            .iter()
-            .find(|(_, unit)| *unit == self)
-            .map_or("?", |(name, _)| name)
-    }
+/// Looks up the name of a value in a table such as [`Unit::ALL`].
+fn name_in<T: PartialEq>(table: &[(&'static str, T)], value: &T) -> &'static str {
+    let entry = table.iter().find(|(_, entry)| entry == value);
+    entry.map_or("?", |(name, _)| name)
 }
 
 impl Function {
@@ -247,23 +218,6 @@ impl Function {
             Function::Truncate(_) => "TRUNCATE",
             Function::Floor => "FLOOR",
             Function::Ceil => "CEIL",
-            Function::Math(math) => match math {
-                Math::Power => "POWER",
-                Math::Sqrt => "SQRT",
-                Math::Exp => "EXP",
-                Math::Ln => "LN",
-                Math::Log10 => "LOG10",
-                Math::Log2 => "LOG2",
-                Math::Sin => "SIN",
-                Math::Cos => "COS",
-                Math::Tan => "TAN",
-                Math::Asin => "ASIN",
-                Math::Acos => "ACOS",
-                Math::Atan => "ATAN",
-                Math::Atan2 => "ATAN2",
-                Math::Degrees => "DEGREES",
-                Math::Radians => "RADIANS",
-            },
             Function::Compare(comparison) => match comparison {
                 Comparison::Equal => "=",
                 Comparison::NotEqual => "<>",
@@ -286,41 +240,10 @@ impl Function {
             Function::Greatest(false) => "LEAST",
             Function::Cast => "CAST",
             Function::Join => "||",
-            Function::Concat => "CONCAT",
-            Function::ConcatWith => "CONCAT_WS",
-            Function::Change(Change::Lower) => "LOWER",
-            Function::Change(Change::Upper) => "UPPER",
-            Function::Change(Change::Reverse) => "REVERSE",
-            Function::Change(Change::Capital) => "INITCAP",
-            Function::Change(Change::Md5) => "MD5",
-            Function::Change(Change::Sha256) => "SHA256",
-            Function::Pad(true) => "LPAD",
-            Function::Pad(false) => "RPAD",
-            Function::Repeat => "REPEAT",
-            Function::Uuid => "UUID",
-            Function::Random => "RAND",
             Function::Nested(nested) => nested.sql_name(),
             Function::Library(function) => function.sql_name(),
             Function::Clock(_) => "AT_TIME_ZONE",
             Function::Moment(_) => "FROM_TIME_ZONE",
-            Function::Length => "LENGTH",
-            Function::Bytes => "OCTET_LENGTH",
-            Function::Position => "POSITION",
-            Function::Substring => "SUBSTRING",
-            Function::Left(true) => "LEFT",
-            Function::Left(false) => "RIGHT",
-            Function::Replace => "REPLACE",
-            Function::Split { from_zero: false } => "SPLIT_PART",
-            Function::Split { from_zero: true } => "SPLIT_INDEX",
-            Function::Trim(Ends {
-                start: true,
-                end: false,
-            }) => "LTRIM",
-            Function::Trim(Ends { start: false, .. }) => "RTRIM",
-            Function::Trim(_) => "TRIM",
-            Function::StartsWith => "STARTS_WITH",
-            Function::EndsWith => "ENDS_WITH",
-            Function::Contains => "CONTAINS",
             Function::Matches(_) => "REGEXP_LIKE",
             Function::Extract(..) => "REGEXP_EXTRACT",
             Function::ReplaceMatches(_) => "REGEXP_REPLACE",
@@ -332,7 +255,7 @@ impl Function {
             Function::Between(_) => "TIMESTAMPDIFF",
             Function::Format(_) => "DATE_FORMAT",
             Function::Parse(_) => "TO_TIMESTAMP",
-            Function::Now => "NOW",
+            other => signature_name(other).unwrap_or("?"),
         }
     }
 }

@@ -51,11 +51,7 @@ impl Matcher {
         let strategy = match literal_strategy(&tokens).filter(|_| !ignore_case) {
             Some(strategy) => strategy,
             None => {
-                let mut regex = if ignore_case {
-                    "(?is)^".to_owned()
-                } else {
-                    "(?s)^".to_owned()
-                };
+                let mut regex = String::from(if ignore_case { "(?is)^" } else { "(?s)^" });
                 for token in &tokens {
                     match token {
                         LikeToken::Any => regex.push_str(".*"),
@@ -133,11 +129,7 @@ fn compile(pattern: &str) -> Result<Arc<Regex>, String> {
     // The size limit applies only after parsing, where each Unicode class such as `\w` takes some kilobytes.
     let _parsing = Charge::new(256 * pattern.len() + (8 << 10) * pattern.matches('\\').count());
     // A `Regex` does not report its size. The smallest limit that it fits is what counts for the budget.
-    let mut limit = if budget::is_active() {
-        PATTERN_BYTES_MAX / 64
-    } else {
-        PATTERN_BYTES_MAX
-    };
+    let mut limit = PATTERN_BYTES_MAX / if budget::is_active() { 64 } else { 1 };
     let regex = loop {
         match RegexBuilder::new(pattern).size_limit(limit).build() {
             Err(regex::Error::CompiledTooBig(_)) if limit < PATTERN_BYTES_MAX => limit *= 4,

@@ -19,9 +19,7 @@ mod types;
 mod value;
 mod zone;
 
-use std::sync::Arc;
-
-use arrow_array::{Array, ArrayRef, RecordBatchOptions, new_null_array};
+use arrow_array::{Array, ArrayRef, new_null_array};
 
 use self::budget::Charge;
 pub use self::call::library::{Library, UrlPart};
@@ -40,7 +38,7 @@ pub use self::types::common_type;
 pub(crate) use self::types::is_number;
 pub use self::value::{INTERVAL, Value, type_name};
 pub use self::zone::Zone;
-use crate::batch::{DataType, RecordBatch, Schema};
+use crate::batch::{DataType, RecordBatch, Schema, batch_with_rows};
 pub use crate::calendar::TimePattern;
 
 /// A typed expression.
@@ -89,6 +87,11 @@ impl Expr {
         Expr::new(Kind::Column { index, name }, data_type, nullable)
     }
 
+    /// Builds a reference to a column that has the type and the nullability of this expression.
+    pub(crate) fn reference(&self, index: usize, name: &str) -> Expr {
+        Expr::column_of(index, name, self.data_type.clone(), self.nullable)
+    }
+
     /// A literal.
     pub fn literal(value: Value) -> Expr {
         let (data_type, nullable) = (value.data_type().unwrap_or(DataType::Null), value == Value::Null);
@@ -109,10 +112,7 @@ impl Expr {
     }
 
     fn folded(self) -> Expr {
-        let row = RecordBatchOptions::new().with_row_count(Some(1));
-        let Ok(row) = RecordBatch::try_new_with_options(Arc::new(Schema::empty()), Vec::new(), &row) else {
-            return self;
-        };
+        let row = batch_with_rows(&Schema::empty().into(), Vec::new(), 1).expect("no columns match the empty schema");
         // A failing call stays in the plan, and reports its error when it runs.
         let Ok(value) = self.try_evaluate(&row) else {
             return self;
@@ -148,11 +148,25 @@ impl Expr {
         }
     }
 
+    /// Returns the value if this is an INT or BIGINT literal.
+    pub(crate) fn as_integer(&self) -> Option<i64> {
+        match self.as_literal()? {
+            Value::Int(value) => Some(i64::from(*value)),
+            Value::BigInt(value) => Some(*value),
+            _ => None,
+        }
+    }
+
     pub(crate) fn as_call(&self) -> Option<(&Function, &[Expr])> {
         match &self.kind {
             Kind::Call { function, arguments } => Some((function, arguments)),
             _ => None,
         }
+    }
+
+    /// The arguments of a call. Any other expression has none.
+    pub(crate) fn arguments(&self) -> &[Expr] {
+        self.as_call().map_or(&[], |(_, arguments)| arguments)
     }
 
     /// Returns the same call with other arguments. Any other expression is unchanged.
@@ -173,16 +187,13 @@ impl Expr {
         }
     }
 
+    /// The number of nodes in the expression tree.
     pub(crate) fn size(&self) -> usize {
-        match &self.kind {
-            Kind::Column { .. } | Kind::Literal(_) => 1,
-            Kind::Call { arguments, .. } => 1 + arguments.iter().map(Expr::size).sum::<usize>(),
-        }
+        1 + self.arguments().iter().map(Expr::size).sum::<usize>()
     }
 
     pub(crate) fn depth(&self) -> usize {
-        let arguments = self.as_call().map_or(&[][..], |(_, arguments)| arguments);
-        1 + arguments.iter().map(Expr::depth).max().unwrap_or(0)
+        1 + self.arguments().iter().map(Expr::depth).max().unwrap_or(0)
     }
 
     /// Rewrites the expression top-down: a subexpression is replaced if `replace` returns a value for it.
@@ -205,12 +216,7 @@ impl Expr {
     /// Returns the expression with its column indexes remapped.
     pub(crate) fn remap(&self, remap: &impl Fn(usize) -> usize) -> Expr {
         self.transform(&mut |expr| match &expr.kind {
-            Kind::Column { index, name } => Some(Expr::column_of(
-                remap(*index),
-                name,
-                expr.data_type.clone(),
-                expr.nullable,
-            )),
+            Kind::Column { index, name } => Some(expr.reference(remap(*index), name)),
             _ => None,
         })
     }

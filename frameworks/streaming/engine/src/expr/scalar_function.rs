@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use arrow_array::{ArrayRef, new_empty_array};
 
+use super::types::is_integer;
 use super::{CallError, Expr, Function, Library, common_type, type_name};
 use crate::batch::DataType;
 
@@ -143,13 +144,8 @@ impl Expr {
 
     /// Converts to a declared type, as INSERT does: numbers may be widened. Returns `None` if that needs a CAST.
     pub(crate) fn coerce(self, to: &DataType) -> Option<Expr> {
-        let is_to_decimal = matches!(
-            (&self.data_type, to),
-            (
-                DataType::Int32 | DataType::Int64 | DataType::Decimal128(..),
-                DataType::Decimal128(..)
-            )
-        );
+        let is_exact = is_integer(&self.data_type) || matches!(self.data_type, DataType::Decimal128(..));
+        let is_to_decimal = is_exact && matches!(to, DataType::Decimal128(..));
         (is_to_decimal || common_type(&self.data_type, to).as_ref() == Some(to)).then(|| self.cast_to(to))
     }
 
@@ -157,13 +153,10 @@ impl Expr {
     pub(crate) fn scalar_functions(&self) -> Vec<&ScalarFunction> {
         let (mut found, mut stack) = (Vec::new(), vec![self]);
         while let Some(expr) = stack.pop() {
-            let Some((function, arguments)) = expr.as_call() else {
-                continue;
-            };
-            if let Function::Library(Library::Scalar(function)) = function {
+            if let Some((Function::Library(Library::Scalar(function)), _)) = expr.as_call() {
                 found.push(&**function);
             }
-            stack.extend(arguments);
+            stack.extend(expr.arguments());
         }
         found
     }

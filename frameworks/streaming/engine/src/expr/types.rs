@@ -1,7 +1,7 @@
 //! Type coercion, and the result types of DECIMAL arithmetic.
 
+use super::Expr;
 use super::function::Function;
-use super::{Expr, Value};
 use crate::batch::{DataType, EVENT_TIME};
 
 /// The maximum precision of a DECIMAL.
@@ -33,18 +33,14 @@ pub fn common_type(left: &DataType, right: &DataType) -> Option<DataType> {
     if *left == DataType::Float64 || *right == DataType::Float64 {
         return Some(DataType::Float64);
     }
-    match (left, right) {
-        (DataType::Int32 | DataType::Int64, DataType::Int32 | DataType::Int64) => Some(DataType::Int64),
-        _ => {
-            let (left, right) = (digits(left)?, digits(right)?);
-            let (integer_digits, scale) = (left.0.max(right.0), left.1.max(right.1));
-            let fits = integer_digits + scale <= i16::from(DIGITS_MAX);
-            Some(if fits {
-                decimal((integer_digits, scale))
-            } else {
-                DataType::Float64
-            })
-        }
+    if is_integer(left) && is_integer(right) {
+        return Some(DataType::Int64);
+    }
+    let (left, right) = (digits(left)?, digits(right)?);
+    let (integer_digits, scale) = (left.0.max(right.0), left.1.max(right.1));
+    match integer_digits + scale <= i16::from(DIGITS_MAX) {
+        true => Some(decimal((integer_digits, scale))),
+        false => Some(DataType::Float64),
     }
 }
 
@@ -70,10 +66,8 @@ fn digits(data_type: &DataType) -> Option<Digits> {
 
 /// Like [`digits`], but an integer literal has only as many digits as its value, not as its type.
 fn digits_of(expr: &Expr) -> Option<Digits> {
-    let integer = match expr.as_literal() {
-        Some(Value::Int(value)) => i64::from(*value),
-        Some(Value::BigInt(value)) => *value,
-        _ => return digits(expr.data_type()),
+    let Some(integer) = expr.as_integer() else {
+        return digits(expr.data_type());
     };
     let integer_digits = integer.unsigned_abs().checked_ilog10().map_or(1, |log| log as i16 + 1);
     Some((integer_digits, 0))

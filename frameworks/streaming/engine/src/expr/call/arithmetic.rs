@@ -18,14 +18,11 @@ impl Expr {
             return Expr::bind_arithmetic(function, left, right);
         }
         let are_ints = left.data_type == DataType::Int32 && right.data_type == DataType::Int32;
-        let (lhs, rhs) = match are_ints {
-            true => (
-                left.clone().cast_to(&DataType::Int64),
-                right.clone().cast_to(&DataType::Int64),
-            ),
-            false => (left.clone(), right.clone()),
+        let widened = |side: &Expr| match are_ints {
+            true => side.clone().cast_to(&DataType::Int64),
+            false => side.clone(),
         };
-        let result = Expr::bind_arithmetic(function.clone(), lhs, rhs)?;
+        let result = Expr::bind_arithmetic(function.clone(), widened(&left), widened(&right))?;
         match result.as_literal() {
             Some(Value::BigInt(value)) if are_ints => Ok(Expr::literal(integer_value(*value))),
             Some(Value::Null) if !compat::is_stored_v1_job() => {
@@ -66,16 +63,13 @@ impl Expr {
         };
         let result = (day.data_type == DataType::Date32 && offset.data_type != DataType::Null)
             .then(|| Expr::bind_arithmetic(function.clone(), timestamp(left), timestamp(right)))?;
-        Some(result.map(|result| {
-            if whole_days {
-                result.cast_to(&DataType::Date32)
-            } else {
-                result
-            }
+        Some(result.map(|result| match whole_days {
+            true => result.cast_to(&DataType::Date32),
+            false => result,
         }))
     }
 
-    fn bind_arithmetic(function: Function, left: Expr, right: Expr) -> Result<Expr, CallError> {
+    fn bind_arithmetic(function: Function, mut left: Expr, mut right: Expr) -> Result<Expr, CallError> {
         use Function::{Add, Divide, Multiply, Subtract};
         if left.data_type == TIME || right.data_type == TIME {
             return time_of_day::arithmetic(function, left, right);
@@ -83,7 +77,6 @@ impl Expr {
         if let Some(result) = Expr::date_arithmetic(&function, &left, &right) {
             return result;
         }
-        let (mut left, mut right) = (left, right);
         if left.data_type == DataType::Null {
             left = Expr::null(right.data_type.clone());
         }
@@ -92,21 +85,15 @@ impl Expr {
         }
         let data_type = match (&function, &left.data_type, &right.data_type) {
             (_, left, right) if is_integer(left) && is_integer(right) => common_type(left, right),
-            (_, lhs, rhs) if is_number(lhs) && is_number(rhs) => {
-                if *lhs == DataType::Float64 || *rhs == DataType::Float64 {
-                    Some(DataType::Float64)
-                } else {
-                    decimal_result(&function, &left, &right)
-                }
+            (_, &DataType::Float64, other) | (_, other, &DataType::Float64) if is_number(other) => {
+                Some(DataType::Float64)
             }
-            (Add | Subtract, timestamp, interval) if *timestamp == EVENT_TIME && *interval == INTERVAL => {
-                Some(EVENT_TIME)
+            (_, lhs, rhs) if is_number(lhs) && is_number(rhs) => decimal_result(&function, &left, &right),
+            (Add | Subtract, &EVENT_TIME, &INTERVAL) | (Add, &INTERVAL, &EVENT_TIME) => Some(EVENT_TIME),
+            (Subtract, &EVENT_TIME, &EVENT_TIME) | (Add | Subtract, &INTERVAL, &INTERVAL) => Some(INTERVAL),
+            (Multiply | Divide, &INTERVAL, factor) | (Multiply, factor, &INTERVAL) if is_integer(factor) => {
+                Some(INTERVAL)
             }
-            (Add, interval, timestamp) if *timestamp == EVENT_TIME && *interval == INTERVAL => Some(EVENT_TIME),
-            (Subtract, lhs, rhs) if *lhs == EVENT_TIME && *rhs == EVENT_TIME => Some(INTERVAL),
-            (Add | Subtract, lhs, rhs) if *lhs == INTERVAL && *rhs == INTERVAL => Some(INTERVAL),
-            (Multiply | Divide, interval, factor) if *interval == INTERVAL && is_integer(factor) => Some(INTERVAL),
-            (Multiply, factor, interval) if *interval == INTERVAL && is_integer(factor) => Some(INTERVAL),
             _ => None,
         };
         let Some(data_type) = data_type else {
@@ -148,10 +135,9 @@ pub(super) fn rounding(name: &str, number: Expr, places: Option<Expr>) -> Result
         constant_integer(&places, 1, "the number of decimal places")
     })?;
     let places = i32::try_from(places.clamp(-38, 38)).unwrap_or(0);
-    let number = if number.data_type == DataType::Null {
-        Expr::null(DataType::Float64)
-    } else {
-        number
+    let number = match number.data_type {
+        DataType::Null => Expr::null(DataType::Float64),
+        _ => number,
     };
     if !is_number(&number.data_type) {
         let message = format!("{name} expects a number, found {}", type_name(&number.data_type));
@@ -162,7 +148,7 @@ pub(super) fn rounding(name: &str, number: Expr, places: Option<Expr>) -> Result
         DataType::Decimal128(precision, scale) if i32::from(scale) > places => {
             DataType::Decimal128((precision + 1).min(DIGITS_MAX), scale)
         }
-        ref rhs => rhs.clone(),
+        ref other => other.clone(),
     };
     let (function, data_type) = match name {
         "ABS" => (Function::Abs, number.data_type.clone()),

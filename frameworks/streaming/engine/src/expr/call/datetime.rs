@@ -3,7 +3,7 @@
 use super::signature::ArgumentType;
 use super::{CallError, constant_integer, constant_text, time_of_day};
 use crate::batch::{DataType, EVENT_TIME, TIME};
-use crate::calendar::TimePattern;
+use crate::calendar::{Length, TimePattern};
 use crate::expr::function::{Function, Part, Unit};
 use crate::expr::value::{INTERVAL, Value};
 use crate::expr::zone::Zone;
@@ -83,10 +83,8 @@ pub(super) fn call(name: &str, mut args: impl Iterator<Item = Expr>) -> Result<E
         }
         "TIMESTAMPDIFF" => {
             let unit = constant_unit(&next(), name)?;
-            let (from, to) = (
-                ArgumentType::Time.coerce(next(), 1, name)?,
-                ArgumentType::Time.coerce(next(), 2, name)?,
-            );
+            let from = ArgumentType::Time.coerce(next(), 1, name)?;
+            let to = ArgumentType::Time.coerce(next(), 2, name)?;
             Ok(Function::Between(unit).apply(vec![from, to], DataType::Int64))
         }
         "DATE_FORMAT" => {
@@ -112,10 +110,8 @@ pub(super) fn call(name: &str, mut args: impl Iterator<Item = Expr>) -> Result<E
                 0 => 1_000,
                 3 => 1,
                 _ => {
-                    return Err(CallError::at(
-                        1,
-                        "the precision of TO_TIMESTAMP_LTZ must be 0 for seconds, or 3 for milliseconds",
-                    ));
+                    let message = "the precision of TO_TIMESTAMP_LTZ must be 0 for seconds, or 3 for milliseconds";
+                    return Err(CallError::at(1, message));
                 }
             };
             let ms = Expr::arithmetic(Function::Multiply, number, Expr::literal(Value::BigInt(factor)))?;
@@ -168,23 +164,20 @@ impl Expr {
         Ok(Function::Part(part).apply(vec![timestamp], DataType::Int64))
     }
 
+    /// Adds `count` units to a timestamp, a date or a time.
     pub(crate) fn plus(self, count: Expr, unit: Unit) -> Result<Expr, CallError> {
         let scaled = |length: i64| Expr::arithmetic(Function::Multiply, count, Expr::literal(Value::BigInt(length)));
         match unit.length() {
-            Ok(ms) => {
+            Length::Ms(ms) => {
                 let interval = Function::Cast.apply(vec![scaled(ms)?], INTERVAL);
                 Expr::arithmetic(Function::Add, self, interval)
             }
-            Err(months) => {
+            Length::Months(months) => {
                 let is_date = self.data_type == DataType::Date32;
                 let timestamp = ArgumentType::Time.coerce(self, 0, "+ INTERVAL")?;
                 let months = scaled(months)?.cast_to(&DataType::Int64);
                 let result = Function::AddMonths.apply(vec![timestamp, months], EVENT_TIME);
-                Ok(if is_date {
-                    result.cast_to(&DataType::Date32)
-                } else {
-                    result
-                })
+                Ok(result.cast_to(if is_date { &DataType::Date32 } else { &EVENT_TIME }))
             }
         }
     }
@@ -205,12 +198,8 @@ pub(crate) fn unit_names() -> String {
 
 fn constant_unit(expr: &Expr, name: &str) -> Result<Unit, CallError> {
     let text = constant_text(expr, 0, &format!("the unit of {name}"))?;
-    unit(&text).ok_or_else(|| {
-        CallError::at(
-            0,
-            format!("unknown time unit '{text}'; supported units: {}", unit_names()),
-        )
-    })
+    let message = || format!("unknown time unit '{text}'; supported units: {}", unit_names());
+    unit(&text).ok_or_else(|| CallError::at(0, message()))
 }
 
 fn formatted(timestamp: Expr, pattern: &str) -> Result<Expr, CallError> {

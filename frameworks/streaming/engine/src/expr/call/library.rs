@@ -126,10 +126,8 @@ pub(in crate::expr) fn call(name: &str, arguments: &[Expr]) -> Option<Result<Exp
     Some(match (min..=max).contains(&&arguments.len()) {
         true => bind(name, arguments),
         false => {
-            let message = format!(
-                "wrong number of arguments for {name}({usage}): found {}",
-                arguments.len()
-            );
+            let found = arguments.len();
+            let message = format!("wrong number of arguments for {name}({usage}): found {found}");
             Err(CallError::new(message))
         }
     })
@@ -178,16 +176,11 @@ fn bind(name: &str, arguments: &[Expr]) -> Result<Expr, CallError> {
             text_call(function, DataType::Utf8)
         }
         "TO_BASE64" => {
-            let bytes = if first.data_type == DataType::Binary {
-                first
-            } else {
-                text(0)?
+            let bytes = match first.data_type {
+                DataType::Binary => first,
+                _ => text(0)?.cast_to(&DataType::Binary),
             };
-            Ok(library(
-                Library::ToBase64,
-                vec![bytes.cast_to(&DataType::Binary)],
-                DataType::Utf8,
-            ))
+            Ok(library(Library::ToBase64, vec![bytes], DataType::Utf8))
         }
         "URL_DECODE" => text_call(Library::UrlDecode, DataType::Utf8),
         _ => text_call(Library::UrlEncode, DataType::Utf8),

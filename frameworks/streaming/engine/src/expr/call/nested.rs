@@ -8,7 +8,7 @@ use super::CallError;
 use crate::batch::{DataType, Field};
 use crate::encoding::json_nested::is_nested;
 use crate::expr::function::Function;
-use crate::expr::types::{common_type, is_number};
+use crate::expr::types::{common_type, is_integer, is_number};
 use crate::expr::value::type_name;
 use crate::expr::{Expr, Value};
 
@@ -105,11 +105,8 @@ fn bind(name: &str, arguments: &[Expr]) -> Result<Expr, CallError> {
                 );
                 return Err(CallError::at(1, message));
             }
-            Ok(nested(
-                Nested::Contains,
-                vec![list, value.cast_to(&element)],
-                DataType::Boolean,
-            ))
+            let value = value.cast_to(&element);
+            Ok(nested(Nested::Contains, vec![list, value], DataType::Boolean))
         }
         "ELEMENT_AT" => {
             check_count(2, "ARRAY, index")?;
@@ -119,11 +116,8 @@ fn bind(name: &str, arguments: &[Expr]) -> Result<Expr, CallError> {
             check_count(2, "ARRAY, separator")?;
             let (list, separator) = (next(), next());
             element_type(&list, name)?;
-            Ok(nested(
-                Nested::Joined,
-                vec![list, separator.cast(&DataType::Utf8)?],
-                DataType::Utf8,
-            ))
+            let separator = separator.cast(&DataType::Utf8)?;
+            Ok(nested(Nested::Joined, vec![list, separator], DataType::Utf8))
         }
         "ARRAY_SUM" => {
             check_count(1, "ARRAY")?;
@@ -228,16 +222,14 @@ impl Expr {
     /// `list[n]`, from 1. NULL where there is no such element.
     pub(crate) fn element(list: Expr, index: Expr) -> Result<Expr, CallError> {
         let element = element_type(&list, "[...]")?;
-        if !matches!(index.data_type(), DataType::Int32 | DataType::Int64) {
+        if !is_integer(index.data_type()) {
             return Err(CallError::at(1, "an array index must be an integer, starting at 1"));
         }
-        Ok(nested(
-            Nested::Element,
-            vec![list, index.cast_to(&DataType::Int64)],
-            element,
-        ))
+        let index = index.cast_to(&DataType::Int64);
+        Ok(nested(Nested::Element, vec![list, index], element))
     }
 
+    /// `row.name`. Unless `exact` is true, the name's case is ignored. Returns `None` if there is no such field.
     pub(crate) fn field(self, name: &str, exact: bool) -> Option<Expr> {
         let DataType::Struct(fields) = self.data_type() else {
             return None;

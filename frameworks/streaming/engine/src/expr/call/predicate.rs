@@ -14,24 +14,13 @@ impl Expr {
     /// Binds a comparison such as `left = right`.
     pub fn compare(comparison: Comparison, left: Expr, right: Expr) -> Result<Expr, CallError> {
         let (left, right) = comparable(left, right)?;
-        let nullable = left.nullable || right.nullable;
-        Ok(Expr::new_call(
-            Function::Compare(comparison),
-            vec![left, right],
-            DataType::Boolean,
-            nullable,
-        ))
+        Ok(nullable_test(Function::Compare(comparison), vec![left, right]))
     }
 
     /// Binds `left IS DISTINCT FROM right`, or IS NOT DISTINCT FROM if `not` is true. NULL equals NULL.
     pub fn distinct(not: bool, left: Expr, right: Expr) -> Result<Expr, CallError> {
         let (left, right) = comparable(left, right)?;
-        Ok(Expr::new_call(
-            Function::Distinct { not },
-            vec![left, right],
-            DataType::Boolean,
-            false,
-        ))
+        Ok(definite_test(Function::Distinct { not }, vec![left, right]))
     }
 
     /// `left AND right`.
@@ -54,20 +43,12 @@ impl Expr {
                 _ => {}
             }
         }
-        let nullable = left.nullable || right.nullable;
-        Ok(Expr::new_call(function, vec![left, right], DataType::Boolean, nullable))
+        Ok(nullable_test(function, vec![left, right]))
     }
 
     /// `NOT self`.
     pub fn opposite(self) -> Result<Expr, CallError> {
-        let condition = self.condition(0, &Function::Not)?;
-        let nullable = condition.nullable;
-        Ok(Expr::new_call(
-            Function::Not,
-            vec![condition],
-            DataType::Boolean,
-            nullable,
-        ))
+        Ok(nullable_test(Function::Not, vec![self.condition(0, &Function::Not)?]))
     }
 
     fn condition(self, argument: usize, function: &Function) -> Result<Expr, CallError> {
@@ -83,18 +64,13 @@ impl Expr {
 
     /// `self IS NULL`.
     pub fn is_null(self) -> Expr {
-        Expr::new_call(Function::IsNull, vec![self], DataType::Boolean, false)
+        definite_test(Function::IsNull, vec![self])
     }
 
     /// `self IS TRUE`, or `self IS FALSE`.
     pub fn is(self, truth: bool) -> Result<Expr, CallError> {
         let condition = self.condition(0, &Function::Is(truth))?;
-        Ok(Expr::new_call(
-            Function::Is(truth),
-            vec![condition],
-            DataType::Boolean,
-            false,
-        ))
+        Ok(definite_test(Function::Is(truth), vec![condition]))
     }
 
     /// `self IN (list)`.
@@ -141,6 +117,17 @@ impl Expr {
         arguments.push(otherwise.cast_to(&common));
         Ok(Expr::new_call(Function::Case, arguments, common, nullable))
     }
+}
+
+/// Builds a Boolean call that can be NULL only if an operand can.
+fn nullable_test(function: Function, operands: Vec<Expr>) -> Expr {
+    let nullable = operands.iter().any(Expr::nullable);
+    Expr::new_call(function, operands, DataType::Boolean, nullable)
+}
+
+/// Builds a Boolean call that is never NULL.
+fn definite_test(function: Function, operands: Vec<Expr>) -> Expr {
+    Expr::new_call(function, operands, DataType::Boolean, false)
 }
 
 impl Set {
@@ -210,11 +197,8 @@ fn number_of(value: &Value) -> Option<i128> {
 }
 
 fn incomparable(left: &DataType, right: &DataType) -> String {
-    format!(
-        "cannot compare {} with {}; use CAST to convert one of them",
-        type_name(left),
-        type_name(right)
-    )
+    let (left, right) = (type_name(left), type_name(right));
+    format!("cannot compare {left} with {right}; use CAST to convert one of them")
 }
 
 /// An example of a value, for the types that a string literal is coerced to in a comparison.
@@ -265,6 +249,7 @@ pub(super) fn comparable(left: Expr, right: Expr) -> Result<(Expr, Expr), CallEr
     }
 }
 
+/// Returns the common type of expressions. `description` names them in the error.
 pub(super) fn common<'a>(
     exprs: impl Iterator<Item = &'a Expr> + Clone,
     description: &str,

@@ -119,13 +119,17 @@ const fn math(name: &'static str, function: Math) -> Signature {
 }
 
 const fn trim(name: &'static str, start: bool, end: bool) -> Signature {
-    with_optional(
-        name,
-        &[Text, Text],
-        1,
-        Function::Trim(Ends { start, end }),
-        DataType::Utf8,
-    )
+    let function = Function::Trim(Ends { start, end });
+    with_optional(name, &[Text, Text], 1, function, DataType::Utf8)
+}
+
+const fn substring(name: &'static str) -> Signature {
+    with_optional(name, &[Text, Integer, Integer], 2, Function::Substring, DataType::Utf8)
+}
+
+const fn split(name: &'static str, from_zero: bool) -> Signature {
+    let function = Function::Split { from_zero };
+    fixed(name, &[Text, Text, Integer], function, DataType::Utf8)
 }
 
 const fn extract(name: &'static str, part: Part) -> Signature {
@@ -153,38 +157,16 @@ pub(super) static SIGNATURES: &[Signature] = &[
     trim("BTRIM", true, true),
     trim("LTRIM", true, false),
     trim("RTRIM", false, true),
-    with_optional(
-        "SUBSTRING",
-        &[Text, Integer, Integer],
-        2,
-        Function::Substring,
-        DataType::Utf8,
-    ),
-    with_optional(
-        "SUBSTR",
-        &[Text, Integer, Integer],
-        2,
-        Function::Substring,
-        DataType::Utf8,
-    ),
+    substring("SUBSTRING"),
+    substring("SUBSTR"),
     fixed("LEFT", &[Text, Integer], Function::Left(true), DataType::Utf8),
     fixed("RIGHT", &[Text, Integer], Function::Left(false), DataType::Utf8),
     variadic_text("CONCAT", 1, Function::Concat),
     variadic_text("CONCAT_WS", 2, Function::ConcatWith),
     fixed("REPLACE", &[Text, Text, Text], Function::Replace, DataType::Utf8),
     fixed("POSITION", &[Text, Text], Function::Position, DataType::Int32),
-    fixed(
-        "SPLIT_PART",
-        &[Text, Text, Integer],
-        Function::Split { from_zero: false },
-        DataType::Utf8,
-    ),
-    fixed(
-        "SPLIT_INDEX",
-        &[Text, Text, Integer],
-        Function::Split { from_zero: true },
-        DataType::Utf8,
-    ),
+    split("SPLIT_PART", false),
+    split("SPLIT_INDEX", true),
     fixed("STARTS_WITH", &[Text, Text], Function::StartsWith, DataType::Boolean),
     fixed("ENDS_WITH", &[Text, Text], Function::EndsWith, DataType::Boolean),
     fixed("CONTAINS", &[Text, Text], Function::Contains, DataType::Boolean),
@@ -219,6 +201,13 @@ pub(super) static SIGNATURES: &[Signature] = &[
     fixed("LOCALTIMESTAMP", &[], Function::Now, EVENT_TIME),
 ];
 
+/// The SQL name of a function with a fixed signature. Of several names, the first in [`SIGNATURES`] is used. It can be
+/// part of a column name in stored state, so a new alias must come after it.
+pub(in crate::expr) fn signature_name(function: &Function) -> Option<&'static str> {
+    let signature = SIGNATURES.iter().find(|signature| signature.function == *function);
+    signature.map(|signature| signature.name)
+}
+
 impl Signature {
     pub(super) fn call(&self, arguments: Vec<Expr>) -> Result<Expr, CallError> {
         let arguments_max = if self.variadic {
@@ -243,12 +232,7 @@ impl Signature {
         for (index, (argument, parameter)) in arguments.into_iter().zip(parameters).enumerate() {
             typed.push(parameter.coerce(argument, index, self.name)?);
         }
-        let nullable = self.function != Function::Now;
-        Ok(Expr::new_call(
-            self.function.clone(),
-            typed,
-            self.returns.clone(),
-            nullable,
-        ))
+        let (function, nullable) = (self.function.clone(), self.function != Function::Now);
+        Ok(Expr::new_call(function, typed, self.returns.clone(), nullable))
     }
 }

@@ -37,18 +37,13 @@ fn as_timestamp(value: Expr) -> Expr {
     }
 }
 
+const UNSUPPORTED_UNIT: &str = "a TIME only supports the units HOUR, MINUTE, SECOND and MILLISECOND";
+
 fn check_unit(unit: Unit, argument: usize) -> Result<(), CallError> {
     match unit {
         Unit::Millisecond | Unit::Second | Unit::Minute | Unit::Hour => Ok(()),
-        _ => Err(unsupported_unit(argument)),
+        _ => Err(CallError::at(argument, UNSUPPORTED_UNIT)),
     }
-}
-
-fn unsupported_unit(argument: usize) -> CallError {
-    CallError::at(
-        argument,
-        "a TIME only supports the units HOUR, MINUTE, SECOND and MILLISECOND",
-    )
 }
 
 /// `EXTRACT(part FROM time)`.
@@ -56,7 +51,7 @@ pub(in crate::expr) fn part(time: Expr, part: Part) -> Result<Expr, CallError> {
     match part {
         Part::Of(unit) => check_unit(unit, 0)?,
         Part::Epoch | Part::EpochMs => {}
-        Part::DayOfWeek | Part::IsoDayOfWeek | Part::DayOfYear => return Err(unsupported_unit(0)),
+        Part::DayOfWeek | Part::IsoDayOfWeek | Part::DayOfYear => return Err(CallError::at(0, UNSUPPORTED_UNIT)),
     }
     as_timestamp(time).part(part)
 }

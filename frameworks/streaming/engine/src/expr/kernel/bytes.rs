@@ -30,10 +30,8 @@ pub(super) fn call(function: &Function, operands: &[Operand], rows: usize) -> Ar
 }
 
 fn value(operand: &Operand, row: usize) -> Option<&[u8]> {
-    let (array, row) = (
-        operand.array.as_binary::<i32>(),
-        if operand.is_scalar { 0 } else { row },
-    );
+    let array = operand.array.as_binary::<i32>();
+    let row = if operand.is_scalar { 0 } else { row };
     array.is_valid(row).then(|| array.value(row))
 }
 

@@ -96,10 +96,7 @@ fn distinct(not: bool, left: &Operand, right: &Operand, rows: usize) -> Result<B
             (Some(lhs), Some(rhs)) => floats_equal(lhs, rhs),
             (lhs, rhs) => lhs.is_none() && rhs.is_none(),
         };
-        return Ok(BooleanArray::new(
-            BooleanBuffer::collect_bool(rows, |row| same(row) == not),
-            None,
-        ));
+        return Ok(BooleanBuffer::collect_bool(rows, |row| same(row) == not).into());
     }
     let (left, right) = (left.datum(), right.datum());
     let differ = compare::distinct(left.as_ref(), right.as_ref())?;

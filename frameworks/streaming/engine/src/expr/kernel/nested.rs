@@ -1,13 +1,14 @@
 //! Kernels for ARRAY and ROW.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use arrow_array::builder::{ListBuilder, StringBuilder};
 use arrow_array::cast::AsArray;
 use arrow_array::types::{Decimal128Type, Float64Type, Int64Type, TimestampMillisecondType};
 use arrow_array::{
-    Array, ArrayRef, BooleanArray, Decimal128Array, Float64Array, Int32Array, Int64Array, ListArray, StructArray,
-    TimestampMillisecondArray, UInt32Array, new_null_array,
+    Array, ArrayRef, ArrowPrimitiveType, BooleanArray, Decimal128Array, Float64Array, Int32Array, Int64Array,
+    ListArray, StructArray, TimestampMillisecondArray, UInt32Array, new_null_array,
 };
 use arrow_buffer::OffsetBuffer;
 use arrow_cast::cast;
@@ -16,7 +17,7 @@ use arrow_select::interleave::interleave;
 use arrow_select::take::take;
 
 use super::{Operand, timestamps};
-use crate::batch::DataType;
+use crate::batch::{DataType, EVENT_TIME, Field};
 use crate::expr::call::nested::Nested;
 
 /// Limit on the parts of a split string.
@@ -32,7 +33,7 @@ pub(super) fn call(function: Nested, operands: &[Operand], rows: usize, data_typ
             let times = operands[0].values::<TimestampMillisecondType>();
             Ok(timestamps(rows, |row| Some(start(times.get(row)?, size_ms))))
         }
-        Nested::Ends { size_ms, step_ms } => Ok(cumulate_ends(operands, rows, size_ms, step_ms, data_type)),
+        Nested::Ends { size_ms, step_ms } => cumulate_ends(&operands[0], rows, size_ms, step_ms),
         _ => array_function(function, operands, rows, data_type),
     };
     result.unwrap_or_else(|_| new_null_array(data_type, rows))
@@ -95,15 +96,13 @@ fn split(operands: &[Operand], rows: usize) -> ArrayRef {
     Arc::new(builder.finish())
 }
 
+/// The start of the CUMULATE windows that contain a timestamp.
 fn start(time: i64, size_ms: i64) -> i64 {
     time.saturating_sub(time.rem_euclid(size_ms))
 }
 
-fn cumulate_ends(operands: &[Operand], rows: usize, size_ms: i64, step_ms: i64, data_type: &DataType) -> ArrayRef {
-    let DataType::List(item) = data_type else {
-        return new_null_array(data_type, rows);
-    };
-    let times = operands[0].values::<TimestampMillisecondType>();
+fn cumulate_ends(times: &Operand, rows: usize, size_ms: i64, step_ms: i64) -> Result<ArrayRef, ArrowError> {
+    let times = times.values::<TimestampMillisecondType>();
     let (mut values, mut lengths) = (Vec::new(), Vec::with_capacity(rows));
     for row in 0..rows {
         let len_before = values.len();
@@ -116,8 +115,9 @@ fn cumulate_ends(operands: &[Operand], rows: usize, size_ms: i64, step_ms: i64, 
         lengths.push(values.len() - len_before);
     }
     let values = Arc::new(TimestampMillisecondArray::from(values));
-    let list = ListArray::try_new(Arc::clone(item), OffsetBuffer::from_lengths(lengths), values, None);
-    list.map_or_else(|_| new_null_array(data_type, rows), |list| Arc::new(list) as ArrayRef)
+    let item = Arc::new(Field::new_list_field(EVENT_TIME, true));
+    let offsets = OffsetBuffer::from_lengths(lengths);
+    Ok(Arc::new(ListArray::try_new(item, offsets, values, None)?))
 }
 
 /// Evaluates a function whose first argument is an array.
@@ -150,10 +150,9 @@ fn array_function(
             take(values, &(0..rows).map(index).collect::<UInt32Array>(), None)?
         }
         Nested::Contains => {
-            let owners: Vec<u32> = (0..rows)
-                .flat_map(|row| range(row).into_iter().flatten().map(move |index| (index, row as u32)))
-                .map(|(_, row)| row)
-                .collect();
+            // The row that each element belongs to.
+            let owners = (0..rows).flat_map(|row| range(row).into_iter().flatten().map(move |_| row as u32));
+            let owners: Vec<u32> = owners.collect();
             let indices = (0..rows).flat_map(|row| range(row).into_iter().flatten().map(|index| index as u32));
             let elements = take(values, &indices.collect::<UInt32Array>(), None)?;
             let target = operands[1].to_array(rows);
@@ -178,7 +177,7 @@ fn array_function(
                 Some(())
             })
         }
-        Nested::Sum => sums(values, rows, &range, data_type)?,
+        Nested::Sum => sums(values, (0..rows).map(range), data_type)?,
         Nested::Percentile(fraction) => {
             let numbers = cast(values, &DataType::Float64)?;
             let numbers = numbers.as_primitive::<Float64Type>();
@@ -196,44 +195,40 @@ fn array_function(
     })
 }
 
+/// Sums each array. `arrays` has the range of its elements in `values`, or `None` for a NULL array.
 fn sums(
     values: &ArrayRef,
-    rows: usize,
-    range: &dyn Fn(usize) -> Option<std::ops::Range<usize>>,
+    arrays: impl Iterator<Item = Option<Range<usize>>>,
     data_type: &DataType,
 ) -> Result<ArrayRef, ArrowError> {
-    macro_rules! sum {
-        ($array:expr, $zero:expr, $add:expr) => {{
-            let numbers = $array;
-            let value_at = |row: usize| {
-                let valid = range(row)?.filter(|index| numbers.is_valid(*index));
-                valid.fold(None, |sum, index| {
-                    Some($add(sum.unwrap_or($zero), numbers.value(index)))
-                })
-            };
-            (0..rows).map(value_at)
-        }};
-    }
     Ok(match data_type {
         DataType::Float64 => {
-            let sums = sum!(
-                values.as_primitive::<Float64Type>(),
-                0.0,
-                |sum_so_far: f64, other: f64| sum_so_far + other
-            );
+            let sums = arrays.map(|range| sum::<Float64Type, f64>(values, range?, |sum, value| sum + value));
             Arc::new(sums.collect::<Float64Array>())
         }
         DataType::Decimal128(precision, scale) => {
-            let sums = sum!(values.as_primitive::<Decimal128Type>(), 0_i128, i128::wrapping_add);
+            let sums = arrays.map(|range| sum::<Decimal128Type, i128>(values, range?, i128::wrapping_add));
             let sums = sums.collect::<Decimal128Array>();
             Arc::new(sums.with_precision_and_scale(*precision, *scale)?)
         }
         _ => {
-            let numbers = cast(values, &DataType::Int64)?;
-            let add_wide = |sum_so_far: i128, other: i64| sum_so_far + i128::from(other);
-            let sums = sum!(numbers.as_primitive::<Int64Type>(), 0_i128, add_wide);
-            let sums = sums.map(|sum| sum.and_then(|sum| i64::try_from(sum).ok()));
+            let values = cast(values, &DataType::Int64)?;
+            let add = |sum: i128, value: i64| sum + i128::from(value);
+            let sums = arrays.map(|range| i64::try_from(sum::<Int64Type, i128>(&values, range?, add)?).ok());
             Arc::new(sums.collect::<Int64Array>())
         }
+    })
+}
+
+/// Sums a range of values, skipping NULLs. Returns `None` if there is no other value.
+fn sum<T: ArrowPrimitiveType, S: Default>(
+    values: &ArrayRef,
+    range: Range<usize>,
+    add: impl Fn(S, T::Native) -> S,
+) -> Option<S> {
+    let values = values.as_primitive::<T>();
+    let valid = range.filter(|index| values.is_valid(*index));
+    valid.fold(None, |sum, index| {
+        Some(add(sum.unwrap_or_default(), values.value(index)))
     })
 }

@@ -81,6 +81,11 @@ impl<'a, T: ArrowNativeType> NumericOperand<'a, T> {
             false => NumericOperand::Array(values),
         }
     }
+
+    #[inline(always)]
+    fn map<R>(self, op: impl Fn(T) -> R) -> Vec<R> {
+        zip_with(self, NumericOperand::Scalar(()), |x, ()| op(x))
+    }
 }
 
 #[inline(always)]
@@ -157,10 +162,8 @@ fn integers_with<P: ArrowPrimitiveType>(
     operands: &[Operand],
     op: impl Fn(P::Native, P::Native) -> (P::Native, bool),
 ) -> ArrayRef {
-    let (left, right) = (
-        NumericOperand::new::<P>(&operands[0]),
-        NumericOperand::new::<P>(&operands[1]),
-    );
+    let left = NumericOperand::new::<P>(&operands[0]);
+    let right = NumericOperand::new::<P>(&operands[1]);
     let mut failed = false;
     let values = zip_with(left, right, |x, y| {
         let (value, overflowed) = op(x, y);
@@ -174,10 +177,8 @@ fn integers_with<P: ArrowPrimitiveType>(
 }
 
 fn floats(function: &Function, operands: &[Operand]) -> ArrayRef {
-    let (left, right) = (
-        NumericOperand::new::<Float64Type>(&operands[0]),
-        NumericOperand::new::<Float64Type>(&operands[1]),
-    );
+    let left = NumericOperand::new::<Float64Type>(&operands[0]);
+    let right = NumericOperand::new::<Float64Type>(&operands[1]);
     let nulls = nulls(operands);
     let values = match function {
         Function::Add => zip_with(left, right, |x, y| x + y),
@@ -348,16 +349,10 @@ fn temporal(function: &Function, operands: &[Operand], data_type: &DataType) -> 
         Function::Multiply => i64::multiply,
         _ => i64::divide,
     };
-    let results = zip_with(left, right, op);
+    let (results, nulls) = (zip_with(left, right, op), nulls(operands));
     match *data_type == EVENT_TIME {
-        true => Arc::new(with_failures_as_null::<TimestampMillisecondType>(
-            results,
-            nulls(operands),
-        )),
-        false => Arc::new(with_failures_as_null::<DurationMillisecondType>(
-            results,
-            nulls(operands),
-        )),
+        true => Arc::new(with_failures_as_null::<TimestampMillisecondType>(results, nulls)),
+        false => Arc::new(with_failures_as_null::<DurationMillisecondType>(results, nulls)),
     }
 }
 
@@ -387,60 +382,40 @@ fn math_function(math: Math, operands: &[Operand]) -> ArrayRef {
         // A finite argument with a non-finite result is outside the function's domain or range.
         (result, !result.is_finite() && x.is_finite())
     };
-    Arc::new(with_failures_as_null::<Float64Type>(
-        zip_with(x, y, op),
-        nulls(operands),
-    ))
+    let results = zip_with(x, y, op);
+    Arc::new(with_failures_as_null::<Float64Type>(results, nulls(operands)))
 }
 
 /// Evaluates a unary function. The result has the argument's type, except for SIGN.
 fn unary(function: &Function, operand: &Operand, rows: usize, data_type: &DataType) -> ArrayRef {
-    let array = &operand.array;
-    let operands = std::slice::from_ref(operand);
-    match array.data_type() {
+    let nulls = nulls(std::slice::from_ref(operand));
+    match operand.array.data_type() {
         DataType::Float64 => {
-            let side = NumericOperand::new::<Float64Type>(operand);
+            let values = NumericOperand::new::<Float64Type>(operand);
             if *function == Function::Sign {
-                let signs = |row: f64| if row == 0.0 { 0 } else { row.signum() as i32 };
-                let values = zip_with(side, NumericOperand::Scalar(()), |x, ()| signs(x));
-                return Arc::new(Int32Array::new(values.into(), nulls(operands)));
+                let signs = values.map(|x| if x == 0.0 { 0 } else { x.signum() as i32 });
+                return Arc::new(Int32Array::new(signs.into(), nulls));
             }
-            let values = zip_with(side, NumericOperand::Scalar(()), |x, ()| unary_float(function, x));
-            Arc::new(PrimitiveArray::<Float64Type>::new(values.into(), nulls(operands)))
+            let results = values.map(|x| unary_float(function, x));
+            Arc::new(PrimitiveArray::<Float64Type>::new(results.into(), nulls))
         }
         DataType::Duration(_) => {
-            let side = NumericOperand::new::<DurationMillisecondType>(operand);
-            let results = zip_with(side, NumericOperand::Scalar(()), |x, ()| x.overflowing_neg());
-            Arc::new(with_failures_as_null::<DurationMillisecondType>(
-                results,
-                nulls(operands),
-            ))
+            let results = NumericOperand::new::<DurationMillisecondType>(operand).map(i64::overflowing_neg);
+            Arc::new(with_failures_as_null::<DurationMillisecondType>(results, nulls))
         }
         _ => {
-            let digits = Unscaled::new(operand);
-            let op = |x: i128, ()| unary_unscaled(function, x, digits.scale);
-            let results = zip_with(digits.side(), NumericOperand::Scalar(()), op);
-            let narrow =
-                |result: &Option<i128>, min: i128, max: i128| result.filter(|value| (min..=max).contains(value));
+            let unscaled = Unscaled::new(operand);
+            let results = unscaled.side().map(|x| unary_unscaled(function, x, unscaled.scale));
+            let results = results.into_iter();
             match data_type {
-                DataType::Int32 => {
-                    let items = results
-                        .iter()
-                        .map(|x| narrow(x, i32::MIN.into(), i32::MAX.into()).map(|x| x as i32));
-                    with_nulls(items.collect::<PrimitiveArray<Int32Type>>(), nulls(operands))
-                }
-                DataType::Int64 => {
-                    let items = results
-                        .iter()
-                        .map(|x| narrow(x, i64::MIN.into(), i64::MAX.into()).map(|x| x as i64));
-                    with_nulls(items.collect::<PrimitiveArray<Int64Type>>(), nulls(operands))
-                }
+                DataType::Int32 => with_nulls::<Int32Type>(results.map(|x| i32::try_from(x?).ok()).collect(), nulls),
+                DataType::Int64 => with_nulls::<Int64Type>(results.map(|x| i64::try_from(x?).ok()).collect(), nulls),
                 DataType::Decimal128(precision, scale) => {
                     let max = 10_i128.pow(u32::from(*precision)) - 1;
-                    let items = results.iter().map(|x| narrow(x, -max, max));
-                    let array = items.collect::<PrimitiveArray<Decimal128Type>>();
+                    let results = results.map(|x| x.filter(|x| (-max..=max).contains(x)));
+                    let array = results.collect::<PrimitiveArray<Decimal128Type>>();
                     match array.with_precision_and_scale(*precision, *scale) {
-                        Ok(array) => with_nulls(array, nulls(operands)),
+                        Ok(array) => with_nulls(array, nulls),
                         Err(_) => new_null_array(data_type, rows),
                     }
                 }

@@ -51,7 +51,9 @@ pub(super) fn call(function: &Function, operands: &[Operand], rows: usize) -> Ar
     let pair = |row: usize| Some((first.get(row)?, text(1).get(row)?));
     match function {
         Function::Join | Function::Concat | Function::ConcatWith => concat(function, operands, rows),
-        Function::Change(change) => texts(rows, |row, out| transform(*change, first.get(row)?, out)),
+        Function::Change(change) => texts(rows, |row, out| {
+            first.get(row).map(|text| transform(*change, text, out))
+        }),
         Function::Length => integers(rows, |row| Some(characters(first.get(row)?))),
         Function::Bytes => integers(rows, |row| Some(first.get(row)?.len())),
         Function::Position => integers(rows, |row| {
@@ -66,10 +68,7 @@ pub(super) fn call(function: &Function, operands: &[Operand], rows: usize) -> Ar
             let start = operands[1].values::<Int64Type>();
             let length = operands.get(2).map(Operand::values::<Int64Type>);
             texts(rows, |row, out| {
-                let length = match &length {
-                    Some(length) => length.get(row)?,
-                    None => i64::MAX,
-                };
+                let length = length.as_ref().map_or(Some(i64::MAX), |length| length.get(row))?;
                 let part = substring(first.get(row)?, start.get(row)?, length)?;
                 out.push_str(part);
                 Some(())
@@ -96,15 +95,12 @@ pub(super) fn call(function: &Function, operands: &[Operand], rows: usize) -> Ar
             let number = operands[2].values::<Int64Type>();
             texts(rows, |row, out| {
                 let (text, separator) = pair(row)?;
-                out.push_str(part(text, separator, number.get(row)?, *from_zero)?);
+                out.push_str(split_part(text, separator, number.get(row)?, *from_zero)?);
                 Some(())
             })
         }
         Function::Trim(ends) => texts(rows, |row, out| {
-            let trim_characters = match operands.get(1) {
-                Some(characters) => characters.texts().get(row)?,
-                None => " ",
-            };
+            let trim_characters = operands.get(1).map_or(Some(" "), |set| set.texts().get(row))?;
             out.push_str(trim(first.get(row)?, trim_characters, *ends));
             Some(())
         }),
@@ -121,12 +117,10 @@ pub(super) fn call(function: &Function, operands: &[Operand], rows: usize) -> Ar
             let constant = constant.map(|(replacement, regex)| Replacement::new(replacement, regex));
             texts(rows, |row, out| match &constant {
                 Some(constant) => replace_matches(regex?, first.get(row)?, constant, out),
-                None => replace_matches(
-                    regex?,
-                    first.get(row)?,
-                    &Replacement::new(replacement.get(row)?, regex?),
-                    out,
-                ),
+                None => {
+                    let replacement = Replacement::new(replacement.get(row)?, regex?);
+                    replace_matches(regex?, first.get(row)?, &replacement, out)
+                }
             })
         }
         Function::Json { steps, whole } => texts(rows, |row, out| {
@@ -136,10 +130,7 @@ pub(super) fn call(function: &Function, operands: &[Operand], rows: usize) -> Ar
             let length = operands[1].values::<Int64Type>();
             let padding = operands.get(2).map(Operand::texts);
             texts(rows, |row, out| {
-                let padding = match &padding {
-                    Some(padding) => padding.get(row)?,
-                    None => " ",
-                };
+                let padding = padding.map_or(Some(" "), |padding| padding.get(row))?;
                 pad(first.get(row)?, length.get(row)?, padding, *left, out)
             })
         }
@@ -165,16 +156,13 @@ fn characters(text: &str) -> usize {
 
 /// `CONCAT` skips NULLs, while `||` yields NULL.
 fn concat(function: &Function, operands: &[Operand], rows: usize) -> ArrayRef {
-    let total_bytes: Vec<Texts<'_>> = operands.iter().map(Operand::texts).collect();
+    let columns: Vec<Texts<'_>> = operands.iter().map(Operand::texts).collect();
     let (separators, parts) = match function {
-        Function::ConcatWith => (Some(total_bytes[0]), &total_bytes[1..]),
-        _ => (None, &total_bytes[..]),
+        Function::ConcatWith => (Some(columns[0]), &columns[1..]),
+        _ => (None, &columns[..]),
     };
     texts(rows, |row, out| {
-        let separator = match separators {
-            Some(separators) => separators.get(row)?,
-            None => "",
-        };
+        let separator = separators.map_or(Some(""), |separators| separators.get(row))?;
         let mut first = true;
         for part in parts {
             match part.get(row) {
@@ -192,7 +180,7 @@ fn concat(function: &Function, operands: &[Operand], rows: usize) -> ArrayRef {
     })
 }
 
-fn transform(change: Change, text: &str, out: &mut String) -> Option<()> {
+fn transform(change: Change, text: &str, out: &mut String) {
     let ascii = text.is_ascii();
     match change {
         Change::Reverse => out.extend(text.chars().rev()),
@@ -218,7 +206,6 @@ fn transform(change: Change, text: &str, out: &mut String) -> Option<()> {
         Change::Sha256 => out.push_str(&hex(&sha2::Sha256::digest(text))),
         Change::Upper => out.push_str(&text.to_uppercase()),
     }
-    Some(())
 }
 
 /// Pads or truncates a string to exactly `length` characters.
@@ -288,7 +275,8 @@ fn replace_matches(regex: &Regex, text: &str, replacement: &Replacement<'_>, out
     Some(())
 }
 
-fn part<'a>(text: &'a str, separator: &str, number: i64, from_zero: bool) -> Option<&'a str> {
+/// Evaluates SPLIT_PART or, with `from_zero`, SPLIT_INDEX. SPLIT_PART counts a negative `number` from the end.
+fn split_part<'a>(text: &'a str, separator: &str, number: i64, from_zero: bool) -> Option<&'a str> {
     let number = if from_zero { number.checked_add(1)? } else { number };
     let missing = if from_zero { None } else { Some("") };
     if separator.is_empty() {

@@ -10,7 +10,7 @@ use proffer_units::unix_time::{self, milliseconds};
 
 use super::{Operand, timestamps};
 use crate::batch::DataType;
-use crate::calendar::{DAY, Date, TimePattern, Unit, clamped_date, extract_part, first_of_month, month_number};
+use crate::calendar::{DAY, Date, Length, TimePattern, Unit, clamped_date, extract_part, first_of_month, month_number};
 use crate::expr::function::Function;
 
 /// Evaluates a timestamp function for each of `rows` rows. The result is NULL for a NULL operand, and on overflow.
@@ -51,14 +51,11 @@ pub(super) fn call(function: &Function, operands: &[Operand], rows: usize) -> Ar
 fn truncate(unit: Unit, timestamp: i64) -> Option<i64> {
     let day = timestamp.div_euclid(DAY);
     let date = Date::from_days(day);
-    let day = match unit {
+    let day = match unit.length() {
         // Weeks start on Monday, and day 0 (1970-01-01) was a Thursday.
-        Unit::Week => day - (day + 3).rem_euclid(7),
-        Unit::Month => first_of_month(date.year, date.month),
-        Unit::Quarter => first_of_month(date.year, (date.month - 1) / 3 * 3 + 1),
-        Unit::Year => first_of_month(date.year, 1),
-        // The remaining units have a fixed length, which `length` returns as `Ok(milliseconds)`.
-        _ => return timestamp.checked_sub(timestamp.rem_euclid(unit.length().ok()?)),
+        _ if unit == Unit::Week => day - (day + 3).rem_euclid(7),
+        Length::Months(months) => first_of_month(date.year, (date.month - 1) / months * months + 1),
+        Length::Ms(ms) => return timestamp.checked_sub(timestamp.rem_euclid(ms)),
     };
     day.checked_mul(DAY)
 }
@@ -73,10 +70,9 @@ fn add_months(timestamp: i64, months: i64) -> Option<i64> {
 }
 
 fn units_between(unit: Unit, from: i64, to: i64) -> Option<i64> {
-    // `Err` is not a failure: a month, quarter or year has no fixed length, so `length` returns its number of months.
     let months = match unit.length() {
-        Ok(length) => return Some(to.checked_sub(from)? / length),
-        Err(months) => months,
+        Length::Ms(ms) => return Some(to.checked_sub(from)? / ms),
+        Length::Months(months) => months,
     };
     let date = |timestamp: i64| Date::from_days(timestamp.div_euclid(DAY));
     let count = month_number(date(to)) - month_number(date(from));
