@@ -13,10 +13,11 @@ use std::time::Duration;
 use crate::batch::SchemaRef;
 use crate::connect::{self, OptionError};
 use crate::dataflow::{Body, Edge, EventTimes, Graph, Route, Vertex, rejected_schema};
+use crate::expr::Expr;
 use crate::format::Columns;
 use crate::operators::Operator;
 use crate::operators::aggregate::{LATE, WindowAggregate};
-use crate::operators::join::Shape;
+use crate::operators::join::JoinSpec;
 use crate::operators::join::lookup::LookupJoin;
 use crate::operators::join::stream::{StreamJoin, TimeBounds};
 use crate::operators::join::temporal::TemporalJoin;
@@ -60,13 +61,13 @@ impl Plan {
         }
         for node in &self.nodes {
             if let Kind::TableJoin { .. } | Kind::VersionJoin { .. } = &node.kind {
-                graph.look_up(&node.name);
+                graph.mark_lookup_join(&node.name);
             }
             if let Kind::Source(spec) = &node.kind
                 && spec.watermark.is_none()
                 && !spec.primary_key.is_empty()
             {
-                graph.hold_up_nothing(&node.name);
+                graph.exclude_from_watermark(&node.name);
             }
         }
         Ok(graph)
@@ -94,34 +95,29 @@ impl Lowering<'_> {
         if self.lookup(index, node)? {
             return Ok(());
         }
-        let unsupported = |feature| {
-            Err(LowerError::NotYet {
-                node: node.name.clone(),
-                what: feature,
-            })
-        };
+        let plan = self.plan;
+        let input_schema = |port: usize| &plan.nodes[node.inputs[port]].schema;
+        let schema = Arc::clone(&node.schema);
         match &node.kind {
             Kind::Source(spec) => self.source(index, node, spec)?,
             Kind::Sink(spec) => self.sink(node, spec)?,
             Kind::Filter(expr) => self.stateless(index, node, Box::new(Filter(expr.clone()))),
-            Kind::Project(exprs) => {
-                let project = Project::new(exprs.clone(), Arc::clone(&node.schema));
-                self.stateless(index, node, Box::new(project));
+            Kind::Project(exprs) => self.stateless(index, node, Box::new(Project::new(exprs.clone(), schema))),
+            Kind::Assign(window) => {
+                let assign = assign(window, schema).ok_or_else(|| LowerError::NotYet {
+                    node: node.name.clone(),
+                    what: "window assignment other than TUMBLE and HOP",
+                })?;
+                self.stateless(index, node, Box::new(assign));
             }
-            Kind::Assign(window) => match assign(window, &node.schema) {
-                Some(assign) => self.stateless(index, node, Box::new(assign)),
-                None => return unsupported("window assignment other than TUMBLE and HOP"),
-            },
             Kind::Over {
                 partition,
                 order,
                 due,
                 calls,
             } => {
-                let input = &self.plan.nodes[node.inputs[0]].schema;
-                let over = Over::new(input, Arc::clone(&node.schema), partition, order, *due, calls);
-                let routes = vec![Route::ByKey(partition.clone())];
-                self.vertex(index, node, routes, Box::new(over), &[]);
+                let over = Over::new(input_schema(0), schema, partition, order, *due, calls);
+                self.keyed(index, node, partition, Box::new(over));
             }
             Kind::Unnest {
                 column,
@@ -129,23 +125,39 @@ impl Lowering<'_> {
                 outer,
                 number,
             } => {
-                let unnest = Unnest::new(*column, kept, *outer, *number, Arc::clone(&node.schema));
+                let unnest = Unnest::new(*column, kept, *outer, *number, schema);
                 self.stateless(index, node, Box::new(unnest));
             }
-            Kind::Union => {
-                let union = Box::new(Union(Arc::clone(&node.schema)));
-                self.vertex(index, node, vec![Route::Here; node.inputs.len()], union, &[]);
-            }
-            Kind::Aggregate { keys, .. } => {
-                let input = &self.plan.nodes[node.inputs[0]].schema;
-                let aggregate = aggregate(node, input);
-                self.vertex(
-                    index,
-                    node,
-                    vec![Route::ByKey(keys.clone())],
-                    aggregate,
-                    &[Arc::clone(input)],
-                );
+            Kind::Union => self.vertex(
+                index,
+                node,
+                vec![Route::Here; node.inputs.len()],
+                Box::new(Union(schema)),
+                &[],
+            ),
+            Kind::Aggregate {
+                window,
+                keys,
+                aggregates,
+                lateness_ms,
+                ..
+            } => {
+                let input = input_schema(0);
+                let aggregate: Box<dyn Operator> = match *window {
+                    Window::Session { time, gap_ms } => {
+                        Box::new(SessionAggregate::new(input, schema, time, gap_ms, keys, aggregates))
+                    }
+                    window => Box::new(WindowAggregate::new(
+                        input,
+                        schema,
+                        window,
+                        keys,
+                        aggregates,
+                        *lateness_ms,
+                    )),
+                };
+                let routes = vec![Route::ByKey(keys.clone())];
+                self.vertex(index, node, routes, aggregate, &[Arc::clone(input)]);
             }
             Kind::Late => {
                 let OutputPort { vertex, .. } = self.outputs_by_node[&node.inputs[0]];
@@ -157,13 +169,8 @@ impl Lowering<'_> {
                     Some((vertex, _)) => *vertex,
                     None => self.outputs_by_node[&input].vertex,
                 };
-                self.outputs_by_node.insert(
-                    index,
-                    OutputPort {
-                        vertex,
-                        port: REJECTED_PORT,
-                    },
-                );
+                let port = REJECTED_PORT;
+                self.outputs_by_node.insert(index, OutputPort { vertex, port });
             }
             any_join!(_, _, _, _) => {
                 let (join, routes) = self.join(node);
@@ -176,17 +183,11 @@ impl Lowering<'_> {
                 window,
                 number,
             } => {
-                let input = &self.plan.nodes[node.inputs[0]].schema;
-                let schema = Arc::clone(&node.schema);
-                let top = TopN::new(input, schema, partition, order, *n, *window, *number);
-                let routes = vec![Route::ByKey(partition.clone())];
-                self.vertex(index, node, routes, Box::new(top), &[]);
+                let top = TopN::new(input_schema(0), schema, partition, order, *n, *window, *number);
+                self.keyed(index, node, partition, Box::new(top));
             }
             Kind::Changing(changing) => self.changing(index, node, changing),
-            Kind::Latest { keys } => {
-                let latest = Box::new(UpsertMaterializer::new(Arc::clone(&node.schema), keys));
-                self.vertex(index, node, vec![Route::ByKey(keys.clone())], latest, &[]);
-            }
+            Kind::Latest { keys } => self.keyed(index, node, keys, Box::new(UpsertMaterializer::new(schema, keys))),
         }
         Ok(())
     }
@@ -194,12 +195,8 @@ impl Lowering<'_> {
     /// Counts the consumers of a node's main output.
     fn consumer_count(&self, index: usize) -> usize {
         let reads_main_output = |node: &&Node| !matches!(node.kind, Kind::Late | Kind::Rejected);
-        let inputs = self
-            .plan
-            .nodes
-            .iter()
-            .filter(reads_main_output)
-            .flat_map(|node| &node.inputs);
+        let consumers = self.plan.nodes.iter().filter(reads_main_output);
+        let inputs = consumers.flat_map(|node| &node.inputs);
         inputs.filter(|input| **input == index).count()
     }
 
@@ -229,6 +226,12 @@ impl Lowering<'_> {
         self.outputs_by_node.insert(index, OutputPort { vertex, port: 0 });
     }
 
+    /// Adds an operator whose one input is partitioned by the columns `key`.
+    fn keyed(&mut self, index: usize, node: &Node, key: &[usize], operator: Box<dyn Operator>) {
+        self.vertex(index, node, vec![Route::ByKey(key.to_vec())], operator, &[]);
+    }
+
+    /// Adds an operator as a vertex of its own, with one route for each input of the node.
     fn vertex(
         &mut self,
         index: usize,
@@ -238,16 +241,9 @@ impl Lowering<'_> {
         side_outputs: &[SchemaRef],
     ) {
         let inputs = node.inputs.iter().zip(routes);
-        let mut outputs = vec![Arc::clone(&node.schema)];
-        outputs.extend(side_outputs.iter().cloned());
-        let vertex = Vertex {
-            name: node.name.clone(),
-            inputs: inputs.map(|(input, route)| self.edge(*input, route)).collect(),
-            outputs,
-            body: Body::Operator {
-                operators: vec![operator],
-            },
-        };
+        let inputs = inputs.map(|(input, route)| self.edge(*input, route)).collect();
+        let mut vertex = operator_vertex(node, inputs, vec![operator]);
+        vertex.outputs.extend_from_slice(side_outputs);
         self.add(index, vertex);
     }
 
@@ -257,23 +253,26 @@ impl Lowering<'_> {
         self.outputs_by_node.insert(index, OutputPort { vertex, port: 0 });
     }
 
-    fn join_shape(&self, node: &Node) -> Shape {
-        let input = |port: usize| Arc::clone(&self.plan.nodes[node.inputs[port]].schema);
+    fn spec_of_join(&self, node: &Node) -> JoinSpec {
         let any_join!(left_keys, right_keys, outer, condition) = &node.kind else {
             unreachable!("the caller matched a join")
         };
-        Shape {
-            inputs: [input(0), input(1)],
+        self.join_spec(node, [left_keys, right_keys], *outer, condition.as_ref())
+    }
+
+    fn join_spec(&self, node: &Node, keys: [&[usize]; 2], outer: JoinKind, condition: Option<&Expr>) -> JoinSpec {
+        JoinSpec {
+            inputs: [0, 1].map(|port| Arc::clone(&self.plan.nodes[node.inputs[port]].schema)),
             schema: Arc::clone(&node.schema),
-            keys: [left_keys.clone(), right_keys.clone()],
-            outer: *outer,
-            condition: condition.clone(),
+            keys: keys.map(<[usize]>::to_vec),
+            outer,
+            condition: condition.cloned(),
         }
     }
 
     /// Returns the join operator, and the partitioning columns of each side.
     fn join(&self, node: &Node) -> (Box<dyn Operator>, [Vec<usize>; 2]) {
-        let mut shape = self.join_shape(node);
+        let mut spec = self.spec_of_join(node);
         match &node.kind {
             Kind::IntervalJoin {
                 left_time,
@@ -287,31 +286,28 @@ impl Lowering<'_> {
                     lower_ms: *lower_ms,
                     upper_ms: *upper_ms,
                 };
-                let join = StreamJoin::new(&shape, Some(bounds), node.watermark_delay_ms());
-                (Box::new(join), shape.keys)
+                let join = StreamJoin::new(&spec, Some(bounds), node.watermark_delay_ms());
+                (Box::new(join), spec.keys)
             }
             Kind::WindowJoin {
                 left_window,
                 right_window,
                 ..
             } => {
-                let join = WindowJoin::new(&shape, [*left_window, *right_window]);
-                let routes = [
-                    route(&shape.keys[0], *left_window),
-                    route(&shape.keys[1], *right_window),
-                ];
-                (Box::new(join), routes)
+                let windows = [*left_window, *right_window];
+                let routes = [0, 1].map(|side| route(&spec.keys[side], windows[side]));
+                (Box::new(WindowJoin::new(&spec, windows)), routes)
             }
-            Kind::TableJoin { .. } => (Box::new(LookupJoin::new(&shape)), shape.keys),
+            Kind::TableJoin { .. } => (Box::new(LookupJoin::new(&spec)), spec.keys),
             Kind::VersionJoin {
                 left_time, right_time, ..
             } => {
-                let join = TemporalJoin::new(&shape, [*left_time, *right_time]);
-                (Box::new(join), shape.keys)
+                let join = TemporalJoin::new(&spec, [*left_time, *right_time]);
+                (Box::new(join), spec.keys)
             }
             _ => {
-                shape.outer = JoinKind::Inner;
-                (Box::new(StreamJoin::new(&shape, None, 0)), shape.keys)
+                spec.outer = JoinKind::Inner;
+                (Box::new(StreamJoin::new(&spec, None, 0)), spec.keys)
             }
         }
     }
@@ -385,8 +381,17 @@ impl Lowering<'_> {
     }
 }
 
-fn assign(window: &Window, schema: &SchemaRef) -> Option<Assign> {
-    let schema = Arc::clone(schema);
+/// Builds a vertex with the name and the output schema of a node.
+fn operator_vertex(node: &Node, inputs: Vec<Edge>, operators: Vec<Box<dyn Operator>>) -> Vertex {
+    Vertex {
+        name: node.name.clone(),
+        inputs,
+        outputs: vec![Arc::clone(&node.schema)],
+        body: Body::Operator { operators },
+    }
+}
+
+fn assign(window: &Window, schema: SchemaRef) -> Option<Assign> {
     match *window {
         Window::Tumble {
             time,
@@ -399,32 +404,5 @@ fn assign(window: &Window, schema: &SchemaRef) -> Option<Assign> {
             slide_ms,
         } => Some(Assign::new(time, size_ms, slide_ms, 0, schema)),
         Window::Session { .. } | Window::Processing { .. } | Window::Global | Window::All => None,
-    }
-}
-
-fn aggregate(node: &Node, input: &SchemaRef) -> Box<dyn Operator> {
-    let Kind::Aggregate {
-        window,
-        keys,
-        aggregates,
-        lateness_ms,
-        ..
-    } = &node.kind
-    else {
-        unreachable!("the caller matched an aggregate")
-    };
-    let schema = Arc::clone(&node.schema);
-    match *window {
-        Window::Session { time, gap_ms } => {
-            Box::new(SessionAggregate::new(input, schema, time, gap_ms, keys, aggregates))
-        }
-        window => Box::new(WindowAggregate::new(
-            input,
-            schema,
-            window,
-            keys,
-            aggregates,
-            *lateness_ms,
-        )),
     }
 }

@@ -7,42 +7,24 @@ use crate::batch::{Schema, SchemaRef};
 use crate::changes;
 use crate::connect::{self, Accepts};
 use crate::dataflow::Route;
-use crate::expr::Expr;
 use crate::key;
 use crate::operators::Operator;
 use crate::operators::aggregate::updating::UpdatingAggregate;
 use crate::operators::consolidate::{AdjacentConsolidator, BufferedConsolidator};
 use crate::operators::deduplicate::FirstRows;
 use crate::operators::final_rows::FinalRows;
-use crate::operators::join::Shape;
 use crate::operators::join::stream::StreamJoin;
 use crate::operators::join::updating::UpdatingJoin;
 use crate::operators::pattern::{Expressions, PatternMatcher};
 use crate::operators::top::updating::{TopSelection, UpdatingTop};
 use crate::operators::upsert::UpsertMaterializer;
-use crate::plan::{Changing, JoinKind, Kind, Node, Step};
+use crate::plan::{Changing, Kind, Node, Step};
 
 /// Returns the partitioning columns that send equal rows to the same worker.
 fn whole_row(schema: &Schema) -> Vec<usize> {
     let fields = schema.fields().iter().enumerate();
     let fields = fields.filter(|(_, field)| field.name() != changes::OPERATION && key::can_be_key(field.data_type()));
     fields.map(|(column, _)| column).collect()
-}
-
-fn shape(
-    inputs: &[SchemaRef],
-    schema: SchemaRef,
-    keys: [Vec<usize>; 2],
-    outer: JoinKind,
-    condition: Option<&Expr>,
-) -> Shape {
-    Shape {
-        inputs: [Arc::clone(&inputs[0]), Arc::clone(&inputs[1])],
-        schema,
-        keys,
-        outer,
-        condition: condition.cloned(),
-    }
 }
 
 impl Lowering<'_> {
@@ -79,17 +61,11 @@ impl Lowering<'_> {
                 outer,
                 condition,
             } => {
-                let shape = shape(
-                    &input,
-                    schema,
-                    [left_keys.clone(), right_keys.clone()],
-                    *outer,
-                    condition.as_ref(),
-                );
+                let spec = self.join_spec(node, [left_keys, right_keys], *outer, condition.as_ref());
                 // The state TTL does not apply to a changelog input, because the upstream node retracts expired rows.
                 let ttl_ms = [0, 1].map(|side| ttl_ms.filter(|_| !changes::are_in(&input[side])));
-                let join = Box::new(UpdatingJoin::new(&shape, ttl_ms));
-                return self.vertex(index, node, shape.keys.map(Route::ByKey).into(), join, &[]);
+                let join = Box::new(UpdatingJoin::new(&spec, ttl_ms));
+                return self.vertex(index, node, spec.keys.map(Route::ByKey).into(), join, &[]);
             }
             Step::BoundedJoin {
                 keys,
@@ -97,9 +73,9 @@ impl Lowering<'_> {
                 outer,
                 condition,
             } => {
-                let shape = shape(&input, schema, keys.clone(), *outer, condition.as_ref());
-                let join = Box::new(StreamJoin::with_bounded(&shape, *bounded));
-                return self.vertex(index, node, shape.keys.map(Route::ByKey).into(), join, &[]);
+                let spec = self.join_spec(node, [&keys[0], &keys[1]], *outer, condition.as_ref());
+                let join = Box::new(StreamJoin::with_bounded(&spec, *bounded));
+                return self.vertex(index, node, spec.keys.map(Route::ByKey).into(), join, &[]);
             }
             Step::Deliver {
                 keys: Some(keys),
@@ -113,12 +89,8 @@ impl Lowering<'_> {
                     }
                     _ => false,
                 });
-                (
-                    Box::new(
-                        BufferedConsolidator::new(&schema, keys.as_deref()).allowing_duplicates(allows_duplicates),
-                    ),
-                    route,
-                )
+                let consolidator = BufferedConsolidator::new(&schema, keys.as_deref());
+                (Box::new(consolidator.allowing_duplicates(allows_duplicates)), route)
             }
             Step::Settle => {
                 let route = whole_row(&schema);
@@ -132,6 +104,6 @@ impl Lowering<'_> {
             }
             Step::Deletions => return self.deletions(index, node),
         };
-        self.vertex(index, node, vec![Route::ByKey(route)], operator, &[]);
+        self.keyed(index, node, &route, operator);
     }
 }

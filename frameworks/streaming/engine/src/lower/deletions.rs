@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use super::Lowering;
+use super::{Lowering, operator_vertex};
 use crate::batch::{DataType, Field, Schema, SchemaRef};
 use crate::changes::{BEFORE, DELETES};
-use crate::dataflow::{Body, Edge, Vertex};
+use crate::dataflow::Edge;
 use crate::expr::{Comparison, Expr, Value};
 use crate::format::Columns;
 use crate::operators::Operator;
@@ -27,7 +27,7 @@ pub(super) fn records(spec: &SourceSpec, schema: &SchemaRef) -> (Columns, Schema
     if spec.is_cdc() && spec.primary_key.iter().all(|key| *key < spec.used.len()) {
         let before = |key: &Field| Field::new(format!("{BEFORE}{}", key.name()), key.data_type().clone(), true);
         declared.extend(spec.primary_key.iter().map(|key| Arc::new(before(schema.field(*key)))));
-        if spec.options.get("format").is_some_and(|format| format == DEBEZIUM) {
+        if spec.has_option("format", DEBEZIUM) {
             added.end = declared.len();
             let keys = spec.primary_key.clone();
             head.push(Box::new(KeyChanges { keys }));
@@ -47,20 +47,15 @@ impl Lowering<'_> {
         let is_row = Expr::compare(Comparison::Equal, is_deletion, Expr::literal(Value::Boolean(false)));
         let columns = (0..schema.fields().len()).filter(|column| *column != deletes);
         let columns = columns.map(|column| Expr::column(schema, column)).collect();
-        let vertex = Vertex {
-            name: format!("{}/rows", node.name),
-            inputs: vec![Edge::here(self.outputs_by_node[&index].vertex)],
-            outputs: vec![Arc::clone(&node.schema)],
-            body: Body::Operator {
-                operators: vec![
-                    Box::new(Filter(is_row.expect("both are BOOLEAN"))),
-                    Box::new(Project::new(columns, Arc::clone(&node.schema))),
-                ],
-            },
-        };
+        let filter = Box::new(Filter(is_row.expect("both are BOOLEAN")));
+        let project = Box::new(Project::new(columns, Arc::clone(&node.schema)));
+        let inputs = vec![Edge::here(self.outputs_by_node[&index].vertex)];
+        let mut vertex = operator_vertex(node, inputs, vec![filter, project]);
+        vertex.name.push_str("/rows");
         self.add(index, vertex);
     }
 
+    /// Counts the nodes that read the deletes of a source.
     pub(super) fn deletion_readers(&self, index: usize) -> usize {
         let reads = |node: &&Node| match &node.kind {
             Kind::Changing(changing) => changing.step == Step::Deletions && node.inputs[0] == index,
@@ -75,14 +70,6 @@ impl Lowering<'_> {
         if self.consumer_count(node.inputs[0]) == 1 {
             return self.stateless(index, node, operator);
         }
-        let vertex = Vertex {
-            name: node.name.clone(),
-            inputs: vec![Edge::here(table)],
-            outputs: vec![Arc::clone(&node.schema)],
-            body: Body::Operator {
-                operators: vec![operator],
-            },
-        };
-        self.add(index, vertex);
+        self.add(index, operator_vertex(node, vec![Edge::here(table)], vec![operator]));
     }
 }

@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
-use super::Lowering;
+use super::{Lowering, operator_vertex};
 use crate::capabilities;
 use crate::connect::lookup::{LookupColumns, LookupConfig};
-use crate::dataflow::{Body, Edge, Route, Vertex, rejected_schema};
+use crate::dataflow::{Edge, Route, rejected_schema};
 use crate::operators::join::async_lookup::{AsyncLookupJoin, REJECTED};
 use crate::operators::stateless::Union;
 use crate::plan::{Kind, LowerError, Node, Plan, SourceSpec};
@@ -82,14 +82,14 @@ impl Lowering<'_> {
     }
 
     fn lookup_join(&mut self, index: usize, node: &Node, table: &LookupTable<'_>) -> Result<(), LowerError> {
-        let (shape, spec) = (self.join_shape(node), table.spec);
-        let key: Vec<usize> = shape.keys[1].iter().map(|column| table.columns[*column]).collect();
+        let (join_spec, spec) = (self.spec_of_join(node), table.spec);
+        let key: Vec<usize> = join_spec.keys[1].iter().map(|column| table.columns[*column]).collect();
         let columns = LookupColumns::new(&spec.schema, &key, &table.columns);
         let config = LookupConfig::parse(columns, &spec.options).map_err(|source| LowerError::Options {
             name: spec.name.clone(),
             source,
         })?;
-        let join = Box::new(AsyncLookupJoin::new(&spec.name, shape, config));
+        let join = Box::new(AsyncLookupJoin::new(&spec.name, join_spec, config));
         self.vertex(index, node, vec![Route::Here], join, &[rejected_schema()]);
         Ok(())
     }
@@ -104,14 +104,7 @@ impl Lowering<'_> {
             port: REJECTED,
             ..self.edge(join, Route::Here)
         });
-        let vertex = Vertex {
-            name: node.name.clone(),
-            inputs: inputs.collect(),
-            outputs: vec![Arc::clone(&node.schema)],
-            body: Body::Operator {
-                operators: vec![Box::new(Union(Arc::clone(&node.schema)))],
-            },
-        };
-        self.add(index, vertex);
+        let union = Box::new(Union(Arc::clone(&node.schema)));
+        self.add(index, operator_vertex(node, inputs.collect(), vec![union]));
     }
 }

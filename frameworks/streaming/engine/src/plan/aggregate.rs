@@ -130,7 +130,7 @@ impl Function {
     }
 
     /// Returns true if rows can be retracted, which is impossible if the result depends on arrival order.
-    pub(crate) fn takes_back(self) -> bool {
+    pub(crate) fn supports_retraction(self) -> bool {
         !matches!(self, Function::FirstValue | Function::LastValue | Function::NthValue(_))
     }
 

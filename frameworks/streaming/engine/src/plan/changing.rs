@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::explain::{NodeDescription, duration, list, on};
+use super::explain::{NodeDescription, duration, list};
 use super::{Aggregate, Descending, JoinKind, Node, Pattern, Window};
 use crate::changes;
 use crate::expr::Expr;
@@ -133,12 +133,7 @@ impl NodeDescription<'_> {
         match &changing.step {
             Step::Group { keys, aggregates, .. } => {
                 f.write_str(if aggregates.is_empty() { "distinct" } else { "group" })?;
-                if !keys.is_empty() {
-                    write!(f, " by {}", self.columns(0, keys))?;
-                }
-                if !aggregates.is_empty() {
-                    write!(f, ": {}", self.aggregates(keys.len(), &Window::Global, aggregates))?;
-                }
+                self.grouping(f, keys, &Window::Global, aggregates)?;
             }
             Step::Top {
                 partition, order, n, ..
@@ -146,9 +141,7 @@ impl NodeDescription<'_> {
             Step::Latest { keys } => write!(f, "latest row per {}", self.columns(0, keys))?,
             Step::First { keys, .. } => {
                 f.write_str("first row")?;
-                if !keys.is_empty() {
-                    write!(f, " per {}", self.columns(0, keys))?;
-                }
+                self.clause(f, "per", keys)?;
             }
             Step::Join {
                 left_keys,
@@ -157,7 +150,7 @@ impl NodeDescription<'_> {
                 condition,
             } => {
                 write!(f, "{}join", outer.prefix())?;
-                on(f, &self.equal(left_keys, right_keys), condition.as_ref())?;
+                self.join_condition(f, [left_keys, right_keys], condition.as_ref())?;
             }
             Step::BoundedJoin {
                 keys: [left_keys, right_keys],
@@ -166,17 +159,17 @@ impl NodeDescription<'_> {
                 condition,
             } => {
                 write!(f, "{}join", outer.prefix())?;
-                on(f, &self.equal(left_keys, right_keys), condition.as_ref())?;
+                self.join_condition(f, [left_keys, right_keys], condition.as_ref())?;
                 f.write_str(match bounded {
                     [true, true] => " (each side is kept until the other ends)",
                     [true, false] => " (the right side is kept until the left one ends)",
                     [false, _] => " (the left side is kept until the right one ends)",
                 })?;
             }
-            Step::Deliver { keys: Some(keys), .. } if !keys.is_empty() => {
-                write!(f, "changes of each epoch by {}", self.columns(0, keys))?;
+            Step::Deliver { keys, .. } => {
+                f.write_str("changes of each epoch")?;
+                self.clause(f, "by", keys.as_deref().unwrap_or_default())?;
             }
-            Step::Deliver { .. } => f.write_str("changes of each epoch")?,
             Step::Pattern(pattern) => self.pattern(f, pattern)?,
             Step::Settle => f.write_str("final rows (emitted at the end of the input)")?,
             Step::Deletions => f.write_str("rows and deletes")?,

@@ -35,19 +35,15 @@ impl Plan {
             let _ = writeln!(text, "{:indent$}{}: as above", "", node.name);
             return;
         }
-        let _ = writeln!(
-            text,
-            "{:indent$}{}: {}",
-            "",
-            node.name,
-            NodeDescription { plan: self, node }
-        );
+        let description = NodeDescription { plan: self, node };
+        let _ = writeln!(text, "{:indent$}{}: {description}", "", node.name);
         for input in &node.inputs {
             self.show(*input, depth + 1, shown, text);
         }
     }
 }
 
+/// The text of one node in EXPLAIN.
 pub(super) struct NodeDescription<'a> {
     plan: &'a Plan,
     pub(super) node: &'a Node,
@@ -72,6 +68,14 @@ impl NodeDescription<'_> {
         list(columns.iter().map(|column| self.column(port, *column)))
     }
 
+    /// Writes a keyword and input columns, as in ` by a, b`. Writes nothing without columns.
+    pub(super) fn clause(&self, f: &mut fmt::Formatter<'_>, keyword: &str, columns: &[usize]) -> fmt::Result {
+        match columns {
+            [] => Ok(()),
+            _ => write!(f, " {keyword} {}", self.columns(0, columns)),
+        }
+    }
+
     fn project(&self, f: &mut fmt::Formatter<'_>, exprs: &[Expr]) -> fmt::Result {
         let visible = |(_, field): &(&Expr, &std::sync::Arc<Field>)| field.name() != changes::OPERATION;
         let shown = exprs.iter().zip(self.node.schema.fields()).filter(visible);
@@ -93,10 +97,9 @@ impl NodeDescription<'_> {
                 size_ms,
                 offset_ms,
             } => {
-                let offset = if *offset_ms == 0 {
-                    String::new()
-                } else {
-                    format!(" with offset {}", duration(*offset_ms))
+                let offset = match *offset_ms {
+                    0 => String::new(),
+                    ms => format!(" with offset {}", duration(ms)),
                 };
                 format!("tumble {}{offset} of {}", duration(*size_ms), self.column(0, *time))
             }
@@ -118,16 +121,26 @@ impl NodeDescription<'_> {
         }
     }
 
-    pub(super) fn aggregates(&self, keys: usize, window: &Window, aggregates: &[Aggregate]) -> String {
-        let bounds = match window {
-            Window::Global | Window::All => 0,
-            _ => 2,
+    /// Writes the keys and the aggregates of a grouping node.
+    pub(super) fn grouping(
+        &self,
+        f: &mut fmt::Formatter<'_>,
+        keys: &[usize],
+        window: &Window,
+        aggregates: &[Aggregate],
+    ) -> fmt::Result {
+        self.clause(f, "by", keys)?;
+        let bounds = if matches!(window, Window::Global | Window::All) {
+            0
+        } else {
+            2
         };
-        let first_aggregate = keys + bounds;
-        list(aggregates.iter().enumerate().map(|(index, aggregate)| {
-            let name = name(&self.node.schema, first_aggregate + index);
-            format!("{} AS {name}", self.aggregate(aggregate))
-        }))
+        for (index, aggregate) in aggregates.iter().enumerate() {
+            let separator = if index == 0 { ":" } else { "," };
+            let name = name(&self.node.schema, keys.len() + bounds + index);
+            write!(f, "{separator} {} AS {name}", self.aggregate(aggregate))?;
+        }
+        Ok(())
     }
 
     fn aggregate(&self, aggregate: &Aggregate) -> String {
@@ -155,9 +168,7 @@ impl NodeDescription<'_> {
             usize::MAX => f.write_str("all rows")?,
             n => write!(f, "first {n}")?,
         }
-        if !partition.is_empty() {
-            write!(f, " per {}", self.columns(0, partition))?;
-        }
+        self.clause(f, "per", partition)?;
         let order = order.iter().map(|(column, descending)| {
             let descending = if descending.0 { " DESC" } else { "" };
             format!("{}{descending}", self.column(0, *column))
@@ -168,12 +179,18 @@ impl NodeDescription<'_> {
         }
     }
 
-    pub(super) fn equal(&self, left: &[usize], right: &[usize]) -> String {
-        list(
-            left.iter()
-                .zip(right)
-                .map(|(left, right)| format!("{} = {}", self.column(0, *left), self.column(1, *right))),
-        )
+    /// Writes the equi-join keys and the residual condition of a join.
+    pub(super) fn join_condition(
+        &self,
+        f: &mut fmt::Formatter<'_>,
+        [left, right]: [&[usize]; 2],
+        condition: Option<&Expr>,
+    ) -> fmt::Result {
+        for (index, (left, right)) in left.iter().zip(right).enumerate() {
+            let separator = if index == 0 { " on" } else { "," };
+            write!(f, "{separator} {} = {}", self.column(0, *left), self.column(1, *right))?;
+        }
+        condition.map_or(Ok(()), |condition| write!(f, " where {condition}"))
     }
 }
 
@@ -195,12 +212,7 @@ impl fmt::Display for NodeDescription<'_> {
                 late,
             } => {
                 f.write_str(&self.window(window))?;
-                if !keys.is_empty() {
-                    write!(f, " by {}", self.columns(0, keys))?;
-                }
-                if !aggregates.is_empty() {
-                    write!(f, ": {}", self.aggregates(keys.len(), window, aggregates))?;
-                }
+                self.grouping(f, keys, window, aggregates)?;
                 if *window == Window::Global && aggregates.is_empty() {
                     f.write_str(" (distinct, unbounded state)")?;
                 } else if self.node.kind.emits_at_end() {
@@ -209,11 +221,7 @@ impl fmt::Display for NodeDescription<'_> {
                 if *lateness_ms > 0 {
                     write!(f, ", lateness {}", duration(*lateness_ms))?;
                 }
-                if *late {
-                    f.write_str(", late rows to a side output")
-                } else {
-                    Ok(())
-                }
+                f.write_str(if *late { ", late rows to a side output" } else { "" })
             }
             Kind::Late => f.write_str("late rows"),
             Kind::Rejected => f.write_str("rejected records"),
@@ -226,7 +234,7 @@ impl fmt::Display for NodeDescription<'_> {
                     _ => "table join",
                 };
                 write!(f, "{}{name}", outer.prefix())?;
-                on(f, &self.equal(left_keys, right_keys), condition.as_ref())?;
+                self.join_condition(f, [left_keys, right_keys], condition.as_ref())?;
                 match self.node.kind {
                     Kind::IntervalJoin {
                         left_time,
@@ -268,20 +276,13 @@ impl fmt::Display for NodeDescription<'_> {
                 let input_width = self.input(0).map_or(0, |input| input.schema.fields().len());
                 let calls = calls.iter().enumerate().map(|(index, call)| {
                     let argument = call.argument.map_or("", |column| self.column(0, column));
-                    format!(
-                        "{}({argument}) AS {}",
-                        call.function.name(),
-                        name(&self.node.schema, input_width + index)
-                    )
+                    let name = name(&self.node.schema, input_width + index);
+                    format!("{}({argument}) AS {name}", call.function.name())
                 });
                 write!(f, "over {}", list(calls))?;
-                if !partition.is_empty() {
-                    write!(f, " per {}", self.columns(0, partition))?;
-                }
-                if !order.is_empty() {
-                    let columns: Vec<usize> = order.iter().map(|(column, _)| *column).collect();
-                    write!(f, " by {}", self.columns(0, &columns))?;
-                }
+                self.clause(f, "per", partition)?;
+                let sort_keys: Vec<usize> = order.iter().map(|(column, _)| *column).collect();
+                self.clause(f, "by", &sort_keys)?;
                 match due {
                     Due::Time(_) => Ok(()),
                     Due::Window(_) => f.write_str(", in each window"),
@@ -291,12 +292,10 @@ impl fmt::Display for NodeDescription<'_> {
             }
             Kind::Unnest { column, .. } => write!(f, "unnest {}", self.column(0, *column)),
             Kind::Union => f.write_str("union"),
-            Kind::Sink(spec) => write!(
-                f,
-                "sink {} {}",
-                connector(&spec.options),
-                columns(spec.schema.fields().iter().map(AsRef::as_ref))
-            ),
+            Kind::Sink(spec) => {
+                let columns = columns(spec.schema.fields().iter().map(AsRef::as_ref));
+                write!(f, "sink {} {columns}", connector(&spec.options))
+            }
         }
     }
 }
@@ -308,12 +307,8 @@ fn source(f: &mut fmt::Formatter<'_>, spec: &SourceSpec, node: &Node) -> fmt::Re
         false => "table",
     };
     let used = spec.used.iter().filter_map(|column| spec.schema.fields().get(*column));
-    write!(
-        f,
-        "{kind} {} {}",
-        connector(&spec.options),
-        columns(used.map(AsRef::as_ref))
-    )?;
+    let columns = columns(used.map(AsRef::as_ref));
+    write!(f, "{kind} {} {columns}", connector(&spec.options))?;
     for (name, expr) in &spec.computed {
         write!(f, ", {name} AS {expr}")?;
     }
@@ -322,16 +317,6 @@ fn source(f: &mut fmt::Formatter<'_>, spec: &SourceSpec, node: &Node) -> fmt::Re
         write!(f, ", watermark {} behind {column}", duration(watermark.delay_ms))?;
     }
     Ok(())
-}
-
-pub(super) fn on(f: &mut fmt::Formatter<'_>, keys: &str, condition: Option<&Expr>) -> fmt::Result {
-    if !keys.is_empty() {
-        write!(f, " on {keys}")?;
-    }
-    match condition {
-        Some(condition) => write!(f, " where {condition}"),
-        None => Ok(()),
-    }
 }
 
 fn connector(options: &std::collections::BTreeMap<String, String>) -> &str {

@@ -300,20 +300,25 @@ pub struct SourceSpec {
 }
 
 impl SourceSpec {
+    pub(crate) fn has_option(&self, key: &str, value: &str) -> bool {
+        capabilities::has_option(&self.options, key, value)
+    }
+
     /// Returns true if records can delete rows, given this output schema: CDC records, and Kafka tombstones if the
     /// primary key is the record key.
     pub(crate) fn may_delete(&self, schema: &SchemaRef) -> bool {
-        let has_option = |key: &str, value: &str| self.options.get(key).is_some_and(|text| text == value);
         let is_keyed_by_record_key =
             || matches!(self.primary_key[..], [key] if schema.field(key).name() == "kafka_key");
-        !self.primary_key.is_empty() && (self.is_cdc() || has_option("connector", "kafka") && is_keyed_by_record_key())
+        !self.primary_key.is_empty()
+            && (self.is_cdc() || self.has_option("connector", "kafka") && is_keyed_by_record_key())
     }
 
     /// Returns true for change data capture (CDC): Debezium records, and logical replication from PostgreSQL.
     pub(crate) fn is_cdc(&self) -> bool {
-        let has_option = |key: &str, value: &str| self.options.get(key).is_some_and(|text| text == value);
-        has_option("format", DEBEZIUM)
-            || has_option("connector", "postgres") && !has_option("bounded", "true") && !has_option("lookup", "true")
+        self.has_option("format", DEBEZIUM)
+            || self.has_option("connector", "postgres")
+                && !self.has_option("bounded", "true")
+                && !self.has_option("lookup", "true")
     }
 }
 
@@ -343,15 +348,9 @@ pub struct SinkSpec {
 impl SinkSpec {
     /// The row limit of a printed table, if it has one.
     pub fn rows_wanted(&self) -> Option<u64> {
-        let is_table = self
-            .options
-            .get("format")
-            .is_some_and(|format| format == capabilities::TABLE_FORMAT);
-        self.options
-            .get(capabilities::ROWS_OPTION)
-            .filter(|_| is_table)?
-            .parse()
-            .ok()
+        let is_table = capabilities::has_option(&self.options, "format", capabilities::TABLE_FORMAT);
+        let rows = self.options.get(capabilities::ROWS_OPTION).filter(|_| is_table)?;
+        rows.parse().ok()
     }
 }
 

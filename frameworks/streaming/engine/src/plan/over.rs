@@ -147,6 +147,14 @@ impl OverFunction {
         }
     }
 
+    /// The time column of a [`Frame::Span`].
+    pub(crate) fn time_column(&mut self) -> Option<&mut usize> {
+        match self {
+            Self::Aggregate(_, Frame::Span { time, .. }) | Self::Distinct(_, Frame::Span { time, .. }) => Some(time),
+            _ => None,
+        }
+    }
+
     /// How far the function reads past the current row and its peers, if it does.
     pub(crate) fn lookahead(self) -> Option<Bound> {
         let end = match self {
@@ -165,19 +173,15 @@ impl OverCall {
         let mut call = self.clone();
         call.argument = call.argument.map(remap);
         call.default = call.default.map(remap);
-        if let OverFunction::Aggregate(_, Frame::Span { time, .. })
-        | OverFunction::Distinct(_, Frame::Span { time, .. }) = &mut call.function
-        {
+        if let Some(time) = call.function.time_column() {
             *time = remap(*time);
         }
         call
     }
 
     pub(crate) fn columns(&self) -> impl Iterator<Item = usize> {
-        let time = match self.function.aggregate() {
-            Some((_, Frame::Span { time, .. })) => Some(time),
-            _ => None,
-        };
+        let mut function = self.function;
+        let time = function.time_column().copied();
         self.argument.into_iter().chain(self.default).chain(time)
     }
 }

@@ -151,9 +151,7 @@ impl NodeDescription<'_> {
         if let Some(within_ms) = pattern.rules.within_ms {
             write!(f, " within {}", duration(within_ms))?;
         }
-        if !pattern.partition.is_empty() {
-            write!(f, " per {}", self.columns(0, &pattern.partition))?;
-        }
+        self.clause(f, "per", &pattern.partition)?;
         let ties = pattern.order.iter().map(|(column, _)| *column);
         let order: Vec<usize> = std::iter::once(pattern.time).chain(ties).collect();
         write!(f, " by {}", self.columns(0, &order))?;

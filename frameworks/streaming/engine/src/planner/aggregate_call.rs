@@ -13,7 +13,7 @@ use super::aggregate_function::{self, AggregateCall};
 use super::binder::{Binder, is_star};
 use super::call_modifiers::null_treatment;
 use super::error::{AtPosition, PlanError};
-use super::relation::FIRST_AGGREGATE_COLUMN;
+use super::relation::{FIRST_AGGREGATE_COLUMN, intern};
 use crate::batch::DataType;
 use crate::expr::{CallError, Expr, Function as Scalar, Value, compat, list_of, percentile, type_name};
 use crate::plan::{Descending, Function, Order};
@@ -43,30 +43,13 @@ impl Binder<'_> {
         };
         // Identical aggregates are computed once.
         let mut column = |aggregate: AggregateCall| {
-            let index = registered
-                .iter()
-                .position(|other| *other == aggregate)
-                .unwrap_or(registered.len());
-            let label = if aggregate.function.name() == "ARRAY_AGG" {
-                "ARRAY_AGG"
-            } else {
-                name
-            };
-            let column = Expr::column_of(
-                FIRST_AGGREGATE_COLUMN + index,
-                &label.to_lowercase(),
-                aggregate.data_type.clone(),
-                aggregate.nullable(),
-            );
-            if index == registered.len() {
-                registered.push(aggregate);
-            }
-            column
+            let index = FIRST_AGGREGATE_COLUMN + intern(registered, &aggregate);
+            let is_array = aggregate.function.name() == "ARRAY_AGG";
+            let label = if is_array { "ARRAY_AGG" } else { name }.to_lowercase();
+            Expr::column_of(index, &label, aggregate.data_type.clone(), aggregate.nullable())
         };
-        let result = self.bind_arguments(name, call).and_then(|arguments| {
-            let result = rewrite_call(name, arguments, &mut column);
-            result.at(span)
-        });
+        let arguments = self.bind_arguments(name, call);
+        let result = arguments.and_then(|arguments| rewrite_call(name, arguments, &mut column).at(span));
         self.aggregates = Some(registered);
         result
     }
@@ -217,10 +200,9 @@ impl CallRewriter<'_> {
                 percentile(self.array_agg(value)?, fraction)?
             }
             "VARIANCE" | "VAR_SAMP" | "VAR_POP" => {
-                let stddev_name = if self.name == "VAR_POP" {
-                    "STDDEV_POP"
-                } else {
-                    "STDDEV_SAMP"
+                let stddev_name = match self.name {
+                    "VAR_POP" => "STDDEV_POP",
+                    _ => "STDDEV_SAMP",
                 };
                 self.arguments.distinct = false;
                 let deviation = self.builtin(stddev_name, self.arguments.values.clone())?;
@@ -243,12 +225,8 @@ impl CallRewriter<'_> {
     fn condition(&self) -> Result<Expr, CallError> {
         let [value] = self.values("condition")?;
         if !matches!(value.data_type(), DataType::Boolean | DataType::Null) {
-            let message = format!(
-                "{} expects a BOOLEAN, found {}",
-                self.name,
-                type_name(value.data_type())
-            );
-            return Err(CallError::new(message));
+            let (name, found) = (self.name, type_name(value.data_type()));
+            return Err(CallError::new(format!("{name} expects a BOOLEAN, found {found}")));
         }
         Ok(value.cast_to(&DataType::Boolean))
     }

@@ -74,10 +74,8 @@ impl AggregateCall {
             (argument @ Some(_), true) => argument,
             (None, _) if is_count && !distinct => None,
             _ => {
-                return Err(format!(
-                    "{name} expects one argument{}",
-                    if is_count { ", or *" } else { "" }
-                ));
+                let or_star = if is_count { ", or *" } else { "" };
+                return Err(format!("{name} expects one argument{or_star}"));
             }
         };
         let supports_distinct = matches!(function, Function::Count | Function::Sum | Function::Statistic(_));

@@ -9,8 +9,8 @@ use super::aggregate_function::AggregateCall;
 use super::builder::Planner;
 use super::error::PlanError;
 use super::relation::{
-    Bounds, FIRST_AGGREGATE_COLUMN, FIRST_OVER_COLUMN, ROW_NUMBER_COLUMN, Relation, Shape, WINDOW_START, Windows,
-    last_millisecond, uses, window_end, window_fields, window_start,
+    Bounds, Column, FIRST_AGGREGATE_COLUMN, FIRST_OVER_COLUMN, ROW_NUMBER_COLUMN, Relation, Shape, WINDOW_START,
+    Windows, last_millisecond, uses, window_end, window_fields, window_start,
 };
 use super::select::is_sort_column;
 use super::volatile::equals_ignoring_identity;
@@ -29,6 +29,34 @@ pub(super) struct Grouped {
 }
 
 impl Grouped {
+    /// Adds the bounds of the window, which follow the keys in `schema`. `input` has the windows of the input rows.
+    fn add_window_bounds(&mut self, windowed: WindowGrouping, input: &Windows, schema: &Schema) {
+        let (start, end) = (self.keys.len(), self.keys.len() + 1);
+        // Where sessions are grouped again, their starts are among the keys.
+        let start_key = match input {
+            Windows::Columns(Bounds {
+                start: Some(column), ..
+            }) => self.keys.iter().position(|(key, _)| key.as_column() == Some(*column)),
+            _ => None,
+        };
+        let end_column = Expr::column(schema, end);
+        let (start_expr, is_own_column) = window_start_expr(&windowed, Expr::column(schema, start), end_column.clone());
+        self.keys.extend(windowed.input_start.map(|input| (input, start_expr)));
+        self.keys.push((windowed.input_end, end_column));
+        if let Some(shape) = windowed.shape {
+            let start = is_own_column.then_some(start).or(start_key);
+            self.windows = Windows::Columns(Bounds { start, end, shape });
+        }
+    }
+
+    /// Rewrites columns over the input to columns over the groups.
+    pub(super) fn rewrite_columns(&self, columns: &mut [Column]) -> Result<(), String> {
+        for column in columns {
+            column.expr = self.rewrite_expr(&column.expr)?;
+        }
+        Ok(())
+    }
+
     /// Records a key that this grouping set omits. The key is NULL in the set's rows.
     pub(super) fn omit_key(&mut self, key: Expr) {
         if self.keys.iter().all(|(existing, _)| *existing != key) {
@@ -42,11 +70,8 @@ impl Grouped {
     pub(super) fn rewrite_expr(&self, expr: &Expr) -> Result<Expr, String> {
         let (mut ungrouped, mut has_absent_key) = (None, false);
         let expr = expr.transform(&mut |subexpr| {
-            if let Some((_, key)) = self
-                .keys
-                .iter()
-                .find(|(before, _)| equals_ignoring_identity(before, subexpr))
-            {
+            let mut keys = self.keys.iter();
+            if let Some((_, key)) = keys.find(|(input, _)| equals_ignoring_identity(input, subexpr)) {
                 has_absent_key |= key.as_literal() == Some(&Value::Null);
                 return Some(key.clone());
             }
@@ -82,10 +107,12 @@ impl Grouped {
 struct WindowGrouping {
     window: Window,
     lateness_ms: i64,
+    /// The sink for late rows.
     late: Option<Ident>,
     shape: Option<Shape>,
     /// The window's start and end, as expressions over the input.
-    input_bounds: Option<(Option<Expr>, Expr)>,
+    input_start: Option<Expr>,
+    input_end: Expr,
 }
 
 /// An aggregate call and the name of its column.
@@ -136,9 +163,9 @@ impl Planner {
         let time = time.filter(|time| window_time != Some(*time) && !compat::is_version_1());
         let mut calls = calls.to_vec();
         if let Some(time) = time.map(|time| Expr::column(&self.schema(node), time)) {
-            calls
-                .iter_mut()
-                .for_each(|(_, call)| *call = call.ordered_by_time(&time));
+            for (_, call) in &mut calls {
+                *call = call.ordered_by_time(&time);
+            }
         }
         let exprs: Vec<Expr> = keys.iter().chain(inputs(&calls)).cloned().collect();
         let (node, indices) = self.materialize(node, &exprs, scope)?;
@@ -152,8 +179,48 @@ impl Planner {
             data_type: call.data_type.clone(),
         });
         let aggregates: Vec<Aggregate> = aggregates.collect();
-        let windowed = windowed.ok_or(default_window);
-        self.add_aggregate_node(relation, node, &keys, key_indices, aggregates, &calls, windowed, scope)
+        let late = windowed.as_ref().and_then(|windowed| windowed.late.as_ref());
+        let window = windowed.as_ref().map_or(default_window, |windowed| windowed.window);
+        let mut fields = self.key_fields(relation, node, &keys, &key_indices);
+        if windowed.is_some() {
+            fields.extend(window_fields());
+        }
+        let first_aggregate = fields.len();
+        for (name, call) in &calls {
+            fields.push(Field::new(name, call.data_type.clone(), call.nullable()));
+        }
+        let schema = Arc::new(Schema::new(fields));
+        let name = match window {
+            Window::Global if calls.is_empty() => format!("{scope}.distinct"),
+            Window::Global | Window::All => format!("{scope}.group"),
+            Window::Session { .. } => format!("{scope}.session"),
+            _ => format!("{scope}.window"),
+        };
+        let kind = Kind::Aggregate {
+            window,
+            keys: key_indices,
+            aggregates,
+            lateness_ms: windowed.as_ref().map_or(0, |windowed| windowed.lateness_ms),
+            late: late.is_some(),
+        };
+        // The event time of the output is window_end, which follows the keys and window_start.
+        let event_time = window.time().map(|_| keys.len() + 1);
+        let output = self.push(&name, vec![node], Arc::clone(&schema), event_time, kind)?;
+        if let Some(sink) = late {
+            self.write_late_rows(relation, node, output, sink, scope)?;
+        }
+
+        let column = |index: usize| Expr::column(&schema, index);
+        let mut grouped = Grouped {
+            node: output,
+            windows: Windows::None,
+            keys: keys.into_iter().zip((0..).map(column)).collect(),
+            aggregates: (first_aggregate..schema.fields().len()).map(column).collect(),
+        };
+        if let Some(windowed) = windowed {
+            grouped.add_window_bounds(windowed, &relation.windows, &schema);
+        }
+        Ok(grouped)
     }
 
     /// Finds the window to group by, and removes its bounds from `keys`.
@@ -181,7 +248,8 @@ impl Planner {
                     lateness_ms: pending.lateness_ms,
                     late: pending.late.clone(),
                     shape: Shape::of(&pending.window),
-                    input_bounds: Some((Some(window_start()), window_end())),
+                    input_start: Some(window_start()),
+                    input_end: window_end(),
                 }))
             }
             Windows::Columns(bounds) => {
@@ -202,7 +270,7 @@ impl Planner {
                 *node = projection;
                 let (size_ms, offset_ms) = match bounds.shape {
                     Shape::Fixed { slide_ms, end_ms, .. } => (slide_ms, end_ms),
-                    Shape::Session => (1, 0),
+                    Shape::Irregular => (1, 0),
                 };
                 Ok(Some(WindowGrouping {
                     window: Window::Tumble {
@@ -213,110 +281,23 @@ impl Planner {
                     lateness_ms: 0,
                     late: None,
                     shape: Some(bounds.shape),
-                    input_bounds: Some((start.filter(|_| is_fixed_size), end)),
+                    input_start: start.filter(|_| is_fixed_size),
+                    input_end: end,
                 }))
             }
         }
     }
 
-    #[allow(clippy::too_many_arguments, reason = "they all describe one node")]
-    fn add_aggregate_node(
-        &mut self,
-        relation: &Relation,
-        input: usize,
-        keys: &[Expr],
-        key_indices: Vec<usize>,
-        aggregates: Vec<Aggregate>,
-        calls: &[NamedAggregate],
-        windowed: Result<WindowGrouping, Window>,
-        scope: &str,
-    ) -> Result<Grouped, PlanError> {
-        let from = self.schema(input);
-        let key_fields = keys.iter().zip(&key_indices).map(|(key, &index)| {
-            let name = relation
-                .columns
-                .iter()
-                .find(|column| column.expr == *key)
-                .map(|column| column.name.clone());
-            let name = name.unwrap_or_else(|| from.field(index).name().clone());
-            Field::new(name, key.data_type().clone(), from.field(index).is_nullable())
-        });
-        let mut fields: Vec<Field> = key_fields.collect();
-        let bounds = fields.len();
-        if windowed.is_ok() {
-            fields.extend(window_fields());
-        }
-        let first = fields.len();
-        fields.extend(
-            calls
-                .iter()
-                .map(|(name, call)| Field::new(name, call.data_type.clone(), call.nullable())),
-        );
-        let schema = Arc::new(Schema::new(fields));
-        let (window, lateness_ms, late) = match &windowed {
-            Ok(windowed) => (windowed.window, windowed.lateness_ms, windowed.late.clone()),
-            Err(default_window) => (*default_window, 0, None),
+    /// The output fields for the keys, which are the columns `indices` of the node `input`. A key that is a column of
+    /// the relation takes its name.
+    fn key_fields(&self, relation: &Relation, input: usize, keys: &[Expr], indices: &[usize]) -> Vec<Field> {
+        let field = |(key, &index): (&Expr, &usize)| {
+            let field = self.nodes[input].schema.field(index);
+            let column = relation.columns.iter().find(|column| column.expr == *key);
+            let name = column.map_or(field.name(), |column| &column.name);
+            Field::new(name, key.data_type().clone(), field.is_nullable())
         };
-        let name_suffix = match window {
-            Window::Global if calls.is_empty() => "distinct",
-            Window::Global | Window::All => "group",
-            Window::Session { .. } => "session",
-            _ => "window",
-        };
-        let is_processing_time = matches!(window, Window::Processing { .. });
-        let event_time = (windowed.is_ok() && !is_processing_time).then_some(bounds + 1);
-        let kind = Kind::Aggregate {
-            window,
-            keys: key_indices,
-            aggregates,
-            lateness_ms,
-            late: late.is_some(),
-        };
-        let node = self.push(
-            &format!("{scope}.{name_suffix}"),
-            vec![input],
-            Arc::clone(&schema),
-            event_time,
-            kind,
-        )?;
-        if let Some(sink) = late {
-            self.write_late_rows(relation, input, node, &sink, scope)?;
-        }
-        let column = |index: usize| Expr::column(&schema, index);
-        let mut replaced: Vec<(Expr, Expr)> = keys
-            .iter()
-            .enumerate()
-            .map(|(index, key)| (key.clone(), column(index)))
-            .collect();
-        let mut windows = Windows::None;
-        if let Ok(windowed) = windowed {
-            let (start, is_own_column) = window_start_expr(&windowed, column(bounds), column(bounds + 1));
-            if let Some((input_start, input_end)) = windowed.input_bounds {
-                replaced.extend(input_start.map(|before| (before, start)));
-                replaced.push((input_end, column(bounds + 1)));
-            }
-            if let Some(shape) = windowed.shape {
-                // Where sessions are grouped again, their starts are among the keys.
-                let before = match &relation.windows {
-                    Windows::Columns(before) => before.start,
-                    _ => None,
-                };
-                let key = keys
-                    .iter()
-                    .position(|key| before.is_some() && key.as_column() == before);
-                windows = Windows::Columns(Bounds {
-                    start: is_own_column.then_some(bounds).or(key),
-                    end: bounds + 1,
-                    shape,
-                });
-            }
-        }
-        Ok(Grouped {
-            node,
-            windows,
-            keys: replaced,
-            aggregates: (first..schema.fields().len()).map(column).collect(),
-        })
+        keys.iter().zip(indices).map(field).collect()
     }
 
     /// Writes the late rows of a window to a sink.
@@ -343,16 +324,12 @@ impl Planner {
         relation
             .columns
             .retain(|column| !column.hidden || is_sort_column(column));
-        let group_by: Vec<Expr> = relation.columns.iter().map(|column| column.expr.clone()).collect();
-        let by_window = group_by.iter().any(|expr| uses(expr, |column| column >= WINDOW_START));
-        if !by_window {
+        let is_bound = |column: &Column| uses(&column.expr, |column| column >= WINDOW_START);
+        if !relation.columns.iter().any(is_bound) {
             self.assign_windows(relation, scope)?;
         }
-        let group_by = relation.columns.iter().map(|column| column.expr.clone()).collect();
-        let grouped = self.group(relation, Some(group_by), &[], scope)?;
-        for column in &mut relation.columns {
-            column.expr = grouped.rewrite_expr(&column.expr)?;
-        }
+        let grouped = self.group(relation, Some(relation.exprs()), &[], scope)?;
+        grouped.rewrite_columns(&mut relation.columns)?;
         relation.node = grouped.node;
         relation.windows = grouped.windows;
         relation.primary_key.clear();
@@ -371,7 +348,7 @@ fn inputs(calls: &[NamedAggregate]) -> impl Iterator<Item = &Expr> {
 fn window_start_expr(windowed: &WindowGrouping, start: Expr, end: Expr) -> (Expr, bool) {
     let size = match (windowed.shape, windowed.window) {
         (Some(Shape::Fixed { size_ms, .. }), Window::Tumble { size_ms: step, .. }) if size_ms != step => size_ms,
-        (Some(Shape::Session), Window::Tumble { .. }) => return (start, false),
+        (Some(Shape::Irregular), Window::Tumble { .. }) => return (start, false),
         _ => return (start, true),
     };
     let computed = Expr::arithmetic(Function::Subtract, end, Expr::literal(Value::Interval(size)));

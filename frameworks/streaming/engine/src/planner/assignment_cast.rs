@@ -4,29 +4,26 @@ use super::builder::Planner;
 use super::relation::Column;
 use crate::batch::{DataType, Field};
 use crate::expr::{Expr, Function, common_type, type_name};
-use crate::plan::{self, Kind, OverFunction, Statistic};
+use crate::plan::{Kind, OverFunction, Statistic};
 
 impl Planner {
     /// Converts a column of `node` to the type of a sink column. Numbers may be widened.
     pub(super) fn assignment_cast(&self, node: usize, column: &Column, field: &Field) -> Result<Expr, String> {
-        if *field.data_type() == DataType::Date32
-            && *column.expr.clone().midnight_to_date().data_type() == DataType::Date32
-        {
-            return Ok(column.expr.clone().midnight_to_date());
+        let date = column.expr.clone().midnight_to_date();
+        if *field.data_type() == DataType::Date32 && *date.data_type() == DataType::Date32 {
+            return Ok(date);
         }
         let (from, to) = (column.expr.data_type(), field.data_type());
-        let is_to_decimal = matches!(
-            (from, to),
-            (
-                DataType::Int32 | DataType::Int64 | DataType::Decimal128(..),
-                DataType::Decimal128(..)
-            )
-        );
+        if let Some(converted) = column.expr.clone().coerce(to) {
+            return Ok(converted);
+        }
         // In Flink, the AVG of integers is an integer. For compatibility, such an average may be inserted into an
         // integer column.
-        let average_input_type = || self.integer_average_type(node, column.expr.as_column()?);
-        let widens_from = |from: &DataType| common_type(from, to).as_ref() == Some(to);
-        if widens_from(from) || is_to_decimal || average_input_type().as_ref().is_some_and(widens_from) {
+        let averaged = column
+            .expr
+            .as_column()
+            .and_then(|index| self.integer_average_type(node, index));
+        if averaged.is_some_and(|from| common_type(&from, to).as_ref() == Some(to)) {
             return Ok(column.expr.clone().cast_to(to));
         }
         let (from, to) = (type_name(from), type_name(to));
@@ -40,7 +37,7 @@ impl Planner {
     fn integer_average_type(&self, node: usize, column: usize) -> Option<DataType> {
         let node = &self.nodes[node];
         let input = *node.inputs.first()?;
-        let width = self.nodes[input].schema.fields().len();
+        let width = self.width(input);
         // The results of aggregates and OVER calls are the last columns of a node.
         let computed_index = |count: usize| (column + count).checked_sub(node.schema.fields().len());
         let (function, argument) = match &node.kind {
@@ -61,10 +58,7 @@ impl Planner {
             }
             _ => return None,
         };
-        let is_mean = matches!(
-            function,
-            plan::Function::Avg | plan::Function::Statistic(Statistic::Mean)
-        );
+        let is_mean = function.statistic() == Some(Statistic::Mean);
         let input_type = self.type_before_cast(input, argument);
         (is_mean && matches!(input_type, DataType::Int32 | DataType::Int64)).then_some(input_type)
     }

@@ -10,12 +10,14 @@ use sqlparser::tokenizer::Span;
 use super::aggregate_function::{self, AggregateCall};
 use super::column_type::data_type;
 use super::error::{AtPosition, PlanError};
-use super::literal::{Length, interval_length, literal, unknown_unit};
+use super::literal::{interval_length, literal, unknown_unit};
 use super::over::{OverCalls, requires_over};
 use super::relation::{self, Column, Ranking};
 use super::scalar_subquery::Subquery;
+use super::subquery_predicate::comparisons;
 use super::{routines, window};
 use crate::batch::{DataType, EVENT_TIME};
+use crate::calendar::Length;
 use crate::expr::{CallError, Comparison, Expr, Function, Part, Unit, Value, budget, compat, unit};
 use crate::plan::Descending;
 
@@ -130,7 +132,7 @@ impl<'a> Binder<'a> {
                     return self.row_in_list(values, list, *negated);
                 }
                 let value = self.bind(expr)?;
-                let values = list.iter().map(|item| self.bind(item)).collect::<Result<_, _>>()?;
+                let values = self.bind_all(list)?;
                 let operands: Vec<&Ast> = std::iter::once(&**expr).chain(list).collect();
                 negate(*negated, value.in_list(values).or_at(&operands)?)
             }
@@ -149,14 +151,18 @@ impl<'a> Binder<'a> {
                 expr,
                 pattern,
                 escape_char,
-            } => self.like(*negated, expr, pattern, escape_char.as_deref(), false),
-            Ast::ILike {
+            }
+            | Ast::ILike {
                 negated,
                 any: false,
                 expr,
                 pattern,
                 escape_char,
-            } => self.like(*negated, expr, pattern, escape_char.as_deref(), true),
+            } => {
+                let ignore_case = matches!(ast, Ast::ILike { .. });
+                let like = self.like(expr, pattern, escape_char.as_deref(), ignore_case)?;
+                negate(*negated, like)
+            }
             Ast::Cast {
                 kind: CastKind::Cast | CastKind::TryCast | CastKind::SafeCast | CastKind::DoubleColon,
                 expr,
@@ -190,11 +196,7 @@ impl<'a> Binder<'a> {
             }
             Ast::Function(call) => self.function(call),
             Ast::Array(array) => {
-                let elements = array
-                    .elem
-                    .iter()
-                    .map(|element| self.bind(element))
-                    .collect::<Result<_, _>>()?;
+                let elements = self.bind_all(&array.elem)?;
                 let operands: Vec<&Ast> = array.elem.iter().collect();
                 Expr::array(elements).or_at(&operands)
             }
@@ -211,6 +213,10 @@ impl<'a> Binder<'a> {
             }
             _ => self.keyword_function(ast),
         }
+    }
+
+    pub(super) fn bind_all<'b>(&mut self, asts: impl IntoIterator<Item = &'b Ast>) -> Result<Vec<Expr>, PlanError> {
+        asts.into_iter().map(|ast| self.bind(ast)).collect()
     }
 
     /// `(a, b) IN ((1, 2), (3, 4))`
@@ -256,9 +262,7 @@ impl<'a> Binder<'a> {
                     CeilFloorKind::DateTimeField(field) if floor => {
                         let unit =
                             unit(&field.to_string()).ok_or_else(|| unknown_unit(&field.to_string(), expr.span()))?;
-                        value
-                            .truncate_to(unit)
-                            .map_err(|error| PlanError::new(expr.span(), error.message))
+                        value.truncate_to(unit).or_at(&[expr])
                     }
                     _ => plan_err!(
                         expr.span(),
@@ -281,9 +285,7 @@ impl<'a> Binder<'a> {
                     Some(from) => self.bind(from)?,
                     None => Expr::literal(Value::Int(1)),
                 });
-                if let Some(length) = substring_for {
-                    arguments.push(self.bind(length)?);
-                }
+                arguments.extend(self.bind_all(substring_for.as_deref())?);
                 Expr::call("SUBSTRING", arguments).or_at(&[expr])
             }
             Ast::Trim {
@@ -297,10 +299,7 @@ impl<'a> Binder<'a> {
                     Some(TrimWhereField::Trailing) => "RTRIM",
                     Some(TrimWhereField::Both) | None => "TRIM",
                 };
-                let mut arguments = vec![self.bind(expr)?];
-                if let Some(characters) = trim_what {
-                    arguments.push(self.bind(characters)?);
-                }
+                let arguments = self.bind_all(std::iter::once(&**expr).chain(trim_what.as_deref()))?;
                 Expr::call(name, arguments).or_at(&[expr])
             }
             Ast::SimilarTo {
@@ -314,10 +313,8 @@ impl<'a> Binder<'a> {
                     return plan_err!(pattern.span(), "the pattern of SIMILAR TO must be a string literal");
                 };
                 let regex = Expr::literal(Value::Text(similar_to_regex(similar)));
-                negate(
-                    *negated,
-                    Expr::call("REGEXP_LIKE", vec![text, regex]).or_at(&[expr, pattern])?,
-                )
+                let matches = Expr::call("REGEXP_LIKE", vec![text, regex]).or_at(&[expr, pattern])?;
+                negate(*negated, matches)
             }
             Ast::RLike {
                 negated, expr, pattern, ..
@@ -361,7 +358,7 @@ impl<'a> Binder<'a> {
     }
 
     fn field(&self, row: Expr, name: &Ident) -> Result<Expr, PlanError> {
-        let supported = match row.data_type() {
+        let available = match row.data_type() {
             DataType::Struct(fields) => super::error::listed(fields.iter().map(|field| field.name())),
             other => {
                 return plan_err!(
@@ -371,7 +368,7 @@ impl<'a> Binder<'a> {
                 );
             }
         };
-        let message = format!("{row} has no field `{name}`; available fields: {supported}");
+        let message = format!("{row} has no field `{name}`; available fields: {available}");
         let field = row.field(&name.value, name.quote_style.is_some());
         field.ok_or_else(|| PlanError::new(name.span, message))
     }
@@ -389,8 +386,7 @@ impl<'a> Binder<'a> {
         match (value.data_type(), key.as_literal()) {
             // A MAP is stored as JSON text.
             (DataType::Utf8, Some(Value::Text(key))) => {
-                let path = format!("$.\"{}\"", key.replace('\\', "\\\\").replace('"', "\\\""));
-                let path = Expr::literal(Value::Text(path));
+                let path = Expr::literal(Value::Text(member_path(key)));
                 Expr::call("JSON_VALUE", vec![value, path]).or_at(&[root, position])
             }
             _ => Expr::element(value, key).or_at(&[root, position]),
@@ -416,35 +412,25 @@ impl<'a> Binder<'a> {
             return self.member(left, *op == BinaryOperator::LongArrow, right);
         }
         let (lhs, rhs) = (self.bind(left)?, self.bind(right)?);
-        let comparison = match op {
-            BinaryOperator::Eq => Comparison::Equal,
-            BinaryOperator::NotEq => Comparison::NotEqual,
-            BinaryOperator::Lt => Comparison::Less,
-            BinaryOperator::LtEq => Comparison::LessEqual,
-            BinaryOperator::Gt => Comparison::Greater,
-            BinaryOperator::GtEq => Comparison::GreaterEqual,
-            BinaryOperator::And => return Expr::and(lhs, rhs).or_at(&[left, right]),
-            BinaryOperator::Or => return Expr::or(lhs, rhs).or_at(&[left, right]),
-            BinaryOperator::StringConcat => return Expr::concat(lhs, rhs).or_at(&[left, right]),
+        match op {
+            _ if let Some((comparison, _)) = comparisons(op) => Expr::compare(comparison, lhs, rhs),
+            BinaryOperator::And => Expr::and(lhs, rhs),
+            BinaryOperator::Or => Expr::or(lhs, rhs),
+            BinaryOperator::StringConcat => Expr::concat(lhs, rhs),
+            BinaryOperator::Plus => Expr::arithmetic(Function::Add, lhs, rhs),
+            BinaryOperator::Minus => Expr::arithmetic(Function::Subtract, lhs, rhs),
+            BinaryOperator::Multiply => Expr::arithmetic(Function::Multiply, lhs, rhs),
+            BinaryOperator::Divide => Expr::arithmetic(Function::Divide, lhs, rhs),
+            BinaryOperator::Modulo => Expr::arithmetic(Function::Modulo, lhs, rhs),
             _ => {
-                let function = match op {
-                    BinaryOperator::Plus => Function::Add,
-                    BinaryOperator::Minus => Function::Subtract,
-                    BinaryOperator::Multiply => Function::Multiply,
-                    BinaryOperator::Divide => Function::Divide,
-                    BinaryOperator::Modulo => Function::Modulo,
-                    _ => {
-                        let supported = "+ - * / % || = <> < <= > >= AND OR";
-                        return plan_err!(
-                            right.span(),
-                            "unsupported operator {op}; supported operators: {supported}"
-                        );
-                    }
-                };
-                return Expr::arithmetic(function, lhs, rhs).or_at(&[left, right]);
+                let supported = "+ - * / % || = <> < <= > >= AND OR";
+                return plan_err!(
+                    right.span(),
+                    "unsupported operator {op}; supported operators: {supported}"
+                );
             }
-        };
-        Expr::compare(comparison, lhs, rhs).or_at(&[left, right])
+        }
+        .or_at(&[left, right])
     }
 
     /// Binds `json -> 'name'`, which may return an object, `json ->> 'name'`, which returns a scalar as text, and `row
@@ -455,7 +441,7 @@ impl<'a> Binder<'a> {
             return self.field(value, name);
         }
         let path = match self.bind(right)?.as_literal() {
-            Some(Value::Text(name)) => format!("$.\"{}\"", name.replace('\\', "\\\\").replace('"', "\\\"")),
+            Some(Value::Text(name)) => member_path(name),
             Some(Value::Int(position @ 0..)) => format!("$[{position}]"),
             _ => {
                 return plan_err!(
@@ -487,14 +473,7 @@ impl<'a> Binder<'a> {
         }
     }
 
-    fn like(
-        &mut self,
-        negated: bool,
-        expr: &Ast,
-        pattern: &Ast,
-        escape: Option<&Ast>,
-        ignore_case: bool,
-    ) -> Result<Expr, PlanError> {
+    fn like(&mut self, expr: &Ast, pattern: &Ast, escape: Option<&Ast>, ignore_case: bool) -> Result<Expr, PlanError> {
         let escape = match escape {
             None => None,
             Some(ast) => match self.bind(ast)?.as_literal() {
@@ -505,10 +484,7 @@ impl<'a> Binder<'a> {
             },
         };
         let (value, pattern_expr) = (self.bind(expr)?, self.bind(pattern)?);
-        negate(
-            negated,
-            value.like(&pattern_expr, escape, ignore_case).or_at(&[expr, pattern])?,
-        )
+        value.like(&pattern_expr, escape, ignore_case).or_at(&[expr, pattern])
     }
 
     fn function(&mut self, call: &Call) -> Result<Expr, PlanError> {
@@ -524,7 +500,7 @@ impl<'a> Binder<'a> {
         if let Some(over) = &call.over {
             let is_ranking = name == "ROW_NUMBER" && self.ranking.as_ref().is_some_and(|ranking| ranking.is_none());
             return match is_ranking {
-                true => self.number(over, span),
+                true => self.defer_row_number(over, span),
                 false => self.over(&name, call, over),
             };
         }
@@ -561,11 +537,8 @@ impl<'a> Binder<'a> {
             });
         }
         routines::call(&name, values, span).map_err(|error| {
-            let position = error
-                .argument
-                .and_then(|position| arguments.get(position))
-                .map(|argument| argument.span());
-            PlanError::new(position.unwrap_or(span), error.message).or_at(span)
+            let argument = error.argument.and_then(|position| arguments.get(position));
+            PlanError::new(argument.map_or(span, |argument| argument.span()), error.message).or_at(span)
         })
     }
 
@@ -599,6 +572,11 @@ pub(super) fn add_order(expr: Expr, by: &OrderByExpr, order: &mut Vec<(Expr, Des
     Ok(())
 }
 
+/// The JSON path of an object's member.
+fn member_path(name: &str) -> String {
+    format!("$.\"{}\"", name.replace('\\', "\\\\").replace('"', "\\\""))
+}
+
 /// Translates a SIMILAR TO pattern, in which % and _ work as in LIKE, to a regular expression.
 fn similar_to_regex(pattern: &str) -> String {
     let mut regex = "^(?s:".to_owned();
@@ -628,11 +606,8 @@ trait WithArgumentSpan {
 impl WithArgumentSpan for Result<Expr, CallError> {
     fn or_at(self, arguments: &[&Ast]) -> Result<Expr, PlanError> {
         self.map_err(|error| {
-            let position = error
-                .argument
-                .and_then(|position| arguments.get(position))
-                .or(arguments.first());
-            let span = position.map_or(Span::empty(), |argument| argument.span());
+            let argument = error.argument.and_then(|position| arguments.get(position));
+            let span = argument.or(arguments.first()).map_or(Span::empty(), |ast| ast.span());
             PlanError::new(span, error.message)
         })
     }

@@ -7,12 +7,13 @@ use sqlparser::ast::Ident;
 use sqlparser::tokenizer::{Location, Span};
 
 use super::changelog::{self, ChangelogSettings, time_to_live};
-use super::column_pruning::trim;
+use super::column_pruning::optimize;
 use super::column_type::is_storable;
 use super::error::PlanError;
 use super::parse::{Declaration, Setting, Statement, find, validated_name};
 use super::relation::{
-    Bounds, Relation, Shape, WINDOW_END, WINDOW_START, Windows, append_fields, is_last_millisecond, window_fields,
+    Bounds, Relation, Shape, WINDOW_END, WINDOW_START, Windows, append_fields, intern, is_last_millisecond,
+    named_columns, window_fields,
 };
 use super::{flink_options, routines, version, volatile};
 use crate::batch::{Field, Schema, SchemaRef};
@@ -42,6 +43,7 @@ pub(super) enum SinklessQuery {
     Printed,
 }
 
+/// The plan under construction, and the declarations of the statements so far.
 #[derive(Debug)]
 pub(super) struct Planner {
     pub(super) connectors: &'static dyn Connectors,
@@ -139,7 +141,7 @@ impl Planner {
             }
         }
         self.normalize_upserts(self.settings.updates)?;
-        let (plan, roots) = trim(Plan { nodes: self.nodes }, &self.roots);
+        let (plan, roots) = optimize(Plan { nodes: self.nodes }, &self.roots);
         let (plan, roots) = changelog::apply(&plan, &roots, &self.settings)?;
         volatile::check_retractions(&plan, &self.settings)?;
         Ok((plan, roots))
@@ -156,10 +158,9 @@ impl Planner {
             Statement::Source(declaration) => self.source(declaration),
             Statement::Sink(declaration, query) => {
                 self.sink(declaration)?;
-                match query {
-                    Some(query) => self.write(&declaration.name, &[], query),
-                    None => Ok(()),
-                }
+                query
+                    .iter()
+                    .try_for_each(|query| self.write(&declaration.name, &[], query))
             }
             Statement::View {
                 name,
@@ -313,12 +314,28 @@ impl Planner {
             Kind::Filter(_) | Kind::Assign(_) | Kind::Unnest { .. } => input(0),
             Kind::Union => (0..inputs.len()).all(input),
             Kind::IntervalJoin { .. } | Kind::TableJoin { .. } | Kind::VersionJoin { .. } | Kind::Join { .. } => {
-                input(usize::from(time >= self.nodes[inputs[0]].schema.fields().len()))
+                input(usize::from(time >= self.width(inputs[0])))
             }
             Kind::Source(_) | Kind::Latest { .. } | Kind::Late | Kind::Rejected | Kind::Changing(_) | Kind::Sink(_) => {
                 false
             }
         }
+    }
+
+    /// Adds a node with one input, whose event time column keeps its index.
+    pub(super) fn push_unary(
+        &mut self,
+        name: &str,
+        input: usize,
+        schema: SchemaRef,
+        kind: Kind,
+    ) -> Result<usize, PlanError> {
+        self.push(name, vec![input], schema, self.nodes[input].event_time, kind)
+    }
+
+    /// The number of output columns of a node.
+    pub(super) fn width(&self, node: usize) -> usize {
+        self.nodes[node].schema.fields().len()
     }
 
     pub(super) fn schema(&self, node: usize) -> SchemaRef {
@@ -381,43 +398,30 @@ impl Planner {
             );
         }
         let schema = self.schema(node);
-        let count = schema.fields().len();
         let mut computed: Vec<&Expr> = Vec::new();
         let mut indices = Vec::with_capacity(exprs.len());
         for expr in exprs {
-            indices.push(expr.as_column().unwrap_or_else(|| {
-                let existing = computed.iter().position(|other| *other == expr);
-                count
-                    + existing.unwrap_or_else(|| {
-                        computed.push(expr);
-                        computed.len() - 1
-                    })
-            }));
+            indices.push(
+                expr.as_column()
+                    .unwrap_or_else(|| self.width(node) + intern(&mut computed, &expr)),
+            );
         }
         if computed.is_empty() {
             return Ok((node, indices));
         }
-        let passthrough = (0..count).map(|column| (schema.field(column).name().clone(), Expr::column(&schema, column)));
-        let computed = computed
-            .into_iter()
-            .map(|expr| (default_column_name(expr), expr.clone()));
-        let node = self.project(node, passthrough.chain(computed).collect(), &format!("{scope}.compute"))?;
+        let computed = computed.iter().map(|&expr| (default_column_name(expr), expr.clone()));
+        let columns = named_columns(&schema).chain(computed).collect();
+        let node = self.project(node, columns, &format!("{scope}.compute"))?;
         Ok((node, indices))
     }
 
     pub(super) fn filter(&mut self, node: usize, mut conditions: Vec<Expr>, scope: &str) -> Result<usize, PlanError> {
         let node = self.store_copied(node, &mut conditions, scope)?;
-        let Some(condition) = all(conditions) else {
+        let Some(condition) = conjunction(conditions) else {
             return Ok(node);
         };
-        let (schema, event_time) = (self.schema(node), self.nodes[node].event_time);
-        self.push(
-            &format!("{scope}.where"),
-            vec![node],
-            schema,
-            event_time,
-            Kind::Filter(condition),
-        )
+        let kind = Kind::Filter(condition);
+        self.push_unary(&format!("{scope}.where"), node, self.schema(node), kind)
     }
 
     /// Adds the nodes that a relation still defers: its row numbers and its window assignment.
@@ -449,15 +453,8 @@ impl Planner {
         let schema = self.schema(relation.node);
         let (start, end) = (schema.fields().len(), schema.fields().len() + 1);
         let schema = append_fields(&schema, window_fields());
-        let event_time = self.nodes[relation.node].event_time;
         let kind = Kind::Assign(pending.window);
-        relation.node = self.push(
-            &format!("{scope}.windows"),
-            vec![relation.node],
-            Arc::clone(&schema),
-            event_time,
-            kind,
-        )?;
+        relation.node = self.push_unary(&format!("{scope}.windows"), relation.node, Arc::clone(&schema), kind)?;
         relation.replace(|expr| match expr.as_column()? {
             WINDOW_START => Some(Expr::column(&schema, start)),
             WINDOW_END => Some(Expr::column(&schema, end)),
@@ -474,6 +471,19 @@ impl Planner {
         Ok(())
     }
 
+    /// Like [`Planner::assign_windows`], and also rewrites the window bounds in `exprs`.
+    pub(super) fn assign_windows_along<'a>(
+        &mut self,
+        relation: &mut Relation,
+        exprs: impl IntoIterator<Item = &'a mut Expr>,
+        scope: &str,
+    ) -> Result<(), PlanError> {
+        match relation.windows {
+            Windows::Pending(_) => relation.rewrite_along(exprs, |relation| self.assign_windows(relation, scope)),
+            _ => Ok(()),
+        }
+    }
+
     /// Materializes large or volatile expressions, and calls of models and registered functions, so that they are not
     /// inlined at each use. A view of a TABLE keeps its primary key.
     pub(super) fn materialize_large(&mut self, mut relation: Relation, scope: &str) -> Result<Relation, PlanError> {
@@ -483,12 +493,8 @@ impl Planner {
             (expr.size() > INLINE_MAX || !expr.scalar_functions().is_empty())
                 && !super::relation::uses(expr, |column| column >= WINDOW_START)
         };
-        let exprs: Vec<Expr> = relation
-            .columns
-            .iter()
-            .map(|column| column.expr.clone())
-            .filter(|expr| is_large(expr))
-            .collect();
+        let columns = relation.columns.iter().map(|column| &column.expr);
+        let exprs: Vec<Expr> = columns.filter(|expr| is_large(expr)).cloned().collect();
         if exprs.is_empty() {
             return Ok(relation);
         }
@@ -529,13 +535,9 @@ impl Planner {
                 "cannot read from `{name}` because it is a sink; use CREATE VIEW to share a query"
             );
         }
-        let existing = ctes.iter().rev().chain(&self.tables);
-        find(
-            name,
-            "source, table or view",
-            existing.map(|(name, relation)| (name.as_str(), relation)),
-        )
-        .cloned()
+        let tables = ctes.iter().rev().chain(&self.tables);
+        let tables = tables.map(|(name, relation)| (name.as_str(), relation));
+        find(name, "source, table or view", tables).cloned()
     }
 }
 
@@ -577,16 +579,40 @@ fn default_column_name(expr: &Expr) -> String {
     }
 }
 
-pub(super) fn all(conditions: Vec<Expr>) -> Option<Expr> {
-    let mut conditions = conditions.into_iter();
-    let first = conditions.next()?;
-    Some(conditions.fold(first, |all, next| Expr::and(all.clone(), next).unwrap_or(all)))
+/// Combines conditions with AND. Returns `None` if there are none.
+pub(super) fn conjunction(conditions: Vec<Expr>) -> Option<Expr> {
+    conditions
+        .into_iter()
+        .reduce(|all, next| Expr::and(all.clone(), next).unwrap_or(all))
 }
 
-pub(super) fn conjuncts(condition: Expr, collected: &mut Vec<Expr>) {
+/// Splits a condition at each AND, and drops the parts that are TRUE.
+pub(super) fn conjuncts(condition: Expr) -> Vec<Expr> {
     match condition.as_call() {
-        Some((Function::And, both)) => both.iter().for_each(|part| conjuncts(part.clone(), collected)),
-        _ if condition.as_literal() == Some(&Value::Boolean(true)) => {}
-        _ => collected.push(condition),
+        Some((Function::And, both)) => both.iter().cloned().flat_map(conjuncts).collect(),
+        _ if condition.as_literal() == Some(&Value::Boolean(true)) => Vec::new(),
+        _ => vec![condition],
     }
+}
+
+/// Returns the first node at or upstream of `index` that is neither a filter nor a projection.
+pub(super) fn base_node(nodes: &[Node], mut index: usize) -> usize {
+    while let Kind::Filter(_) | Kind::Project(_) = nodes[index].kind {
+        index = nodes[index].inputs[0];
+    }
+    index
+}
+
+/// Makes the consumers of node `from` read node `to` instead.
+pub(super) fn replace_input(nodes: &mut [Node], from: usize, to: usize) {
+    let inputs = nodes.iter_mut().flat_map(|node| &mut node.inputs);
+    inputs.filter(|input| **input == from).for_each(|input| *input = to);
+}
+
+/// Appends `+` to a name until no node has it.
+pub(super) fn unused_name(nodes: &[Node], mut name: String) -> String {
+    while nodes.iter().any(|node| node.name == name) {
+        name.push('+');
+    }
+    name
 }

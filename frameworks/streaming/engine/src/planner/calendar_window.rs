@@ -5,10 +5,11 @@ use sqlparser::tokenizer::Span;
 
 use super::builder::Planner;
 use super::error::{AtPosition, PlanError};
-use super::literal::{Length, interval_length};
+use super::literal::interval_length;
 use super::relation::{Bounds, Relation, Shape, Windows, append_fields};
 use super::window::{STEPS_MAX, WindowArguments, time_column};
 use crate::batch::{EVENT_TIME, Field};
+use crate::calendar::Length;
 use crate::expr::{CallError, Expr, Unit, Value, Zone};
 use crate::plan::Kind;
 
@@ -45,14 +46,14 @@ impl Planner {
             let (start, ends) = time.cumulate_windows(size_ms, step_ms);
             let (node, indices) = self.materialize(relation.node, &[start, ends], scope)?;
             let schema = append_fields(&self.schema(node), [Field::new("window_end", EVENT_TIME, true)]);
-            let (end, event_time) = (schema.fields().len() - 1, self.nodes[node].event_time);
+            let end = schema.fields().len() - 1;
             let kind = Kind::Unnest {
                 column: indices[1],
                 kept: (0..end).collect(),
                 outer: false,
                 number: false,
             };
-            relation.node = self.push(&format!("{scope}.windows"), vec![node], schema, event_time, kind)?;
+            relation.node = self.push_unary(&format!("{scope}.windows"), node, schema, kind)?;
             relation.windows = bounds(indices[0], end);
             return Ok(true);
         }
@@ -60,14 +61,11 @@ impl Planner {
             return Ok(false);
         };
         let zone = match args.by_name("zone") {
-            None => Ok("UTC".to_owned()),
-            Some(Ast::Value(value)) => match &value.value {
-                SqlValue::SingleQuotedString(name) => Ok(name.clone()),
-                _ => Err(PlanError::new(value.span, CALENDAR_USAGE)),
-            },
-            Some(other) => Err(PlanError::new(other.span(), CALENDAR_USAGE)),
+            None => "UTC",
+            Some(Ast::Value(value)) if let SqlValue::SingleQuotedString(name) = &value.value => name,
+            Some(other) => return Err(PlanError::new(other.span(), CALENDAR_USAGE)),
         };
-        let zone = Zone::new(&zone?).at(span)?;
+        let zone = Zone::new(zone).at(span)?;
         let time = self.time_argument(&mut args, relation, CALENDAR_USAGE)?;
         args.next("size");
         args.finish(CALENDAR_USAGE)?;
@@ -105,13 +103,12 @@ impl Planner {
     }
 }
 
-/// Describes window bounds that are in the columns `start` and `end`. `Shape::Session` is used for all windows whose
-/// ends are not evenly spaced, not only for sessions.
+/// Describes window bounds that are in the columns `start` and `end`.
 fn bounds(start: usize, end: usize) -> Windows {
     Windows::Columns(Bounds {
         start: Some(start),
         end,
-        shape: Shape::Session,
+        shape: Shape::Irregular,
     })
 }
 

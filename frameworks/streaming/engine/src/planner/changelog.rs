@@ -15,13 +15,17 @@ use std::sync::Arc;
 
 use sqlparser::tokenizer::Location;
 
-use super::error::{AtPosition, PlanError, listed};
-use super::volatile::{changelog_refusal, is_volatile};
+use super::builder::unused_name;
+use super::error::{AtPosition, PlanError, column_names};
+use super::flink_options::split_unit;
+use super::volatile::{changelog_error, is_volatile};
 use crate::batch::Schema;
 use crate::capabilities::{self, Accepts};
 use crate::changes;
 use crate::expr::{Expr, Function, compat};
-use crate::plan::{Changing, Descending, JoinKind, Kind, Node, Plan, Properties, Step, UpdateMode, Window};
+use crate::plan::{
+    Aggregate, Changing, Descending, JoinKind, Kind, Node, Plan, Properties, Step, UpdateMode, Window, any_join,
+};
 
 /// The script's settings for changelog planning.
 #[derive(Debug, Default)]
@@ -37,6 +41,11 @@ pub(super) struct ChangelogSettings {
 }
 
 impl ChangelogSettings {
+    /// The script position of the statement that writes to one input of a sink.
+    pub(super) fn position(&self, sink: &str, port: usize) -> Option<Location> {
+        self.positions.get(sink)?.get(port).copied()
+    }
+
     fn ttl_ms(&self, step: &str) -> Option<i64> {
         let statement = step.split('.').next().unwrap_or_default();
         self.ttls_ms.get(statement).copied().or(self.ttl_ms)
@@ -45,20 +54,15 @@ impl ChangelogSettings {
 
 /// Parses a positive duration such as `1 day` or `90 min` to milliseconds.
 pub(super) fn time_to_live(text: &str) -> Option<i64> {
-    let text = text.trim();
-    let digits = text.len()
-        - text
-            .trim_start_matches(|character: char| character.is_ascii_digit())
-            .len();
-    let (number, unit) = text.split_at(digits);
-    let unit = match unit.trim().to_lowercase().as_str() {
+    let (number, unit) = split_unit(text)?;
+    let unit = match unit.as_str() {
         "s" | "second" | "seconds" => 1_000,
         "min" | "minute" | "minutes" => 60_000,
         "h" | "hour" | "hours" => 3_600_000,
         "d" | "day" | "days" => 86_400_000,
         _ => return None,
     };
-    number.parse::<i64>().ok()?.checked_mul(unit).filter(|ms| *ms > 0)
+    i64::try_from(number).ok()?.checked_mul(unit).filter(|ms| *ms > 0)
 }
 
 /// Rewrites a plan to use changelogs. `roots` are the nodes of queries without a sink; their new indexes are returned.
@@ -108,10 +112,8 @@ fn remove_unread_nodes(nodes: Vec<Node>, roots: Vec<usize>) -> (Plan, Vec<usize>
             kept.push(node);
         }
     }
-    (
-        Plan { nodes: kept },
-        roots.iter().map(|root| new_indices[*root]).collect(),
-    )
+    let roots = roots.iter().map(|root| new_indices[*root]).collect();
+    (Plan { nodes: kept }, roots)
 }
 
 /// Returns true for each node that feeds a sink that writes every change, if all nodes in between accept changes.
@@ -190,11 +192,12 @@ impl<'a> ChangelogPlanner<'a> {
             Kind::Union if changes => Ok(self.add_passthrough(node, inputs)),
             Kind::Assign(_) | Kind::Unnest { .. } if changes => Ok(self.add_widening(&node)),
             Kind::Aggregate {
-                window: Window::Global | Window::All,
+                window: window @ (Window::Global | Window::All),
+                keys,
                 aggregates,
                 ..
             } if emits_updates && (changes || ttl_ms.is_some() || !aggregates.is_empty()) => {
-                self.group(index, &node, inputs, ttl_ms)
+                self.group(index, &node, inputs, (keys, aggregates), *window == Window::All, ttl_ms)
             }
             Kind::TopN { window: None, .. } if emits_updates => Ok(self.top_n(&node, inputs, ttl_ms)),
             Kind::Latest { keys } => Ok(self.latest(node.clone(), keys.clone(), emits_updates)),
@@ -271,9 +274,7 @@ impl<'a> ChangelogPlanner<'a> {
     }
 
     fn add(&mut self, mut node: Node) -> usize {
-        while self.nodes.iter().any(|other| other.name == node.name) {
-            node.name.push('+');
-        }
+        node.name = unused_name(&self.nodes, node.name);
         self.nodes.push(node);
         self.properties
             .push(Properties::derive_next(&self.nodes, &self.properties));
@@ -359,47 +360,41 @@ impl<'a> ChangelogPlanner<'a> {
     fn check_deterministic(&self, index: usize, exprs: &[Expr]) -> Result<(), PlanError> {
         match exprs.iter().find(|expr| is_volatile(expr)) {
             None => Ok(()),
-            Some(expr) => Err(PlanError::new(self.script_position(index), changelog_refusal(expr))),
+            Some(expr) => Err(PlanError::new(self.script_position(index), changelog_error(expr))),
         }
     }
 
+    /// Plans an aggregate without a window. `all` is true if all rows form one group, even for empty input.
     fn group(
         &mut self,
         index: usize,
         node: &Node,
         inputs: Vec<usize>,
+        (keys, aggregates): (&[usize], &[Aggregate]),
+        all: bool,
         ttl_ms: Option<i64>,
     ) -> Result<usize, PlanError> {
         let changes = self.retracts(inputs[0]);
-        let Kind::Aggregate {
-            window,
-            keys,
-            aggregates,
-            ..
-        } = &node.kind
-        else {
-            unreachable!("the caller matched an aggregate")
-        };
-        if changes && let Some(unsupported) = aggregates.iter().find(|aggregate| !aggregate.function.takes_back()) {
+        let mut functions = aggregates.iter().map(|aggregate| aggregate.function);
+        if changes && let Some(unsupported) = functions.find(|function| !function.supports_retraction()) {
             return plan_err!(
                 self.script_position(index),
                 "{} without an event time depends on arrival order and cannot be applied to updating rows; use \
                  MIN_BY(x, by) or MAX_BY(x, by)",
-                unsupported.function.name()
+                unsupported.name()
             );
         }
         if aggregates.is_empty() && !changes {
             let step = Step::First {
-                keys: keys.clone(),
-                columns: keys.clone(),
+                keys: keys.to_vec(),
+                columns: keys.to_vec(),
                 number: false,
             };
             return Ok(self.add_changelog_node(node, inputs, "-first", step, ttl_ms));
         }
-        let all = *window == Window::All;
         let step = Step::Group {
-            keys: keys.clone(),
-            aggregates: aggregates.clone(),
+            keys: keys.to_vec(),
+            aggregates: aggregates.to_vec(),
             all,
         };
         let (suffix, ttl_ms) = match changes {
@@ -459,13 +454,7 @@ impl<'a> ChangelogPlanner<'a> {
 
     /// Plans a join that needs no retractions, because the end of a bounded input decides which rows are unmatched.
     fn bounded_join(&self, node: &Node, emits_updates: bool) -> Option<Step> {
-        let Kind::Join {
-            left_keys,
-            right_keys,
-            outer,
-            condition,
-        } = &node.kind
-        else {
+        let any_join!(left_keys, right_keys, outer, condition) = &node.kind else {
             return None;
         };
         let width = self.plan.nodes[node.inputs[0]].schema.fields().len();
@@ -487,13 +476,7 @@ impl<'a> ChangelogPlanner<'a> {
     }
 
     fn join(&mut self, index: usize, node: &Node, inputs: Vec<usize>, ttl_ms: Option<i64>) -> Result<usize, PlanError> {
-        let Kind::Join {
-            left_keys,
-            right_keys,
-            outer,
-            condition,
-        } = &node.kind
-        else {
+        let any_join!(left_keys, right_keys, outer, condition) = &node.kind else {
             unreachable!("the caller matched a join")
         };
         self.check_deterministic(index, condition.as_slice())?;
@@ -552,12 +535,7 @@ impl<'a> ChangelogPlanner<'a> {
         let mut inputs = Vec::with_capacity(node.inputs.len());
         for (port, &old) in node.inputs.iter().enumerate() {
             let input = self.new_indices[old];
-            let at = self
-                .settings
-                .positions
-                .get(&spec.name)
-                .and_then(|positions| positions.get(port));
-            let at = at.copied().unwrap_or(Location::new(0, 0));
+            let at = self.settings.position(&spec.name, port).unwrap_or(Location::new(0, 0));
             let source = self.unbounded_source(old);
             inputs.push(match (&accepts, source) {
                 _ if !self.retracts(input) => input,
@@ -598,8 +576,7 @@ impl<'a> ChangelogPlanner<'a> {
         if self.properties[input].is_unique_by(keys) {
             return Ok(());
         }
-        let schema = &self.nodes[input].schema;
-        let names = |columns: &[usize]| listed(columns.iter().map(|column| schema.field(*column).name()));
+        let names = |columns: &[usize]| column_names(&self.nodes[input].schema, columns);
         let hint = match self.properties[input].keys.first() {
             Some(unique_key) => {
                 let unique_key = names(unique_key);
@@ -615,6 +592,7 @@ impl<'a> ChangelogPlanner<'a> {
         ))
     }
 
+    /// Explains why `consumer` cannot read the changelog of node `index`, by naming the operation that updates rows.
     fn append_only_error(&self, index: usize, source: &str, consumer: &str) -> String {
         let mut node = &self.nodes[index];
         while matches!(
@@ -630,10 +608,6 @@ impl<'a> ChangelogPlanner<'a> {
         let step = match &node.kind {
             Kind::Changing(changing) => Some(&changing.step),
             _ => None,
-        };
-        let names = |columns: &[usize], node: &Node| {
-            let input = &self.nodes[node.inputs[0]].schema;
-            listed(columns.iter().map(|column| input.field(*column).name()))
         };
         let (operation, hint) = match step {
             None => (
@@ -654,7 +628,7 @@ impl<'a> ChangelogPlanner<'a> {
                 "declare it as a SOURCE to read every record as a new row",
             ),
             Some(Step::Group { keys, .. }) if !keys.is_empty() => {
-                let by = names(keys, node);
+                let by = column_names(&self.nodes[node.inputs[0]].schema, keys);
                 let hint = match by.contains("window_") {
                     true => "windows over a table produce updates, so declare the input as a SOURCE",
                     false => "also group by a window, such as TUMBLE(ts, INTERVAL '1' MINUTE)",
@@ -667,14 +641,8 @@ impl<'a> ChangelogPlanner<'a> {
             ),
         };
         let schema = &self.nodes[index].schema;
-        let key = self.properties[index]
-            .keys
-            .iter()
-            .find(|unique_key| !unique_key.is_empty());
-        let key = key.map_or_else(
-            || "id".to_owned(),
-            |unique_key| listed(unique_key.iter().map(|column| schema.field(*column).name())),
-        );
+        let key = self.properties[index].keys.iter().find(|key| !key.is_empty());
+        let key = key.map_or_else(|| "id".to_owned(), |key| column_names(schema, key));
         format!(
             "{consumer} requires append-only input, but {operation} over the unbounded source {source} produces \
              updates; {hint}; or write to a sink that accepts updates: one with operation = 'op', which adds a \
@@ -692,13 +660,9 @@ impl<'a> ChangelogPlanner<'a> {
             };
             reached[index] = true;
             if let Kind::Sink(spec) = &node.kind
-                && let Some(at) = self
-                    .settings
-                    .positions
-                    .get(&spec.name)
-                    .and_then(|positions| positions.get(port))
+                && let Some(at) = self.settings.position(&spec.name, port)
             {
-                return *at;
+                return at;
             }
         }
         Location::new(1, 1)

@@ -3,17 +3,18 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::predicate_pushdown::push;
-use crate::batch::{Field, Schema, SchemaRef};
+use super::builder::{replace_input, unused_name};
+use super::predicate_pushdown::push_down;
+use crate::batch::{Schema, SchemaRef};
 use crate::expr::Expr;
-use crate::plan::{Aggregate, Kind, Node, Plan, SourceSpec, Watermark, Window, any_join};
+use crate::plan::{Kind, Node, Plan, SourceSpec, Watermark, any_join};
 
 /// Merges duplicate nodes, pushes predicates down and prunes columns. `roots` are the nodes of queries without a sink;
 /// their new indexes are returned.
-pub(super) fn trim(mut plan: Plan, roots: &[usize]) -> (Plan, Vec<usize>) {
+pub(super) fn optimize(mut plan: Plan, roots: &[usize]) -> (Plan, Vec<usize>) {
     let mut roots: BTreeSet<usize> = roots.iter().copied().collect();
     merge_duplicates(&mut plan, &roots);
-    let plan = push(plan, &mut roots);
+    let plan = push_down(plan, &mut roots);
     let mut pruning = Pruning::new(&plan, &roots);
     for index in 0..plan.nodes.len() {
         if pruning.is_used[index] {
@@ -46,13 +47,7 @@ fn merge_duplicates(plan: &mut Plan, roots: &BTreeSet<usize>) {
                 && (!feeds_sink || other.schema == node.schema)
         });
         if let Some(duplicate) = duplicate {
-            for consumer in &mut plan.nodes {
-                consumer
-                    .inputs
-                    .iter_mut()
-                    .filter(|input| **input == index)
-                    .for_each(|input| *input = duplicate);
-            }
+            replace_input(&mut plan.nodes, index, duplicate);
         }
     }
 }
@@ -83,8 +78,8 @@ fn index_of(columns: &[usize], column: usize) -> usize {
     columns.iter().position(|other| *other == column).unwrap_or(0)
 }
 
-fn select_columns(node: &Node, columns: &[usize]) -> SchemaRef {
-    let fields = columns.iter().map(|column| Arc::clone(&node.schema.fields()[*column]));
+fn select_columns(schema: &Schema, columns: &[usize]) -> SchemaRef {
+    let fields = columns.iter().map(|column| Arc::clone(&schema.fields()[*column]));
     Arc::new(Schema::new(fields.collect::<Vec<_>>()))
 }
 
@@ -150,20 +145,18 @@ impl Pruning {
         index_of(&self.retained[node], column)
     }
 
-    fn add(&mut self, index: usize, old: &Node, schema: SchemaRef, retained: Vec<usize>, kind: Kind) {
-        let event_time = old
-            .event_time
-            .and_then(|time| retained.iter().position(|column| *column == time));
-        let inputs = old.inputs.iter().map(|input| self.new_indices[*input]).collect();
-        self.nodes.push(Node {
+    /// Adds the pruned version of node `index`, which has the columns `retained` of `old`.
+    fn add(&mut self, index: usize, old: &Node, retained: Vec<usize>, kind: Kind) -> &mut Node {
+        let node = Node {
             name: old.name.clone(),
-            inputs,
-            schema,
-            event_time,
+            inputs: old.inputs.iter().map(|input| self.new_indices[*input]).collect(),
+            schema: select_columns(&old.schema, &retained),
+            event_time: retained.iter().position(|column| Some(*column) == old.event_time),
             kind,
-        });
-        self.new_indices[index] = self.nodes.len() - 1;
+        };
+        self.new_indices[index] = self.nodes.len();
         self.retained[index] = retained;
+        self.nodes.push_mut(node)
     }
 
     fn node(&mut self, plan: &Plan, index: usize) {
@@ -171,105 +164,63 @@ impl Pruning {
         let Some(&first) = node.inputs.first() else {
             return self.source(index, node);
         };
-        let expr = |pruning: &Pruning, expr: &Expr| expr.remap(&|column| pruning.remap(first, column));
-        let window = |pruning: &Pruning, mut window: Window| {
-            if let Some(time) = window.time_mut() {
-                *time = pruning.remap(first, *time);
-            }
-            window
-        };
-        match &node.kind {
+        let remap = |column: usize| self.remap(first, column);
+        let width = node.schema.fields().len();
+        let required: Vec<usize> = self.required[index].iter().copied().collect();
+        let mut kind = node.kind.clone();
+        let retained = match &mut kind {
             Kind::Source(_) => unreachable!("a source has no inputs"),
-            Kind::Sink(_) | Kind::Rejected | Kind::Changing(_) => {
-                let all = (0..node.schema.fields().len()).collect();
-                self.add(index, node, Arc::clone(&node.schema), all, node.kind.clone());
-            }
+            Kind::Sink(_) | Kind::Rejected | Kind::Changing(_) => (0..width).collect(),
             Kind::Filter(condition) => {
-                let retained = self.retained[first].clone();
-                let kind = Kind::Filter(expr(self, condition));
-                self.add(index, node, select_columns(node, &retained), retained, kind);
+                *condition = condition.remap(&remap);
+                self.retained[first].clone()
             }
-            Kind::Late => {
-                let input = plan.nodes[first].inputs[0];
-                let retained = self.retained[input].clone();
-                self.add(index, node, select_columns(node, &retained), retained, Kind::Late);
-            }
+            Kind::Late => self.retained[plan.nodes[first].inputs[0]].clone(),
             Kind::Project(exprs) => {
-                let retained: Vec<usize> = self.required[index].iter().copied().collect();
-                let kept = retained.iter().map(|column| expr(self, &exprs[*column])).collect();
-                self.add(
-                    index,
-                    node,
-                    select_columns(node, &retained),
-                    retained,
-                    Kind::Project(kept),
-                );
+                *exprs = required.iter().map(|column| exprs[*column].remap(&remap)).collect();
+                required
             }
-            Kind::Assign(original) => {
-                let count = node.schema.fields().len();
-                let mut retained = self.retained[first].clone();
-                retained.extend([count - 2, count - 1]);
-                let kind = Kind::Assign(window(self, *original));
-                self.add(index, node, select_columns(node, &retained), retained, kind);
+            Kind::Assign(window) => {
+                window.time_mut().into_iter().for_each(|time| *time = remap(*time));
+                [&self.retained[first][..], &[width - 2, width - 1]].concat()
             }
-            Kind::Unnest {
-                column, outer, number, ..
-            } => {
+            Kind::Unnest { column, kept, .. } => {
                 // Drop unused columns: the array would otherwise be copied once for each element.
-                let width = plan.nodes[first].schema.fields().len();
-                let kept = self.required[index].iter().copied().filter(|column| *column < width);
-                let mut retained: Vec<usize> = kept.collect();
-                let kept = retained.iter().map(|column| self.remap(first, *column)).collect();
-                retained.extend(width..node.schema.fields().len());
-                let kind = Kind::Unnest {
-                    column: self.remap(first, *column),
-                    kept,
-                    outer: *outer,
-                    number: *number,
-                };
-                self.add(index, node, select_columns(node, &retained), retained, kind);
+                let input_width = plan.nodes[first].schema.fields().len();
+                let used = required.into_iter().filter(|column| *column < input_width);
+                *column = remap(*column);
+                *kept = used.clone().map(remap).collect();
+                used.chain(input_width..width).collect()
             }
             Kind::Aggregate {
-                window: original,
+                window,
                 keys,
                 aggregates,
-                lateness_ms,
-                late,
+                ..
             } => {
-                let kind = Kind::Aggregate {
-                    window: window(self, *original),
-                    keys: keys.iter().map(|key| self.remap(first, *key)).collect(),
-                    aggregates: aggregates
-                        .iter()
-                        .map(|aggregate| self.aggregate(first, aggregate))
-                        .collect(),
-                    lateness_ms: *lateness_ms,
-                    late: *late,
-                };
-                let all = (0..node.schema.fields().len()).collect();
-                self.add(index, node, Arc::clone(&node.schema), all, kind);
+                let inputs = aggregates
+                    .iter_mut()
+                    .flat_map(|aggregate| aggregate.argument.iter_mut().chain(&mut aggregate.filter));
+                for column in keys.iter_mut().chain(window.time_mut()).chain(inputs) {
+                    *column = remap(*column);
+                }
+                (0..width).collect()
             }
             Kind::Union => {
-                let columns: Vec<usize> = self.required[index].iter().copied().collect();
                 let inputs = node
                     .inputs
                     .iter()
-                    .map(|input| self.narrow(plan, *input, &columns, node))
-                    .collect();
-                self.add(index, node, select_columns(node, &columns), columns, Kind::Union);
-                self.nodes.last_mut().expect("a node was just added").inputs = inputs;
+                    .map(|input| self.narrow(plan, *input, &required, node));
+                let inputs = inputs.collect();
+                self.add(index, node, required, Kind::Union).inputs = inputs;
+                return;
             }
-            Kind::TopN { .. } | Kind::Over { .. } | Kind::Latest { .. } => self.prune_stateful(plan, index, node),
-            any_join!(_, _, _, _) => self.join(plan, index, node),
-        }
-    }
-
-    fn aggregate(&self, input: usize, aggregate: &Aggregate) -> Aggregate {
-        Aggregate {
-            argument: aggregate.argument.map(|column| self.remap(input, column)),
-            filter: aggregate.filter.map(|column| self.remap(input, column)),
-            ..aggregate.clone()
-        }
+            Kind::TopN { .. } | Kind::Over { .. } | Kind::Latest { .. } => {
+                return self.prune_stateful(plan, index, node);
+            }
+            any_join!(_, _, _, _) => return self.join(plan, index, node),
+        };
+        self.add(index, node, retained, kind);
     }
 
     /// Returns a node with exactly these columns of an input, adding a projection if necessary.
@@ -279,24 +230,15 @@ impl Pruning {
         }
         let index = self.new_indices[input];
         let schema = Arc::clone(&self.nodes[index].schema);
-        let exprs: Vec<Expr> = columns
-            .iter()
-            .map(|column| Expr::column(&schema, self.remap(input, *column)))
-            .collect();
-        let fields: Vec<Field> = columns
-            .iter()
-            .map(|column| schema.field(self.remap(input, *column)).clone())
-            .collect();
+        let positions: Vec<usize> = columns.iter().map(|column| self.remap(input, *column)).collect();
+        let exprs = positions.iter().map(|column| Expr::column(&schema, *column)).collect();
         let event_time = plan.nodes[input].event_time;
         let port = index_of(&consumer.inputs, input);
-        let mut name = format!("{}.{}", consumer.name, ["left", "right"].get(port).unwrap_or(&"more"));
-        while self.nodes.iter().any(|node| node.name == name) {
-            name.push('+');
-        }
+        let name = format!("{}.{}", consumer.name, ["left", "right"].get(port).unwrap_or(&"more"));
         self.nodes.push(Node {
-            name,
+            name: unused_name(&self.nodes, name),
             inputs: vec![index],
-            schema: Arc::new(Schema::new(fields)),
+            schema: select_columns(&schema, &positions),
             event_time: event_time.and_then(|time| columns.iter().position(|column| *column == time)),
             kind: Kind::Project(exprs),
         });
@@ -306,10 +248,7 @@ impl Pruning {
     /// Prunes a node that stores its input rows, which are narrowed first.
     fn prune_stateful(&mut self, plan: &Plan, index: usize, node: &Node) {
         let input = node.inputs[0];
-        let mut retained: Vec<usize> = required_columns(plan, node, &self.required[index])
-            .remove(0)
-            .into_iter()
-            .collect();
+        let mut retained = Vec::from_iter(required_columns(plan, node, &self.required[index]).remove(0));
         let narrow = self.narrow(plan, input, &retained, node);
         let new_position = |column: usize| index_of(&retained, column);
         let remap = |column: &mut usize| *column = new_position(*column);
@@ -347,32 +286,19 @@ impl Pruning {
             _ => 0,
         };
         retained.extend(width - appended..width);
-        self.add(index, node, select_columns(node, &retained), retained, kind);
-        self.nodes.last_mut().expect("a node was just added").inputs = vec![narrow];
+        self.add(index, node, retained, kind).inputs = vec![narrow];
     }
 
     fn join(&mut self, plan: &Plan, index: usize, node: &Node) {
-        let first = plan.nodes[node.inputs[0]].schema.fields().len();
+        let left_width = plan.nodes[node.inputs[0]].schema.fields().len();
         let required = required_columns(plan, node, &self.required[index]);
-        let sides: Vec<Vec<usize>> = required
-            .into_iter()
-            .map(|required| required.into_iter().collect())
-            .collect();
-        let inputs = vec![
-            self.narrow(plan, node.inputs[0], &sides[0], node),
-            self.narrow(plan, node.inputs[1], &sides[1], node),
-        ];
-        let retained: Vec<usize> = sides[0]
-            .iter()
-            .copied()
-            .chain(sides[1].iter().map(|column| column + first))
-            .collect();
+        let sides: Vec<Vec<usize>> = required.into_iter().map(Vec::from_iter).collect();
+        let inputs = [0, 1]
+            .map(|side| self.narrow(plan, node.inputs[side], &sides[side], node))
+            .into();
+        let mut retained = sides[0].clone();
+        retained.extend(sides[1].iter().map(|column| column + left_width));
         let new_position = |side: usize, column: usize| index_of(&sides[side], column);
-        let all = |side: usize, columns: &mut Vec<usize>| {
-            columns
-                .iter_mut()
-                .for_each(|column| *column = new_position(side, *column))
-        };
         let mut kind = node.kind.clone();
         match &mut kind {
             Kind::IntervalJoin {
@@ -392,13 +318,12 @@ impl Pruning {
             _ => {}
         }
         if let any_join!(left_keys, right_keys, _, condition) = &mut kind {
-            all(0, left_keys);
-            all(1, right_keys);
+            left_keys.iter_mut().for_each(|key| *key = new_position(0, *key));
+            right_keys.iter_mut().for_each(|key| *key = new_position(1, *key));
             let moved = |column: usize| index_of(&retained, column);
             *condition = condition.as_ref().map(|condition| condition.remap(&moved));
         }
-        self.add(index, node, select_columns(node, &retained), retained, kind);
-        self.nodes.last_mut().expect("a node was just added").inputs = inputs;
+        self.add(index, node, retained, kind).inputs = inputs;
     }
 
     fn source(&mut self, index: usize, node: &Node) {
@@ -415,20 +340,15 @@ impl Pruning {
         }
         // Keep one column, of fixed width if possible, so that rows can still be counted.
         if required.iter().all(|column| *column >= physical_count) {
-            let fixed_width = spec
-                .schema
-                .fields()
-                .iter()
-                .position(|field| field.data_type().primitive_width().is_some());
+            let mut fields = spec.schema.fields().iter();
+            let fixed_width = fields.position(|field| field.data_type().primitive_width().is_some());
             required.insert(fixed_width.unwrap_or(0));
         }
         let retained: Vec<usize> = required.into_iter().collect();
         let new_position = |column: usize| index_of(&retained, column);
-        let computed = spec
-            .computed
-            .iter()
-            .enumerate()
-            .filter(|(number, _)| retained.contains(&(physical_count + number)));
+        // The physical columns come first.
+        let (used, computed) = retained.split_at(retained.partition_point(|column| *column < physical_count));
+        let computed = computed.iter().map(|column| &spec.computed[column - physical_count]);
         let mut options = spec.options.clone();
         for (column, field) in spec.schema.fields().iter().enumerate() {
             if !retained.contains(&column) {
@@ -437,17 +357,13 @@ impl Pruning {
                 options.retain(|key, _| !key.starts_with(&prefix));
             }
         }
-        let trimmed = SourceSpec {
+        let pruned = SourceSpec {
             name: spec.name.clone(),
             options,
             schema: Arc::clone(&spec.schema),
-            used: retained
-                .iter()
-                .copied()
-                .filter(|column| *column < physical_count)
-                .collect(),
+            used: used.to_vec(),
             computed: computed
-                .map(|(_, (name, expr))| (name.clone(), expr.remap(&new_position)))
+                .map(|(name, expr)| (name.clone(), expr.remap(&new_position)))
                 .collect(),
             watermark: watermark.map(|watermark| Watermark {
                 column: new_position(watermark.column),
@@ -455,16 +371,9 @@ impl Pruning {
             }),
             primary_key: spec.primary_key.iter().map(|column| new_position(*column)).collect(),
         };
-        self.add(
-            index,
-            node,
-            select_columns(node, &retained),
-            retained,
-            Kind::Source(trimmed),
-        );
-        if !self.uses_event_time[index] {
-            self.nodes.last_mut().expect("a node was just added").event_time = None;
-        }
+        let uses_event_time = self.uses_event_time[index];
+        let added = self.add(index, node, retained, Kind::Source(pruned));
+        added.event_time = added.event_time.filter(|_| uses_event_time);
     }
 }
 
@@ -485,7 +394,7 @@ fn required_columns(plan: &Plan, node: &Node, outputs: &Columns) -> Vec<Columns>
             .iter()
             .for_each(|column| collect_columns(&exprs[*column], &mut required[0])),
         Kind::Assign(window) => {
-            required[0].extend(outputs.iter().filter(|column| **column < width(0)));
+            required[0].extend(outputs.range(..width(0)));
             required[0].extend(window.time());
         }
         Kind::Over {
@@ -494,14 +403,14 @@ fn required_columns(plan: &Plan, node: &Node, outputs: &Columns) -> Vec<Columns>
             due,
             calls,
         } => {
-            required[0].extend(outputs.iter().filter(|column| **column < width(0)));
+            required[0].extend(outputs.range(..width(0)));
             required[0].extend(partition);
             required[0].extend(order.iter().map(|(column, _)| column));
             required[0].extend({ *due }.column().map(|column| *column));
             required[0].extend(calls.iter().flat_map(|call| call.columns()));
         }
         Kind::Unnest { column, .. } => {
-            required[0].extend(outputs.iter().filter(|column| **column < width(0)));
+            required[0].extend(outputs.range(..width(0)));
             required[0].insert(*column);
         }
         Kind::Aggregate {
@@ -522,7 +431,7 @@ fn required_columns(plan: &Plan, node: &Node, outputs: &Columns) -> Vec<Columns>
             window,
             ..
         } => {
-            required[0].extend(outputs.iter().filter(|column| **column < width(0)));
+            required[0].extend(outputs.range(..width(0)));
             required[0].extend(partition);
             required[0].extend(order.iter().map(|(column, _)| column));
             required[0].extend(window.iter().flat_map(|(start, end)| [start, end]));
@@ -555,13 +464,8 @@ fn required_columns(plan: &Plan, node: &Node, outputs: &Columns) -> Vec<Columns>
         condition
             .iter()
             .for_each(|condition| collect_columns(condition, &mut both));
-        let first = width(0);
-        required[0].extend(both.iter().filter(|column| **column < first));
-        required[1].extend(
-            both.iter()
-                .filter(|column| **column >= first)
-                .map(|column| column - first),
-        );
+        required[0].extend(both.range(..width(0)));
+        required[1].extend(both.range(width(0)..).map(|column| column - width(0)));
         required[0].extend(left_keys);
         required[1].extend(right_keys);
     }

@@ -7,16 +7,16 @@ use sqlparser::ast::{Ident, Spanned};
 use sqlparser::tokenizer::{Location, Span};
 
 use super::binder::Binder;
-use super::builder::{Planner, STATE_TTL, Sink, check_column_count};
+use super::builder::{Planner, STATE_TTL, check_column_count};
 use super::column_type::{data_type, is_storable};
 use super::error::{AtPosition, PlanError};
-use super::parse::{ColumnKind, Declaration, Setting, find, validated_name};
+use super::parse::{ColumnKind, Declaration, Setting, find_index, validated_name};
 use super::relation::{Column, Relation, Windows, append_fields};
 use super::{flink_options, volatile};
 use crate::batch::{EVENT_TIME, Field, Schema};
 use crate::expr::{Expr, Function, Value, type_name};
 use crate::options::OptionError;
-use crate::plan::{Kind, Node, SinkSpec, SourceSpec, Watermark};
+use crate::plan::{Kind, Node, SourceSpec, Watermark};
 
 impl Planner {
     pub(super) fn source(&mut self, declaration: &Declaration) -> Result<(), PlanError> {
@@ -99,10 +99,8 @@ impl Planner {
         }
         volatile::store_at_source(&mut spec, &mut output, &mut all_columns);
         for key in &declaration.primary_key {
-            let columns = all_columns
-                .iter()
-                .map(|column| (column.name.as_str(), column.expr.as_column()));
-            let column = find(key, "column", columns.collect::<Vec<_>>())?;
+            let index = find_index(key, "column", all_columns.iter().map(|column| column.name.as_str()))?;
+            let column = all_columns[index].expr.as_column();
             let column = column
                 .ok_or_else(|| PlanError::new(key.span, "a computed column cannot be part of the primary key"))?;
             spec.primary_key.push(column);
@@ -113,7 +111,7 @@ impl Planner {
                 "a SOURCE cannot have a primary key; use CREATE TABLE"
             );
         }
-        let (options, dead_letter) = options(declaration, &["dead_letter"])?;
+        let (options, dead_letter) = options(&declaration.options, Some("dead_letter"))?;
         spec.options = options;
         if spec.is_cdc() {
             check_cdc_source(declaration, &spec)?;
@@ -122,9 +120,8 @@ impl Planner {
             let sink = Ident::with_span(Span::new(at, at), sink);
             self.dead_letters.push((self.nodes.len(), sink));
         }
-        let checked = connector_options(&spec.options).map_err(|error| option_error(declaration, &error))?;
-        self.check_source(&spec, &checked)
-            .map_err(|error| option_error(declaration, &error))?;
+        let checked = connector_options(&spec.options).and_then(|options| self.check_source(&spec, &options));
+        checked.map_err(|error| option_error(declaration, &error))?;
         let event_time = spec.watermark.map(|watermark| watermark.column);
         let primary_key = spec.primary_key.clone();
         self.nodes.push(Node {
@@ -134,13 +131,8 @@ impl Planner {
             event_time,
             kind: Kind::Source(spec),
         });
-        let relation = Relation {
-            node: self.nodes.len() - 1,
-            columns: all_columns,
-            windows: Windows::None,
-            ranking: None,
-            primary_key,
-        };
+        let mut relation = Relation::new(self.nodes.len() - 1, all_columns, Windows::None);
+        relation.primary_key = primary_key;
         self.tables.push((name.clone(), relation.named(&name)));
         Ok(())
     }
@@ -174,28 +166,18 @@ impl Planner {
         if let Some(key) = declaration.primary_key.first() {
             return plan_err!(key.span, "a sink cannot have a primary key");
         }
-        let (options, ttl) = options(declaration, &[STATE_TTL])?;
+        let (options, ttl) = options(&declaration.options, Some(STATE_TTL))?;
         if let Some((value, at)) = ttl {
             let key = STATE_TTL.to_owned();
             self.set_state_ttl(Some(&declaration.name.value), &Setting { key, value, at })?;
         }
-        let infers_columns = fields.is_empty();
         let schema = Arc::new(Schema::new(fields));
-        if !infers_columns {
+        if !schema.fields().is_empty() {
             self.connectors
                 .check_sink(&schema, &options)
                 .map_err(|error| option_error(declaration, &error))?;
         }
-        self.sinks.push(Sink {
-            spec: SinkSpec {
-                name: validated_name(&declaration.name)?,
-                options,
-                schema,
-            },
-            infers_columns,
-            inputs: Vec::new(),
-            positions: Vec::new(),
-        });
+        self.add_sink(validated_name(&declaration.name)?, options, schema);
         Ok(())
     }
 }
@@ -232,14 +214,14 @@ fn check_unique_column<'a>(name: &Ident, mut earlier: impl Iterator<Item = &'a s
 /// The value and position of an option that the planner handles itself.
 type PlannerOption = Option<(String, Location)>;
 
-/// Collects the options of a WITH clause and rejects duplicates. Returns an option in `planner_keys` separately.
-fn options(
-    declaration: &Declaration,
-    planner_keys: &[&str],
+/// Collects the options of a WITH clause and rejects duplicates. Returns the option `planner_key` separately.
+pub(super) fn options(
+    settings: &[Setting],
+    planner_key: Option<&str>,
 ) -> Result<(BTreeMap<String, String>, PlannerOption), PlanError> {
     let (mut options, mut planner_option) = (BTreeMap::new(), None);
-    for setting in &declaration.options {
-        if planner_keys.contains(&setting.key.as_str()) {
+    for setting in settings {
+        if planner_key == Some(&setting.key) {
             planner_option = Some((setting.value.clone(), setting.at));
         } else if options.insert(setting.key.clone(), setting.value.clone()).is_some() {
             return plan_err!(setting.at, "option `{}` is specified more than once", setting.key);
@@ -259,7 +241,7 @@ fn connector_options(options: &BTreeMap<String, String>) -> Result<BTreeMap<Stri
 
 /// Positions an option error at the option, at the column of that name, or else at the name of the source or sink.
 fn option_error(declaration: &Declaration, error: &OptionError) -> PlanError {
-    let setting = declaration.options.iter().find(|setting| setting.key == error.key);
+    let setting = declaration.option(&error.key);
     let column = declaration.columns.iter().find(|column| column.name.value == error.key);
     let at = match (setting, column) {
         (Some(setting), _) => setting.at,
@@ -271,11 +253,8 @@ fn option_error(declaration: &Declaration, error: &OptionError) -> PlanError {
 
 /// Binds `ts` or `ts - INTERVAL '4' SECOND`. Returns the column index and the delay.
 fn watermark_of(watermark: &super::parse::WatermarkFor, columns: &[Column]) -> Result<(usize, i64), PlanError> {
-    let names = columns
-        .iter()
-        .enumerate()
-        .map(|(index, column)| (column.name.as_str(), index));
-    let index = find(&watermark.column, "column", names.collect::<Vec<_>>())?;
+    let names = columns.iter().map(|column| column.name.as_str());
+    let index = find_index(&watermark.column, "column", names)?;
     let time = &columns[index].expr;
     if *time.data_type() != EVENT_TIME {
         return plan_err!(

@@ -20,7 +20,7 @@ use super::relation::{Column, Relation, inlined, uses};
 use super::select::{Ctes, has_limit, limit, offset, order_by_keys};
 use super::subquery_domain::{DependentSubquery, outer_column};
 use super::subquery_lookup::Lookup;
-use super::subquery_predicate::{all_of, conjuncts, numbered};
+use super::subquery_predicate::{all_of, numbered, split_and};
 use crate::batch::DataType;
 use crate::expr::{Comparison, Expr, Value, compat};
 use crate::plan::{Function, Kind};
@@ -239,11 +239,7 @@ impl Planner {
             let row = self
                 .empty_row(rows.relation.node)
                 .filter(|_| usage == SubqueryUsage::Scalar);
-            let has_no_domain = is_version_1
-                && matches!(
-                    usage,
-                    SubqueryUsage::Scalar | SubqueryUsage::Exists | SubqueryUsage::Lateral
-                );
+            let has_no_domain = is_version_1 && !matches!(usage, SubqueryUsage::Any(_));
             if row.is_none() && !has_no_domain {
                 return Ok(None);
             }
@@ -302,8 +298,8 @@ impl Planner {
         }
         let is_global = match &select.group_by {
             // Avoid a dry run, which doubles the work at each level of nesting.
-            GroupByExpr::Expressions(group_keys_ast, _) if group_keys_ast.is_empty() && is_simple => return Ok(false),
-            GroupByExpr::Expressions(group_keys_ast, _) if group_keys_ast.is_empty() => {
+            GroupByExpr::Expressions(by, _) if by.is_empty() && is_simple => return Ok(false),
+            GroupByExpr::Expressions(by, _) if by.is_empty() => {
                 // The keys are plain columns, so selecting them fails exactly if the SELECT aggregates.
                 match self.dry_run(|planner| planner.select(select, order, ctes, scope)) {
                     Ok(_) => return Ok(false),
@@ -311,9 +307,7 @@ impl Planner {
                     Err(_) => true,
                 }
             }
-            GroupByExpr::Expressions(group_keys_ast, _)
-                if partitions && group_keys_ast.iter().any(is_grouping_sets) =>
-            {
+            GroupByExpr::Expressions(by, _) if partitions && by.iter().any(is_grouping_sets) => {
                 return plan_err!(
                     select.span(),
                     "ROLLUP, CUBE and GROUPING SETS are not supported in a correlated subquery; use UNION ALL"
@@ -321,8 +315,8 @@ impl Planner {
             }
             _ => false,
         };
-        if let GroupByExpr::Expressions(group_keys_ast, _) = &mut select.group_by {
-            group_keys_ast.extend(group_keys(keys));
+        if let GroupByExpr::Expressions(by, _) = &mut select.group_by {
+            by.extend(group_keys(keys));
         }
         Ok(is_global)
     }
@@ -447,9 +441,8 @@ fn take_equalities(select: &mut Select, inner: &[Column], outer: &[Column]) -> V
             .ok()
             .filter(|_| !is_mixed && !is_inner(ast))
     };
-    let (mut parts, mut rest, mut equalities) = (Vec::new(), Vec::new(), Vec::new());
-    conjuncts(&condition, &mut parts);
-    for part in parts {
+    let (mut rest, mut equalities) = (Vec::new(), Vec::new());
+    for part in split_and(&condition) {
         let equality = match part {
             Ast::BinaryOp {
                 left,

@@ -1,6 +1,6 @@
 //! Hints for syntax errors that are caused by keywords of other streaming SQL dialects.
 
-use sqlparser::tokenizer::{Location, Token, TokenWithSpan};
+use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use super::error::PlanError;
 
@@ -51,7 +51,7 @@ const LOOKBEHIND_TOKENS: usize = 4;
 
 /// Appends a hint to a syntax error if a keyword of another dialect shortly precedes it.
 pub(super) fn with_dialect_hint(error: PlanError, tokens: &[TokenWithSpan]) -> PlanError {
-    let precedes_error = |token: &&TokenWithSpan| line_and_column(token.span.start) <= line_and_column(error.at);
+    let precedes_error = |token: &&TokenWithSpan| token.span.start <= error.at;
     let words = tokens
         .iter()
         .take_while(precedes_error)
@@ -61,16 +61,9 @@ pub(super) fn with_dialect_hint(error: PlanError, tokens: &[TokenWithSpan]) -> P
             _ => Some(String::new()),
         });
     let words: Vec<String> = words.collect();
-    let last = words.iter().rev().take(LOOKBEHIND_TOKENS);
-    let hint = last
-        .filter_map(|word| HINTS.iter().find(|(keyword, _)| keyword == word))
-        .next();
-    match hint {
+    let mut last = words.iter().rev().take(LOOKBEHIND_TOKENS);
+    match last.find_map(|word| HINTS.iter().find(|(keyword, _)| keyword == word)) {
         Some((_, hint)) => PlanError::new(error.at, format!("{}; {hint}", error.message)),
         None => error,
     }
-}
-
-fn line_and_column(location: Location) -> (u64, u64) {
-    (location.line, location.column)
 }

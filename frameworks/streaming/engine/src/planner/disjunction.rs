@@ -1,6 +1,6 @@
 //! Rewrites of OR conditions: factoring out common conjuncts, and deriving implied filters for one table.
 
-use super::builder::{all, conjuncts};
+use super::builder::{conjunction, conjuncts};
 use crate::expr::{Comparison, Expr, Function};
 
 /// The branches of an OR, each as its conjuncts. Any other condition has one branch.
@@ -9,11 +9,7 @@ pub(super) fn branches(condition: &Expr) -> Vec<Vec<Expr>> {
     while let Some(expr) = stack.pop() {
         match expr.as_call() {
             Some((Function::Or, both)) => stack.extend(both.iter().rev()),
-            _ => {
-                let mut parts = Vec::new();
-                conjuncts(expr.clone(), &mut parts);
-                result.push(parts);
-            }
+            _ => result.push(conjuncts(expr.clone())),
         }
     }
     result
@@ -49,7 +45,7 @@ pub(super) fn implied(branches: &[Vec<Expr>], keep: impl Fn(&Expr) -> bool) -> O
 
 /// Combines branches with OR. Returns `None` if a branch is empty, and so always TRUE.
 fn any(branches: Vec<Vec<Expr>>) -> Option<Expr> {
-    let mut branches = branches.into_iter().map(all);
+    let mut branches = branches.into_iter().map(conjunction);
     let first = branches.next()??;
     branches.try_fold(first, |any, branch| Expr::or(any, branch?).ok())
 }

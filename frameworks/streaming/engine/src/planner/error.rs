@@ -5,6 +5,7 @@ use std::fmt;
 use sqlparser::ast::Ident;
 use sqlparser::tokenizer::{Location, Span};
 
+use crate::batch::Schema;
 use crate::expr::CallError;
 
 /// An error in a script. It is displayed with the offending line and a caret under the position.
@@ -28,13 +29,8 @@ impl fmt::Display for SqlError {
         let before = self.column - 1;
         let first_shown = before.saturating_sub(CONTEXT_CHARS);
         let shown = |character: char| if character.is_control() { ' ' } else { character };
-        let text: String = self
-            .text
-            .chars()
-            .skip(first_shown)
-            .take(2 * CONTEXT_CHARS)
-            .map(shown)
-            .collect();
+        let characters = self.text.chars().skip(first_shown).take(2 * CONTEXT_CHARS);
+        let text: String = characters.map(shown).collect();
         writeln!(f, "line {}, column {}: {}", self.line, self.column, self.message)?;
         writeln!(f, "  {}", text.trim_end())?;
         write!(f, "  {:width$}^", "", width = before - first_shown)
@@ -114,16 +110,14 @@ impl From<Span> for Position {
 pub(super) fn listed<T: AsRef<str>>(names: impl IntoIterator<Item = T>) -> String {
     const NAMES_MAX: usize = 30;
     let names: Vec<T> = names.into_iter().collect();
-    let mut text = names
-        .iter()
-        .take(NAMES_MAX)
-        .map(AsRef::as_ref)
-        .collect::<Vec<_>>()
-        .join(", ");
-    if names.len() > NAMES_MAX {
-        text.push_str(", ...");
-    }
-    text
+    let mut shown: Vec<&str> = names.iter().take(NAMES_MAX).map(AsRef::as_ref).collect();
+    shown.extend((names.len() > NAMES_MAX).then_some("..."));
+    shown.join(", ")
+}
+
+/// Lists the names of some columns of a schema.
+pub(super) fn column_names(schema: &Schema, columns: &[usize]) -> String {
+    listed(columns.iter().map(|column| schema.field(*column).name()))
 }
 
 impl From<String> for PlanError {

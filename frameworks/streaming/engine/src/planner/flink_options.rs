@@ -24,7 +24,12 @@ enum Translation {
     /// The option is not a Flink option.
     Unchanged,
     /// The option has no equivalent. Holds the error message.
-    Unsupported(String),
+    Unsupported(&'static str),
+}
+
+/// Translates to one native option.
+fn single(key: &'static str, value: &str) -> Translation {
+    Translation::Options(vec![(key, value.to_owned())])
 }
 
 /// Options that are only renamed.
@@ -104,34 +109,27 @@ pub(super) fn translated(declaration: &Declaration, role: Role) -> Result<Declar
     let declaration = &rename_legacy_options(declaration);
     let mut native = declaration.clone();
     native.options.clear();
-    let value_of = |key: &str| {
-        let entry = declaration.options.iter().find(|setting| setting.key == key);
-        entry.map(|setting| setting.value.as_str())
-    };
+    let value_of = |key: &str| declaration.option(key).map(|setting| setting.value.as_str());
     let is_flink_connector = matches!(value_of("connector"), Some("filesystem" | "datagen" | "upsert-kafka"));
     for setting in &declaration.options {
-        let options = match translate_option(&setting.key, &setting.value, role, &value_of) {
-            Translation::Unchanged => vec![(setting.key.clone(), setting.value.clone())],
-            Translation::Ignored => Vec::new(),
-            Translation::Options(options) => options
-                .into_iter()
-                .map(|(key, value)| (key.to_owned(), value))
-                .collect(),
-            Translation::Unsupported(message) => return Err(PlanError::new(setting.at, message)),
-        };
         let at = setting.at;
-        let options = options.into_iter().map(|(key, value)| Setting { key, value, at });
-        native.options.extend(options);
+        match translate_option(&setting.key, &setting.value, role, &value_of) {
+            Translation::Unchanged => native.options.push(setting.clone()),
+            Translation::Ignored => {}
+            Translation::Options(options) => {
+                let options = options.into_iter().map(|(key, value)| (key.to_owned(), value));
+                native
+                    .options
+                    .extend(options.map(|(key, value)| Setting { key, value, at }));
+            }
+            Translation::Unsupported(message) => return Err(PlanError::new(at, message)),
+        }
     }
     if is_flink_connector && role == Role::Source {
         add_flink_defaults(declaration, &mut native);
     }
-    let has_option = |key: &str, value: &str| {
-        let mut options = native.options.iter();
-        options.any(|setting| setting.key == key && (value.is_empty() || setting.value == value))
-    };
-    let takes_key = has_option("connector", "kafka") || has_option("connector", "postgres");
-    if role == Role::Sink && takes_key && !has_option("key", "") {
+    let takes_key = native.has_option("connector", "kafka") || native.has_option("connector", "postgres");
+    if role == Role::Sink && takes_key && native.option("key").is_none() {
         // The primary key becomes the sink's key, so that the topic or table holds the latest row of each key.
         let names: Vec<String> = native.primary_key.drain(..).map(|name| name.value).collect();
         if let (false, Some(at)) = (names.is_empty(), native.options.first().map(|setting| setting.at)) {
@@ -145,7 +143,7 @@ pub(super) fn translated(declaration: &Declaration, role: Role) -> Result<Declar
 /// Renames the options of Flink before 1.11, such as `connector.type` and `format.field-delimiter`.
 fn rename_legacy_options(declaration: &Declaration) -> Declaration {
     let mut native = declaration.clone();
-    if !native.options.iter().any(|setting| setting.key == "connector.type") {
+    if native.option("connector.type").is_none() {
         return native;
     }
     native
@@ -171,7 +169,7 @@ fn add_flink_defaults(declaration: &Declaration, native: &mut Declaration) {
     let Some(at) = native.options.first().map(|setting| setting.at) else {
         return;
     };
-    let has = |key: &str| declaration.options.iter().any(|setting| setting.key == key);
+    let has = |key: &str| declaration.option(key).is_some();
     let mut add = |key: String, value: &str| {
         let value = value.to_owned();
         native.options.push(Setting { key, value, at });
@@ -180,11 +178,7 @@ fn add_flink_defaults(declaration: &Declaration, native: &mut Declaration) {
         let is_monitored = has("source.monitor-interval");
         add("bounded".to_owned(), if is_monitored { "false" } else { "true" });
     }
-    let is_datagen = declaration
-        .options
-        .iter()
-        .any(|setting| setting.key == "connector" && setting.value == "datagen");
-    if !is_datagen {
+    if !declaration.has_option("connector", "datagen") {
         return;
     }
     if !has("rows-per-second") && !has("rate") {
@@ -205,7 +199,6 @@ fn add_flink_defaults(declaration: &Declaration, native: &mut Declaration) {
 }
 
 fn translate_option<'a>(key: &str, value: &str, role: Role, value_of: &dyn Fn(&str) -> Option<&'a str>) -> Translation {
-    let single = |key: &'static str, value: &str| Translation::Options(vec![(key, value.to_owned())]);
     let connector = value_of("connector").unwrap_or_default();
     let startup = value_of("scan.startup.mode");
     if let Some((_, name)) = RENAMED.iter().find(|(entry, _)| *entry == key) {
@@ -215,11 +208,8 @@ fn translate_option<'a>(key: &str, value: &str, role: Role, value_of: &dyn Fn(&s
             name => single(name, value),
         };
     }
-    let matches_key = |entry: &&&str| match entry.ends_with(['.', '-']) {
-        true => key.starts_with(**entry),
-        false => key == **entry,
-    };
-    if IGNORED.iter().find(matches_key).is_some() {
+    let matches_key = |entry: &&str| key == *entry || entry.ends_with(['.', '-']) && key.starts_with(entry);
+    if IGNORED.iter().any(matches_key) {
         return Translation::Ignored;
     }
     if connector == "jdbc" {
@@ -249,9 +239,7 @@ fn translate_option<'a>(key: &str, value: &str, role: Role, value_of: &dyn Fn(&s
             "earliest-offset" | "earliest" | "group-offsets" | "group" => single("start", "earliest"),
             "latest-offset" | "latest" => single("start", "latest"),
             "timestamp" => Translation::Ignored,
-            _ => Translation::Unsupported(
-                "unsupported startup mode; use start = 'earliest', 'latest' or a timestamp".to_owned(),
-            ),
+            _ => Translation::Unsupported("unsupported startup mode; use start = 'earliest', 'latest' or a timestamp"),
         },
         "properties.auto.offset.reset" | "auto.offset.reset" => match startup {
             Some(_) => Translation::Ignored,
@@ -261,7 +249,7 @@ fn translate_option<'a>(key: &str, value: &str, role: Role, value_of: &dyn Fn(&s
             "latest-offset" => single("end", "latest"),
             "unbounded" => Translation::Ignored,
             _ => Translation::Unsupported(
-                "unsupported bounded mode; use end = 'latest', or omit the option for an unbounded source".to_owned(),
+                "unsupported bounded mode; use end = 'latest', or omit the option for an unbounded source",
             ),
         },
         "source.monitor-interval" => single("bounded", "false"),
@@ -271,15 +259,13 @@ fn translate_option<'a>(key: &str, value: &str, role: Role, value_of: &dyn Fn(&s
         },
         "sink.rolling-policy.file-size" => match bytes(value) {
             Some(bytes) => single("roll_bytes", &bytes.to_string()),
-            None => Translation::Unsupported(
-                "invalid file size; use a number of bytes, as in roll_bytes = '134217728'".to_owned(),
-            ),
+            None => {
+                Translation::Unsupported("invalid file size; use a number of bytes, as in roll_bytes = '134217728'")
+            }
         },
         "sink.rolling-policy.rollover-interval" => match milliseconds(value) {
             Some(ms) => single("roll_ms", &ms.to_string()),
-            None => Translation::Unsupported(
-                "invalid rollover interval; use milliseconds, as in roll_ms = '60000'".to_owned(),
-            ),
+            None => Translation::Unsupported("invalid rollover interval; use milliseconds, as in roll_ms = '60000'"),
         },
         "scan.topic-partition-discovery.interval" => match milliseconds(value) {
             Some(ms) if ms > 0 => single("look_ms", &ms.to_string()),
@@ -327,12 +313,10 @@ fn registry_option(key: &str) -> Option<&'static str> {
 }
 
 fn translate_jdbc(key: &str, value: &str, role: Role) -> Translation {
-    let single = |key: &'static str, value: &str| Translation::Options(vec![(key, value.to_owned())]);
     match key {
         "connector" if role == Role::Source => Translation::Unsupported(
             "the jdbc connector is supported only for sinks; use connector = 'postgres', with lookup = true for a \
-             lookup table"
-                .to_owned(),
+             lookup table",
         ),
         "connector" => single("connector", "postgres"),
         "url" => match jdbc_url(value) {
@@ -340,8 +324,7 @@ fn translate_jdbc(key: &str, value: &str, role: Role) -> Translation {
             // The URL may contain a password, so the message does not quote it.
             None => Translation::Unsupported(
                 "the URL must be jdbc:postgresql://HOST[:PORT]/DATABASE, without credentials or parameters; use the \
-                 options username, password_env and tls"
-                    .to_owned(),
+                 options username, password_env and tls",
             ),
         },
         "table-name" => single("table", value),
@@ -378,13 +361,13 @@ fn translate_jaas(text: &str) -> Translation {
         (Some(user), Some(password)) => Translation::Options(vec![("sasl.user", user), ("sasl.password", password)]),
         _ => Translation::Unsupported(
             "the JAAS configuration has no username and password; use sasl = 'plain', sasl.user and \
-         sasl.password_file"
-                .to_owned(),
+         sasl.password_file",
         ),
     }
 }
 
-fn split_unit(text: &str) -> Option<(u64, String)> {
+/// Splits a text such as `90 min` into its number and its unit in lower case.
+pub(super) fn split_unit(text: &str) -> Option<(u64, String)> {
     let digits = text.trim().bytes().take_while(u8::is_ascii_digit).count();
     let (number, unit) = text.trim().split_at(digits);
     Some((number.parse().ok()?, unit.trim().to_ascii_lowercase()))

@@ -10,7 +10,8 @@ use super::error::{AtPosition, PlanError};
 use super::join::JoinSide;
 use super::join_order::{Constraint, FromItem};
 use super::relation::{
-    Column, ROW_NUMBER_COLUMN, Relation, WINDOW_START, Windows, append_fields, uses, window_end, window_start,
+    Bounds, Column, ROW_NUMBER_COLUMN, Relation, Shape, WINDOW_START, Windows, append_fields, uses, window_end,
+    window_start,
 };
 use super::scalar_subquery::find_subqueries;
 use super::select::{Ctes, row_number_limit, unquoted_name};
@@ -45,16 +46,13 @@ impl Planner {
             items[*index].constraint = plain.as_ref().map_or(Constraint::None, Constraint::On);
             with_subqueries.extend(queries.iter().cloned());
         }
-        let mut relation = match items.len() {
-            0 => {
-                let relation = self.one_row(scope)?;
-                self.filter_single(relation, selection.as_ref(), scope)?
-            }
-            1 => {
-                let relation = items.remove(0).relation;
-                self.filter_single(relation, selection.as_ref(), scope)?
-            }
-            _ => self.join_all(items, selection.as_ref(), scope)?,
+        let mut relation = if items.len() > 1 {
+            self.join_all(items, selection.as_ref(), scope)?
+        } else {
+            let relation = items
+                .pop()
+                .map_or_else(|| self.one_row(scope), |item| Ok(item.relation))?;
+            self.filter_single(relation, selection.as_ref(), scope)?
         };
         for predicate in &predicates {
             relation = self.filter_by_predicate(relation, predicate, ctes, scope)?;
@@ -73,12 +71,7 @@ impl Planner {
         ctes: &Ctes,
         scope: &str,
     ) -> Result<Vec<FromItem<'a>>, PlanError> {
-        let pads_left = |join: &Join| {
-            matches!(
-                join_kind_and_constraint(join),
-                Ok((JoinKind::Right | JoinKind::Full, _))
-            )
-        };
+        let pads_left = |join: &Join| join_kind_and_constraint(join).is_ok_and(|(kind, _)| kind.is_outer(1));
         let is_padded = list.first().is_some_and(|item| item.joins.iter().any(pads_left));
         let mut tables = FromList {
             items: Vec::new(),
@@ -101,6 +94,7 @@ impl Planner {
         Ok(tables.items)
     }
 
+    /// Plans a table with its joins as a unit, as if they were in parentheses.
     fn nested(&mut self, joins: &TableWithJoins, ctes: &Ctes, scope: &str) -> Result<Relation, PlanError> {
         let items = self.plan_items(std::slice::from_ref(joins), None, ctes, scope)?;
         self.join_all(items, None, scope)
@@ -126,12 +120,8 @@ impl Planner {
             Rows::Named { name, as_of: time } => {
                 let relation = self.table(name, ctes)?;
                 if let Some(time) = time {
-                    let preceding = if follows_comma {
-                        Vec::new()
-                    } else {
-                        columns_of(&tables.items)
-                    };
-                    as_of_time = as_of(time, &preceding, &relation)?;
+                    let preceding = if follows_comma { &[][..] } else { &tables.items };
+                    as_of_time = as_of(time, &columns_of(preceding), &relation)?;
                 }
                 relation
             }
@@ -228,7 +218,7 @@ impl Planner {
         let on = rows.condition(&plan.outer, &columns);
         let keys = rows.relation.columns.iter_mut().rev().take(rows.keys);
         keys.for_each(|key| key.hidden = true);
-        Ok((rows.relation, on.map_err(|error| error.or_at(query.span()))?))
+        Ok((rows.relation, on.at(query.span())?))
     }
 
     /// Removes the tables planned so far and joins them. Without tables, the result is one row.
@@ -253,11 +243,9 @@ impl Planner {
         condition: Option<&Ast>,
         scope: &str,
     ) -> Result<Relation, PlanError> {
-        let mut conditions = Vec::new();
         let span = condition.map_or(Span::empty(), Ast::span);
-        if let Some(ast) = condition {
-            conjuncts(Binder::new(&relation.columns).condition(ast)?, &mut conditions);
-        }
+        let bound = condition.map(|ast| Binder::new(&relation.columns).condition(ast));
+        let conditions = bound.transpose()?.map_or_else(Vec::new, conjuncts);
         self.apply_filters(relation, conditions, span, scope)
     }
 
@@ -277,9 +265,7 @@ impl Planner {
                 .filter(|rows| *rows < i64::MAX);
             let Some(rows) = rows else {
                 relation.ranking = Some(ranking);
-                rewrite_along(&mut relation, &mut conditions, |relation| {
-                    self.materialize_row_number(relation, scope)
-                })?;
+                relation.rewrite_along(&mut conditions, |relation| self.materialize_row_number(relation, scope))?;
                 relation.node = self.filter(relation.node, conditions, scope)?;
                 return Ok(relation);
             };
@@ -287,7 +273,7 @@ impl Planner {
             let rows = rows
                 .ok_or_else(|| PlanError::new(span, "this condition is never true, because ROW_NUMBER starts at 1"))?;
             conditions.retain(|condition| row_number_limit(condition).is_none());
-            rewrite_along(&mut relation, &mut conditions, |relation| {
+            relation.rewrite_along(&mut conditions, |relation| {
                 self.rank(relation, ranking.partition, ranking.order, rows, scope)
             })?;
         }
@@ -298,10 +284,8 @@ impl Planner {
             relation.primary_key.clear();
         }
         if !on_bounds.is_empty() {
-            rewrite_along(&mut relation, &mut on_bounds, |relation| {
-                self.assign_windows(relation, scope)
-            })
-            .at(span)?;
+            self.assign_windows_along(&mut relation, &mut on_bounds, scope)
+                .at(span)?;
             relation.node = self.filter(relation.node, on_bounds, scope)?;
         }
         Ok(relation)
@@ -311,47 +295,27 @@ impl Planner {
     pub(super) fn rank(
         &mut self,
         relation: &mut Relation,
-        partition: Vec<Expr>,
-        order: Vec<(Expr, Descending)>,
+        mut partition: Vec<Expr>,
+        mut order: Vec<(Expr, Descending)>,
         n: usize,
         scope: &str,
     ) -> Result<(), PlanError> {
-        let (mut partition, mut order) = (partition, order);
-        if let Windows::Pending(_) = relation.windows {
-            let mut moved: Vec<Expr> = partition
-                .into_iter()
-                .chain(order.iter().map(|(expr, _)| expr.clone()))
-                .collect();
-            rewrite_along(relation, &mut moved, |relation| self.assign_windows(relation, scope))?;
-            let sort_keys = moved.split_off(moved.len() - order.len());
-            partition = moved;
-            order
-                .iter_mut()
-                .zip(sort_keys)
-                .for_each(|((expr, _), moved)| *expr = moved);
-        }
+        let sort_keys = order.iter_mut().map(|(by, _)| by);
+        self.assign_windows_along(relation, partition.iter_mut().chain(sort_keys), scope)?;
         let mut window = None;
         if let Windows::Columns(bounds) = relation.windows {
             let bound = |expr: &Expr, column: Option<usize>| column.is_some() && expr.as_column() == column;
             if partition.iter().any(|expr| bound(expr, Some(bounds.end))) {
-                let (node, start) = self.window_start(relation.node, bounds, scope)?;
-                relation.node = node;
+                let start = self.window_start(&mut relation.node, bounds, scope)?;
                 window = Some((start, bounds.end));
                 partition.retain(|expr| !bound(expr, Some(bounds.end)) && !bound(expr, bounds.start));
             }
         }
-        let exprs: Vec<Expr> = partition
-            .iter()
-            .chain(order.iter().map(|(expr, _)| expr))
-            .cloned()
-            .collect();
+        let (sort_keys, directions): (Vec<Expr>, Vec<Descending>) = order.into_iter().unzip();
+        let partition_len = partition.len();
+        let exprs: Vec<Expr> = partition.into_iter().chain(sort_keys).collect();
         let (input, indices) = self.materialize(relation.node, &exprs, scope)?;
-        let (partition, sort_keys) = indices.split_at(partition.len());
-        let sort_keys = sort_keys
-            .iter()
-            .zip(&order)
-            .map(|(index, (_, descending))| (*index, *descending))
-            .collect();
+        let (partition, sort_keys) = indices.split_at(partition_len);
         let number = relation
             .columns
             .iter()
@@ -362,7 +326,7 @@ impl Planner {
         }
         let kind = Kind::TopN {
             partition: partition.to_vec(),
-            order: sort_keys,
+            order: sort_keys.iter().copied().zip(directions).collect(),
             n,
             window,
             number,
@@ -379,22 +343,18 @@ impl Planner {
         Ok(())
     }
 
-    /// Returns a node and the index of its window start column, which is computed if necessary.
-    pub(super) fn window_start(
-        &mut self,
-        node: usize,
-        bounds: relation::Bounds,
-        scope: &str,
-    ) -> Result<(usize, usize), PlanError> {
-        let start = match (bounds.start, bounds.shape) {
-            (Some(start), _) => return Ok((node, start)),
-            (None, relation::Shape::Fixed { size_ms, .. }) => size_ms,
-            (None, relation::Shape::Session) => 1,
+    /// Returns the index of a node's window start column. If it has none, `node` becomes a projection that computes it.
+    pub(super) fn window_start(&mut self, node: &mut usize, bounds: Bounds, scope: &str) -> Result<usize, PlanError> {
+        let size_ms = match (bounds.start, bounds.shape) {
+            (Some(start), _) => return Ok(start),
+            (None, Shape::Fixed { size_ms, .. }) => size_ms,
+            (None, Shape::Irregular) => 1,
         };
-        let end = Expr::column(&self.schema(node), bounds.end);
-        let start = Expr::arithmetic(Function::Subtract, end, Expr::literal(Value::Interval(start)))?;
-        let (node, indices) = self.materialize(node, &[start], scope)?;
-        Ok((node, indices[0]))
+        let end = Expr::column(&self.schema(*node), bounds.end);
+        let start = Expr::arithmetic(Function::Subtract, end, Expr::literal(Value::Interval(size_ms)))?;
+        let (projection, indices) = self.materialize(*node, &[start], scope)?;
+        *node = projection;
+        Ok(indices[0])
     }
 
     fn aliased(&self, mut relation: Relation, alias: Option<&Alias<'_>>) -> Result<Relation, PlanError> {
@@ -485,8 +445,7 @@ fn columns_of(items: &[FromItem<'_>]) -> Vec<Column> {
 /// Returns the conjuncts that use only the tables in `items` and are safe to evaluate twice.
 fn applicable_conjuncts(condition: &Ast, items: &[FromItem<'_>]) -> Option<Ast> {
     let columns = subquery_predicate::numbered(&columns_of(items), 0);
-    let mut conditions = Vec::new();
-    subquery_predicate::conjuncts(condition, &mut conditions);
+    let conditions = subquery_predicate::split_and(condition);
     let is_applicable = |item: &&Ast| {
         Binder::new(&columns)
             .condition(item)
@@ -498,12 +457,9 @@ fn applicable_conjuncts(condition: &Ast, items: &[FromItem<'_>]) -> Option<Ast> 
 /// Takes the conjuncts with subqueries out of a condition.
 fn split_subquery_conjuncts(condition: Option<Ast>, items: &[FromItem<'_>]) -> (Option<Ast>, Vec<Ast>) {
     let columns = columns_of(items);
-    let mut conditions = Vec::new();
-    condition
-        .iter()
-        .for_each(|condition| subquery_predicate::conjuncts(condition, &mut conditions));
+    let conditions = condition.iter().flat_map(subquery_predicate::split_and);
     let has_queries = |item: &&Ast| !find_subqueries(&columns, |binder| binder.condition(item)).is_empty();
-    let (with_subqueries, plain): (Vec<&Ast>, Vec<&Ast>) = conditions.into_iter().partition(has_queries);
+    let (with_subqueries, plain): (Vec<&Ast>, Vec<&Ast>) = conditions.partition(has_queries);
     let with_subqueries: Vec<Ast> = with_subqueries.into_iter().cloned().collect();
     match with_subqueries.is_empty() {
         true => (condition, with_subqueries),
@@ -515,8 +471,7 @@ fn split_subquery_conjuncts(condition: Option<Ast>, items: &[FromItem<'_>]) -> (
 /// that move to WHERE.
 fn split_join_conditions(items: &[FromItem<'_>]) -> Vec<(usize, Option<Ast>, Vec<Ast>)> {
     // A condition cannot move across a RIGHT or FULL join, which pads the preceding rows with NULLs.
-    let pads_left = |item: &FromItem<'_>| matches!(item.join_type, JoinKind::Right | JoinKind::Full);
-    let first = items.iter().rposition(pads_left).unwrap_or(0);
+    let first = items.iter().rposition(FromItem::pads_left).unwrap_or(0);
     let split = |(index, item): (usize, &FromItem<'_>)| {
         let (JoinKind::Inner, Constraint::On(on)) = (item.join_type, &item.constraint) else {
             return None;
@@ -543,19 +498,4 @@ fn as_of(time_ast: &Ast, preceding: &[Column], table: &Relation) -> Result<Optio
              right side of a JOIN"
         ),
     }
-}
-
-/// Applies `change` to a relation, and rewrites `exprs` in the same way as its columns.
-pub(super) fn rewrite_along(
-    relation: &mut Relation,
-    exprs: &mut Vec<Expr>,
-    change: impl FnOnce(&mut Relation) -> Result<(), PlanError>,
-) -> Result<(), PlanError> {
-    let count = relation.columns.len();
-    relation
-        .columns
-        .extend(exprs.drain(..).map(|expr| Column::new("", expr)));
-    change(relation)?;
-    exprs.extend(relation.columns.drain(count..).map(|column| column.expr));
-    Ok(())
 }

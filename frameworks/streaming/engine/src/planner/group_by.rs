@@ -11,7 +11,8 @@ use super::binder::Binder;
 use super::builder::Planner;
 use super::error::PlanError;
 use super::relation::{
-    self, Column, FIRST_AGGREGATE_COLUMN, Relation, WINDOW_START, Windows, uses, window_end, window_start,
+    self, Column, FIRST_AGGREGATE_COLUMN, Relation, WINDOW_START, Windows, intern, named_columns, uses, window_end,
+    window_start,
 };
 use super::select::whole_number;
 use super::window;
@@ -47,19 +48,14 @@ pub(super) fn grouping_sets(select: &Select) -> Result<Vec<GroupingSet>, PlanErr
         let message = "GROUP BY modifiers are not supported; use ROLLUP (...), CUBE (...) or GROUPING SETS (...)";
         return Err(PlanError::new(select.group_by.span(), message).or_at(select.span()));
     }
-    let too_many = || {
-        PlanError::new(
-            select.span(),
-            format!("too many grouping sets; the maximum is {SETS_MAX}"),
-        )
-    };
+    let too_many = || plan_err!(select.span(), "too many grouping sets; the maximum is {SETS_MAX}");
     let (mut common_keys, mut sets, mut is_explicit) = (Vec::new(), vec![Vec::new()], false);
     for ast in by {
         let alternatives: Vec<Vec<Ast>> = match ast {
             Ast::GroupingSets(sets) => sets.clone(),
-            Ast::Rollup(parts) if parts.len() >= SETS_MAX => return Err(too_many()),
+            Ast::Rollup(parts) if parts.len() >= SETS_MAX => return too_many(),
             Ast::Rollup(parts) => (0..=parts.len()).rev().map(|count| parts[..count].concat()).collect(),
-            Ast::Cube(parts) if parts.len() > SETS_MAX.ilog2() as usize => return Err(too_many()),
+            Ast::Cube(parts) if parts.len() > SETS_MAX.ilog2() as usize => return too_many(),
             Ast::Cube(parts) => {
                 let set = |set: usize| {
                     let kept = parts.iter().enumerate().filter(|(part, _)| set >> part & 1 == 0);
@@ -77,7 +73,7 @@ pub(super) fn grouping_sets(select: &Select) -> Result<Vec<GroupingSet>, PlanErr
             }
         };
         if sets.len() * alternatives.len() > SETS_MAX {
-            return Err(too_many());
+            return too_many();
         }
         let product = sets
             .iter()
@@ -86,9 +82,7 @@ pub(super) fn grouping_sets(select: &Select) -> Result<Vec<GroupingSet>, PlanErr
     }
     let mut all: Vec<Ast> = Vec::new();
     for key in sets.iter().flatten() {
-        if !all.contains(key) {
-            all.push(key.clone());
-        }
+        intern(&mut all, key);
     }
     let set = |set: Vec<Ast>| GroupingSet {
         keys: [common_keys.clone(), set].concat(),
@@ -156,8 +150,7 @@ impl Planner {
     fn separate_columns(&mut self, relation: &mut Relation, scope: &str) -> Result<(), PlanError> {
         let schema = self.schema(relation.node);
         let width = schema.fields().len();
-        let kept = (0..width).map(|index| (schema.field(index).name().clone(), Expr::column(&schema, index)));
-        let mut exprs: Vec<(String, Expr)> = kept.collect();
+        let mut exprs: Vec<(String, Expr)> = named_columns(&schema).collect();
         let (mut seen, mut separated) = (HashSet::new(), Vec::new());
         for column in &mut relation.columns {
             let is_first_use = column.expr.as_column().is_some_and(|index| seen.insert(index));

@@ -9,10 +9,10 @@ use sqlparser::tokenizer::{Location, Span};
 use super::builder::{Planner, Sink};
 use super::column_type::is_storable;
 use super::error::{AtPosition, PlanError};
-use super::parse::find;
+use super::parse::find_index;
 use super::relation::{Column, Relation, Windows};
 use super::select::{limit, offset};
-use crate::batch::{Field, Schema, rejected_schema};
+use crate::batch::{Field, Schema, SchemaRef, rejected_schema};
 use crate::capabilities;
 use crate::expr::{Expr, type_name};
 use crate::plan::{Kind, SinkSpec};
@@ -20,20 +20,27 @@ use crate::plan::{Kind, SinkSpec};
 impl Planner {
     pub(super) fn write(&mut self, sink: &Ident, columns: &[Ident], query: &Query) -> Result<(), PlanError> {
         let index = self.find_sink(sink)?;
-        let scope = self.insert_scope(&self.sinks[index].spec.name, self.sinks[index].inputs.len());
+        // Node names start with `sink` for the first INSERT into a sink, then with `sink.2` and so on.
+        let Sink { spec, inputs, .. } = &self.sinks[index];
+        let scope = match inputs.len() {
+            0 => spec.name.clone(),
+            earlier_inserts => format!("{}.{}", spec.name, earlier_inserts + 1),
+        };
         let relation = self.query(query, &[], &scope)?;
         self.insert(relation, index, columns, sink, &scope)
     }
 
-    /// Returns the prefix for the node names of an INSERT: `sink` for the first INSERT into a sink, then `sink.2` and
-    /// so on.
-    fn insert_scope(&self, sink: &str, earlier_inserts: usize) -> String {
-        match earlier_inserts {
-            0 => sink.to_owned(),
-            earlier_inserts => format!("{sink}.{}", earlier_inserts + 1),
-        }
+    /// Declares a sink. Without columns, it takes those of the first query that writes to it.
+    pub(super) fn add_sink(&mut self, name: String, options: BTreeMap<String, String>, schema: SchemaRef) {
+        self.sinks.push(Sink {
+            infers_columns: schema.fields().is_empty(),
+            spec: SinkSpec { name, options, schema },
+            inputs: Vec::new(),
+            positions: Vec::new(),
+        });
     }
 
+    /// Writes a query without a sink to a new sink that prints a table.
     pub(super) fn print(&mut self, query: &Query, at: Location) -> Result<(), PlanError> {
         let number = self.sinks.len() + 1;
         let names = ["query".to_owned()].into_iter();
@@ -49,27 +56,13 @@ impl Planner {
             options.insert(capabilities::ROWS_OPTION.to_owned(), rows.to_string());
             (query.limit_clause, query.fetch) = (None, None);
         }
-        self.sinks.push(Sink {
-            spec: SinkSpec {
-                name: name.clone(),
-                options,
-                schema: Arc::new(Schema::empty()),
-            },
-            infers_columns: true,
-            inputs: Vec::new(),
-            positions: Vec::new(),
-        });
+        self.add_sink(name.clone(), options, Arc::new(Schema::empty()));
         let sink = Ident::with_span(Span::new(at, at), name);
         self.write(&sink, &[], &query)
     }
 
     pub(super) fn find_sink(&self, name: &Ident) -> Result<usize, PlanError> {
-        let sinks = self
-            .sinks
-            .iter()
-            .enumerate()
-            .map(|(index, sink)| (sink.spec.name.as_str(), index));
-        find(name, "sink", sinks)
+        find_index(name, "sink", self.sinks.iter().map(|sink| sink.spec.name.as_str()))
     }
 
     /// Writes a relation to a sink, by position or into the named columns.
@@ -108,12 +101,8 @@ impl Planner {
                 );
             }
             for (name, column) in names.iter().zip(&visible) {
-                let fields = schema
-                    .fields()
-                    .iter()
-                    .enumerate()
-                    .map(|(index, field)| (field.name().as_str(), index));
-                assigned[find(name, "column", fields)?] = Some(column);
+                let fields = schema.fields().iter().map(|field| field.name().as_str());
+                assigned[find_index(name, "column", fields)?] = Some(column);
             }
         }
         let mut exprs = Vec::new();
@@ -171,9 +160,13 @@ impl Planner {
 
     /// Writes late rows or dead letters to a sink. Columns are matched by name. A sink without declared columns takes
     /// all.
-    pub(super) fn write_side_output(&mut self, relation: Relation, sink: &Ident, scope: &str) -> Result<(), PlanError> {
+    pub(super) fn write_side_output(
+        &mut self,
+        mut relation: Relation,
+        sink: &Ident,
+        scope: &str,
+    ) -> Result<(), PlanError> {
         let index = self.find_sink(sink)?;
-        let mut relation = relation;
         if !self.sinks[index].infers_columns {
             let fields = self.sinks[index].spec.schema.fields().clone();
             let mut selected = Vec::new();
@@ -190,8 +183,6 @@ impl Planner {
         let schema = rejected_schema();
         let name = format!("{}.rejected", self.nodes[source].name);
         let node = self.push(&name, vec![source], Arc::clone(&schema), None, Kind::Rejected)?;
-        let column = |index: usize| Column::new(schema.field(index).name(), Expr::column(&schema, index));
-        let relation = Relation::new(node, (0..schema.fields().len()).map(column).collect(), Windows::None);
-        self.write_side_output(relation, sink, &name)
+        self.write_side_output(Relation::of_node(node, &schema, Windows::None), sink, &name)
     }
 }

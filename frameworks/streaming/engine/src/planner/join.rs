@@ -12,9 +12,9 @@ use std::sync::Arc;
 use sqlparser::tokenizer::Span;
 
 pub(super) use self::lookup_table::lookup_table;
-use super::builder::{Planner, all};
-use super::error::{PlanError, listed};
-use super::relation::{Bounds, Column, Relation, Windows, inlined, uses};
+use super::builder::{Planner, conjunction};
+use super::error::{PlanError, column_names};
+use super::relation::{Bounds, Relation, Shape, Windows, inlined, uses};
 use super::{disjunction, join_keys, volatile};
 use crate::batch::{EVENT_TIME, Field, Schema};
 use crate::expr::{Comparison, Expr, Function, Value, compat};
@@ -79,14 +79,12 @@ impl Planner {
     pub(super) fn join(
         &mut self,
         mut left: JoinSide,
-        right: Relation,
+        mut right: JoinSide,
         join_type: JoinKind,
         on: Vec<Expr>,
         span: Span,
         scope: &str,
     ) -> Result<JoinSide, PlanError> {
-        let mut right = JoinSide::new(right);
-        let left_count = left.exprs.len();
         self.prepare_lookup([&mut left, &mut right], join_type, &on, span)?;
         if !is_lookup_join(&left, &right, join_type, &on) {
             self.latest_rows(&mut left)?;
@@ -110,30 +108,24 @@ impl Planner {
                 "{call} would be evaluated twice in this join condition; select it in a subquery first"
             );
         }
-        let joined = if right.primary_key.is_empty() {
-            let windows = self.same_window(&left, &right, &mut condition);
-            match windows {
-                Some((lhs, rhs)) => self.window_join(&mut left, &mut right, (lhs, rhs), join_type, condition, scope)?,
-                None => self.time_join(&mut left, &mut right, join_type, condition, span, scope)?,
-            }
+        let (left, right) = (&mut left, &mut right);
+        let (node, windows) = if !right.primary_key.is_empty() {
+            self.table_join(left, right, join_type, condition, span, scope)?
+        } else if let Some(bounds) = same_window(left, right, &mut condition) {
+            self.window_join(left, right, bounds, join_type, condition, scope)?
         } else {
-            self.table_join(&mut left, &mut right, join_type, condition, span, scope)?
+            self.time_join(left, right, join_type, condition, span, scope)?
         };
-        let schema = self.schema(joined.0);
-        let left_width = self.schema(left.node).fields().len();
-        let rebind = |expr: &Expr| expr.transform(&mut |conjunct| Some(Expr::column(&schema, conjunct.as_column()?)));
-        let mut exprs: Vec<Expr> = left.exprs.iter().map(rebind).collect();
-        exprs.extend(
-            right
-                .exprs
-                .iter()
-                .map(|expr| rebind(&expr.remap(&|column| column + left_width))),
-        );
-        debug_assert_eq!(exprs.len(), left_count + right.exprs.len());
+        let (schema, left_width) = (self.schema(node), self.width(left.node));
+        let rebind = |expr: &Expr, offset: usize| {
+            expr.transform(&mut |part| Some(Expr::column(&schema, offset + part.as_column()?)))
+        };
+        let mut exprs: Vec<Expr> = left.exprs.iter().map(|expr| rebind(expr, 0)).collect();
+        exprs.extend(right.exprs.iter().map(|expr| rebind(expr, left_width)));
         Ok(JoinSide {
-            node: joined.0,
+            node,
             exprs,
-            windows: joined.1,
+            windows,
             primary_key: Vec::new(),
         })
     }
@@ -160,28 +152,14 @@ impl Planner {
         scope: &str,
     ) -> Result<JoinSide, PlanError> {
         let (left_width, right_width) = (left.exprs.len(), right.exprs.len());
-        let on = on.iter().map(|expr| {
-            expr.remap(&|column| {
-                if column < left_width {
-                    column + right_width
-                } else {
-                    column - left_width
-                }
-            })
-        });
-        let table = Relation {
-            node: left.node,
-            columns: left.exprs.into_iter().map(|expr| Column::new("", expr)).collect(),
-            windows: left.windows,
-            ranking: None,
-            primary_key: left.primary_key,
-        };
-        let on = on.collect();
-        let mut joined = self.join(right, table, JoinKind::Inner, on, span, scope)?;
+        let swapped = |column: usize| column.checked_sub(left_width).unwrap_or(column + right_width);
+        let on = on.iter().map(|expr| expr.remap(&swapped)).collect();
+        let mut joined = self.join(right, left, JoinKind::Inner, on, span, scope)?;
         joined.exprs.rotate_left(right_width);
         Ok(joined)
     }
 
+    /// Computes the logical columns of a side in its node.
     fn materialize_side(&mut self, side: &mut JoinSide, scope: &str) -> Result<(), PlanError> {
         let (node, indices) = self.materialize(side.node, &side.exprs, scope)?;
         if node != side.node && compat::is_version_1() {
@@ -239,7 +217,7 @@ impl Planner {
 
     /// Rewrites residual conditions over the join's output.
     fn rewrite_residual(&self, left: &JoinSide, right: &JoinSide, residual: &[Expr]) -> Vec<Expr> {
-        let (left_count, left_width) = (left.exprs.len(), self.schema(left.node).fields().len());
+        let (left_count, left_width) = (left.exprs.len(), self.width(left.node));
         let rewritten = residual.iter().map(|conjunct| {
             conjunct.transform(&mut |expr| {
                 let column = expr.as_column()?;
@@ -279,38 +257,6 @@ impl Planner {
         Arc::new(Schema::new(fields))
     }
 
-    /// Returns the window bounds of both sides if the condition equates them, and removes those keys.
-    fn same_window(
-        &self,
-        left: &JoinSide,
-        right: &JoinSide,
-        condition: &mut JoinCondition,
-    ) -> Option<(Bounds, Bounds)> {
-        let (lhs, rhs) = (left.bounds()?, right.bounds()?);
-        let pair = |is_left: &dyn Fn(&Expr) -> bool, is_right: &dyn Fn(&Expr) -> bool| {
-            condition
-                .keys
-                .iter()
-                .position(|(left, right)| is_left(left) && is_right(right))
-        };
-        let ends = pair(&|expr| expr.as_column() == Some(lhs.end), &|expr| {
-            expr.as_column() == Some(rhs.end)
-        });
-        let starts = pair(&|expr| lhs.is_start(expr), &|expr| rhs.is_start(expr));
-        let same = lhs.shape == rhs.shape && lhs.shape != super::relation::Shape::Session;
-        match (starts, ends) {
-            (Some(_), Some(_)) => {}
-            (Some(_), None) | (None, Some(_)) if same => {}
-            _ => return None,
-        }
-        let mut index = 0;
-        condition.keys.retain(|_| {
-            index += 1;
-            Some(index - 1) != starts && Some(index - 1) != ends
-        });
-        Some((lhs, rhs))
-    }
-
     fn window_join(
         &mut self,
         left: &mut JoinSide,
@@ -321,12 +267,10 @@ impl Planner {
         scope: &str,
     ) -> Result<(usize, Windows), PlanError> {
         let (left_keys, right_keys) = self.materialize_keys(left, right, &condition.keys, scope)?;
-        let (node, left_start) = self.window_start(left.node, lhs, scope)?;
-        left.node = node;
-        let (node, right_start) = self.window_start(right.node, rhs, scope)?;
-        right.node = node;
+        let left_start = self.window_start(&mut left.node, lhs, scope)?;
+        let right_start = self.window_start(&mut right.node, rhs, scope)?;
         let schema = self.join_schema(left, right, join_type);
-        let left_width = self.schema(left.node).fields().len();
+        let left_width = self.width(left.node);
         let windows = match join_type {
             JoinKind::Inner | JoinKind::Left => Windows::Columns(Bounds {
                 start: Some(left_start),
@@ -349,7 +293,7 @@ impl Planner {
             left_window: (left_start, lhs.end),
             right_window: (right_start, rhs.end),
             outer: join_type,
-            condition: all(self.rewrite_residual(left, right, &condition.residual)),
+            condition: conjunction(self.rewrite_residual(left, right, &condition.residual)),
         };
         let inputs = vec![left.node, right.node];
         let node = self.push(&format!("{scope}.join"), inputs, schema, event_time, kind)?;
@@ -368,12 +312,9 @@ impl Planner {
         let schema = self.schema(right.node);
         let mut keys = Vec::new();
         for &column in &right.primary_key {
-            let found = condition
-                .keys
-                .iter()
-                .position(|(_, right)| right.as_column() == Some(column));
-            let Some(found) = found else {
-                let names = listed(right.primary_key.iter().map(|column| schema.field(*column).name()));
+            let mut pairs = condition.keys.iter();
+            let Some(found) = pairs.position(|(_, right)| right.as_column() == Some(column)) else {
+                let names = column_names(&schema, &right.primary_key);
                 return plan_err!(
                     span,
                     "a join with a TABLE must have an equality for each primary key column: {names}"
@@ -382,7 +323,7 @@ impl Planner {
             keys.push(condition.keys.remove(found));
         }
         let (left_keys, right_keys) = self.materialize_keys(left, right, &keys, scope)?;
-        let left_width = self.schema(left.node).fields().len();
+        let left_width = self.width(left.node);
         let mut residual = self.rewrite_residual(left, right, &condition.residual);
         for (lhs, rhs) in condition.keys {
             let rhs = rhs.remap(&|column| column + left_width);
@@ -392,12 +333,10 @@ impl Planner {
             left_keys,
             right_keys,
             outer: join_type,
-            condition: all(residual),
+            condition: conjunction(residual),
         };
-        let (schema, event_time) = (
-            self.join_schema(left, right, join_type),
-            self.nodes[left.node].event_time,
-        );
+        let schema = self.join_schema(left, right, join_type);
+        let event_time = self.nodes[left.node].event_time;
         let inputs = vec![left.node, right.node];
         let node = self.push(&format!("{scope}.join"), inputs, schema, event_time, kind)?;
         Ok((node, left.windows.clone()))
@@ -407,7 +346,7 @@ impl Planner {
     pub(super) fn version_join(
         &mut self,
         mut left: JoinSide,
-        right: Relation,
+        right: JoinSide,
         join_type: JoinKind,
         on: Vec<Expr>,
         (time, span): (&Expr, Span),
@@ -421,19 +360,18 @@ impl Planner {
             );
         }
         let event_time = self.nodes[left.node].event_time;
-        if event_time.is_none() || left.resolve(time).as_column() != event_time {
+        let Some(left_time) = event_time.filter(|column| left.resolve(time).as_column() == Some(*column)) else {
             return plan_err!(
                 span,
                 "FOR SYSTEM_TIME AS OF must be the event time of the stream, or PROCTIME()"
             );
-        }
+        };
         let Some(table_time) = self.nodes[right.node].event_time else {
             return plan_err!(
                 span,
                 "a temporal join requires the TABLE to have an event time; declare WATERMARK FOR ts AS ts on it"
             );
         };
-        let left_time = event_time.unwrap_or_default();
         if !compat::is_version_1() {
             // A TABLE on the left acts as a stream of its rows.
             left.primary_key.clear();
@@ -466,6 +404,7 @@ impl Planner {
         Ok(joined)
     }
 
+    /// Plans one equi-join for each branch of an OR, and their union.
     fn union_join(
         &mut self,
         left: &mut JoinSide,
@@ -482,7 +421,7 @@ impl Planner {
                 left_keys: left_keys.drain(..branch.keys.len()).collect(),
                 right_keys: right_keys.drain(..branch.keys.len()).collect(),
                 outer: JoinKind::Inner,
-                condition: all(self.rewrite_residual(left, right, &branch.residual)),
+                condition: conjunction(self.rewrite_residual(left, right, &branch.residual)),
             };
             let inputs = vec![left.node, right.node];
             joins.push(self.push(&format!("{scope}.join"), inputs, Arc::clone(&schema), None, kind)?);
@@ -499,13 +438,14 @@ impl Planner {
         mut time_bounds: TimeBounds,
         residual: &[Expr],
     ) -> bool {
-        let left_width = self.schema(left.node).fields().len();
+        let left_width = self.width(left.node);
         for conjunct in self.rewrite_residual(left, right, residual) {
             time_bounds.tighten(&conjunct, times.0, times.1 + left_width);
         }
         time_bounds.lower_ms.is_some() && time_bounds.upper_ms.is_some()
     }
 
+    /// Rejects a join without a key if both sides grow without limit.
     fn check_keyless(
         &self,
         left: &JoinSide,
@@ -559,18 +499,16 @@ impl Planner {
             condition.keys.push(join_keys::constant(!condition.is_always_false));
         }
         let (left_keys, right_keys) = self.materialize_keys(left, right, &condition.keys, scope)?;
-        let left_width = self.schema(left.node).fields().len();
+        let left_width = self.width(left.node);
         let residual = self.rewrite_residual(left, right, &condition.residual);
         let schema = self.join_schema(left, right, join_type);
         let inputs = vec![left.node, right.node];
         let name = format!("{scope}.join");
+        // The conditions that the time bounds do not capture.
         let mut others = Vec::new();
         if let Some((lhs, rhs)) = times {
-            others = residual
-                .iter()
-                .filter(|conjunct| !time_bounds.tighten(conjunct, lhs, rhs + left_width))
-                .cloned()
-                .collect();
+            others.clone_from(&residual);
+            others.retain(|conjunct| !time_bounds.tighten(conjunct, lhs, rhs + left_width));
         }
         if let (Some((left_time, right_time)), Some(lower_ms), Some(upper_ms)) =
             (times, time_bounds.lower_ms, time_bounds.upper_ms)
@@ -597,7 +535,7 @@ impl Planner {
                 lower_ms,
                 upper_ms,
                 outer: join_type,
-                condition: all(others),
+                condition: conjunction(others),
             };
             return Ok((self.push(&name, inputs, schema, event_time, kind)?, Windows::None));
         }
@@ -605,7 +543,7 @@ impl Planner {
             left_keys,
             right_keys,
             outer: join_type,
-            condition: all(residual),
+            condition: conjunction(residual),
         };
         let (event_time, windows) = match self.event_time_side([left.node, right.node], join_type, is_keyless) {
             None => (None, Windows::None),
@@ -634,6 +572,28 @@ impl Planner {
                 && !join_type.is_outer(1 - side)
         })
     }
+}
+
+/// Returns the window bounds of both sides if the condition equates them, and removes those keys.
+fn same_window(left: &JoinSide, right: &JoinSide, condition: &mut JoinCondition) -> Option<(Bounds, Bounds)> {
+    let (lhs, rhs) = (left.bounds()?, right.bounds()?);
+    let are_starts = |(left, right): &(Expr, Expr)| lhs.is_start(left) && rhs.is_start(right);
+    let are_ends =
+        |(left, right): &(Expr, Expr)| left.as_column() == Some(lhs.end) && right.as_column() == Some(rhs.end);
+    let starts = condition.keys.iter().position(are_starts);
+    let ends = condition.keys.iter().position(are_ends);
+    // One bound identifies a window if both sides have the same fixed-size windows.
+    let is_same_shape = lhs.shape == rhs.shape && lhs.shape != Shape::Irregular;
+    match (starts, ends) {
+        (Some(_), Some(_)) => {}
+        (Some(_), None) | (None, Some(_)) if is_same_shape => {}
+        _ => return None,
+    }
+    let mut indices = (0..).map(Some);
+    condition
+        .keys
+        .retain(|_| indices.next().is_some_and(|index| index != starts && index != ends));
+    Some((lhs, rhs))
 }
 
 /// Returns the key pairs for a condition that equates an expression of each side.
@@ -678,7 +638,7 @@ fn keyed_branches(left: &JoinSide, right: &JoinSide, residual: &[Expr]) -> Optio
             }
         }
         conditions.push(condition);
-        others.push(all(branch)?.is(true).and_then(Expr::opposite).ok()?);
+        others.push(conjunction(branch)?.is(true).and_then(Expr::opposite).ok()?);
     }
     Some(conditions)
 }
@@ -724,17 +684,13 @@ impl TimeBounds {
         let Some((Function::Compare(comparison), [lhs, rhs])) = condition.as_call() else {
             return false;
         };
-        let (Some(lhs), Some(rhs)) = (column_with_offset(lhs), column_with_offset(rhs)) else {
+        let (Some((lhs, lhs_ms)), Some((rhs, rhs_ms))) = (column_with_offset(lhs), column_with_offset(rhs)) else {
             return false;
         };
         // Normalize to `right - left` compared with a number of milliseconds.
         let (comparison, ms) = match (lhs, rhs) {
-            ((column, lhs_offset), (rhs, rhs_offset)) if (column, rhs) == (right, left) => {
-                (*comparison, rhs_offset.checked_sub(lhs_offset))
-            }
-            ((column, lhs_offset), (rhs, rhs_offset)) if (column, rhs) == (left, right) => {
-                (comparison.swapped(), lhs_offset.checked_sub(rhs_offset))
-            }
+            columns if columns == (right, left) => (*comparison, rhs_ms.checked_sub(lhs_ms)),
+            columns if columns == (left, right) => (comparison.swapped(), lhs_ms.checked_sub(rhs_ms)),
             _ => return false,
         };
         let Some(ms) = ms else { return false };
@@ -764,16 +720,12 @@ fn column_with_offset(expr: &Expr) -> Option<(usize, i64)> {
     let (function, [lhs, rhs]) = expr.as_call()? else {
         return None;
     };
-    match (function, lhs.as_literal(), rhs.as_literal()) {
-        (Function::Add, _, Some(Value::Interval(ms))) => {
-            column_with_offset(lhs).and_then(|(column, offset)| Some((column, offset.checked_add(*ms)?)))
-        }
-        (Function::Add, Some(Value::Interval(ms)), _) => {
-            column_with_offset(rhs).and_then(|(column, offset)| Some((column, offset.checked_add(*ms)?)))
-        }
-        (Function::Subtract, _, Some(Value::Interval(ms))) => {
-            column_with_offset(lhs).and_then(|(column, offset)| Some((column, offset.checked_sub(*ms)?)))
-        }
-        _ => None,
-    }
+    let (time, ms, apply): (_, _, fn(i64, i64) -> Option<i64>) = match (function, lhs.as_literal(), rhs.as_literal()) {
+        (Function::Add, _, Some(Value::Interval(ms))) => (lhs, ms, i64::checked_add),
+        (Function::Add, Some(Value::Interval(ms)), _) => (rhs, ms, i64::checked_add),
+        (Function::Subtract, _, Some(Value::Interval(ms))) => (lhs, ms, i64::checked_sub),
+        _ => return None,
+    };
+    let (column, offset) = column_with_offset(time)?;
+    Some((column, apply(offset, *ms)?))
 }

@@ -61,7 +61,7 @@ impl FromItem<'_> {
     }
 
     /// Returns true for a RIGHT or FULL JOIN, whose unmatched rows have NULL in all columns of the preceding tables.
-    fn pads_left(&self) -> bool {
+    pub(super) fn pads_left(&self) -> bool {
         matches!(self.join_type, JoinKind::Right | JoinKind::Full)
     }
 }
@@ -101,13 +101,12 @@ impl Numbering {
         if item.follows_comma {
             self.list_item_start = start;
         }
-        let mut on = Vec::new();
-        match &item.constraint {
-            Constraint::None => {}
-            Constraint::On(ast) => conjuncts(Binder::new(&self.columns).condition(ast)?, &mut on),
-            Constraint::Using(names) => on = self.using(names, item)?,
-            Constraint::Natural => on = self.using(&self.common_names(start, item.span), item)?,
-        }
+        let mut on = match &item.constraint {
+            Constraint::None => Vec::new(),
+            Constraint::On(ast) => conjuncts(Binder::new(&self.columns).condition(ast)?),
+            Constraint::Using(names) => self.using(names, item)?,
+            Constraint::Natural => self.using(&self.common_names(start, item.span), item)?,
+        };
         on.extend(item.lateral.iter().cloned());
         Ok(on)
     }
@@ -139,8 +138,7 @@ impl Numbering {
                 JoinKind::Right => self.columns[left].hidden = true,
                 JoinKind::Full if compat::is_version_1() => {}
                 JoinKind::Full => {
-                    let coalesced = Expr::call("COALESCE", both.into());
-                    let coalesced = coalesced.at(name.span)?;
+                    let coalesced = Expr::call("COALESCE", both.into()).at(name.span)?;
                     (self.columns[left].hidden, self.columns[right].hidden) = (true, true);
                     let coalesced = Column::new(&self.columns[left].name, coalesced);
                     self.columns.insert(left, coalesced);
@@ -215,7 +213,7 @@ struct JoinOrder<'a> {
     shared_conditions: Vec<Conjunct>,
     /// The conditions that are applied after all joins.
     final_filters: Vec<Expr>,
-    /// The tables up to this position are joined in the written order, without the pool.
+    /// The tables up to this position are joined in the written order, and their joins take no shared conditions.
     fixed_prefix: usize,
     /// Which tables have an event time.
     has_event_time: Vec<bool>,
@@ -245,8 +243,7 @@ impl<'a> JoinOrder<'a> {
             join_conditions.push(on.into_iter().map(|expr| numbering.conjunct(expr)).collect());
         }
         if let Some(ast) = condition {
-            let mut filters = Vec::new();
-            conjuncts(Binder::new(&numbering.columns).condition(ast)?, &mut filters);
+            let filters = conjuncts(Binder::new(&numbering.columns).condition(ast)?);
             shared.extend(simplified(filters));
         }
         // A random condition samples the joined rows, so it is applied last.
@@ -318,8 +315,8 @@ impl<'a> JoinOrder<'a> {
         }
         let splits = |(lhs, other): (&Expr, &Expr)| {
             let (lhs, other) = (self.numbering.tables(lhs), self.numbering.tables(other));
-            let is_split = |join_conditions: &BTreeSet<usize>, rest: &BTreeSet<usize>| {
-                join_conditions.iter().eq([&table]) && !rest.is_empty() && !rest.contains(&table)
+            let is_split = |own: &BTreeSet<usize>, rest: &BTreeSet<usize>| {
+                own.iter().eq([&table]) && !rest.is_empty() && !rest.contains(&table)
             };
             is_split(&lhs, &other) || is_split(&other, &lhs)
         };
@@ -347,10 +344,8 @@ impl<'a> JoinOrder<'a> {
             self.shared_conditions = deferred;
         }
         item.as_of_time = item.as_of_time.map(|time| self.to_output_order(&time));
-        (
-            item,
-            on.iter().map(|conjunct| self.to_output_order(&conjunct.expr)).collect(),
-        )
+        let on = on.iter().map(|conjunct| self.to_output_order(&conjunct.expr));
+        (item, on.collect())
     }
 
     /// Rewrites an expression over the numbered columns to the column order of the joins.
@@ -375,18 +370,15 @@ impl Planner {
         let mut left = JoinSide::new(first);
         while let Some(table) = order.next(|node| self.has_one_row(node)) {
             let (item, on) = order.take(table, left.exprs.len());
-            let right = self.materialize_deferred(item.relation, scope).at(item.span)?;
+            let right = JoinSide::new(self.materialize_deferred(item.relation, scope).at(item.span)?);
             left = match &item.as_of_time {
                 None => self.join(left, right, item.join_type, on, item.span, scope)?,
                 Some(time) => self.version_join(left, right, item.join_type, on, (time, item.span), scope)?,
             };
         }
         let over = |expr: &Expr| left.resolve(&order.to_output_order(expr));
-        let filters = order
-            .shared_conditions
-            .iter()
-            .map(|conjunct| &conjunct.expr)
-            .chain(&order.final_filters);
+        let unapplied = order.shared_conditions.iter().map(|conjunct| &conjunct.expr);
+        let filters = unapplied.chain(&order.final_filters);
         let node = self.filter(left.node, filters.map(over).collect(), scope)?;
         let columns = order.numbering.columns.iter().map(|column| Column {
             expr: over(&column.expr),

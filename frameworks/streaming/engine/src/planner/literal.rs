@@ -4,6 +4,7 @@ use sqlparser::ast::{Expr as Ast, Interval, Spanned, Value as SqlValue};
 use sqlparser::tokenizer::Span;
 
 use super::error::PlanError;
+use crate::calendar::Length;
 use crate::expr::{Expr, Value, integer_value, unit, unit_names};
 
 pub(super) fn literal(value: &SqlValue, span: Span) -> Result<Expr, PlanError> {
@@ -13,9 +14,8 @@ pub(super) fn literal(value: &SqlValue, span: Span) -> Result<Expr, PlanError> {
         SqlValue::SingleQuotedString(text) => Value::Text(text.clone()),
         SqlValue::HexStringLiteral(digits) => {
             let message = "invalid BYTES literal; use two hexadecimal digits per byte, as in X'00ff'";
-            Value::Bytes(
-                crate::encoding::text::from_hex(digits.as_bytes()).ok_or_else(|| PlanError::new(span, message))?,
-            )
+            let bytes = crate::encoding::text::from_hex(digits.as_bytes());
+            Value::Bytes(bytes.ok_or_else(|| PlanError::new(span, message))?)
         }
         SqlValue::Number(digits, _) => {
             let number = number(digits);
@@ -49,13 +49,6 @@ fn number(text: &str) -> Option<Value> {
         precision: count as u8,
         scale: fraction_part.len() as i8,
     })
-}
-
-/// The length of an interval literal.
-#[derive(Debug, Clone, Copy)]
-pub(super) enum Length {
-    Ms(i64),
-    Months(i64),
 }
 
 /// Parses `INTERVAL '10' SECOND`, `INTERVAL 10 SECOND` or `INTERVAL '10 seconds'`.
@@ -102,21 +95,20 @@ pub(super) fn interval_length(interval: &Interval) -> Result<Length, PlanError> 
         return Err(invalid());
     }
     let count: i64 = integer_part.parse().map_err(|_| invalid())?;
-    let fraction: i64 = if fraction_part.is_empty() {
-        0
-    } else {
-        fraction_part.parse().map_err(|_| invalid())?
-    };
+    // The digits are checked, so only an empty fraction fails to parse.
+    let fraction: i64 = fraction_part.parse().unwrap_or(0);
     match unit.length() {
-        Ok(length) => {
+        Length::Ms(length) => {
             let fraction_ms = i128::from(fraction) * i128::from(length) / 10_i128.pow(fraction_part.len() as u32);
             let ms = count
                 .checked_mul(length)
                 .and_then(|ms| ms.checked_add(fraction_ms as i64));
             Ok(Length::Ms(sign * ms.ok_or_else(invalid)?))
         }
-        Err(months) if fraction == 0 => Ok(Length::Months(sign * count.checked_mul(months).ok_or_else(invalid)?)),
-        Err(_) => Err(invalid()),
+        Length::Months(months) if fraction == 0 => {
+            Ok(Length::Months(sign * count.checked_mul(months).ok_or_else(invalid)?))
+        }
+        Length::Months(_) => Err(invalid()),
     }
 }
 

@@ -14,10 +14,10 @@ pub(super) use self::terms::PatternScope;
 use self::terms::{BoundTerm, FIRST_TERM};
 pub(super) use self::tokens::{SUBQUERY, rewrite_tokens};
 use super::binder::Binder;
-use super::builder::{Planner, all, check_column_count, conjuncts};
+use super::builder::{Planner, check_column_count, conjunction, conjuncts};
 use super::column_type::is_storable;
 use super::error::{AtPosition, PlanError};
-use super::relation::{Column, Relation, Windows, is_last_millisecond, uses};
+use super::relation::{Column, Relation, Windows, intern, is_last_millisecond, named_columns, uses};
 use super::table_factor::TableRef;
 use crate::batch::{EVENT_TIME, Field, Schema};
 use crate::expr::{Expr, type_name};
@@ -155,12 +155,7 @@ impl Planner {
         let arguments = bound.arguments(&measured);
 
         let mut inputs: Vec<Expr> = Vec::new();
-        let mut index = |expr: &Expr| {
-            inputs.iter().position(|other| other == expr).unwrap_or_else(|| {
-                inputs.push(expr.clone());
-                inputs.len() - 1
-            })
-        };
+        let mut index = |expr: &Expr| intern(&mut inputs, expr);
         let variables = (0..bound.conditions.len()).map(|variable| bound.variable(variable, &arguments));
         let mut pattern = Pattern {
             variables: variables.collect(),
@@ -196,15 +191,11 @@ impl Planner {
         let mut output_column = |expr: &Expr| {
             let term = expr.as_column()? - FIRST_TERM;
             let position = measured.iter().position(|other| *other == term);
-            Some(Expr::column(
-                &schema,
-                position.map_or(match_time, |position| key_count + position),
-            ))
+            let column = position.map_or(match_time, |position| key_count + position);
+            Some(Expr::column(&schema, column))
         };
-        let keys = bound.keys.iter().enumerate();
-        let mut columns: Vec<Column> = keys
-            .map(|(index, key)| Column::new(&key.name, Expr::column(&schema, index)))
-            .collect();
+        let keys = named_columns(&schema).take(key_count);
+        let mut columns: Vec<Column> = keys.map(|(name, expr)| Column::new(name, expr)).collect();
         for measure in &bound.measures {
             columns.push(Column::new(&measure.name, measure.expr.transform(&mut output_column)));
         }
@@ -224,9 +215,7 @@ impl BoundClause {
         let arguments = terms.iter().chain(measured);
         let mut distinct: Vec<Expr> = Vec::new();
         for argument in arguments.filter_map(|term| self.scope.terms[*term].0.argument.as_ref()) {
-            if !distinct.contains(argument) {
-                distinct.push(argument.clone());
-            }
+            intern(&mut distinct, argument);
         }
         distinct.sort_by_cached_key(Expr::to_string);
         distinct
@@ -247,17 +236,14 @@ impl BoundClause {
     /// Splits the condition of a variable into its row condition and its match condition, and adds them to the rules.
     fn variable(&mut self, variable: usize, arguments: &[Expr]) -> Variable {
         let own: Variables = 1 << variable;
-        let mut parts = Vec::new();
-        if let Some(condition) = &self.conditions[variable] {
-            conjuncts(condition.clone(), &mut parts);
-        }
+        let parts = self.conditions[variable].clone().map_or_else(Vec::new, conjuncts);
         let reads_match = |column: usize| {
             let (term, _) = &self.scope.terms[column - FIRST_TERM];
             term.variables & own == 0 || !matches!(term.access, Access::Last(0) | Access::Previous(_))
         };
         let (match_parts, row_parts) = parts.into_iter().partition(|part| uses(part, reads_match));
         let [row_condition, match_condition] = [row_parts, match_parts].map(|parts| {
-            let expr = all(parts)?;
+            let expr = conjunction(parts)?;
             let terms = terms_of([&expr]);
             Some(Condition {
                 expr: expr.remap(&|column| terms.partition_point(|term| *term < column - FIRST_TERM)),

@@ -61,13 +61,15 @@ mod window;
 
 use std::thread;
 
+use sqlparser::tokenizer::Location;
+
 use self::builder::{Planner, SinklessQuery};
 use self::error::PlanError;
 pub use self::error::SqlError;
 pub use self::function_registry::{RegisterError, register_function};
 pub use self::parameters::substitute;
 pub(crate) use self::version::replanned;
-use self::version::{Origin, SCOPE};
+use self::version::{PlanOrigin, SCOPE};
 pub use self::version::{VersionMismatch, for_state, pin_version};
 use crate::capabilities::Connectors;
 use crate::expr::budget::{self, Exceeded, LIVE_BYTES_MAX, Limit, TYPE_FIELDS_MAX};
@@ -87,7 +89,7 @@ pub(crate) enum Mode {
 }
 
 pub(crate) fn plan(script: &str, mode: Mode, connectors: &'static dyn Connectors) -> Result<Plan, SqlError> {
-    let planned = on_large_stack(|| {
+    let (mut plan, version) = on_planner_thread(script, || {
         if matches!(mode, Mode::Accepted | Mode::AtEnd) {
             // A job that was accepted earlier must be able to restart, so the memory budget of planning does not apply.
             compat::mark_stored_job();
@@ -104,16 +106,15 @@ pub(crate) fn plan(script: &str, mode: Mode, connectors: &'static dyn Connectors
         };
         let (plan, _) = Planner::new(mode != Mode::AtEnd, connectors).plan(&script.statements, sinkless)?;
         Ok((plan, compat::planner_version().number()))
-    });
-    let (mut plan, version) = planned.map_err(|error| error.with_script(script))?;
+    })?;
     let script = script.to_owned();
-    Origin { script, mode, version }.attach(&mut plan);
+    PlanOrigin { script, mode, version }.attach(&mut plan);
     Ok(plan)
 }
 
 /// Plans a script that ends with a query. Also returns the node that produces the query's rows.
 pub(crate) fn query(script: &str, connectors: &'static dyn Connectors) -> Result<(Plan, usize), SqlError> {
-    on_large_stack(|| {
+    on_planner_thread(script, || {
         let script = parse::parse(script)?;
         let queries = script.statements.iter().filter_map(|statement| match statement {
             parse::Statement::Query(_, at) => Some(*at),
@@ -130,33 +131,24 @@ pub(crate) fn query(script: &str, connectors: &'static dyn Connectors) -> Result
         let (plan, roots) = Planner::new(false, connectors).plan(&script.statements, SinklessQuery::Explained)?;
         match roots.first() {
             Some(&node) => Ok((plan, node)),
-            None => {
-                let at = sqlparser::tokenizer::Location::new(1, 1);
-                plan_err!(at, "the script must end with a query")
-            }
+            None => plan_err!(Location::new(1, 1), "the script must end with a query"),
         }
     })
-    .map_err(|error| error.with_script(script))
 }
 
 pub(crate) fn explain(script: &str, connectors: &'static dyn Connectors) -> Result<String, SqlError> {
-    on_large_stack(|| {
+    on_planner_thread(script, || {
         let script = parse::parse(script)?;
-        Ok(Planner::new(true, connectors)
-            .plan(&script.statements, SinklessQuery::Explained)?
-            .0
-            .explain())
+        let (plan, _) = Planner::new(true, connectors).plan(&script.statements, SinklessQuery::Explained)?;
+        Ok(plan.explain())
     })
-    .map_err(|error| error.with_script(script))
 }
 
-fn on_large_stack<T: Send>(work: impl FnOnce() -> Result<T, PlanError> + Send) -> Result<T, PlanError> {
+/// Runs `work` within the planning budget, on a new thread with a large stack. Its errors refer to `script`.
+fn on_planner_thread<T: Send>(script: &str, work: impl FnOnce() -> Result<T, PlanError> + Send) -> Result<T, SqlError> {
     let spawn_error = |_| {
-        let start = sqlparser::tokenizer::Location::new(1, 1);
-        PlanError::new(
-            start,
-            "failed to start the planner thread; the host may have reached its thread limit",
-        )
+        let message = "failed to start the planner thread; the host may have reached its thread limit";
+        PlanError::new(Location::new(1, 1), message)
     };
     let versions = SCOPE.get();
     let work = move || {
@@ -173,6 +165,7 @@ fn on_large_stack<T: Send>(work: impl FnOnce() -> Result<T, PlanError> + Send) -
         SCOPE.set(versions);
         result
     })
+    .map_err(|error| error.with_script(script))
 }
 
 fn over_budget(Exceeded { limit, at }: Exceeded) -> PlanError {

@@ -5,8 +5,6 @@
 
 mod frame;
 
-use std::sync::Arc;
-
 use sqlparser::ast::{Function as Call, NamedWindowDefinition, NullTreatment, Spanned, WindowSpec, WindowType};
 use sqlparser::tokenizer::Span;
 
@@ -17,7 +15,7 @@ use super::binder::Binder;
 use super::builder::Planner;
 use super::error::{AtPosition, PlanError};
 use super::relation::{self, FIRST_OVER_COLUMN, ROW_NUMBER_COLUMN, Ranking, Relation, Windows};
-use crate::batch::{DataType, Field, Schema};
+use crate::batch::{DataType, Field};
 use crate::expr::{Expr, Value, common_type, compat};
 use crate::plan::{Bound, Descending, Due, Frame, Function, Kind, OverCall, OverFunction};
 
@@ -54,7 +52,7 @@ pub(super) struct BoundOver {
 
 impl BoundOver {
     /// Converts a [`Ranking`] that no filter turned into a top-N to an ordinary OVER call.
-    pub(super) fn number(ranking: Ranking) -> BoundOver {
+    fn row_number(ranking: Ranking) -> BoundOver {
         BoundOver {
             partition: ranking.partition,
             order: ranking.order,
@@ -127,17 +125,13 @@ impl Binder<'_> {
         // The same ROW_NUMBER again, as in QUALIFY, shares the bound of the first.
         let is_same = |first: &Ranking| first.partition == partition && first.order == order;
         if name == "ROW_NUMBER" && first.is_some_and(is_same) && !compat::is_version_1() {
-            return Ok(relation::number());
+            return Ok(relation::row_number());
         }
         let mut args = self.bind_arguments(name, call)?;
         let frame = is_aggregate_call.then(|| frame(spec, &mut order, span)).transpose()?;
         let mut column = |(function, arguments, data_type): OverFunctionCall| {
-            let column = Expr::column_of(
-                FIRST_OVER_COLUMN + overs.calls.len(),
-                &name.to_lowercase(),
-                data_type.clone(),
-                true,
-            );
+            let index = FIRST_OVER_COLUMN + overs.calls.len();
+            let column = Expr::column_of(index, &name.to_lowercase(), data_type.clone(), true);
             overs.calls.push(BoundOver {
                 partition: partition.clone(),
                 order: order.clone(),
@@ -167,7 +161,7 @@ impl Binder<'_> {
     }
 
     /// Binds the first ROW_NUMBER of a SELECT. It is deferred, because a bound on it turns it into a top-N node.
-    pub(super) fn number(&mut self, over: &WindowType, span: Span) -> Result<Expr, PlanError> {
+    pub(super) fn defer_row_number(&mut self, over: &WindowType, span: Span) -> Result<Expr, PlanError> {
         let named = self.overs.as_ref().map_or(&[][..], |overs| &overs.named[..]);
         let spec = resolve_window_spec(over, named, span)?;
         let slot = self.ranking.take();
@@ -182,12 +176,11 @@ impl Binder<'_> {
         if let Some(slot) = &mut self.ranking {
             **slot = Some(ranking);
         }
-        Ok(relation::number())
+        Ok(relation::row_number())
     }
 
     fn bind_ranking(&mut self, spec: &WindowSpec, span: Span) -> Result<Ranking, PlanError> {
-        let partition = spec.partition_by.iter().map(|expr| self.bind(expr));
-        let (partition, mut order) = (partition.collect::<Result<_, _>>()?, Vec::new());
+        let (partition, mut order) = (self.bind_all(&spec.partition_by)?, Vec::new());
         for by in &spec.order_by {
             self.bind_sort_key(by, &mut order)?;
         }
@@ -321,14 +314,8 @@ impl Planner {
         mut bound: Vec<BoundOver>,
         scope: &str,
     ) -> Result<(), PlanError> {
-        if let Windows::Pending(_) = relation.windows {
-            let exprs = bound.iter_mut().flat_map(BoundOver::exprs);
-            let mut moved: Vec<Expr> = exprs.map(|expr| expr.clone()).collect();
-            super::from::rewrite_along(relation, &mut moved, |relation| self.assign_windows(relation, scope))?;
-            let exprs = bound.iter_mut().flat_map(BoundOver::exprs);
-            exprs.zip(moved).for_each(|(expr, moved)| *expr = moved);
-        }
-        let result = self.overs(relation, &bound, scope)?;
+        self.assign_windows_along(relation, bound.iter_mut().flat_map(BoundOver::exprs), scope)?;
+        let result = self.add_over_nodes(relation, &bound, scope)?;
         relation.replace(|expr| result.get(expr.as_column()?.checked_sub(FIRST_OVER_COLUMN)?).cloned());
         Ok(())
     }
@@ -342,7 +329,7 @@ impl Planner {
             let is_number = expr.as_column() == Some(ROW_NUMBER_COLUMN);
             is_number.then(|| Expr::column_of(FIRST_OVER_COLUMN, "row_number", DataType::Int64, false))
         });
-        self.plan_over_calls(relation, vec![BoundOver::number(ranking)], scope)?;
+        self.plan_over_calls(relation, vec![BoundOver::row_number(ranking)], scope)?;
         let has_lookahead = matches!(&self.nodes[relation.node].kind, Kind::Over { due: Due::End, .. });
         if has_lookahead && !self.is_bounded(relation.node) {
             return plan_err!(
@@ -354,84 +341,61 @@ impl Planner {
     }
 
     /// Adds the nodes for OVER calls. Returns the result column of each call.
-    pub(super) fn overs(
+    fn add_over_nodes(
         &mut self,
         relation: &mut Relation,
         bound: &[BoundOver],
         scope: &str,
     ) -> Result<Vec<Expr>, PlanError> {
-        let mut results: Vec<Option<usize>> = vec![None; bound.len()];
+        let has_lookahead = |index: usize| lookahead(&bound[index]).is_some();
+        let mut unplanned: Vec<usize> = (0..bound.len()).collect();
         // Calls with lookahead get their own nodes, after the others, because their output has no event time.
-        let has_lookahead = |index: &usize| lookahead(&bound[*index]).is_some();
-        let next_unplanned = |results: &[Option<usize>]| {
-            let next_unplanned = || (0..bound.len()).filter(|index| results[*index].is_none());
-            next_unplanned()
-                .find(|index| !has_lookahead(index))
-                .or_else(|| next_unplanned().next())
-        };
-        while let Some(first) = next_unplanned(&results) {
-            let shares_node = |index: &usize| {
-                let (leader, other) = (&bound[first], &bound[*index]);
-                other.partition == leader.partition
-                    && other.order == leader.order
-                    && has_lookahead(index) == has_lookahead(&first)
-            };
-            let group: Vec<usize> = (0..bound.len()).filter(shares_node).collect();
-            let columns = self.add_over_node(relation, bound, &group, scope)?;
-            for (index, column) in group.into_iter().zip(columns) {
-                results[index] = Some(column);
+        unplanned.sort_by_key(|index| has_lookahead(*index));
+        let mut columns = vec![0; bound.len()];
+        while let Some(&first) = unplanned.first() {
+            let node_of = |index: usize| (&bound[index].partition, &bound[index].order, has_lookahead(index));
+            // An expression that contains NaN does not equal itself, so the first call is matched by its index.
+            let shares_node = |index: &mut usize| *index == first || node_of(*index) == node_of(first);
+            let group: Vec<usize> = unplanned.extract_if(.., shares_node).collect();
+            let calls: Vec<&BoundOver> = group.iter().map(|index| &bound[*index]).collect();
+            let first_column = self.add_over_node(relation, &calls, scope)?;
+            for (index, column) in group.into_iter().zip(first_column..) {
+                columns[index] = column;
             }
         }
         let schema = self.schema(relation.node);
-        Ok(results
-            .into_iter()
-            .flatten()
-            .map(|column| Expr::column(&schema, column))
-            .collect())
+        Ok(columns.iter().map(|column| Expr::column(&schema, *column)).collect())
     }
 
-    /// Adds one node for calls with the same partition and order. Returns their columns.
+    /// Adds one node for calls with the same partition and order. Returns the column of the first call, which the
+    /// others follow.
     fn add_over_node(
         &mut self,
         relation: &mut Relation,
-        bound: &[BoundOver],
-        group: &[usize],
+        group: &[&BoundOver],
         scope: &str,
-    ) -> Result<Vec<usize>, PlanError> {
-        let first = &bound[group[0]];
+    ) -> Result<usize, PlanError> {
+        let first = group[0];
+        let sort_keys = first.order.iter().map(|(by, _)| by);
         let mut exprs = first.partition.clone();
-        exprs.extend(
-            first
-                .order
-                .iter()
-                .map(|(by, _)| by.clone())
-                .filter(|by| !is_processing_time(by)),
-        );
-        exprs.extend(group.iter().flat_map(|index| bound[*index].arguments.iter().cloned()));
+        exprs.extend(sort_keys.filter(|by| !is_processing_time(by)).cloned());
+        exprs.extend(group.iter().flat_map(|call| call.arguments.iter().cloned()));
         let (node, indices) = self.materialize(relation.node, &exprs, scope).at(first.span)?;
         let (partition, rest) = indices.split_at(first.partition.len());
         let by_processing_time = first.order.iter().any(|(by, _)| is_processing_time(by));
         let (order, rest) = rest.split_at(if by_processing_time { 0 } else { first.order.len() });
-        let order: Vec<_> = order
-            .iter()
-            .copied()
-            .zip(first.order.iter().map(|(_, by)| *by))
-            .collect();
+        let directions = first.order.iter().map(|(_, descending)| *descending);
+        let order: Vec<_> = order.iter().copied().zip(directions).collect();
         let event_time = self.nodes[node].event_time;
         let window = match &relation.windows {
             Windows::Columns(bounds) if partition.contains(&bounds.end) => Some(bounds.end),
             _ => None,
         };
-        let group: Vec<&BoundOver> = group.iter().map(|index| &bound[*index]).collect();
-        let emit_timing = emit_timing(&group, &order, window, event_time)?;
-        let schema = self.schema(node);
-        let mut fields: Vec<Arc<Field>> = schema.fields().iter().cloned().collect();
-        let (mut calls, mut rest) = (Vec::new(), rest.iter().copied());
-        for bound in &group {
+        let due = emit_timing(group, &order, window, event_time)?;
+        let (mut calls, mut fields, mut rest) = (Vec::new(), Vec::new(), rest.iter().copied());
+        for bound in group {
             let mut function = bound.function;
-            if let OverFunction::Aggregate(_, Frame::Span { time, .. })
-            | OverFunction::Distinct(_, Frame::Span { time, .. }) = &mut function
-            {
+            if let Some(time) = function.time_column() {
                 *time = order[0].0;
             }
             let mut arguments = (0..bound.arguments.len()).filter_map(|_| rest.next());
@@ -444,10 +408,10 @@ impl Planner {
             let name = function.name().to_lowercase();
             let is_count = matches!(function.aggregate(), Some((Function::Count, _)));
             let never_null = is_count || bound.arguments.is_empty();
-            fields.push(Arc::new(Field::new(name, bound.data_type.clone(), !never_null)));
+            fields.push(Field::new(name, bound.data_type.clone(), !never_null));
         }
         let has_lookahead = group.iter().any(|call| lookahead(call).is_some());
-        let event_time = match emit_timing {
+        let event_time = match due {
             Due::Time(_) if !has_lookahead => event_time,
             Due::Window(end) => Some(end),
             _ => None,
@@ -455,21 +419,15 @@ impl Planner {
         let kind = Kind::Over {
             partition: partition.to_vec(),
             order,
-            due: emit_timing,
+            due,
             calls,
         };
-        let first_column = schema.fields().len();
-        relation.node = self.push(
-            &format!("{scope}.over"),
-            vec![node],
-            Arc::new(Schema::new(fields)),
-            event_time,
-            kind,
-        )?;
+        let schema = relation::append_fields(&self.schema(node), fields);
+        relation.node = self.push(&format!("{scope}.over"), vec![node], schema, event_time, kind)?;
         relation.primary_key.clear();
-        if !matches!(emit_timing, Due::Window(_)) {
+        if !matches!(due, Due::Window(_)) {
             relation.windows = Windows::None;
         }
-        Ok((first_column..first_column + group.len()).collect())
+        Ok(self.width(node))
     }
 }

@@ -122,6 +122,17 @@ pub(super) struct Declaration {
     pub(super) options: Vec<Setting>,
 }
 
+impl Declaration {
+    pub(super) fn option(&self, key: &str) -> Option<&Setting> {
+        self.options.iter().find(|setting| setting.key == key)
+    }
+
+    pub(super) fn has_option(&self, key: &str, value: &str) -> bool {
+        let mut options = self.options.iter();
+        options.any(|setting| setting.key == key && setting.value == value)
+    }
+}
+
 #[derive(Debug, Clone)]
 pub(super) struct Column {
     pub(super) name: Ident,
@@ -227,9 +238,7 @@ impl ScriptParser<'_> {
                 return Ok(statements);
             }
             statements.push(self.statement()?);
-            if !self.parser.consume_token(&Token::SemiColon) && self.parser.peek_token_ref().token != Token::EOF {
-                return Err(self.unexpected("`;` or the end of the script"));
-            }
+            self.expect_statement_end()?;
         }
     }
 
@@ -313,25 +322,15 @@ impl ScriptParser<'_> {
             self.explain.get_or_insert(at);
         }
         let at = self.position();
-        let first = self.parser.peek_token_ref().clone();
-        let Token::Word(word) = &first.token else {
-            return Err(self.unexpected(STATEMENTS));
-        };
-        match word.keyword {
-            Keyword::CREATE => {
-                self.parser.next_token();
-                self.create()
-            }
-            Keyword::INSERT => {
-                self.parser.next_token();
-                self.insert()
-            }
-            Keyword::SET => {
-                self.parser.next_token();
-                self.setting().map(Statement::Set)
-            }
-            Keyword::SELECT | Keyword::WITH => Ok(Statement::Query(self.query()?, at)),
-            _ => Err(self.unexpected(STATEMENTS)),
+        match self
+            .parser
+            .parse_one_of_keywords(&[Keyword::CREATE, Keyword::INSERT, Keyword::SET])
+        {
+            Some(Keyword::CREATE) => self.create(),
+            Some(Keyword::INSERT) => self.insert(),
+            Some(_) => self.setting().map(Statement::Set),
+            None if ["SELECT", "WITH"].contains(&self.word(0).as_str()) => Ok(Statement::Query(self.query()?, at)),
+            None => Err(self.unexpected(STATEMENTS)),
         }
     }
 
@@ -370,11 +369,7 @@ impl ScriptParser<'_> {
             }
             "SINK" => {
                 let declaration = self.declaration(name, false)?;
-                let query = self
-                    .parser
-                    .parse_keyword(Keyword::AS)
-                    .then(|| self.query())
-                    .transpose()?;
+                let query = self.skip(&["AS"]).then(|| self.query()).transpose()?;
                 Ok(Statement::Sink(declaration, query))
             }
             word => {
@@ -431,34 +426,26 @@ impl ScriptParser<'_> {
         self.list(Self::setting)
     }
 
+    /// Parses one entry of a column list: a column, a watermark or a primary key.
     fn element(&mut self, declaration: &mut Declaration) -> Result<(), PlanError> {
         let at = self.position();
         if self.skip(&["CONSTRAINT"]) {
             self.ident("the name of a constraint")?;
         }
-        let words = [0, 1].map(|index| self.word(index));
-        match (words[0].as_str(), words[1].as_str()) {
-            ("WATERMARK", "FOR") => {
-                self.parser.next_token();
-                self.parser.next_token();
-                let column = self.ident("a column")?;
-                self.keyword(Keyword::AS)?;
-                let expr = self.expr()?;
-                if declaration.watermark.is_some() {
-                    return plan_err!(at, "a source can have only one watermark");
-                }
-                declaration.watermark = Some(WatermarkFor { column, expr, at });
+        if self.skip(&["WATERMARK", "FOR"]) {
+            let column = self.ident("a column")?;
+            self.keyword(Keyword::AS)?;
+            let expr = self.expr()?;
+            if declaration.watermark.is_some() {
+                return plan_err!(at, "a source can have only one watermark");
             }
-            ("PRIMARY", "KEY") => {
-                self.parser.next_token();
-                self.parser.next_token();
-                declaration.primary_key = self.names()?;
-                self.not_enforced();
-            }
-            _ => {
-                let column = self.column(declaration)?;
-                declaration.columns.push(column);
-            }
+            declaration.watermark = Some(WatermarkFor { column, expr, at });
+        } else if self.skip(&["PRIMARY", "KEY"]) {
+            declaration.primary_key = self.names()?;
+            self.not_enforced();
+        } else {
+            let column = self.column(declaration)?;
+            declaration.columns.push(column);
         }
         Ok(())
     }
@@ -470,8 +457,7 @@ impl ScriptParser<'_> {
             self.comment()?;
             return Ok(Column::new(name, kind));
         }
-        let at = self.position();
-        let data_type = parse_type(&mut self.parser).map_err(|error| self.parse_error(error))?;
+        let (data_type, at) = self.declared_type()?;
         if self.skip(&["METADATA"]) {
             return self.metadata(name, data_type, declaration);
         }
@@ -510,11 +496,7 @@ impl ScriptParser<'_> {
         self.skip(&["VIRTUAL"]);
         let (column, column_type) = super::flink_options::metadata(&key).at(at)?;
         let column = Ident::with_span(name.span, column.to_owned());
-        if declaration
-            .columns
-            .iter()
-            .all(|expected| expected.name.value != column.value)
-        {
+        if declaration.columns.iter().all(|other| other.name.value != column.value) {
             let kind = ColumnKind::Plain {
                 data_type: column_type,
                 not_null: false,
@@ -665,23 +647,15 @@ impl ScriptParser<'_> {
                 return PlanError::new(self.position(), message);
             }
         };
-        let (message, at) = match text.rsplit_once(" at Line: ") {
-            Some((message, position)) => {
-                let mut numbers = position.split(", Column: ").map(|number| number.trim().parse().ok());
-                match (numbers.next().flatten(), numbers.next().flatten()) {
-                    (Some(line), Some(column)) => (message.to_owned(), Location::new(line, column)),
-                    _ => (message.to_owned(), self.end),
-                }
-            }
-            None => (text, self.end),
-        };
-        let message = match message
-            .strip_prefix("Expected: ")
-            .and_then(|rest| rest.rsplit_once(", found: "))
-        {
+        let (message, position) = text.rsplit_once(" at Line: ").unwrap_or((&text, ""));
+        let location =
+            |(line, column): (&str, &str)| Some(Location::new(line.trim().parse().ok()?, column.trim().parse().ok()?));
+        let at = position.split_once(", Column: ").and_then(location).unwrap_or(self.end);
+        let expected = message.strip_prefix("Expected: ");
+        let message = match expected.and_then(|rest| rest.rsplit_once(", found: ")) {
             Some((expected, "EOF")) => format!("expected {expected}, found the end of the script"),
             Some((expected, found)) => format!("expected {expected}, found `{found}`"),
-            None => message,
+            None => message.to_owned(),
         };
         PlanError::new(at, message)
     }
@@ -701,25 +675,31 @@ pub(super) fn validated_name(ident: &Ident) -> Result<String, PlanError> {
     )
 }
 
+/// Like [`find`], but returns the index of the name.
+pub(super) fn find_index<'a>(
+    ident: &Ident,
+    kind: &str,
+    names: impl Iterator<Item = &'a str> + Clone,
+) -> Result<usize, PlanError> {
+    find(ident, kind, names.zip(0..))
+}
+
 /// Resolves an identifier: by an exact match or, unless it is quoted, case-insensitively.
 pub(super) fn find<'a, T>(
     ident: &Ident,
     kind: &str,
-    candidates: impl IntoIterator<Item = (&'a str, T)> + Clone,
+    candidates: impl Iterator<Item = (&'a str, T)> + Clone,
 ) -> Result<T, PlanError> {
-    let exact = candidates.clone().into_iter().find(|(name, _)| *name == ident.value);
+    let exact = candidates.clone().find(|(name, _)| *name == ident.value);
     if let Some((_, found)) = exact {
         return Ok(found);
     }
     let lower = ident.value.to_lowercase();
-    let case_insensitive = candidates
-        .clone()
-        .into_iter()
-        .find(|(name, _)| name.to_lowercase() == lower);
+    let case_insensitive = candidates.clone().find(|(name, _)| name.to_lowercase() == lower);
     match case_insensitive {
         Some((_, found)) if ident.quote_style.is_none() => Ok(found),
         _ => {
-            let names = listed(candidates.into_iter().map(|(name, _)| name));
+            let names = listed(candidates.map(|(name, _)| name));
             let message = match (names.is_empty(), kind) {
                 (true, "sink") => {
                     format!(

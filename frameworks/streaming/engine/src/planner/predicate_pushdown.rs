@@ -3,17 +3,17 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::builder::{all, conjuncts};
-use super::relation::uses;
+use super::builder::{conjunction, conjuncts, replace_input, unused_name};
+use super::relation::{inlined, uses};
 use super::volatile::{is_random, is_volatile};
 use crate::expr::{Expr, compat};
-use crate::plan::{JoinKind, Kind, Node, Plan};
+use crate::plan::{Kind, Node, Plan, any_join};
 
 /// Limit on the expression nodes of a pushed condition. Each projection that is inlined into it can double its size.
 const INLINED_NODES_MAX: usize = 1_000;
 
 /// Pushes the filters of a plan down. This renumbers the nodes, so the node indexes in `roots` are updated.
-pub(super) fn push(plan: Plan, roots: &mut BTreeSet<usize>) -> Plan {
+pub(super) fn push_down(plan: Plan, roots: &mut BTreeSet<usize>) -> Plan {
     let mut pushdown = Pushdown { nodes: plan.nodes };
     let mut index = 0;
     // A pushed filter is appended as a new node, so the loop reaches it later and pushes it further.
@@ -28,72 +28,45 @@ struct Pushdown {
     nodes: Vec<Node>,
 }
 
-/// The conditions that are pushed to one input, over that input's columns.
-struct PushedConditions {
-    port: usize,
-    conditions: Vec<Expr>,
-}
-
 impl Pushdown {
     fn filter(&mut self, index: usize) {
         let Kind::Filter(condition) = &self.nodes[index].kind else {
             return;
         };
         let input = self.nodes[index].inputs[0];
-        let consumers = self
-            .nodes
-            .iter()
-            .flat_map(|node| &node.inputs)
-            .filter(|consumer| **consumer == input);
-        if consumers.count() > 1 {
+        let inputs = self.nodes.iter().flat_map(|node| &node.inputs);
+        if inputs.filter(|other| **other == input).count() > 1 {
             return;
         }
-        let mut conditions = Vec::new();
-        conjuncts(condition.clone(), &mut conditions);
-        let mut per_input: Vec<PushedConditions> = (0..self.nodes[input].inputs.len())
-            .map(|port| PushedConditions {
-                port,
-                conditions: Vec::new(),
-            })
-            .collect();
+        let mut per_input = vec![Vec::new(); self.nodes[input].inputs.len()];
         let mut remaining = Vec::new();
-        for condition in conditions {
+        for condition in conjuncts(condition.clone()) {
             let pushed = self.rewrite_for_inputs(input, &condition);
             if pushed.is_empty() {
                 remaining.push(condition);
             }
             for (port, condition) in pushed {
-                per_input[port].conditions.push(condition);
+                per_input[port].extend(conjuncts(condition));
             }
         }
-        for PushedConditions { port, conditions } in per_input {
+        for (port, conditions) in per_input.into_iter().enumerate() {
             self.add_filter(index, input, port, conditions);
         }
-        match all(remaining) {
+        match conjunction(remaining) {
             Some(condition) => self.nodes[index].kind = Kind::Filter(condition),
-            None => {
-                let consumers = self.nodes.iter_mut().flat_map(|node| &mut node.inputs);
-                consumers
-                    .filter(|consumer| **consumer == index)
-                    .for_each(|consumer| *consumer = input);
-            }
+            None => replace_input(&mut self.nodes, index, input),
         }
     }
 
     /// Inserts a filter before input `port` of `node`. The new node is named after the node `filter`.
     fn add_filter(&mut self, filter: usize, node: usize, port: usize, conditions: Vec<Expr>) {
-        let mut parts = Vec::new();
-        conditions
-            .into_iter()
-            .for_each(|condition| conjuncts(condition, &mut parts));
-        let Some(condition) = all(parts) else { return };
+        let Some(condition) = conjunction(conditions) else {
+            return;
+        };
         let input = self.nodes[node].inputs[port];
-        let mut name = format!("{}.{}", self.nodes[filter].name, port + 1);
-        while self.nodes.iter().any(|node| node.name == name) {
-            name.push('+');
-        }
+        let name = format!("{}.{}", self.nodes[filter].name, port + 1);
         self.nodes.push(Node {
-            name,
+            name: unused_name(&self.nodes, name),
             inputs: vec![input],
             schema: Arc::clone(&self.nodes[input].schema),
             event_time: self.nodes[input].event_time,
@@ -115,7 +88,7 @@ impl Pushdown {
         }
         let outer = match &node.kind {
             Kind::Project(exprs) => {
-                let inlined = condition.transform(&mut |expr| exprs.get(expr.as_column()?).cloned());
+                let inlined = inlined(condition, exprs);
                 let fits = inlined.size() <= condition.size().max(INLINED_NODES_MAX);
                 return if fits { vec![(0, inlined)] } else { Vec::new() };
             }
@@ -123,13 +96,9 @@ impl Pushdown {
             Kind::Assign(_) | Kind::Unnest { .. } if uses_only(&|column| column < width(0)) => {
                 return vec![(0, condition.clone())];
             }
-            Kind::TopN { partition, .. } if uses_only(&|column| partition.contains(&column)) => {
-                return vec![(0, condition.clone())];
-            }
-            Kind::Over { partition, .. } if uses_only(&|column| partition.contains(&column)) => {
-                return vec![(0, condition.clone())];
-            }
-            Kind::Latest { keys } if uses_only(&|column| keys.contains(&column)) => {
+            Kind::TopN { partition: keys, .. } | Kind::Over { partition: keys, .. } | Kind::Latest { keys }
+                if uses_only(&|column| keys.contains(&column)) =>
+            {
                 return vec![(0, condition.clone())];
             }
             // A constant condition must stay above the aggregate, which may emit a row for empty input.
@@ -138,27 +107,21 @@ impl Pushdown {
             {
                 return vec![(0, condition.remap(&|column| keys[column]))];
             }
-            Kind::IntervalJoin { outer, .. }
-            | Kind::WindowJoin { outer, .. }
-            | Kind::VersionJoin { outer, .. }
-            | Kind::TableJoin { outer, .. }
-            | Kind::Join { outer, .. } => *outer,
+            any_join!(_, _, outer, _) => *outer,
             _ => return Vec::new(),
         };
         let left_width = width(0);
         let is_lookup = matches!(node.kind, Kind::TableJoin { .. } | Kind::VersionJoin { .. });
-        if uses_only(&|column| column < left_width) && matches!(outer, JoinKind::Inner | JoinKind::Left) {
+        if uses_only(&|column| column < left_width) && !outer.is_outer(1) {
             vec![(0, condition.clone())]
-        } else if uses_only(&|column| column >= left_width)
-            && matches!(outer, JoinKind::Inner | JoinKind::Right)
-            && !is_lookup
-        {
+        } else if uses_only(&|column| column >= left_width) && !outer.is_outer(0) && !is_lookup {
             vec![(1, condition.remap(&|column| column - left_width))]
         } else {
             Vec::new()
         }
     }
 
+    /// Restores the topological order of the nodes.
     fn into_sorted_plan(self, roots: &mut BTreeSet<usize>) -> Plan {
         let mut indices = vec![None; self.nodes.len()];
         let mut nodes = Vec::with_capacity(self.nodes.len());

@@ -106,7 +106,7 @@ pub(super) enum Shape {
     /// Windows of a fixed size. Their ends are `end_ms` plus multiples of `slide_ms`.
     Fixed { size_ms: i64, slide_ms: i64, end_ms: i64 },
     /// Sessions, or any other windows whose ends are not evenly spaced.
-    Session,
+    Irregular,
 }
 
 impl Shape {
@@ -122,7 +122,7 @@ impl Shape {
                 slide_ms,
                 end_ms: size_ms % slide_ms,
             }),
-            Window::Session { .. } => Some(Shape::Session),
+            Window::Session { .. } => Some(Shape::Irregular),
             Window::Processing { .. } | Window::Global | Window::All => None,
         }
     }
@@ -136,6 +136,13 @@ pub(super) struct Ranking {
     pub(super) span: Span,
 }
 
+impl Ranking {
+    pub(super) fn exprs(&mut self) -> impl Iterator<Item = &mut Expr> {
+        let order = self.order.iter_mut().map(|(by, _)| by);
+        self.partition.iter_mut().chain(order)
+    }
+}
+
 impl Relation {
     pub(super) fn new(node: usize, columns: Vec<Column>, windows: Windows) -> Relation {
         Relation {
@@ -145,6 +152,17 @@ impl Relation {
             ranking: None,
             primary_key: Vec::new(),
         }
+    }
+
+    /// A relation that has the output columns of a node, with their names.
+    pub(super) fn of_node(node: usize, schema: &Schema, windows: Windows) -> Relation {
+        let columns = named_columns(schema).map(|(name, expr)| Column::new(name, expr));
+        Relation::new(node, columns.collect(), windows)
+    }
+
+    /// The expressions of all columns, including the hidden ones.
+    pub(super) fn exprs(&self) -> Vec<Expr> {
+        self.columns.iter().map(|column| column.expr.clone()).collect()
     }
 
     pub(super) fn visible(&self) -> impl Iterator<Item = &Column> + Clone {
@@ -158,16 +176,29 @@ impl Relation {
         self
     }
 
+    /// Applies `change` to the relation, and rewrites `exprs` in the same way as its columns.
+    pub(super) fn rewrite_along<'a>(
+        &mut self,
+        exprs: impl IntoIterator<Item = &'a mut Expr>,
+        change: impl FnOnce(&mut Relation) -> Result<(), PlanError>,
+    ) -> Result<(), PlanError> {
+        let (count, mut exprs) = (self.columns.len(), Vec::from_iter(exprs));
+        for expr in &mut exprs {
+            let expr = std::mem::replace(*expr, Expr::null(DataType::Null));
+            self.columns.push(Column::new("", expr));
+        }
+        change(self)?;
+        for (expr, column) in exprs.into_iter().zip(self.columns.drain(count..)) {
+            *expr = column.expr;
+        }
+        Ok(())
+    }
+
     /// Rewrites the expressions of the columns and of the ranking.
     pub(super) fn replace(&mut self, mut replace: impl FnMut(&Expr) -> Option<Expr>) {
-        for column in &mut self.columns {
-            column.expr = column.expr.transform(&mut replace);
-        }
-        if let Some(ranking) = &mut self.ranking {
-            let order = ranking.order.iter_mut().map(|(expr, _)| expr);
-            for expr in ranking.partition.iter_mut().chain(order) {
-                *expr = expr.transform(&mut replace);
-            }
+        let columns = self.columns.iter_mut().map(|column| &mut column.expr);
+        for expr in columns.chain(self.ranking.iter_mut().flat_map(Ranking::exprs)) {
+            *expr = expr.transform(&mut replace);
         }
     }
 }
@@ -175,6 +206,19 @@ impl Relation {
 /// Replaces each column reference by the expression at its index in `columns`.
 pub(super) fn inlined(expr: &Expr, columns: &[Expr]) -> Expr {
     expr.transform(&mut |subexpr| columns.get(subexpr.as_column()?).cloned())
+}
+
+/// Each column of a schema, as its name and a reference to it.
+pub(super) fn named_columns(schema: &Schema) -> impl Iterator<Item = (String, Expr)> {
+    (0..schema.fields().len()).map(|index| (schema.field(index).name().clone(), Expr::column(schema, index)))
+}
+
+/// Returns the index of a value in a list, and appends the value if it is missing.
+pub(super) fn intern<T: Clone + PartialEq>(list: &mut Vec<T>, value: &T) -> usize {
+    list.iter().position(|other| other == value).unwrap_or_else(|| {
+        list.push(value.clone());
+        list.len() - 1
+    })
 }
 
 pub(super) fn window_fields() -> [Field; 2] {
@@ -195,6 +239,7 @@ pub(super) fn window_end() -> Expr {
     Expr::column_of(WINDOW_END, "window_end", EVENT_TIME, false)
 }
 
+/// The last millisecond of the window with this exclusive end.
 pub(super) fn last_millisecond(end: Expr) -> Expr {
     let last = Expr::arithmetic(Function::Subtract, end, Expr::literal(Value::Interval(1)));
     last.unwrap_or_else(|_| Expr::null(EVENT_TIME))
@@ -210,7 +255,8 @@ pub(super) fn is_last_millisecond(expr: &Expr, end: usize) -> bool {
     }
 }
 
-pub(super) fn number() -> Expr {
+/// The placeholder for a deferred ROW_NUMBER.
+pub(super) fn row_number() -> Expr {
     Expr::column_of(ROW_NUMBER_COLUMN, "row_number", DataType::Int64, false)
 }
 
@@ -228,9 +274,8 @@ pub(super) fn column<'a>(columns: &'a [Column], path: &[Ident]) -> Result<&'a Co
         [table, name] => (Some(table), name),
         _ => {
             let at = path.first().map_or(Span::empty(), |ident| ident.span);
-            return Err(
-                PlanError::new(at, "too many name parts; expected `column` or `table.column`").unresolved(path),
-            );
+            let message = "too many name parts; expected `column` or `table.column`";
+            return Err(PlanError::new(at, message).unresolved(path));
         }
     };
     let matches_name = |ident: &Ident, name: &str, exact: bool| {
@@ -259,11 +304,8 @@ pub(super) fn column<'a>(columns: &'a [Column], path: &[Ident]) -> Result<&'a Co
                 let tables = found
                     .iter()
                     .filter_map(|column| Some(format!("{}.{name}", column.table.as_ref()?)));
-                return plan_err!(
-                    name.span,
-                    "column `{name}` is ambiguous; candidates: {}",
-                    listed(tables)
-                );
+                let candidates = listed(tables);
+                return plan_err!(name.span, "column `{name}` is ambiguous; candidates: {candidates}");
             }
         }
     }

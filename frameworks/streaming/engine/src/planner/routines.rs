@@ -98,12 +98,7 @@ pub(super) fn declare_model(declaration: &ModelDeclaration) -> Result<(), PlanEr
     let name = validated_name(&declaration.name)?;
     let features = fields(&declaration.name, &declaration.features)?;
     let returns = data_type(&declaration.returns.0).at(declaration.returns.1)?;
-    let mut options = BTreeMap::new();
-    for setting in &declaration.options {
-        if options.insert(setting.key.clone(), setting.value.clone()).is_some() {
-            return plan_err!(setting.at, "option `{}` is specified more than once", setting.key);
-        }
-    }
+    let (options, _) = super::ddl::options(&declaration.options, None)?;
     let model = models::declare(name, features, returns, Options::new(options)).map_err(|error| {
         let setting = declaration.options.iter().find(|setting| setting.key == error.key);
         PlanError::new(setting.map_or(span.start, |setting| setting.at), error.to_string())
@@ -182,8 +177,7 @@ impl Binder<'_> {
             let models = routines.models.iter().map(|model| (model.name.as_str(), model));
             find(name, "model", models).cloned()
         })?;
-        let values = features.iter().map(|feature| self.bind(feature));
-        Expr::call_scalar(&model, values.collect::<Result<_, _>>()?).map_err(|error| {
+        Expr::call_scalar(&model, self.bind_all(features.iter().copied())?).map_err(|error| {
             let position = error.argument.map_or(span, |index| features[index].span());
             PlanError::new(position, error.message).or_at(span)
         })

@@ -13,9 +13,8 @@ use super::binder::Binder;
 use super::builder::Planner;
 use super::decorrelation::{Decorrelated, KeyedRows, SubqueryUsage};
 use super::error::{AtPosition, PlanError};
-use super::from::rewrite_along;
 use super::join::JoinSide;
-use super::relation::{Column, FIRST_AGGREGATE_COLUMN, FIRST_SUBQUERY_COLUMN, Relation, Windows};
+use super::relation::{Column, FIRST_AGGREGATE_COLUMN, FIRST_SUBQUERY_COLUMN, Relation, Windows, named_columns};
 use super::select::Ctes;
 use super::subquery_domain::{decode_key, encode_key};
 use super::subquery_predicate::{not, numbered, predicate};
@@ -55,12 +54,8 @@ fn is_declaration(column: &Column) -> bool {
 fn placeholder(subquery: Expr, arguments: impl IntoIterator<Item = Expr>) -> Expr {
     let data_type = subquery.data_type().clone();
     let arguments = arguments.into_iter().map(|argument| (String::new(), argument));
-    let row = Expr::row(
-        [("subquery".to_owned(), subquery)]
-            .into_iter()
-            .chain(arguments)
-            .collect(),
-    );
+    let fields = std::iter::once(("subquery".to_owned(), subquery)).chain(arguments);
+    let row = Expr::row(fields.collect());
     let field = row.field("subquery", true).filter(|_| data_type != DataType::Null);
     field.unwrap_or_else(|| Expr::null(data_type))
 }
@@ -84,7 +79,7 @@ fn as_placeholder(expr: &Expr) -> Option<(&Expr, &[Expr])> {
 /// Collects the placeholders that contain no other placeholder. Returns true if `expr` contains any placeholder.
 fn collect_innermost(expr: &Expr, found: &mut Vec<Expr>) -> bool {
     let mut nested = false;
-    for argument in expr.as_call().into_iter().flat_map(|(_, arguments)| arguments) {
+    for argument in expr.arguments() {
         nested |= collect_innermost(argument, found);
     }
     let is_placeholder = as_placeholder(expr).is_some();
@@ -107,8 +102,7 @@ impl Binder<'_> {
                 "ANY and ALL require a subquery and one of = <> < <= > >=; an ARRAY is only supported with = ANY"
             );
         };
-        let operands = predicate.operands.iter().map(|operand| self.bind(operand));
-        let operands = operands.collect::<Result<_, _>>()?;
+        let operands = self.bind_all(predicate.operands)?;
         let truth = self.subquery(predicate.usage, predicate.query, operands)?;
         if predicate.negated { not(truth) } else { Ok(truth) }
     }
@@ -137,6 +131,7 @@ impl Binder<'_> {
     }
 }
 
+/// Returns the subqueries that `bind` meets and that `columns` does not declare yet.
 pub(super) fn find_subqueries<T>(
     columns: &[Column],
     bind: impl FnOnce(&mut Binder<'_>) -> Result<T, PlanError>,
@@ -157,9 +152,7 @@ impl Planner {
         ctes: &Ctes,
         scope: &str,
     ) -> Result<Relation, PlanError> {
-        let mut relation = self
-            .materialize_deferred(relation, scope)
-            .map_err(|error| error.or_at(condition.span()))?;
+        let mut relation = self.materialize_deferred(relation, scope).at(condition.span())?;
         let find = |relation: &Relation| find_subqueries(&relation.columns, |binder| binder.condition(condition));
         let subqueries = self.subqueries(&mut relation, find, ctes, scope)?;
         let mut condition = Binder::new(&relation.columns).condition(condition)?;
@@ -265,11 +258,7 @@ impl Planner {
             return Ok(());
         }
         relation.columns.retain(|column| !is_declaration(column));
-        if let Windows::Pending(_) = relation.windows {
-            let mut moved = others.iter().map(|expr| (**expr).clone()).collect();
-            rewrite_along(relation, &mut moved, |relation| self.assign_windows(relation, scope))?;
-            others.iter_mut().zip(moved).for_each(|(expr, moved)| **expr = moved);
-        }
+        self.assign_windows_along(relation, others.iter_mut().map(|expr| &mut **expr), scope)?;
         relation.primary_key.clear();
         let scope = format!("{scope}.value");
         loop {
@@ -328,10 +317,7 @@ impl Planner {
         // The value replaces its column, so later nodes need not keep the key as well.
         let value = Expr::case(vec![(joined[1].clone().is_null(), empty)], Some(joined[0].clone()))?;
         let index = joined[0].as_column().unwrap_or_default();
-        let schema = self.schema(relation.node);
-        let columns = schema.fields().iter().enumerate();
-        let columns = columns.map(|(column, field)| (field.name().clone(), Expr::column(&schema, column)));
-        let mut columns: Vec<(String, Expr)> = columns.collect();
+        let mut columns: Vec<(String, Expr)> = named_columns(&self.schema(relation.node)).collect();
         columns[index].1 = value;
         relation.node = self.project(relation.node, columns, &format!("{scope}.empty"))?;
         Ok(Expr::column(&self.schema(relation.node), index))
@@ -373,21 +359,15 @@ impl Planner {
         let (mut calls, mut columns) = (Vec::new(), Vec::new());
         for (name, function, argument, filter) in aggregates {
             let aggregate = AggregateCall::new(function, argument.into_iter().collect(), false, filter)?;
-            let expr = Expr::column_of(
-                FIRST_AGGREGATE_COLUMN + calls.len(),
-                name,
-                aggregate.data_type.clone(),
-                true,
-            );
+            let index = FIRST_AGGREGATE_COLUMN + calls.len();
+            let expr = Expr::column_of(index, name, aggregate.data_type.clone(), true);
             columns.push(Column::new(name, expr));
             calls.push((name.to_owned(), aggregate));
         }
         columns.extend(rows.key_columns().iter().cloned());
         let by = (rows.keys > 0).then(|| rows.key_columns().iter().map(|key| key.expr.clone()).collect());
         let grouped = self.group(&rows.relation, by, &calls, scope)?;
-        for column in &mut columns {
-            column.expr = grouped.rewrite_expr(&column.expr)?;
-        }
+        grouped.rewrite_columns(&mut columns)?;
         let relation = Relation {
             node: grouped.node,
             columns,
@@ -426,7 +406,7 @@ impl Planner {
         scope: &str,
     ) -> Result<JoinSide, PlanError> {
         let left = JoinSide::new(with_columns(relation, arguments));
-        let joined = self.join(left, right, JoinKind::Left, on, Span::empty(), scope)?;
+        let joined = self.join(left, JoinSide::new(right), JoinKind::Left, on, Span::empty(), scope)?;
         relation.node = joined.node;
         relation.windows = joined.windows.clone();
         relation.primary_key.clear();
@@ -434,6 +414,7 @@ impl Planner {
     }
 }
 
+/// Returns the relation with unnamed columns for `exprs` instead of its own.
 pub(super) fn with_columns(relation: &Relation, exprs: &[Expr]) -> Relation {
     Relation {
         columns: exprs.iter().map(|expr| Column::new("", expr.clone())).collect(),
@@ -444,11 +425,9 @@ pub(super) fn with_columns(relation: &Relation, exprs: &[Expr]) -> Relation {
 
 /// Numbers the columns of both sides as a join condition needs them.
 pub(super) fn sides(left: &[Expr], right: &Relation) -> (Vec<Expr>, Vec<Expr>) {
-    let number =
-        |(index, expr): (usize, &Expr)| Expr::column_of(index, "outer", expr.data_type().clone(), expr.nullable());
-    let right = numbered(&right.columns, left.len()).into_iter();
-    (
-        left.iter().enumerate().map(number).collect(),
-        right.map(|column| column.expr).collect(),
-    )
+    let right = numbered(&right.columns, left.len())
+        .into_iter()
+        .map(|column| column.expr);
+    let left = left.iter().zip(0..).map(|(expr, index)| expr.reference(index, "outer"));
+    (left.collect(), right.collect())
 }

@@ -14,11 +14,11 @@ use super::error::{AtPosition, PlanError};
 use super::group_by::{self, GroupingSet};
 use super::over::BoundOver;
 use super::relation::{
-    Column, FIRST_OVER_COLUMN, FIRST_SUBQUERY_COLUMN, ROW_NUMBER_COLUMN, Relation, WINDOW_END, WINDOW_START, Windows,
-    number, uses,
+    Column, FIRST_OVER_COLUMN, FIRST_SUBQUERY_COLUMN, ROW_NUMBER_COLUMN, Ranking, Relation, WINDOW_END, WINDOW_START,
+    Windows, row_number, uses,
 };
 use super::subquery_domain::check_aggregates;
-use crate::expr::{Comparison, Expr, Value, compat};
+use crate::expr::{Comparison, Expr, Function, Value, compat};
 
 /// The name of the hidden column that holds the condition of QUALIFY.
 const QUALIFY: &str = "QUALIFY ";
@@ -133,7 +133,7 @@ impl Planner {
         // ORDER BY without LIMIT sorts all rows.
         let rows = if has_limit { limit(query) } else { Some(usize::MAX) };
         let (Some(rows), Some(skipped), false) = (rows, offset(query), order.is_empty()) else {
-            return Err(PlanError::new(query.span(), INVALID_LIMIT));
+            return plan_err!(query.span(), "LIMIT requires a positive integer and an ORDER BY");
         };
         let relation = self.materialize_deferred(relation, scope)?;
         let mut by = Vec::with_capacity(order.len());
@@ -147,7 +147,7 @@ impl Planner {
             self.rank(&mut relation, partition, by, rows, scope)?;
             return Ok(relation);
         }
-        relation.columns.push(Column::new("number", number()));
+        relation.columns.push(Column::new("number", row_number()));
         self.rank(&mut relation, partition, by, rows.saturating_add(skipped), scope)?;
         let number = relation.columns.pop().map(|column| column.expr);
         let skipped = Expr::literal(Value::BigInt(i64::try_from(skipped).unwrap_or(i64::MAX)));
@@ -247,10 +247,7 @@ impl Planner {
                 .at(span)?;
             // From here on, expressions are over the groups instead of the input rows.
             let mut others: Vec<&mut Expr> = having.iter_mut().collect();
-            if let Some(ranking) = &mut ranking {
-                others.extend(&mut ranking.partition);
-                others.extend(ranking.order.iter_mut().map(|(by, _)| by));
-            }
+            others.extend(ranking.iter_mut().flat_map(Ranking::exprs));
             others.extend(overs.iter_mut().flat_map(BoundOver::exprs));
             let selected_exprs = columns.iter_mut().map(|column| &mut column.expr).zip(spans);
             for (expr, span) in selected_exprs.chain(others.into_iter().map(|expr| (expr, span))) {
@@ -264,9 +261,7 @@ impl Planner {
         self.add_empty_groups(&mut relation, select, ctes, scope)?;
         let others = having.iter_mut().chain(overs.iter_mut().flat_map(BoundOver::exprs));
         self.join_subqueries(&mut relation, &subqueries, others.collect(), scope)?;
-        let mut parts = Vec::new();
-        having.into_iter().for_each(|having| conjuncts(having, &mut parts));
-        relation.node = self.filter(relation.node, parts, scope)?;
+        relation.node = self.filter(relation.node, having.map_or_else(Vec::new, conjuncts), scope)?;
         Ok(Selected { relation, overs, outer })
     }
 
@@ -291,11 +286,9 @@ impl Planner {
             );
         }
         if let Some(qualify) = &select.qualify {
-            let mut conditions = Vec::new();
             let is_qualify = |column: &mut Column| column.hidden && column.name == QUALIFY;
-            for column in relation.columns.extract_if(.., is_qualify) {
-                conjuncts(column.expr, &mut conditions);
-            }
+            let columns = relation.columns.extract_if(.., is_qualify);
+            let conditions = columns.flat_map(|column| conjuncts(column.expr)).collect();
             relation = self
                 .apply_filters(relation, conditions, qualify.span(), scope)
                 .at(span)?;
@@ -344,7 +337,7 @@ fn has_over(expr: &Expr) -> bool {
 fn is_unique_by_number(relation: &Relation) -> bool {
     let is_selected = |expr: &Expr| relation.visible().any(|column| column.expr == *expr);
     let ranking = relation.ranking.as_ref();
-    ranking.is_some_and(|ranking| is_selected(&number()) && ranking.partition.iter().all(is_selected))
+    ranking.is_some_and(|ranking| is_selected(&row_number()) && ranking.partition.iter().all(is_selected))
 }
 
 fn reject_unsupported_clauses(select: &Select) -> Result<(), PlanError> {
@@ -393,9 +386,6 @@ fn reject_unsupported_clauses(select: &Select) -> Result<(), PlanError> {
         None => Ok(()),
     }
 }
-
-/// The error for an invalid LIMIT.
-const INVALID_LIMIT: &str = "LIMIT requires a positive integer and an ORDER BY";
 
 pub(super) fn has_limit(query: &Query) -> bool {
     query.limit_clause.is_some() || query.fetch.is_some()
@@ -449,10 +439,7 @@ pub(super) fn offset(query: &Query) -> Option<usize> {
 
 pub(super) fn whole_number(ast: &Ast) -> Option<usize> {
     match ast {
-        Ast::Value(value) => match &value.value {
-            SqlValue::Number(number, _) => number.parse().ok(),
-            _ => None,
-        },
+        Ast::Value(value) if let SqlValue::Number(number, _) = &value.value => number.parse().ok(),
         _ => None,
     }
 }
@@ -465,23 +452,18 @@ fn sort_column_name(ast: &Ast) -> String {
 fn resolve_sort_key(relation: &Relation, ast: &Ast) -> Result<Expr, PlanError> {
     // Stored jobs of planner version 1 treat the position as a constant.
     if let Some(index) = whole_number(ast).filter(|_| !compat::is_stored_v1_job()) {
-        let column = index.checked_sub(1).and_then(|index| relation.visible().nth(index));
-        let message = || {
-            format!(
-                "position {index} is not in the select list, which has {} columns",
-                relation.visible().count()
-            )
+        let Some(column) = index.checked_sub(1).and_then(|index| relation.visible().nth(index)) else {
+            let count = relation.visible().count();
+            return plan_err!(
+                ast.span(),
+                "position {index} is not in the select list, which has {count} columns"
+            );
         };
-        return column
-            .map(|column| column.expr.clone())
-            .ok_or_else(|| PlanError::new(ast.span(), message()));
+        return Ok(column.expr.clone());
     }
     let name = sort_column_name(ast);
-    match relation
-        .columns
-        .iter()
-        .find(|column| column.hidden && column.name == name)
-    {
+    let mut columns = relation.columns.iter();
+    match columns.find(|column| column.hidden && column.name == name) {
         Some(column) => Ok(column.expr.clone()),
         None => Binder::new(&relation.columns).bind(ast),
     }
@@ -506,20 +488,13 @@ pub(super) fn unquoted_name(name: &ObjectName) -> String {
 
 /// Returns the limit that a comparison puts on ROW_NUMBER, or `None` for any other condition.
 pub(super) fn row_number_limit(condition: &Expr) -> Option<i64> {
-    use crate::expr::{Comparison, Function};
     let (Function::Compare(comparison), [left, right]) = condition.as_call()? else {
         return None;
     };
-    let number = |expr: &Expr| expr.as_column() == Some(super::relation::ROW_NUMBER_COLUMN);
-    // The literal may have been widened to BIGINT.
-    let literal = |expr: &Expr| match expr.as_literal()? {
-        Value::Int(value) => Some(i64::from(*value)),
-        Value::BigInt(value) => Some(*value),
-        _ => None,
-    };
-    let (comparison, bound) = match (number(left), number(right)) {
-        (true, false) => (*comparison, literal(right)?),
-        (false, true) => (comparison.swapped(), literal(left)?),
+    let is_number = |expr: &Expr| expr.as_column() == Some(ROW_NUMBER_COLUMN);
+    let (comparison, bound) = match (is_number(left), is_number(right)) {
+        (true, false) => (*comparison, right.as_integer()?),
+        (false, true) => (comparison.swapped(), left.as_integer()?),
         _ => return None,
     };
     match comparison {

@@ -10,9 +10,9 @@ use super::aggregation::NamedAggregate;
 use super::builder::Planner;
 use super::column_type::is_storable;
 use super::error::{AtPosition, PlanError};
-use super::relation::{Column, FIRST_AGGREGATE_COLUMN, Relation, Windows, number};
+use super::relation::{Column, Relation, Windows, row_number};
 use super::select::Ctes;
-use crate::batch::{DataType, Field, Schema};
+use crate::batch::{Field, Schema};
 use crate::expr::{Comparison, Expr, Value, common_type, type_name};
 use crate::plan::Kind;
 
@@ -77,15 +77,13 @@ impl Planner {
         let mut parts = Vec::new();
         for (side, body) in (0..).zip(sides) {
             let relation = self.query_body(body, ctes, scope)?;
-            let mut relation = self
-                .materialize_deferred(relation, scope)
-                .map_err(|error| error.or_at(body.span()))?;
+            let mut relation = self.materialize_deferred(relation, scope).at(body.span())?;
             relation.columns.retain(|column| !column.hidden);
             if all {
                 // With ALL, number the duplicates of each row, so that the nth one matches the nth one of the other
                 // side.
-                let by = relation.columns.iter().map(|column| column.expr.clone()).collect();
-                relation.columns.push(Column::new("number", number()));
+                let by = relation.exprs();
+                relation.columns.push(Column::new("number", row_number()));
                 self.rank(&mut relation, by, Vec::new(), usize::MAX, scope)?;
             }
             relation
@@ -95,7 +93,7 @@ impl Planner {
         }
         let mut relation = self.union(parts, span, scope)?;
         let side = relation.columns.pop().map(|column| column.expr);
-        let by: Vec<Expr> = relation.columns.iter().map(|column| column.expr.clone()).collect();
+        let by: Vec<Expr> = relation.exprs();
         let bound = |name: &str| -> Result<NamedAggregate, PlanError> {
             let call = AggregateCall::new(name, side.iter().cloned().collect(), false, None).at(span)?;
             Ok((name.to_lowercase(), call))
@@ -103,14 +101,8 @@ impl Planner {
         let grouped = self
             .group(&relation, Some(by), &[bound("MIN")?, bound("MAX")?], scope)
             .at(span)?;
-        for column in &mut relation.columns {
-            column.expr = grouped.rewrite_expr(&column.expr).at(span)?;
-        }
-        let side_aggregate = |index: usize| {
-            let aggregate = Expr::column_of(FIRST_AGGREGATE_COLUMN + index, "side", DataType::Int32, true);
-            grouped.rewrite_expr(&aggregate).at(span)
-        };
-        let (first, last) = (side_aggregate(0)?, side_aggregate(1)?);
+        grouped.rewrite_columns(&mut relation.columns).at(span)?;
+        let [first, last] = [0, 1].map(|index| grouped.aggregates[index].clone());
         let condition = match is_intersect {
             true => Expr::compare(Comparison::Less, first, last),
             false => Expr::compare(Comparison::Equal, last, Expr::literal(Value::Int(0))),
@@ -144,10 +136,7 @@ impl Planner {
             return self.flatten_union(right, quantifier, ctes, scope, parts);
         }
         let relation = self.query_body(body, ctes, scope)?;
-        let relation = self
-            .materialize_deferred(relation, scope)
-            .map_err(|error| error.or_at(body.span()))?;
-        parts.push(relation);
+        parts.push(self.materialize_deferred(relation, scope).at(body.span())?);
         Ok(())
     }
 
@@ -166,16 +155,14 @@ impl Planner {
                     );
                 }
                 let other = columns[index].expr.data_type();
-                common = common_type(&common, other).ok_or_else(|| {
-                    let (left, other) = (type_name(&common), type_name(other));
-                    PlanError::new(
+                let Some(widened) = common_type(&common, other) else {
+                    let (name, left, right) = (&column.name, type_name(&common), type_name(other));
+                    return plan_err!(
                         span,
-                        format!(
-                            "column `{}` has incompatible types in a set operation: {left} and {other}",
-                            column.name
-                        ),
-                    )
-                })?;
+                        "column `{name}` has incompatible types in a set operation: {left} and {right}"
+                    );
+                };
+                common = widened;
                 nullable |= columns[index].expr.nullable() || *other != common;
             }
             if !is_storable(&common) {
@@ -202,19 +189,9 @@ impl Planner {
         let event_time = first.filter(|_| times.clone().all(|time| time == first));
         // The windows are preserved if all inputs have the same ones.
         let windows = self.common_windows(&parts, &inputs);
-        let node = self.push(
-            &format!("{scope}.union"),
-            inputs,
-            Arc::clone(&schema),
-            event_time,
-            Kind::Union,
-        )?;
-        let column = |(index, field): (usize, &Arc<Field>)| Column::new(field.name(), Expr::column(&schema, index));
-        Ok(Relation::new(
-            node,
-            schema.fields().iter().enumerate().map(column).collect(),
-            windows,
-        ))
+        let name = format!("{scope}.union");
+        let node = self.push(&name, inputs, Arc::clone(&schema), event_time, Kind::Union)?;
+        Ok(Relation::of_node(node, &schema, windows))
     }
 
     fn common_windows(&self, parts: &[Relation], inputs: &[usize]) -> Windows {

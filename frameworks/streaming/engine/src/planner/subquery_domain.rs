@@ -139,11 +139,8 @@ impl Planner {
                 );
             }
             dependent.columns.push(column.clone());
-            let outer: Vec<Expr> = dependent
-                .columns
-                .iter()
-                .map(|column| encode_key(&column.expr))
-                .collect();
+            let columns = dependent.columns.iter();
+            let outer: Vec<Expr> = columns.map(|column| encode_key(&column.expr)).collect();
             match self.dry_run(|planner| planner.plan_over_null_row(&dependent, &outer, scope)) {
                 Ok((types, has_lookup)) => {
                     dependent.has_lookup = has_lookup;
@@ -345,12 +342,8 @@ impl Planner {
         }
         match (&relation.windows, &joined.windows) {
             (Windows::Columns(bounds), Windows::Columns(domain_bounds)) => {
-                for (index, from) in bounds
-                    .start
-                    .zip(domain_bounds.start)
-                    .into_iter()
-                    .chain([(bounds.end, domain_bounds.end)])
-                {
+                let starts = bounds.start.zip(domain_bounds.start);
+                for (index, from) in starts.into_iter().chain([(bounds.end, domain_bounds.end)]) {
                     row[index] = Expr::column(&self.schema(joined.node), from);
                 }
             }

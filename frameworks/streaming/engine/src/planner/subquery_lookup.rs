@@ -5,13 +5,13 @@
 use sqlparser::ast::{GroupByExpr, Ident, Query, Select, SelectItem, SetExpr, Spanned};
 
 use super::binder::Binder;
-use super::builder::{Planner, all, conjuncts};
+use super::builder::{Planner, conjunction, conjuncts};
 use super::decorrelation::{Decorrelated, Rows, SubqueryUsage, scoped};
 use super::error::PlanError;
 use super::relation::{Relation, Windows, uses};
 use super::scalar_subquery::sides;
 use super::select::{Ctes, has_limit};
-use super::subquery_predicate::{SubqueryPredicate, not, three_valued, truth};
+use super::subquery_predicate::{SubqueryPredicate, not, split_and, three_valued, truth};
 use super::table_factor::{self, TableRef};
 use crate::expr::{Comparison, Expr, Function, common_type, compat};
 use crate::plan::Kind;
@@ -78,6 +78,7 @@ impl Lookup {
 }
 
 impl Planner {
+    /// Plans a predicate of WHERE as a lookup, if that is possible and exact.
     pub(super) fn filter_lookup(
         &self,
         predicate: &SubqueryPredicate<'_>,
@@ -97,6 +98,7 @@ impl Planner {
         Some(plan)
     }
 
+    /// Plans a subquery in an expression as a lookup, if that is possible and exact.
     pub(super) fn expression_lookup(
         &self,
         query: &Query,
@@ -182,12 +184,8 @@ impl Planner {
             let inner = Binder::new(&columns[count..]).bind(ast);
             inner.or_else(|_| Binder::new(&columns).bind(ast)).ok()
         };
-        if let Some(condition) = &select.selection {
-            let mut parts = Vec::new();
-            super::subquery_predicate::conjuncts(condition, &mut parts);
-            for conjunct in parts {
-                conjuncts(Expr::and(truth(true), bind(conjunct)?).ok()?, &mut conditions);
-            }
+        for conjunct in select.selection.iter().flat_map(split_and) {
+            conditions.extend(conjuncts(Expr::and(truth(true), bind(conjunct)?).ok()?));
         }
         for item in &select.projection {
             match item {
@@ -196,13 +194,9 @@ impl Planner {
                 _ => return None,
             }
         }
-        let mut used: Vec<usize> = (0..count).collect();
-        used.retain(|outer| {
-            conditions
-                .iter()
-                .chain(&values)
-                .any(|expr| uses(expr, |column| column == *outer))
-        });
+        let exprs = || conditions.iter().chain(&values);
+        let is_used = |outer: &usize| exprs().any(|expr| uses(expr, |column| column == *outer));
+        let used: Vec<usize> = (0..count).filter(is_used).collect();
         let renumber = |column: usize| match used.iter().position(|outer| *outer == column) {
             Some(index) => index,
             None => column - count + used.len(),
@@ -215,10 +209,8 @@ impl Planner {
             is_by_operand: false,
             table,
         };
-        Some((
-            lookup,
-            used.iter().map(|index| outer.columns[*index].expr.clone()).collect(),
-        ))
+        let outer_values = used.iter().map(|index| outer.columns[*index].expr.clone());
+        Some((lookup, outer_values.collect()))
     }
 
     pub(super) fn lookup_value(
@@ -255,7 +247,7 @@ impl Planner {
         if lookup.is_by_operand {
             return three_valued(found, joined.exprs[lookup.outer].clone().is_null());
         }
-        let comparison = all(lookup.comparisons(usage, arguments)?).unwrap_or_else(|| truth(true));
+        let comparison = conjunction(lookup.comparisons(usage, arguments)?).unwrap_or_else(|| truth(true));
         Ok(Expr::and(found, joined.resolve(&comparison))?)
     }
 }

@@ -19,6 +19,7 @@ use crate::batch::DataType;
 use crate::expr::{Comparison, Expr, Function, Value, compat};
 use crate::plan::JoinKind;
 
+/// `[NOT] EXISTS (query)` or `[NOT] (operands op ANY (query))`.
 pub(super) struct SubqueryPredicate<'a> {
     ast: &'a Ast,
     pub(super) usage: SubqueryUsage,
@@ -30,10 +31,8 @@ pub(super) struct SubqueryPredicate<'a> {
 
 /// Splits a condition into its conjuncts with subquery predicates, and the rest.
 pub(super) fn split_subquery_predicates(condition: &Ast) -> (Vec<SubqueryPredicate<'_>>, Option<Ast>) {
-    let mut parts = Vec::new();
-    conjuncts(condition, &mut parts);
     let (mut predicates, mut rest) = (Vec::new(), Vec::new());
-    for part in parts {
+    for part in split_and(condition) {
         match predicate(part) {
             Some(found) => predicates.push(found),
             None => rest.push(part),
@@ -98,7 +97,7 @@ pub(super) fn predicate(ast: &Ast) -> Option<SubqueryPredicate<'_>> {
 }
 
 /// The comparison of an operator, and its negation.
-fn comparisons(operator: &BinaryOperator) -> Option<(Comparison, Comparison)> {
+pub(super) fn comparisons(operator: &BinaryOperator) -> Option<(Comparison, Comparison)> {
     Some(match operator {
         BinaryOperator::Eq => (Comparison::Equal, Comparison::NotEqual),
         BinaryOperator::NotEq => (Comparison::NotEqual, Comparison::Equal),
@@ -145,9 +144,7 @@ impl Planner {
         {
             return Ok(unmatched);
         }
-        let operands = predicate.operands.iter();
-        let operands = operands.map(|operand| Binder::new(&relation.columns).bind(operand));
-        let operands = operands.collect::<Result<Vec<Expr>, PlanError>>()?;
+        let operands = Binder::new(&relation.columns).bind_all(predicate.operands)?;
         let plan = match self.filter_lookup(predicate, &operands, &relation, ctes) {
             Some(plan) => plan,
             None => self.decorrelate_rows(predicate.query, predicate.usage, &relation.columns, ctes, scope)?,
@@ -199,14 +196,8 @@ impl Planner {
         let on = on
             .iter()
             .map(|part| part.remap(&|column| column + relation.columns.len()));
-        let joined = self.join(
-            JoinSide::new(left),
-            right,
-            JoinKind::Inner,
-            on.collect(),
-            Span::empty(),
-            scope,
-        )?;
+        let (left, right) = (JoinSide::new(left), JoinSide::new(right));
+        let joined = self.join(left, right, JoinKind::Inner, on.collect(), Span::empty(), scope)?;
         for (column, expr) in relation.columns.iter_mut().zip(joined.exprs) {
             column.expr = expr;
         }
@@ -346,7 +337,7 @@ impl Planner {
             }
             let mut probes = with_columns(relation, arguments);
             self.distinct(&mut probes, scope)?;
-            let exprs: Vec<Expr> = probes.columns.iter().map(|column| column.expr.clone()).collect();
+            let exprs = probes.exprs();
             let mut matched = self.semi_join(probes, &exprs, rows.relation.clone(), on, scope)?;
             self.distinct(&mut matched, scope)?;
             let matched = KeyedRows::by_domain(matched, arguments.len());
@@ -454,18 +445,20 @@ pub(super) fn not(condition: Expr) -> Result<Expr, PlanError> {
     }
 }
 
-pub(super) fn conjuncts<'a>(condition: &'a Ast, parts: &mut Vec<&'a Ast>) {
+/// Splits an unbound condition at each AND.
+pub(super) fn split_and(condition: &Ast) -> Vec<&Ast> {
     match condition {
-        Ast::Nested(inner) => conjuncts(inner, parts),
+        Ast::Nested(inner) => split_and(inner),
         Ast::BinaryOp {
             left,
             op: BinaryOperator::And,
             right,
-        } => [left, right].into_iter().for_each(|side| conjuncts(side, parts)),
-        other => parts.push(other),
+        } => [split_and(left), split_and(right)].concat(),
+        other => vec![other],
     }
 }
 
+/// Combines unbound conditions with AND.
 pub(super) fn all_of(conditions: impl IntoIterator<Item = Ast>) -> Option<Ast> {
     conditions.into_iter().reduce(|left, right| Ast::BinaryOp {
         left: Box::new(left),
@@ -477,12 +470,7 @@ pub(super) fn all_of(conditions: impl IntoIterator<Item = Ast>) -> Option<Ast> {
 /// Numbers columns consecutively from `first`, dropping their expressions.
 pub(super) fn numbered(columns: &[Column], first: usize) -> Vec<Column> {
     let renumbered = columns.iter().zip(first..).map(|(column, index)| Column {
-        expr: Expr::column_of(
-            index,
-            &column.name,
-            column.expr.data_type().clone(),
-            column.expr.nullable(),
-        ),
+        expr: column.expr.reference(index, &column.name),
         ..column.clone()
     });
     renumbered.collect()

@@ -13,6 +13,7 @@ pub(super) fn parse_type(parser: &mut Parser<'_>) -> Result<DataType, ParserErro
     }
 }
 
+/// Peeks at an unquoted word, in upper case. Returns an empty string for any other token.
 pub(super) fn word(parser: &Parser<'_>, index: usize) -> String {
     match &parser.peek_nth_token_ref(index).token {
         Token::Word(word) if word.quote_style.is_none() => word.value.to_ascii_uppercase(),
@@ -33,7 +34,7 @@ pub(super) fn skip(parser: &mut Parser<'_>, words: &[&str]) -> bool {
 /// Parses a type. The returned flag is true if the type ended with `>>`, which also closes the enclosing type.
 fn parse_nested(parser: &mut Parser<'_>) -> Result<(DataType, bool), ParserError> {
     let has_parameters = matches!(parser.peek_nth_token_ref(1).token, Token::Lt | Token::LParen);
-    let (mut data_type, mut closes_outer) = match word(parser, 0).as_str() {
+    let (mut data_type, closes_outer) = match word(parser, 0).as_str() {
         "ARRAY" if has_parameters => {
             parser.next_token();
             let end = open_bracket(parser);
@@ -83,7 +84,6 @@ fn parse_nested(parser: &mut Parser<'_>) -> Result<(DataType, bool), ParserError
         skip(parser, &["WITH", "LOCAL", "TIME", "ZONE"]);
         while skip(parser, &["ARRAY"]) {
             data_type = DataType::Array(ArrayElemTypeDef::AngleBracket(Box::new(data_type)));
-            closes_outer = false;
         }
     }
     Ok((data_type, closes_outer))

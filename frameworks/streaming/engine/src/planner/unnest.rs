@@ -1,16 +1,14 @@
 //! UNNEST: expands an array to one row per element.
 
-use std::sync::Arc;
-
 use sqlparser::ast::{Expr as Ast, Spanned};
 
 use super::binder::Binder;
 use super::builder::Planner;
 use super::error::PlanError;
-use super::relation::{Column, Relation};
+use super::relation::{Column, Relation, append_fields, named_columns};
 use super::table_factor::Alias;
-use crate::batch::{DataType, Field, Schema};
-use crate::expr::{Expr, type_name};
+use crate::batch::{DataType, Field};
+use crate::expr::type_name;
 use crate::plan::Kind;
 
 #[derive(Debug)]
@@ -40,7 +38,6 @@ impl Planner {
             );
         };
         let (node, indices) = self.materialize(relation.node, &[array], scope)?;
-        let schema = self.schema(node);
         let mut fields: Vec<Field> = match item.data_type() {
             DataType::Struct(fields) => fields.iter().map(|field| field.as_ref().clone()).collect(),
             other => {
@@ -60,37 +57,25 @@ impl Planner {
                 fields.len()
             );
         }
-        let mut output_fields: Vec<Arc<Field>> = schema.fields().iter().cloned().collect();
-        let input_width = output_fields.len();
-        for (index, field) in fields.into_iter().enumerate() {
-            let name = names
-                .get(index)
-                .map_or_else(|| field.name().clone(), |name| name.value.clone());
-            output_fields.push(Arc::new(field.with_name(name).with_nullable(true)));
+        for (field, name) in fields.iter_mut().zip(names) {
+            field.set_name(&name.value);
         }
-        let schema = Arc::new(Schema::new(output_fields));
-        let event_time = self.nodes[node].event_time;
+        let fields = fields.into_iter().map(|field| field.with_nullable(true));
+        let (schema, input_width) = (append_fields(&self.schema(node), fields), self.width(node));
         let kind = Kind::Unnest {
             column: indices[0],
             kept: (0..input_width).collect(),
             outer,
             number: unnested.number,
         };
-        relation.node = self.push(
-            &format!("{scope}.unnest"),
-            vec![node],
-            Arc::clone(&schema),
-            event_time,
-            kind,
-        )?;
+        relation.node = self.push_unary(&format!("{scope}.unnest"), node, schema.clone(), kind)?;
         relation.primary_key.clear();
-        let table = unnested.alias.map(|alias| alias.name.to_owned());
-        relation
-            .columns
-            .extend((input_width..schema.fields().len()).map(|index| Column {
-                table: table.clone(),
-                ..Column::new(schema.field(index).name(), Expr::column(&schema, index))
-            }));
+        for (name, expr) in named_columns(&schema).skip(input_width) {
+            relation.columns.push(Column {
+                table: unnested.alias.map(|alias| alias.name.to_owned()),
+                ..Column::new(name, expr)
+            });
+        }
         Ok(relation)
     }
 }

@@ -192,11 +192,8 @@ impl Planner {
             if !std::mem::replace(&mut reachable[index], true) {
                 let node = &self.nodes[index];
                 let inputs = node.inputs.iter().enumerate();
-                stack.extend(
-                    inputs
-                        .filter(|(port, _)| follows(&node.kind, *port))
-                        .map(|(_, input)| input),
-                );
+                let followed = inputs.filter(|(port, _)| follows(&node.kind, *port));
+                stack.extend(followed.map(|(_, input)| input));
             }
         }
         reachable

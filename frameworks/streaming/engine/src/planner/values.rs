@@ -52,11 +52,8 @@ impl Planner {
     }
 
     pub(super) fn one_row(&mut self, scope: &str) -> Result<Relation, PlanError> {
-        Ok(Relation::new(
-            self.sequence_source(1, scope)?.0,
-            Vec::new(),
-            Windows::None,
-        ))
+        let (node, _) = self.sequence_source(1, scope)?;
+        Ok(Relation::new(node, Vec::new(), Windows::None))
     }
 
     /// Adds a generator source of `rows` rows. Returns its node, and its column of row numbers, which start at 0.

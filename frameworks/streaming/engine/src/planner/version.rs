@@ -17,8 +17,8 @@ use crate::expr::compat::{self, PlannerVersion};
 use crate::plan::{Kind, Plan};
 
 pub(super) const SETTING: &str = "planner_version";
-/// The metadata key under which an [`Origin`] is stored in the output schema of a sink node. It is stored there because
-/// the public struct `Plan` cannot get a new field, and because a sink has no output rows to affect.
+/// The metadata key of the [`PlanOrigin`] in the output schema of a sink node. It is stored there because the public
+/// struct `Plan` cannot get a new field, and because a sink has no output rows to affect.
 const ORIGIN: &str = "proffer.origin";
 
 /// A script was planned with a different version than the job's state.
@@ -50,7 +50,7 @@ thread_local! {
 
 /// The script of a plan, and the arguments that it was planned with.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Origin {
+pub(super) struct PlanOrigin {
     pub(super) script: String,
     pub(super) mode: super::Mode,
     pub(super) version: u32,
@@ -125,7 +125,7 @@ fn record(script: PlannerVersion) {
     SCOPE.set(Some(scope));
 }
 
-impl Origin {
+impl PlanOrigin {
     /// Stores this in a plan. A plan without a sink does not run.
     pub(super) fn attach(&self, plan: &mut Plan) {
         let Some(sink) = plan.nodes.iter_mut().find(|node| matches!(node.kind, Kind::Sink(_))) else {
@@ -135,7 +135,7 @@ impl Origin {
         Arc::make_mut(&mut sink.schema).metadata.insert(ORIGIN.to_owned(), text);
     }
 
-    fn of(plan: &Plan) -> Option<Origin> {
+    fn of(plan: &Plan) -> Option<PlanOrigin> {
         let text = plan.nodes.iter().find_map(|node| node.schema.metadata.get(ORIGIN))?;
         serde_json::from_str(text).ok()
     }
@@ -149,7 +149,7 @@ impl Origin {
 /// Returns the plan to lower instead of this one, if the job's state has another version.
 pub(crate) fn replanned(plan: &Plan, connectors: &'static dyn Connectors) -> Option<Plan> {
     SCOPE.get()?;
-    let origin = Origin::of(plan)?;
+    let origin = PlanOrigin::of(plan)?;
     let version = PlannerVersion::from_number(origin.version)?;
     let target =
         state_version().filter(|state| *state != version && origin.plan(version, connectors).as_ref() == Some(plan));
@@ -182,7 +182,7 @@ mod tests {
             .unwrap()
             .0
             .unwrap();
-        assert_eq!(Origin::of(&replanned).unwrap().version, 1);
+        assert_eq!(PlanOrigin::of(&replanned).unwrap().version, 1);
         plan.nodes[0].name.push('2');
         assert_eq!([lowered(&plan, Some(V2)), lowered(&plan, Some(V1))], [Ok(V2), mismatch]);
 

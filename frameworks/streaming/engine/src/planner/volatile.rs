@@ -14,7 +14,7 @@ use sqlparser::tokenizer::{Location, Span};
 use super::builder::Planner;
 use super::changelog::ChangelogSettings;
 use super::error::PlanError;
-use super::relation::{Column, Relation, Windows, append_fields};
+use super::relation::{Column, Relation, Windows, append_fields, intern};
 use crate::batch::{Field, SchemaRef};
 use crate::expr::{Expr, Function, Value, compat};
 use crate::plan::{Kind, Plan, Properties, SourceSpec, UpdateMode, Window};
@@ -65,13 +65,13 @@ fn is_volatile_call(expr: &Expr) -> bool {
     is_random_call(expr) || matches!(expr.as_call(), Some((Function::Now, [])))
 }
 
+/// Returns the calls of RAND(), UUID() and NOW() whose values are not stored yet.
 fn calls<'a>(exprs: impl IntoIterator<Item = &'a Expr>) -> Vec<&'a Expr> {
     let (mut found, mut stack): (Vec<&Expr>, Vec<&Expr>) = (Vec::new(), exprs.into_iter().collect());
     while let Some(expr) = stack.pop() {
-        match expr.as_call() {
-            _ if is_volatile_call(expr) => found.push(expr),
-            Some((_, arguments)) => stack.extend(arguments),
-            None => {}
+        match is_volatile_call(expr) {
+            true => found.push(expr),
+            false => stack.extend(expr.arguments()),
         }
     }
     found.reverse();
@@ -94,7 +94,7 @@ fn calls_volatile_function(expr: &Expr) -> bool {
 }
 
 /// Returns the error message for a volatile expression on a changelog.
-pub(super) fn changelog_refusal(expr: &Expr) -> String {
+pub(super) fn changelog_error(expr: &Expr) -> String {
     let functions = expr.scalar_functions();
     match functions.iter().find(|function| !function.is_deterministic) {
         Some(model) if model.is_model() => format!(
@@ -123,13 +123,9 @@ pub(super) fn check_retractions(plan: &Plan, settings: &ChangelogSettings) -> Re
             _ => continue,
         };
         if let Some(expr) = exprs.iter().find(|expr| calls_volatile_function(expr)) {
-            let statement = node
-                .name
-                .split('.')
-                .next()
-                .and_then(|sink| settings.positions.get(sink)?.first());
-            let at = statement.copied().unwrap_or(Location::new(1, 1));
-            return Err(PlanError::new(at, changelog_refusal(expr)));
+            let statement = node.name.split('.').next().unwrap_or_default();
+            let at = settings.position(statement, 0).unwrap_or(Location::new(1, 1));
+            return Err(PlanError::new(at, changelog_error(expr)));
         }
     }
     Ok(())
@@ -142,20 +138,14 @@ pub(super) fn duplicated_calls<'a>(exprs: impl IntoIterator<Item = &'a Expr>) ->
     }
     let calls = calls(exprs);
     let is_repeated = |(index, call): &(usize, &&Expr)| is_random_call(call) && calls[..*index].contains(call);
-    calls
-        .iter()
-        .enumerate()
-        .filter(is_repeated)
-        .map(|(_, call)| (*call).clone())
-        .collect()
+    let repeated = calls.iter().enumerate().filter(is_repeated);
+    repeated.map(|(_, call)| (*call).clone()).collect()
 }
 
 fn distinct_calls<'a>(exprs: impl IntoIterator<Item = &'a Expr>) -> Vec<Expr> {
     let mut found: Vec<Expr> = Vec::new();
     for call in calls(exprs).into_iter().filter(|_| !compat::is_version_1()) {
-        if !found.contains(call) {
-            found.push(call.clone());
-        }
+        intern(&mut found, call);
     }
     found
 }

@@ -6,11 +6,12 @@ use sqlparser::tokenizer::Span;
 use super::binder::Binder;
 use super::builder::Planner;
 use super::error::{PlanError, listed};
-use super::literal::{Length, interval_length};
+use super::literal::interval_length;
 use super::relation::{
     Column, Pending, Relation, Windows, is_last_millisecond, last_millisecond, window_end, window_start,
 };
 use crate::batch::EVENT_TIME;
+use crate::calendar::Length;
 use crate::expr::{Expr, Function, compat};
 use crate::plan::{Kind, Node, Window};
 
@@ -73,14 +74,19 @@ impl<'a> WindowArguments<'a> {
         self.by_name(name).or_else(|| self.unnamed.pop_front())
     }
 
+    fn position(&self, name: &str) -> Option<usize> {
+        let mut named = self.named.iter();
+        named.position(|(key, _)| key.value.eq_ignore_ascii_case(name))
+    }
+
     pub(super) fn has(&self, name: &str) -> bool {
-        self.named.iter().any(|(key, _)| key.value.eq_ignore_ascii_case(name))
+        self.position(name).is_some()
     }
 
     /// Peeks at a named argument, or else the second positional one.
     pub(super) fn second(&self, name: &str) -> Option<&'a Ast> {
-        let named = self.named.iter().find(|(key, _)| key.value.eq_ignore_ascii_case(name));
-        named.map(|(_, ast)| *ast).or_else(|| self.unnamed.get(1).copied())
+        let named = self.position(name).map(|index| self.named[index].1);
+        named.or_else(|| self.unnamed.get(1).copied())
     }
 
     pub(super) fn finish(&self, usage: &str) -> Result<(), PlanError> {
@@ -92,11 +98,7 @@ impl<'a> WindowArguments<'a> {
     }
 
     pub(super) fn by_name(&mut self, name: &str) -> Option<&'a Ast> {
-        let index = self
-            .named
-            .iter()
-            .position(|(key, _)| key.value.eq_ignore_ascii_case(name))?;
-        Some(self.named.remove(index).1)
+        self.position(name).map(|index| self.named.remove(index).1)
     }
 
     pub(super) fn interval_ms(&self, ast: &Ast) -> Result<i64, PlanError> {
@@ -126,13 +128,12 @@ impl<'a> WindowArguments<'a> {
 }
 
 fn usage(name: &str) -> String {
-    let lengths = match name {
-        "TUMBLE" => "INTERVAL '10' SECOND",
-        "HOP" => "INTERVAL '2' SECOND, INTERVAL '10' SECOND), with the slide before the size,",
-        _ => "INTERVAL '30' SECOND), with the session gap,",
+    let call = match name {
+        "TUMBLE" => "TUMBLE(table, ts, INTERVAL '10' SECOND)",
+        "HOP" => "HOP(table, ts, INTERVAL '2' SECOND, INTERVAL '10' SECOND), with the slide before the size,",
+        _ => &format!("{name}(table, ts, INTERVAL '30' SECOND), with the session gap,"),
     };
-    let close = if name == "TUMBLE" { ")" } else { "" };
-    format!("expected {name}(table, ts, {lengths}{close} in FROM, or the same without the table in GROUP BY")
+    format!("expected {call} in FROM, or the same without the table in GROUP BY")
 }
 
 impl Planner {
@@ -230,14 +231,8 @@ impl Planner {
     ) -> Result<Pending, PlanError> {
         let event_time = self.nodes[relation.node].event_time;
         let window_end = event_time.filter(|_| self.window_ends.contains(&relation.node));
-        let mut pending = parse_window(
-            name,
-            arguments,
-            &relation.columns,
-            &self.nodes[relation.node],
-            window_end.is_some(),
-            span,
-        )?;
+        let node = &self.nodes[relation.node];
+        let mut pending = parse_window(name, arguments, &relation.columns, node, window_end.is_some(), span)?;
         let is_processing_time = matches!(pending.window, Window::Processing { .. });
         if let Some(table) = self
             .updating_table(relation.node, is_processing_time)
@@ -388,10 +383,7 @@ pub(super) fn time_column(
         return Ok(Some(event_time));
     }
     let named = columns.iter().find(|column| is_time(&column.expr));
-    let name = named.map_or_else(
-        || node.schema.field(event_time).name().clone(),
-        |column| column.name.clone(),
-    );
+    let name = named.map_or(node.schema.field(event_time).name(), |column| &column.name);
     plan_err!(
         ast.span(),
         "a window must use the event time column, which is `{name}` here"

@@ -562,3 +562,11 @@ fn a_script_that_was_accepted_before_is_planned_though_it_would_be_refused_today
         assert!(plan.is_ok(), "{query}: {:?}", plan.err().map(|error| error.to_string()));
     }
 }
+
+/// An expression that contains NaN does not equal itself.
+#[test]
+fn an_over_call_can_be_partitioned_by_an_expression_with_nan() {
+    let query = "SELECT SUM(price) OVER (PARTITION BY price + CAST('NaN' AS DOUBLE)) AS total FROM bid";
+    let plan = sql::plan(&format!("{TABLES} INSERT INTO output {query};")).unwrap();
+    assert_eq!(plan.explain().matches(": over SUM(price)").count(), 1);
+}

@@ -9,20 +9,16 @@ use super::ChangelogPlanner;
 use crate::batch::DataType;
 use crate::changes;
 use crate::expr::{Comparison, Expr, Value};
-use crate::plan::{Kind, Node, Plan, Step};
+use crate::plan::{Kind, Node, Step, any_join};
+use crate::planner::builder::base_node;
 use crate::planner::error::PlanError;
 
-/// Returns the first node at or upstream of `index` that is neither a filter nor a projection.
-fn origin(plan: &Plan, mut index: usize) -> usize {
-    while let Kind::Filter(_) | Kind::Project(_) = plan.nodes[index].kind {
-        index = plan.nodes[index].inputs[0];
-    }
-    index
-}
-
 impl ChangelogPlanner<'_> {
+    /// Returns true if a [`Kind::Latest`] reads the node, directly or through filters and projections.
     pub(super) fn is_normalized(&self, old: usize) -> bool {
-        let reads = |node: &Node| matches!(node.kind, Kind::Latest { .. }) && origin(self.plan, node.inputs[0]) == old;
+        let reads = |node: &Node| {
+            matches!(node.kind, Kind::Latest { .. }) && base_node(&self.plan.nodes, node.inputs[0]) == old
+        };
         self.plan.nodes.iter().any(reads)
     }
 
@@ -59,7 +55,7 @@ impl ChangelogPlanner<'_> {
     /// otherwise emits at the end of the input.
     pub(super) fn latest(&mut self, node: Node, keys: Vec<usize>, emits_updates: bool) -> usize {
         let input = self.changelog(node.inputs[0]);
-        match self.plan.nodes[origin(self.plan, node.inputs[0])].kind {
+        match self.plan.nodes[base_node(&self.plan.nodes, node.inputs[0])].kind {
             // The input is a window that already retracts its old rows, so the latest rows need not be stored again.
             Kind::Aggregate { .. } => input,
             _ if emits_updates => self.add_changelog_node(&node, vec![input], "", Step::Latest { keys }, None),
@@ -103,13 +99,7 @@ impl ChangelogPlanner<'_> {
     /// with the same table row as the row that it retracts.
     pub(super) fn updating_lookup(&mut self, index: usize) -> Result<usize, PlanError> {
         let node = self.plan.nodes[index].clone();
-        let Kind::TableJoin {
-            left_keys,
-            right_keys,
-            outer,
-            condition,
-        } = node.kind.clone()
-        else {
+        let any_join!(left_keys, right_keys, outer, condition) = node.kind.clone() else {
             unreachable!("the caller matched a table join")
         };
         self.check_deterministic(index, condition.as_slice())?;

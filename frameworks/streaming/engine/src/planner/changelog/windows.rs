@@ -4,7 +4,7 @@
 use super::ChangelogPlanner;
 use crate::expr::{Comparison, Expr, Function, Value};
 use crate::plan::{Kind, Node, Window};
-use crate::planner::builder::all;
+use crate::planner::builder::conjunction;
 use crate::planner::relation::{append_fields, window_fields};
 
 impl ChangelogPlanner<'_> {
@@ -68,10 +68,8 @@ impl ChangelogPlanner<'_> {
                 condition,
             } if !left_keys.is_empty() => {
                 let bound = |comparison: Comparison, ms: i64| {
-                    let (left, offset) = (
-                        Expr::column(&node.schema, left_time),
-                        Expr::literal(Value::Interval(ms)),
-                    );
+                    let left = Expr::column(&node.schema, left_time);
+                    let offset = Expr::literal(Value::Interval(ms));
                     let bound = Expr::arithmetic(Function::Add, left, offset).ok()?;
                     Expr::compare(comparison, Expr::column(&node.schema, width + right_time), bound).ok()
                 };
@@ -83,7 +81,7 @@ impl ChangelogPlanner<'_> {
                     left_keys,
                     right_keys,
                     outer,
-                    condition: all(bounds.into_iter().chain(condition).collect()),
+                    condition: conjunction(bounds.into_iter().chain(condition).collect()),
                 }
             }
             _ => return None,

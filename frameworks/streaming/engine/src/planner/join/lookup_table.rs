@@ -9,18 +9,15 @@ use super::{JoinSide, is_lookup_join};
 use crate::expr::Expr;
 use crate::options::OptionError;
 use crate::plan::{JoinKind, Kind, Node, SourceSpec};
-use crate::planner::builder::Planner;
-use crate::planner::error::{PlanError, listed};
+use crate::planner::builder::{Planner, base_node};
+use crate::planner::error::{PlanError, column_names};
 use crate::{capabilities, key};
 
 /// Returns the lookup table if a node is one, or only filters and projects one.
-pub(in crate::planner) fn lookup_table(nodes: &[Node], mut index: usize) -> Option<&SourceSpec> {
-    loop {
-        match &nodes[index].kind {
-            Kind::Filter(_) | Kind::Project(_) => index = nodes[index].inputs[0],
-            Kind::Source(spec) if capabilities::is_lookup(&spec.options) => return Some(spec),
-            _ => return None,
-        }
+pub(in crate::planner) fn lookup_table(nodes: &[Node], index: usize) -> Option<&SourceSpec> {
+    match &nodes[base_node(nodes, index)].kind {
+        Kind::Source(spec) if capabilities::is_lookup(&spec.options) => Some(spec),
+        _ => None,
     }
 }
 
@@ -43,10 +40,8 @@ impl Planner {
         }
         let mut key = spec.primary_key.iter().map(|column| spec.schema.field(*column));
         if let Some(field) = key.find(|field| !key::can_be_key(field.data_type())) {
-            return Err(OptionError::new(
-                field.name(),
-                "a scalar type in the key of a lookup table",
-            ));
+            let expected = "a scalar type in the key of a lookup table";
+            return Err(OptionError::new(field.name(), expected));
         }
         self.connectors
             .check_lookup(&spec.schema, &spec.primary_key, &spec.options)
@@ -82,12 +77,7 @@ impl Planner {
         }
         self.latest_rows(if side == 0 { right } else { left })?;
         if !is_lookup_join(left, right, join_type, on) {
-            let key = listed(
-                table
-                    .primary_key
-                    .iter()
-                    .map(|column| table.schema.field(*column).name()),
-            );
+            let key = column_names(&table.schema, &table.primary_key);
             return plan_err!(
                 span,
                 "a join with the lookup table `{name}` needs an equality for each primary key column: {key}; if the \

@@ -7,10 +7,11 @@ use sqlparser::ast::{
 use sqlparser::tokenizer::Span;
 
 use super::terms::PatternScope;
+use crate::calendar::Length;
 use crate::plan::{Quantifier, Regex, Skip, VARIABLES_MAX};
 use crate::planner::error::PlanError;
-use crate::planner::literal::{Length, interval_length};
-use crate::planner::parse::find;
+use crate::planner::literal::interval_length;
+use crate::planner::parse::find_index;
 use crate::planner::table_factor::Alias;
 
 pub(in crate::planner) struct MatchClause<'a> {
@@ -86,7 +87,7 @@ pub(super) fn regex(pattern: &MatchRecognizePattern, variables: &mut Vec<String>
             Regex::Repeat(Box::new(regex(inner, variables)?), quantifier(repetition))
         }
         MatchRecognizePattern::Symbol(MatchRecognizeSymbol::Named(name)) => {
-            let known = find(name, "pattern variable", variables.iter().map(String::as_str).zip(0..));
+            let known = find_index(name, "pattern variable", variables.iter().map(String::as_str));
             if known.is_err() && variables.len() <= VARIABLES_MAX {
                 variables.push(name.value.clone());
             }

@@ -15,7 +15,7 @@ use crate::planner::aggregate_function::{AggregateCall, is_aggregate};
 use crate::planner::binder::{Binder, arguments, is_star};
 use crate::planner::column_type::is_storable;
 use crate::planner::error::{AtPosition, PlanError};
-use crate::planner::parse::find;
+use crate::planner::parse::find_index;
 use crate::planner::relation::{Column, uses};
 
 /// The first placeholder column for terms. Those below it are references.
@@ -55,11 +55,7 @@ impl PatternScope {
     }
 
     pub(super) fn variable(&self, name: &Ident) -> Result<usize, PlanError> {
-        find(
-            name,
-            "pattern variable",
-            self.variables.iter().map(String::as_str).zip(0..),
-        )
+        find_index(name, "pattern variable", self.variables.iter().map(String::as_str))
     }
 
     /// The references: first the input's columns without a variable, then those of each variable.
@@ -232,12 +228,10 @@ impl Binder<'_> {
                 all_rows_of = Some(1 << self.pattern_scope().variable(variable)?);
             }
         }
-        let mut values = Vec::new();
-        if all_rows_of.is_none() {
-            for argument in arguments(call)? {
-                values.push(self.bind(argument)?);
-            }
-        }
+        let values = match all_rows_of {
+            Some(_) => Vec::new(),
+            None => self.bind_all(arguments(call)?)?,
+        };
         let written = values.first().cloned();
         let aggregate = AggregateCall::new(name, values, false, None).at(span)?;
         let access = Access::Aggregate(Aggregate {

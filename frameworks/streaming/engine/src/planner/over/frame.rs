@@ -7,16 +7,16 @@ use sqlparser::ast::{
 use sqlparser::tokenizer::Span;
 
 use crate::batch::{DataType, EVENT_TIME};
+use crate::calendar::{DAY, Length};
 use crate::expr::{Expr, Function, Value, common_type, compat};
 use crate::plan::{Bound, Descending, Frame};
 use crate::planner::binder::Binder;
 use crate::planner::decorrelation::KEY_WINDOW;
 use crate::planner::error::PlanError;
-use crate::planner::literal::{Length, interval_length};
+use crate::planner::literal::interval_length;
 
 /// Limit on `n` in `n PRECEDING` and `n FOLLOWING` of a ROWS or GROUPS frame.
 const DISTANCE_MAX: i32 = 100_000;
-const DAY_MS: i64 = 86_400_000;
 
 /// Resolves the window of OVER by merging it with the named windows that it references. A named window may reference an
 /// earlier one.
@@ -135,19 +135,15 @@ pub(super) fn frame(spec: &WindowSpec, order: &mut [(Expr, Descending)], span: S
     }
     let [start_offset, end_offset] = distances;
     let start = start.bound(*units, start_offset, &key_type).map_err(plan_error)?;
-    Ok(
-        match (start, end.bound(*units, end_offset, &key_type).map_err(plan_error)?) {
-            (Bound::Unbounded, Bound::Unbounded) => Frame::All,
-            (Bound::Unbounded, Bound::Rows(0)) => Frame::Before { peers: false },
-            (Bound::Unbounded, Bound::Groups(0)) => Frame::Before { peers: true },
-            (Bound::Rows(rows @ ..=0), Bound::Rows(0)) => Frame::Rows(rows.unsigned_abs() as usize),
-            (start, end) => Frame::Between {
-                start,
-                end,
-                key: order.len().saturating_sub(1),
-            },
-        },
-    )
+    let end = end.bound(*units, end_offset, &key_type).map_err(plan_error)?;
+    let key = order.len().saturating_sub(1);
+    Ok(match (start, end) {
+        (Bound::Unbounded, Bound::Unbounded) => Frame::All,
+        (Bound::Unbounded, Bound::Rows(0)) => Frame::Before { peers: false },
+        (Bound::Unbounded, Bound::Groups(0)) => Frame::Before { peers: true },
+        (Bound::Rows(rows @ ..=0), Bound::Rows(0)) => Frame::Rows(rows.unsigned_abs() as usize),
+        _ => Frame::Between { start, end, key },
+    })
 }
 
 #[derive(Clone, Copy, PartialEq, PartialOrd)]
@@ -225,7 +221,7 @@ impl FrameEdge<'_> {
                 i64::try_from(*digits).map_err(|_| "the RANGE offset has more than 18 digits")?
             }
             (Value::Interval(ms), key) if *key == EVENT_TIME => *ms,
-            (Value::Interval(ms), DataType::Date32) if ms % DAY_MS == 0 => ms / DAY_MS,
+            (Value::Interval(ms), DataType::Date32) if ms % DAY == 0 => ms / DAY,
             _ => return Err(invalid_offset),
         };
         match smallest_units {

@@ -78,7 +78,7 @@ impl ScriptParser<'_> {
         self.list(|parser| Ok((parser.ident("the name of a parameter")?, parser.declared_type()?)))
     }
 
-    fn declared_type(&mut self) -> Result<DeclaredType, PlanError> {
+    pub(super) fn declared_type(&mut self) -> Result<DeclaredType, PlanError> {
         let at = self.position();
         let data_type = parse_type(&mut self.parser).map_err(|error| self.parse_error(error))?;
         Ok((data_type, at))

@@ -15,6 +15,7 @@ use crate::planner::over::{BoundOver, OverCalls};
 use crate::planner::relation::{self, Column, Ranking, Relation, uses};
 use crate::planner::scalar_subquery::Subquery;
 
+/// A bound expression of the select list.
 pub(super) struct Item {
     name: String,
     expr: Expr,
@@ -83,23 +84,15 @@ impl SelectList {
         }
         if let Some(qualify) = &select.qualify {
             binder.columns = &columns;
-            items.push(Item::new(
-                QUALIFY.to_owned(),
-                binder.condition(qualify)?,
-                qualify.span(),
-                true,
-            ));
+            let condition = binder.condition(qualify)?;
+            items.push(Item::new(QUALIFY.to_owned(), condition, qualify.span(), true));
             binder.columns = &relation.columns;
         }
         binder.ranking = None;
         items.extend(bind_sort_keys(select, order, &items, &mut binder)?);
         binder.overs = None;
         binder.columns = &columns;
-        let having = select
-            .having
-            .as_ref()
-            .map(|having| binder.condition(having))
-            .transpose()?;
+        let having = select.having.as_ref().map(|ast| binder.condition(ast)).transpose()?;
         if let Some(ast) = &select.having
             && having.as_ref().is_some_and(has_over)
             && !compat::is_stored_v1_job()
@@ -144,10 +137,7 @@ impl SelectList {
             split(expr, name, *span);
         }
         let span = outer.items.first().map_or(Span::empty(), |item| item.span);
-        let ranked = outer.ranking.iter_mut().flat_map(|ranking| {
-            let order = ranking.order.iter_mut().map(|(by, _)| by);
-            ranking.partition.iter_mut().chain(order)
-        });
+        let ranked = outer.ranking.iter_mut().flat_map(Ranking::exprs);
         for expr in ranked.chain(outer.overs.iter_mut().flat_map(BoundOver::exprs)) {
             split(expr, "value", span);
         }

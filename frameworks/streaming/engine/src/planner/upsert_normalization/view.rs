@@ -9,9 +9,9 @@ use std::sync::Arc;
 use crate::batch::{Field, Schema};
 use crate::expr::{CallError, Expr, compat};
 use crate::plan::{JoinKind, Kind, any_join, projected};
-use crate::planner::builder::{Planner, all};
+use crate::planner::builder::{Planner, base_node, conjunction};
 use crate::planner::error::PlanError;
-use crate::planner::relation::{Relation, Windows, inlined};
+use crate::planner::relation::{Relation, Windows, inlined, named_columns};
 use crate::planner::volatile::is_random;
 
 /// Limit on a view's expressions after inlining, which can double their size at each projection. A view that exceeds it
@@ -41,14 +41,9 @@ impl Planner {
     }
 
     /// If a node only filters and projects a TABLE, returns that table's source node.
-    pub(super) fn base_table(&self, mut index: usize) -> Option<usize> {
-        loop {
-            match &self.nodes[index].kind {
-                Kind::Filter(_) | Kind::Project(_) => index = self.nodes[index].inputs[0],
-                Kind::Source(spec) if !spec.primary_key.is_empty() => return Some(index),
-                _ => return None,
-            }
-        }
+    pub(super) fn base_table(&self, index: usize) -> Option<usize> {
+        let base = base_node(&self.nodes, index);
+        matches!(&self.nodes[base].kind, Kind::Source(spec) if !spec.primary_key.is_empty()).then_some(base)
     }
 
     /// Inlines the filters and projections between a node and its table. Returns `None` if `accepts` rejects an
@@ -59,9 +54,7 @@ impl Planner {
         let schema = &self.nodes[table].schema;
         let mut view = View {
             table,
-            columns: (0..schema.fields().len())
-                .map(|column| Expr::column(schema, column))
-                .collect(),
+            columns: named_columns(schema).map(|(_, column)| column).collect(),
             conditions: Vec::new(),
         };
         for step in chain.collect::<Vec<_>>().into_iter().rev() {
@@ -91,7 +84,7 @@ impl Planner {
 
     fn hoist(&mut self, index: usize, view: &View) -> Result<(), PlanError> {
         let mut join = self.nodes[index].clone();
-        let width = self.nodes[join.inputs[0]].schema.fields().len();
+        let width = self.width(join.inputs[0]);
         let to_table_column = |column: &mut usize| *column = view.columns[*column].as_column().unwrap_or_default();
         if let Kind::VersionJoin { right_time, .. } = &mut join.kind {
             to_table_column(right_time);
@@ -110,7 +103,7 @@ impl Planner {
         let mut columns: Vec<Expr> = (0..width).map(|column| Expr::column(&schema, column)).collect();
         columns.extend(view.columns.iter().map(over_join));
         let join_condition = condition.iter().map(|condition| inlined(condition, &columns));
-        *condition = all(view.conditions.iter().map(over_join).chain(join_condition).collect());
+        *condition = conjunction(view.conditions.iter().map(over_join).chain(join_condition).collect());
         if is_outer {
             let key = Expr::column(&schema, width + right_keys[0]);
             for column in &mut columns[width..] {
