@@ -6,39 +6,31 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use super::origin::{unexpected_option, with};
+use super::origin::Endpoint;
 use super::record::{schema, type_fingerprint};
 use super::stateless::for_each;
 use super::{JobError, Record};
 use crate::batch::RecordBatch;
-use crate::connect::{self, ConnectError, OptionError, Sink, SinkContext};
+use crate::connect::{self, ConnectError, Sink, SinkContext};
 use crate::dataflow::OpenSink;
 use crate::state::codec::{Reader, put_bytes};
 
 /// A sink for the records of a stream.
 pub struct Destination<T> {
-    target: SinkKind,
+    target: Endpoint<OpenSink>,
     marker: PhantomData<fn() -> T>,
-}
-
-enum SinkKind {
-    Connector(BTreeMap<String, String>),
-    Open(OpenSink, Option<OptionError>),
 }
 
 impl<T> fmt::Debug for Destination<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.target {
-            SinkKind::Connector(options) => f.debug_tuple("Destination").field(options).finish(),
-            SinkKind::Open(..) => f.write_str("Destination"),
-        }
+        self.target.debug("Destination", f)
     }
 }
 
 type WriteResult = Result<(), Box<dyn Error + Send + Sync>>;
 
 impl<T: Record> Destination<T> {
-    fn new(target: SinkKind) -> Destination<T> {
+    fn new(target: Endpoint<OpenSink>) -> Destination<T> {
         Destination {
             target,
             marker: PhantomData,
@@ -47,15 +39,12 @@ impl<T: Record> Destination<T> {
 
     /// A built-in connector, as in SQL's `WITH (connector = '...')`.
     pub fn connector(name: &str) -> Destination<T> {
-        Destination::new(SinkKind::Connector([("connector".to_owned(), name.to_owned())].into()))
+        Destination::new(Endpoint::connector(name))
     }
 
     /// Sets a connector option, as in SQL.
     pub fn with(mut self, key: &str, value: impl ToString) -> Destination<T> {
-        match &mut self.target {
-            SinkKind::Connector(options) => with(options, key, &value),
-            SinkKind::Open(_, invalid) => *invalid = Some(unexpected_option(key)),
-        }
+        self.target.set_option(key, value.to_string());
         self
     }
 
@@ -101,23 +90,15 @@ impl<T: Record> Destination<T> {
 
     /// A custom sink.
     pub fn custom(open: impl FnOnce(&SinkContext) -> Result<Box<dyn Sink>, ConnectError> + 'static) -> Destination<T> {
-        Destination::new(SinkKind::Open(Box::new(open), None))
+        Destination::new(Endpoint::Custom(Box::new(open), None))
     }
 
     pub(super) fn open(self, name: &str) -> Result<OpenSink, JobError> {
-        let invalid = |source| JobError::Options {
-            name: name.to_owned(),
-            source,
-        };
-        match self.target {
-            SinkKind::Open(_, Some(error)) => Err(invalid(error)),
-            SinkKind::Open(open, None) => Ok(open),
-            SinkKind::Connector(options) => {
-                let schema = schema::<T>();
-                connect::check_sink(&schema, &options).map_err(invalid)?;
-                Ok(Box::new(move |context| connect::open_sink(&schema, &options, context)))
-            }
-        }
+        self.target.into_open(name, |options| {
+            let schema = schema::<T>();
+            connect::check_sink(&schema, &options)?;
+            Ok(Box::new(move |context| connect::open_sink(&schema, &options, context)))
+        })
     }
 }
 

@@ -12,38 +12,38 @@ use crate::dataflow::{Body, Vertex};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum TimeRequirement {
     /// The step works without event time. Its event-time timers then fire at the end of the input.
-    Nothing,
+    None,
     /// All inputs need a watermark.
-    Time,
+    EventTime,
     /// The step is a lookup join. It needs no event time, and its second input is the table.
-    Table,
+    LookupJoin,
 }
 
 /// Checks the event time requirements of all steps. Returns the sources without event time that only feed lookup
 /// tables, and so must not hold back the watermark.
 pub(super) fn check_event_times(
     vertices: &[(Vertex, bool)],
-    time_requirement: &[(usize, TimeRequirement)],
+    requirements: &[(usize, TimeRequirement)],
     exempt_sources: &HashSet<String>,
 ) -> Result<Vec<String>, JobError> {
-    let tables: HashSet<usize> = time_requirement
+    let lookups = requirements
         .iter()
-        .filter_map(|(vertex, time_requirement)| (*time_requirement == TimeRequirement::Table).then_some(*vertex))
-        .collect();
+        .filter(|(_, kind)| *kind == TimeRequirement::LookupJoin);
+    let lookups: HashSet<usize> = lookups.map(|(vertex, _)| *vertex).collect();
     let (mut looked_up, mut waited_for) = (BTreeSet::new(), BTreeSet::new());
-    for (vertex, time_requirement) in time_requirement {
+    for (vertex, requirement) in requirements {
         let inputs = vertices[*vertex].0.inputs.iter().enumerate();
         for (port, input) in inputs {
             let mut sources = BTreeSet::new();
-            sources_without_time(vertices, &tables, input.from, &mut sources);
+            sources_without_time(vertices, &lookups, input.from, &mut sources);
             sources.retain(|source| !exempt_sources.contains(&vertices[*source].0.name));
-            if let (TimeRequirement::Time, Some(source)) = (time_requirement, sources.first()) {
+            if let (TimeRequirement::EventTime, Some(source)) = (requirement, sources.first()) {
                 return Err(JobError::Time {
                     step: vertices[*vertex].0.name.clone(),
                     source_name: vertices[*source].0.name.clone(),
                 });
             }
-            let is_table = *time_requirement == TimeRequirement::Table && port == 1;
+            let is_table = *requirement == TimeRequirement::LookupJoin && port == 1;
             if is_table { &mut looked_up } else { &mut waited_for }.extend(sources);
         }
     }
@@ -53,11 +53,11 @@ pub(super) fn check_event_times(
     Ok(names.collect())
 }
 
-/// Collects the sources without event time upstream of `vertex`. `tables` are the lookup joins, whose table input is
+/// Collects the sources without event time upstream of `vertex`. `lookups` are the lookup joins, whose table input is
 /// skipped.
 fn sources_without_time(
     vertices: &[(Vertex, bool)],
-    tables: &HashSet<usize>,
+    lookups: &HashSet<usize>,
     vertex: usize,
     sources: &mut BTreeSet<usize>,
 ) {
@@ -65,12 +65,8 @@ fn sources_without_time(
     if matches!(current.body, Body::Source { event_times: None, .. }) {
         sources.insert(vertex);
     }
-    let inputs = if tables.contains(&vertex) {
-        &current.inputs[..1]
-    } else {
-        &current.inputs
-    };
-    inputs
-        .iter()
-        .for_each(|input| sources_without_time(vertices, tables, input.from, sources));
+    let followed = if lookups.contains(&vertex) { 1 } else { usize::MAX };
+    for input in current.inputs.iter().take(followed) {
+        sources_without_time(vertices, lookups, input.from, sources);
+    }
 }

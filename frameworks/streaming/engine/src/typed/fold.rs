@@ -50,7 +50,7 @@ impl<A: State> State for Windows<A> {
     }
 }
 
-/// The closures of a fold.
+/// A [`Process`] that folds the records of each window into an accumulator.
 pub(super) struct Fold<T, A, V, Add, Merge, Finish> {
     window: Window,
     late: Option<Side<T>>,
@@ -84,15 +84,12 @@ where
         let index = windows.partition_point(|window| window.start < start);
         let is_new = windows.get(index).is_none_or(|window| window.start != start);
         if is_new {
-            let accumulator = A::default();
-            windows.insert(
-                index,
-                OpenWindow {
-                    start,
-                    end,
-                    accumulator,
-                },
-            );
+            let window = OpenWindow {
+                start,
+                end,
+                accumulator: A::default(),
+            };
+            windows.insert(index, window);
         }
         (self.add)(&mut windows[index].accumulator, record);
         is_new
@@ -123,14 +120,12 @@ where
             ends.push(window.end);
         }
         (self.add)(&mut accumulator, record);
-        windows.insert(
-            first,
-            OpenWindow {
-                start,
-                end,
-                accumulator,
-            },
-        );
+        let session = OpenWindow {
+            start,
+            end,
+            accumulator,
+        };
+        windows.insert(first, session);
         (ends, end)
     }
 }
@@ -145,10 +140,7 @@ fn session_close_timer(end: i64) -> Timer {
     Timer::Event(Timestamp::from_millis(end))
 }
 
-/// A [`Fold`] as a process.
-pub(super) struct FoldProcess<F>(pub(super) F);
-
-impl<K, T, A, V, Add, Merge, Finish> Process<K, T> for FoldProcess<Fold<T, A, V, Add, Merge, Finish>>
+impl<K, T, A, V, Add, Merge, Finish> Process<K, T> for Fold<T, A, V, Add, Merge, Finish>
 where
     K: Key,
     T: Timed,
@@ -165,7 +157,7 @@ where
         let time = record.time().millis();
         let watermark = context.watermark().map_or(i64::MIN, Timestamp::millis);
         let mut is_accepted = false;
-        match self.0.window.0 {
+        match self.window.0 {
             Kind::Hop { size_ms, slide_ms } => {
                 let slices = if size_ms == slide_ms {
                     Slices::tumble(size_ms, 0)
@@ -176,7 +168,7 @@ where
                     let end = slices.end_of_window(start);
                     if end - 1 > watermark {
                         is_accepted = true;
-                        if self.0.add_to_window(&mut windows.0, (start, end), record) {
+                        if self.add_to_window(&mut windows.0, (start, end), record) {
                             context.set(close_timer(end));
                         }
                     }
@@ -188,14 +180,14 @@ where
                     |window: &OpenWindow<A>| window.start <= time.saturating_add(gap_ms) && time <= window.end;
                 if !is_late_alone || windows.0.iter().any(touches) {
                     is_accepted = true;
-                    let (ends, end) = self.0.add_to_session(&mut windows.0, time, gap_ms, record);
+                    let (ends, end) = self.add_to_session(&mut windows.0, time, gap_ms, record);
                     ends.into_iter()
                         .for_each(|end| context.cancel(session_close_timer(end)));
                     context.set(session_close_timer(end));
                 }
             }
         }
-        if let (false, Some(late)) = (is_accepted, self.0.late) {
+        if let (false, Some(late)) = (is_accepted, self.late) {
             context.emit_to(late, record);
         }
         if windows.0.is_empty() {
@@ -205,23 +197,18 @@ where
 
     /// A session is emitted after its last millisecond.
     fn delay(&self) -> Duration {
-        match self.0.window.0 {
+        match self.window.0 {
             Kind::Hop { .. } => Duration::ZERO,
             Kind::Session { .. } => Duration::from_millis(1),
         }
     }
 
     fn timer(&mut self, timer: Timer, windows: &mut Windows<A>, context: &mut Context<'_, K, Self::Output>) {
-        let is_session = matches!(self.0.window.0, Kind::Session { .. });
+        let is_session = matches!(self.window.0, Kind::Session { .. });
         windows.0.retain(|window| {
             // Snapshots of earlier versions have timers for the last millisecond of sessions, too.
             let ends = timer == close_timer(window.end) || (is_session && timer == session_close_timer(window.end));
-            let value = if ends {
-                (self.0.finish)(&window.accumulator)
-            } else {
-                None
-            };
-            if let Some(value) = value {
+            if ends && let Some(value) = (self.finish)(&window.accumulator) {
                 context.emit(&InWindow {
                     key: context.key().clone(),
                     start: Timestamp::from_millis(window.start),

@@ -1,10 +1,9 @@
 //! The definition of a job in the typed API.
 
 use std::fmt;
-use std::rc::Rc;
 use std::sync::Arc;
 
-use super::nodes::{Node, Shared, Step, StepOutput};
+use super::nodes::{Node, SharedNodes, Step, StepOutput};
 use super::query;
 use super::record::schema;
 use super::stateless::CheckSchema;
@@ -124,7 +123,7 @@ impl Job {
     /// Builds the dataflow graph, which is the same on every worker. Does no I/O.
     pub fn graph(&self) -> Result<Graph, JobError> {
         let flow = Flow {
-            nodes: Shared::default(),
+            nodes: SharedNodes::default(),
         };
         (self.build)(&flow);
         let nodes = std::mem::take(&mut *flow.nodes.borrow_mut());
@@ -150,7 +149,7 @@ impl Job {
 
 /// The builder that creates the source streams of a job.
 pub struct Flow {
-    nodes: Shared,
+    nodes: SharedNodes,
 }
 
 impl fmt::Debug for Flow {
@@ -205,6 +204,6 @@ impl Flow {
     /// stream are not fed back into it.
     pub fn dead_letters(&self) -> Stream<DeadLetter> {
         let output = self.nodes.borrow_mut().dead_letters();
-        Stream::at(&Rc::clone(&self.nodes), output)
+        Stream::at(&self.nodes, output)
     }
 }

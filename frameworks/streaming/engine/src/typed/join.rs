@@ -4,16 +4,15 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::event_time_check::TimeRequirement;
-use super::keyed::{Keyed, key_columns, stateful};
-use super::nodes::{OperatorFactory, Shared, StepOutput};
+use super::keyed::Keyed;
+use super::nodes::{Node, OperatorFactory, Step};
 use super::record::schema;
-use super::side_output::Sides;
-use super::stateless::{Prepare, SelectColumns};
+use super::side_output::SideOutputs;
+use super::stateless::SelectColumns;
 use super::timestamp::millis;
 use super::{Key, Record, Stream, Timed, Timestamp};
 use crate::batch::SchemaRef;
-use crate::operators::Operator;
-use crate::operators::join::Shape;
+use crate::operators::join::JoinSpec;
 use crate::operators::join::lookup::LookupJoin;
 use crate::operators::join::stream::{StreamJoin, TimeBounds};
 use crate::plan::JoinKind;
@@ -75,32 +74,22 @@ impl<K: Key, T: Timed, F: FnMut(&T) -> K + 'static> Keyed<K, T, F> {
         // A joined pair's event time can be up to `delay_ms` before that of its later record, so the output watermark
         // is delayed by as much.
         let delay_ms = bounds.upper_ms.max(-bounds.lower_ms);
-        let shape = Shape {
+        let spec = JoinSpec {
             inputs: [schema::<KeyedAndTimed<K, T>>(), schema::<KeyedAndTimed<K, R>>()],
             schema: output,
             keys: [keys.clone(), keys],
             outer,
             condition: None,
         };
-        let join_schema = shape.schema.clone();
-        let join = move || Box::new(StreamJoin::new(&shape, Some(bounds), delay_ms)) as Box<dyn Operator>;
-        let skip = K::WIDTH + 1;
-        pairs::<K, P>(
-            &left.nodes,
-            [left.output, right.output],
-            [(skip, T::WIDTH), (skip, R::WIDTH)],
-            (join_schema, TimeRequirement::Time),
-            join,
-        )
+        let join_schema = spec.schema.clone();
+        let make: OperatorFactory = Box::new(move |_| Box::new(StreamJoin::new(&spec, Some(bounds), delay_ms)));
+        add_join::<K, T, R, _, _>([left, right], join_schema, TimeRequirement::EventTime, make)
     }
 
     /// Prefixes each record with its key and its event time.
-    fn with_key_and_time(self) -> Stream<KeyedAndTimed<K, T>> {
+    fn with_key_and_time(self) -> Stream<(K, Timestamp)> {
         let Keyed { stream, mut key, .. } = self;
-        stream.stateless("key", false, move |_| {
-            let prepare = move |row: &T| (key(row), row.time());
-            Box::new(Prepare::new(prepare, schema::<KeyedAndTimed<K, T>>()))
-        })
+        stream.prepare(schema::<KeyedAndTimed<K, T>>(), move |row| (key(row), row.time()))
     }
 }
 
@@ -110,51 +99,39 @@ impl<K: Key, T: Record, F: FnMut(&T) -> K + 'static> Keyed<K, T, F> {
     pub fn look_up<R: Record, G: FnMut(&R) -> K + 'static>(self, table: Keyed<K, R, G>) -> Stream<(T, Option<R>)> {
         let (left, right) = (self.with_key(), table.with_key());
         let keys: Vec<usize> = (0..K::WIDTH).collect();
-        let shape = Shape {
+        let spec = JoinSpec {
             inputs: [schema::<(K, T)>(), schema::<(K, R)>()],
             schema: schema::<((K, T), Option<(K, R)>)>(),
             keys: [keys.clone(), keys],
             outer: JoinKind::Left,
             condition: None,
         };
-        let join_schema = shape.schema.clone();
-        let join = move || Box::new(LookupJoin::new(&shape)) as Box<dyn Operator>;
-        let columns = [(K::WIDTH, T::WIDTH), (K::WIDTH, R::WIDTH)];
-        pairs::<K, _>(
-            &left.nodes,
-            [left.output, right.output],
-            columns,
-            (join_schema, TimeRequirement::Table),
-            join,
-        )
+        let join_schema = spec.schema.clone();
+        let make: OperatorFactory = Box::new(move |_| Box::new(LookupJoin::new(&spec)));
+        add_join::<K, T, R, _, _>([left, right], join_schema, TimeRequirement::LookupJoin, make)
     }
 }
 
-/// Adds a join, and a projection to the records. Each side is given as the number of columns to skip and to keep.
-fn pairs<K: Record, P: Record>(
-    nodes: &Shared,
-    inputs: [StepOutput; 2],
-    [left, right]: [(usize, usize); 2],
-    (join_schema, time_requirement): (SchemaRef, TimeRequirement),
-    join: impl FnOnce() -> Box<dyn Operator> + 'static,
+/// Adds a join, and a projection to the pair `P` of the left record `L` and the right record `R`. In both inputs, the
+/// record follows a `Prefix` that starts with the key `K`.
+fn add_join<K: Record, L: Record, R: Record, Prefix: Record, P: Record>(
+    [left, right]: [Stream<Prefix>; 2],
+    join_schema: SchemaRef,
+    time_requirement: TimeRequirement,
+    make: OperatorFactory,
 ) -> Stream<P> {
-    let right_start = left.0 + left.1 + right.0;
+    let left_columns = Prefix::WIDTH..Prefix::WIDTH + L::WIDTH;
+    let right_start = left_columns.end + Prefix::WIDTH;
     let select = SelectColumns {
-        columns: (left.0..left.0 + left.1)
-            .chain(right_start..right_start + right.1)
-            .collect(),
+        columns: left_columns.chain(right_start..right_start + R::WIDTH).collect(),
         schema: schema::<P>(),
     };
-    let inputs = inputs.map(|input| (input, key_columns::<K>())).into();
-    let make: OperatorFactory = Box::new(|_| join());
-    let pairs: Stream<P> = stateful(
-        nodes,
-        "join",
-        inputs,
-        join_schema,
-        Rc::new(Sides::Nothing),
-        time_requirement,
+    let step = Step::Operator {
         make,
-    );
+        sides: Rc::new(SideOutputs::None),
+        time_requirement,
+    };
+    let node = Node::keyed::<K>("join", &[left.output, right.output], join_schema, step);
+    let pairs: Stream<P> = Stream::at(&left.nodes, left.nodes.borrow_mut().add(node));
     pairs.stateless("pairs", false, move |_| Box::new(select))
 }

@@ -6,17 +6,13 @@ use std::rc::Rc;
 
 use super::aggregate::{Aggregates, Count, Of};
 use super::event_time_check::TimeRequirement;
-use super::nodes::{Node, OperatorFactory, Shared, Step, StepOutput};
 use super::process::{Context, Process};
 use super::processor::Processor;
 use super::record::schema;
-use super::side_output::Sides;
+use super::side_output::SideOutputs;
 use super::state::OptionalRecord;
-use super::stateless::Prepare;
 use super::window::{Window, Windowed};
 use super::{Record, State, Stream, Timed};
-use crate::batch::SchemaRef;
-use crate::dataflow::Route;
 use crate::operators::aggregate::WindowAggregate;
 use crate::plan;
 
@@ -42,35 +38,6 @@ impl<K, T, F> fmt::Debug for Keyed<K, T, F> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Keyed").field(&self.stream).finish()
     }
-}
-
-/// Routes rows by their leading key columns.
-pub(super) fn key_columns<K: Record>() -> Route {
-    Route::ByKey((0..K::WIDTH).collect())
-}
-
-pub(super) fn stateful<U>(
-    nodes: &Shared,
-    kind: &'static str,
-    inputs: Vec<(StepOutput, Route)>,
-    schema: SchemaRef,
-    sides: Rc<Sides>,
-    time_requirement: TimeRequirement,
-    make: OperatorFactory,
-) -> Stream<U> {
-    let step_output = nodes.borrow_mut().add(Node {
-        kind,
-        name: None,
-        inputs,
-        schema,
-        event_time: None,
-        step: Step::Operator {
-            make,
-            sides,
-            time_requirement,
-        },
-    });
-    Stream::at(nodes, step_output)
 }
 
 impl<K: Record, T: Record, F: FnMut(&T) -> K + 'static> Keyed<K, T, F> {
@@ -122,37 +89,24 @@ impl<K: Record, T: Record, F: FnMut(&T) -> K + 'static> Keyed<K, T, F> {
         let mut calls = Vec::new();
         aggregates.plan(K::WIDTH, &mut calls);
         let (input, output) = (schema::<(K, A::Arguments)>(), schema::<(K, A::Results)>());
-        let prepared = input.clone();
-        let keyed = stream.stateless::<(K, A::Arguments)>("key", false, move |_| {
-            Box::new(Prepare::new(
-                move |row: &T| (key(row), aggregates.arguments(row)),
-                prepared,
+        let keyed = stream.prepare(input.clone(), move |row| (key(row), aggregates.arguments(row)));
+        let keys: Vec<usize> = (0..K::WIDTH).collect();
+        keyed.stateful::<K, _>(kind, Rc::new(SideOutputs::None), TimeRequirement::None, move |_| {
+            Box::new(WindowAggregate::new(
+                &input,
+                output,
+                plan::Window::Global,
+                &keys,
+                &calls,
+                0,
             ))
-        });
-        let output_schema = output.clone();
-        let make: OperatorFactory = Box::new(move |_| {
-            let keys: Vec<usize> = (0..K::WIDTH).collect();
-            let operator = WindowAggregate::new(&input, output_schema, plan::Window::Global, &keys, &calls, 0);
-            Box::new(operator)
-        });
-        let inputs = vec![(keyed.output, key_columns::<K>())];
-        stateful(
-            &keyed.nodes,
-            kind,
-            inputs,
-            output,
-            Rc::new(Sides::Nothing),
-            TimeRequirement::Nothing,
-            make,
-        )
+        })
     }
 
-    pub(super) fn with_key(self) -> Stream<(K, T)> {
+    /// Prefixes each record with its key.
+    pub(super) fn with_key(self) -> Stream<(K,)> {
         let Keyed { stream, mut key, .. } = self;
-        stream.stateless("key", false, move |_| {
-            let prepare: Prepare<T, (K,), _> = Prepare::new(move |row: &T| (key(row),), schema::<(K, T)>());
-            Box::new(prepare)
-        })
+        stream.prepare(schema::<(K, T)>(), move |row| (key(row),))
     }
 
     /// Runs a [`Process`] for each key, with state, timers and side outputs.
@@ -160,7 +114,7 @@ impl<K: Record, T: Record, F: FnMut(&T) -> K + 'static> Keyed<K, T, F> {
     where
         K: Key,
     {
-        self.add_process("process", TimeRequirement::Nothing, process)
+        self.add_process("process", TimeRequirement::None, process)
     }
 
     pub(super) fn add_process<P: Process<K, T>>(
@@ -173,20 +127,10 @@ impl<K: Record, T: Record, F: FnMut(&T) -> K + 'static> Keyed<K, T, F> {
         K: Key,
     {
         let keyed = self.with_key();
-        let sides = Rc::new(Sides::named());
-        let shared_sides = Rc::clone(&sides);
-        let make: OperatorFactory =
-            Box::new(move |step| Box::new(Processor::<K, T, P>::new(process, step, shared_sides)));
-        let inputs = vec![(keyed.output, key_columns::<K>())];
-        stateful(
-            &keyed.nodes,
-            kind,
-            inputs,
-            schema::<P::Output>(),
-            sides,
-            time_requirement,
-            make,
-        )
+        let sides = Rc::new(SideOutputs::named());
+        keyed.stateful::<K, _>(kind, Rc::clone(&sides), time_requirement, move |step| {
+            Box::new(Processor::<K, T, P>::new(process, step, sides))
+        })
     }
 
     /// Maps each record to any number of records, with mutable state per key.
@@ -201,7 +145,7 @@ impl<K: Record, T: Record, F: FnMut(&T) -> K + 'static> Keyed<K, T, F> {
             make,
             marker: PhantomData::<fn() -> (S, U, I)>,
         };
-        self.add_process("scan", TimeRequirement::Nothing, scan)
+        self.add_process("scan", TimeRequirement::None, scan)
     }
 
     /// Combines the records of each key, and emits the running result after each record.
@@ -210,7 +154,7 @@ impl<K: Record, T: Record, F: FnMut(&T) -> K + 'static> Keyed<K, T, F> {
         K: Key,
         T: Clone,
     {
-        self.add_process("reduce", TimeRequirement::Nothing, Reduce { combine })
+        self.add_process("reduce", TimeRequirement::None, Reduce { combine })
     }
 }
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 use super::JobError;
 use super::event_time_check::{self, TimeRequirement};
 use super::query::PlannedQuery;
-use super::side_output::Sides;
+use super::side_output::SideOutputs;
 use crate::batch::SchemaRef;
 use crate::dataflow::{Body, Edge, EventTimes, Graph, OpenSink, OpenSource, Route, Vertex, rejected_schema};
 use crate::operators::Operator;
@@ -37,7 +37,7 @@ pub(super) struct Node {
     /// The name that the user gave the step.
     pub(super) name: Option<String>,
     pub(super) inputs: Vec<(StepOutput, Route)>,
-    /// The output schema. Empty for a sink.
+    /// The output schema. Unused for a sink.
     pub(super) schema: SchemaRef,
     /// The output column with the event time.
     pub(super) event_time: Option<usize>,
@@ -61,6 +61,24 @@ impl Node {
             step,
         }
     }
+
+    /// A step whose inputs start with the columns of the key `K`, and are partitioned by it.
+    pub(super) fn keyed<K: super::Record>(
+        kind: &'static str,
+        inputs: &[StepOutput],
+        schema: SchemaRef,
+        step: Step,
+    ) -> Node {
+        let route = Route::ByKey((0..K::WIDTH).collect());
+        Node {
+            kind,
+            name: None,
+            inputs: inputs.iter().map(|input| (*input, route.clone())).collect(),
+            schema,
+            event_time: None,
+            step,
+        }
+    }
 }
 
 pub(super) enum Step {
@@ -78,7 +96,7 @@ pub(super) enum Step {
     /// A step with state, or with several inputs.
     Operator {
         make: OperatorFactory,
-        sides: Rc<Sides>,
+        sides: Rc<SideOutputs>,
         time_requirement: TimeRequirement,
     },
     Union,
@@ -114,7 +132,7 @@ pub(super) struct Nodes {
 }
 
 /// The steps, shared by all streams of a job.
-pub(super) type Shared = Rc<RefCell<Nodes>>;
+pub(super) type SharedNodes = Rc<RefCell<Nodes>>;
 
 impl Nodes {
     pub(super) fn add(&mut self, node: Node) -> StepOutput {
@@ -139,25 +157,22 @@ impl Nodes {
     }
 
     pub(super) fn dead_letters(&mut self) -> StepOutput {
-        let node = match self.dead_letters {
-            Some(node) => node,
-            None => {
-                let output = self.add(Node {
-                    kind: "dead letters",
-                    name: None,
-                    inputs: Vec::new(),
-                    schema: rejected_schema(),
-                    event_time: None,
-                    step: Step::DeadLetters,
-                });
-                *self.dead_letters.insert(output.node)
-            }
-        };
-        StepOutput { node, port: 0 }
+        if let Some(node) = self.dead_letters {
+            return StepOutput { node, port: 0 };
+        }
+        self.dead_letters = Some(self.nodes.len());
+        self.add(Node {
+            kind: "dead letters",
+            name: None,
+            inputs: Vec::new(),
+            schema: rejected_schema(),
+            event_time: None,
+            step: Step::DeadLetters,
+        })
     }
 
     /// Returns the side outputs of a step or, if it is stateless, of the stateful step before it.
-    pub(super) fn sides(&self, mut node: usize) -> Option<(usize, Rc<Sides>)> {
+    pub(super) fn sides(&self, mut node: usize) -> Option<(usize, Rc<SideOutputs>)> {
         loop {
             match &self.nodes[node].step {
                 Step::Operator { sides, .. } => return Some((node, Rc::clone(sides))),
@@ -168,26 +183,20 @@ impl Nodes {
     }
 
     fn names(&self) -> Result<Vec<String>, JobError> {
-        let mut used: HashSet<&str> = HashSet::new();
-        for name in self.nodes.iter().filter_map(|node| node.name.as_deref()) {
-            if !used.insert(name) {
-                return Err(JobError::Name(name.to_owned()));
+        let mut used: HashSet<String> = HashSet::new();
+        for name in self.nodes.iter().filter_map(|node| node.name.as_ref()) {
+            if !used.insert(name.clone()) {
+                return Err(JobError::Name(name.clone()));
             }
         }
-        let mut used: HashSet<String> = used.into_iter().map(str::to_owned).collect();
         let (mut names, mut prefixes): (Vec<String>, Vec<String>) = (Vec::new(), Vec::new());
         for node in &self.nodes {
             let previous = node.inputs.first().map(|(input, _)| &*prefixes[input.node]);
             let name = node.name.clone().unwrap_or_else(|| {
-                let mut name = previous.map_or(node.kind.to_owned(), |previous| format!("{previous}/{}", node.kind));
-                let base = name.clone();
-                for number in 2.. {
-                    if !used.contains(&name) {
-                        break;
-                    }
-                    name = format!("{base} {number}");
-                }
-                name
+                let base = previous.map_or(node.kind.to_owned(), |previous| format!("{previous}/{}", node.kind));
+                let mut candidates =
+                    std::iter::once(base.clone()).chain((2..).map(|number| format!("{base} {number}")));
+                candidates.find(|name| !used.contains(name)).unwrap_or_default()
             });
             used.insert(name.clone());
             let inherits_prefix = node.name.is_none() && matches!(node.step, Step::Stateless { .. });
@@ -214,18 +223,13 @@ impl Nodes {
             return Err(error.clone());
         }
         let (names, order) = (self.names()?, self.order());
-        let mut consumers: HashMap<StepOutput, usize> = HashMap::new();
-        let inputs = self.nodes.iter().flat_map(|node| &node.inputs);
-        inputs.for_each(|(input, _)| *consumers.entry(*input).or_default() += 1);
         let mut lowering = Lowering {
-            vertices: Vec::new(),
             vertex_of: vec![usize::MAX; self.nodes.len()],
-            consumers,
-            time_settings: HashMap::new(),
-            time_requirement: Vec::new(),
-            timeless: HashSet::new(),
-            look_ups: Vec::new(),
+            ..Lowering::default()
         };
+        for (input, _) in self.nodes.iter().flat_map(|node| &node.inputs) {
+            *lowering.consumers.entry(*input).or_default() += 1;
+        }
         let mut nodes: Vec<Option<Node>> = self.nodes.into_iter().map(Some).collect();
         for index in order {
             let node = nodes[index].take().expect("each step is visited once");
@@ -235,21 +239,24 @@ impl Nodes {
         if let Some((duplicate, _)) = lowering.vertices.iter().find(|(vertex, _)| !used.insert(&*vertex.name)) {
             return Err(JobError::Name(duplicate.name.clone()));
         }
-        let tables =
-            event_time_check::check_event_times(&lowering.vertices, &lowering.time_requirement, &lowering.timeless)?;
+        let tables = event_time_check::check_event_times(
+            &lowering.vertices,
+            &lowering.time_requirements,
+            &lowering.without_watermark,
+        )?;
         let mut graph = Graph::new();
-        let look_ups = lowering
-            .time_requirement
+        for (vertex, requirement) in &lowering.time_requirements {
+            if *requirement == TimeRequirement::LookupJoin {
+                graph.mark_lookup_join(&lowering.vertices[*vertex].0.name);
+            }
+        }
+        lowering
+            .lookup_joins
             .iter()
-            .filter(|(_, time_requirement)| *time_requirement == TimeRequirement::Table);
-        look_ups
-            .map(|(vertex, _)| &lowering.vertices[*vertex].0.name)
-            .chain(&lowering.look_ups)
-            .for_each(|vertex| graph.look_up(vertex));
-        tables
-            .iter()
-            .chain(&lowering.timeless)
-            .for_each(|source| graph.hold_up_nothing(source));
+            .for_each(|vertex| graph.mark_lookup_join(vertex));
+        for source in tables.iter().chain(&lowering.without_watermark) {
+            graph.exclude_from_watermark(source);
+        }
         for (vertex, _) in lowering.vertices {
             graph.add(vertex);
         }
@@ -257,6 +264,8 @@ impl Nodes {
     }
 }
 
+/// The state of the translation from steps to vertices.
+#[derive(Default)]
 struct Lowering {
     /// Each vertex, and whether its port [`DEAD_LETTER_PORT`] carries dead letters.
     vertices: Vec<(Vertex, bool)>,
@@ -264,11 +273,11 @@ struct Lowering {
     consumers: HashMap<StepOutput, usize>,
     /// The event time settings of each source vertex.
     time_settings: HashMap<usize, TimeSettings>,
-    time_requirement: Vec<(usize, TimeRequirement)>,
+    time_requirements: Vec<(usize, TimeRequirement)>,
     /// The tables of queries, which do not hold back the watermark.
-    timeless: HashSet<String>,
+    without_watermark: HashSet<String>,
     /// The lookup joins of queries.
-    look_ups: Vec<String>,
+    lookup_joins: Vec<String>,
 }
 
 impl Lowering {
@@ -306,7 +315,7 @@ impl Lowering {
                 sides,
                 time_requirement,
             } => {
-                self.time_requirement.push((self.vertices.len(), time_requirement));
+                self.time_requirements.push((self.vertices.len(), time_requirement));
                 has_dead_letters = sides.has_dead_letters();
                 outputs.extend(sides.schemas());
                 single_operator(make(name))
@@ -318,18 +327,12 @@ impl Lowering {
                 Body::Sink { open }
             }
             Step::DeadLetters => {
-                let producers = self
-                    .vertices
-                    .iter()
-                    .enumerate()
-                    .filter(|(_, (_, has_dead_letters))| *has_dead_letters);
-                inputs = producers
-                    .map(|(from, _)| Edge {
-                        from,
-                        port: DEAD_LETTER_PORT,
-                        route: Route::Here,
-                    })
-                    .collect();
+                let producers = (0..self.vertices.len()).filter(|vertex| self.vertices[*vertex].1);
+                let edge = |from| Edge {
+                    port: DEAD_LETTER_PORT,
+                    ..Edge::here(from)
+                };
+                inputs = producers.map(edge).collect();
                 single_operator(Box::new(Union(rejected_schema())))
             }
         };
@@ -345,8 +348,8 @@ impl Lowering {
 
     fn query(&mut self, index: usize, planned: PlannedQuery) {
         let previous = self.vertices.len();
-        self.timeless.extend(planned.timeless);
-        self.look_ups.extend(planned.look_ups);
+        self.without_watermark.extend(planned.without_watermark);
+        self.lookup_joins.extend(planned.lookup_joins);
         for mut vertex in planned.vertices {
             vertex.inputs.iter_mut().for_each(|edge| edge.from += previous);
             let is_source = matches!(vertex.body, Body::Source { .. });

@@ -18,36 +18,62 @@ use crate::dataflow::OpenSource;
 /// Watermarks are generated from the `#[record(event_time)]` field of the source's record type. If that type has none,
 /// they come from the first record type with such a field that stateless steps convert the records to.
 pub struct Origin<T> {
-    from: SourceKind,
+    from: Endpoint<OpenSource>,
     disorder: Duration,
     idle: Option<Duration>,
     marker: PhantomData<fn() -> T>,
 }
 
-enum SourceKind {
-    Connector(BTreeMap<String, String>),
-    Open(OpenSource, Option<OptionError>),
-}
-
 impl<T> fmt::Debug for Origin<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.from {
-            SourceKind::Connector(options) => f.debug_tuple("Origin").field(options).finish(),
-            SourceKind::Open(..) => f.write_str("Origin"),
+        self.from.debug("Origin", f)
+    }
+}
+
+/// The implementation of a source or sink. `Open` is the function that opens a custom one.
+pub(super) enum Endpoint<Open> {
+    Connector(BTreeMap<String, String>),
+    /// With the error for an option that was set on it.
+    Custom(Open, Option<OptionError>),
+}
+
+impl<Open> Endpoint<Open> {
+    pub(super) fn connector(name: &str) -> Self {
+        Endpoint::Connector([("connector".to_owned(), name.to_owned())].into())
+    }
+
+    pub(super) fn set_option(&mut self, key: &str, value: String) {
+        let expected = "no options, because only built-in connectors have them";
+        match self {
+            Endpoint::Connector(options) => drop(options.insert(key.to_owned(), value)),
+            Endpoint::Custom(_, error) => *error = Some(OptionError::new(key, expected)),
+        }
+    }
+
+    /// Returns the function that opens the endpoint `name`. `connector` validates options, and builds that function.
+    pub(super) fn into_open(
+        self,
+        name: &str,
+        connector: impl FnOnce(BTreeMap<String, String>) -> Result<Open, OptionError>,
+    ) -> Result<Open, JobError> {
+        let open = match self {
+            Endpoint::Connector(options) => connector(options),
+            Endpoint::Custom(open, error) => error.map_or(Ok(open), Err),
+        };
+        let name = name.to_owned();
+        open.map_err(|source| JobError::Options { name, source })
+    }
+
+    pub(super) fn debug(&self, type_name: &str, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Endpoint::Connector(options) => f.debug_tuple(type_name).field(options).finish(),
+            Endpoint::Custom(..) => f.write_str(type_name),
         }
     }
 }
 
-pub(super) fn with(options: &mut BTreeMap<String, String>, key: &str, value: &dyn ToString) {
-    options.insert(key.to_owned(), value.to_string());
-}
-
-pub(super) fn unexpected_option(key: &str) -> OptionError {
-    OptionError::new(key, "no options, because only built-in connectors have them")
-}
-
 impl<T: Record> Origin<T> {
-    fn new(from: SourceKind) -> Origin<T> {
+    fn new(from: Endpoint<OpenSource>) -> Origin<T> {
         Origin {
             from,
             disorder: Duration::from_secs(1),
@@ -58,17 +84,12 @@ impl<T: Record> Origin<T> {
 
     /// A built-in connector, as in SQL's `WITH (connector = '...')`. Its records have the columns of a `T`.
     pub fn connector(name: &str) -> Origin<T> {
-        Origin::new(SourceKind::Connector(
-            [("connector".to_owned(), name.to_owned())].into(),
-        ))
+        Origin::new(Endpoint::connector(name))
     }
 
     /// Sets a connector option, as in SQL.
     pub fn with(mut self, key: &str, value: impl ToString) -> Origin<T> {
-        match &mut self.from {
-            SourceKind::Connector(options) => with(options, key, &value),
-            SourceKind::Open(_, invalid) => *invalid = Some(unexpected_option(key)),
-        }
+        self.from.set_option(key, value.to_string());
         self
     }
 
@@ -134,23 +155,17 @@ impl<T: Record> Origin<T> {
 
     /// A custom source whose batches have the columns of a `T`. [`batches`](super::batches) builds such batches.
     pub fn custom(open: impl FnOnce(&SourceContext) -> Result<Box<dyn Source>, ConnectError> + 'static) -> Origin<T> {
-        Origin::new(SourceKind::Open(Box::new(open), None))
+        Origin::new(Endpoint::Custom(Box::new(open), None))
     }
 
     pub(super) fn open(self, name: &str) -> Result<(OpenSource, TimeSettings), JobError> {
-        let invalid = |source| JobError::Options {
-            name: name.to_owned(),
-            source,
-        };
         let schema = schema::<T>();
-        let open: OpenSource = match self.from {
-            SourceKind::Open(_, Some(error)) => return Err(invalid(error)),
-            SourceKind::Open(open, None) => open,
-            SourceKind::Connector(options) => {
-                connect::check_source(&schema, &options).map_err(invalid)?;
-                Box::new(move |context| connect::open_source(&schema, &options, context))
-            }
-        };
+        let open = self.from.into_open(name, |options| {
+            connect::check_source(&schema, &options)?;
+            Ok(Box::new(move |context| {
+                connect::open_source(&schema, &options, context)
+            }))
+        })?;
         let settings = TimeSettings {
             disorder_ms: millis(self.disorder),
             idle: self.idle,

@@ -6,12 +6,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::event_time_check::TimeRequirement;
-use super::keyed::{key_columns, stateful};
-use super::nodes::OperatorFactory;
 use super::pattern_evaluator::{Closures, Condition, Match, Variable, variables_named};
 use super::record::schema;
-use super::side_output::Sides;
-use super::stateless::Prepare;
+use super::side_output::SideOutputs;
 use super::timestamp::millis;
 use super::{JobError, Key, Keyed, Record, Side, Stream, Timed, Timestamp};
 use crate::operators::pattern::PatternMatcher;
@@ -241,26 +238,12 @@ impl<K: Key, T: Timed, F: FnMut(&T) -> K + 'static> Matches<K, T, F> {
             }
         };
         let input = schema::<(K, Timestamp, T)>();
-        let prepared = input.clone();
-        let keyed = stream.stateless::<(K, Timestamp)>("key", false, move |_| {
-            Box::new(Prepare::new(move |row: &T| (key(row), row.time()), prepared))
-        });
-        keyed.nodes.borrow_mut().widen(keyed.output.node, input.clone());
-        let sides = Rc::new(Sides::late(self.late, input.clone()));
+        let keyed = stream.prepare(input.clone(), move |row| (key(row), row.time()));
+        let sides = Rc::new(SideOutputs::late(self.late, input.clone()));
         let closures = Closures::new(self.pattern.variables, select);
-        let make: OperatorFactory = Box::new(move |_| {
+        keyed.stateful::<K, _>("pattern", sides, TimeRequirement::EventTime, move |_| {
             let keys: Vec<usize> = (0..K::WIDTH).collect();
             Box::new(PatternMatcher::new(&input, &keys, K::WIDTH, rules, closures))
-        });
-        let inputs = vec![(keyed.output, key_columns::<K>())];
-        stateful(
-            &keyed.nodes,
-            "pattern",
-            inputs,
-            schema::<U>(),
-            sides,
-            TimeRequirement::Time,
-            make,
-        )
+        })
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::dead_letters::DeadLetters;
 use super::record::Rows;
-use super::side_output::Sides;
+use super::side_output::SideOutputs;
 use super::{Record, Side, State, Timestamp};
 use crate::batch::{END, EventTime};
 use crate::operators::Output;
@@ -107,7 +107,7 @@ pub struct Context<'call, K, O: Record> {
 /// The buffered effects of a call.
 pub(super) struct Effects<O: Record> {
     pub(super) rows: Rows<O>,
-    pub(super) sides: Rc<Sides>,
+    pub(super) sides: Rc<SideOutputs>,
     pub(super) dead_letters: DeadLetters,
     /// Timers to set (true) or cancel (false).
     pub(super) timers: Vec<(Timer, bool)>,

@@ -17,7 +17,7 @@ use hashbrown::HashTable;
 use super::dead_letters::DeadLetters;
 use super::process::{Context, Effects, Process, Timer};
 use super::record::{Rows, type_fingerprint};
-use super::side_output::Sides;
+use super::side_output::SideOutputs;
 use super::stateless::for_each;
 use super::timestamp::millis;
 use super::{Key, Record, State, Timestamp};
@@ -210,7 +210,7 @@ pub(super) struct Processor<K, T, P: Process<K, T>> {
 }
 
 impl<K: Key, T: Record, P: Process<K, T>> Processor<K, T, P> {
-    pub(super) fn new(process: P, step: &str, sides: Rc<Sides>) -> Processor<K, T, P> {
+    pub(super) fn new(process: P, step: &str, sides: Rc<SideOutputs>) -> Processor<K, T, P> {
         Processor {
             process,
             entries: Entries::new(),
@@ -258,10 +258,9 @@ impl<K: Key, T: Record, P: Process<K, T>> Processor<K, T, P> {
             entry.state = P::State::default();
         }
         for (timer, set) in self.effects.timers.drain(..) {
-            if set {
-                self.entries.set(slot, timer);
-            } else {
-                self.entries.cancel(slot, timer);
+            match set {
+                true => self.entries.set(slot, timer),
+                false => self.entries.cancel(slot, timer),
             }
         }
         if forget && self.entries.get(slot).timers.is_empty() {
@@ -332,7 +331,6 @@ impl<K: Key, T: Record, P: Process<K, T>> Operator for Processor<K, T, P> {
 
     fn clock(&mut self, now_ms: i64, output: &mut Output) -> Result<Option<i64>, OperatorError> {
         self.now_ms = self.now_ms.max(now_ms);
-        let now = Timestamp::from_millis(self.now_ms);
         // Timers that are set during this call fire at the next one.
         let later = self
             .entries
@@ -340,7 +338,7 @@ impl<K: Key, T: Record, P: Process<K, T>> Operator for Processor<K, T, P> {
             .split_off(&(Timestamp::from_millis(self.now_ms + 1), 0));
         let due = std::mem::replace(&mut self.entries.clock_timers, later);
         for &(time, slot) in &due {
-            debug_assert!(time <= now);
+            debug_assert!(time.millis() <= self.now_ms);
             // An earlier timer may have cancelled this one.
             let current = self.entries.entries[slot as usize].as_ref();
             if current.is_some_and(|entry| entry.timers.contains(&Timer::Clock(time))) {
@@ -353,12 +351,8 @@ impl<K: Key, T: Record, P: Process<K, T>> Operator for Processor<K, T, P> {
     }
 
     fn clock_timer(&self) -> Option<i64> {
-        Some(
-            self.entries
-                .clock_timers
-                .first()
-                .map_or(i64::MAX, |(time, _)| time.millis()),
-        )
+        let next = self.entries.clock_timers.first();
+        Some(next.map_or(i64::MAX, |(time, _)| time.millis()))
     }
 
     fn watermark_delay_ms(&self) -> i64 {

@@ -19,9 +19,9 @@ pub(super) struct PlannedQuery {
     pub(super) vertices: Vec<Vertex>,
     pub(super) rows: Edge,
     /// The names of the query's sources that do not hold back the watermark, such as lookup tables.
-    pub(super) timeless: Vec<String>,
+    pub(super) without_watermark: Vec<String>,
     /// The names of the query's lookup joins.
-    pub(super) look_ups: Vec<String>,
+    pub(super) lookup_joins: Vec<String>,
 }
 
 /// Plans a query whose rows are records of type `T`. The names of its vertices get the prefix `name`.
@@ -48,27 +48,23 @@ pub(super) fn plan<T: Record>(name: &str, script: &str) -> Result<(PlannedQuery,
     });
     let Graph {
         mut vertices,
-        timeless,
-        look_ups,
+        without_watermark,
+        lookup_joins,
         triggers: _,
     } = plan.graph().map_err(|error| query_error(error.to_string()))?;
     let mut last = vertices.pop().expect("the placeholder sink is the last vertex");
     let rows = last.inputs.remove(0);
     let prefixed = |step: &str| format!("{name}/{step}");
-    vertices
-        .iter_mut()
-        .for_each(|vertex| vertex.name = prefixed(&vertex.name));
-    let timeless = timeless.iter().map(|source| prefixed(source)).collect();
-    let look_ups = look_ups.iter().map(|step| prefixed(step)).collect();
-    Ok((
-        PlannedQuery {
-            vertices,
-            rows,
-            timeless,
-            look_ups,
-        },
-        mapping,
-    ))
+    for vertex in &mut vertices {
+        vertex.name = prefixed(&vertex.name);
+    }
+    let query = PlannedQuery {
+        vertices,
+        rows,
+        without_watermark: without_watermark.iter().map(|source| prefixed(source)).collect(),
+        lookup_joins: lookup_joins.iter().map(|step| prefixed(step)).collect(),
+    };
+    Ok((query, mapping))
 }
 
 /// Maps a query's columns to a record's by name. Rows with NULL in a required field are rejected.
@@ -86,12 +82,8 @@ impl ColumnMapping {
         for field in schema.fields() {
             let (name, expected) = (field.name(), type_name(field.data_type()));
             let Some((column, found)) = query_schema.column_with_name(name) else {
-                let found: Vec<_> = query_schema
-                    .fields()
-                    .iter()
-                    .map(|field| field.name().as_str())
-                    .collect();
-                let found = found.join(", ");
+                let found = query_schema.fields().iter().map(|field| field.name().as_str());
+                let found = found.collect::<Vec<_>>().join(", ");
                 return Err(format!(
                     "the query has no column `{name}` of type {expected}; its columns are: {found}"
                 ));
@@ -154,12 +146,8 @@ impl MapColumns {
 
 impl Operator for MapColumns {
     fn batch(&mut self, _: usize, mut batch: RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
-        if self
-            .mapping
-            .required
-            .iter()
-            .any(|&column| batch.column(column).null_count() > 0)
-        {
+        let has_nulls = |column: &usize| batch.column(*column).null_count() > 0;
+        if self.mapping.required.iter().any(has_nulls) {
             batch = self.reject(&batch)?;
             self.dead_letters.flush(output);
         }

@@ -3,11 +3,12 @@
 //! A struct or tuple of records is itself a record. The columns of its fields are flattened, so every record is a row
 //! of plain columns that SQL and connectors understand.
 
-use arrow_array::{ArrayRef, RecordBatch, RecordBatchOptions};
 use std::sync::Arc;
 
+use arrow_array::{ArrayRef, RecordBatch};
+
 use super::Timestamp;
-use crate::batch::{Field, ROWS_MAX, Schema, SchemaRef};
+use crate::batch::{Field, ROWS_MAX, Schema, SchemaRef, batch_with_rows};
 use crate::operators::Output;
 use crate::state::codec::Reader as Bytes;
 
@@ -165,9 +166,7 @@ impl<T: Record> Rows<T> {
 
 /// Builds a batch from columns that match its schema.
 pub(super) fn build_batch(schema: &SchemaRef, columns: Vec<ArrayRef>, rows: usize) -> RecordBatch {
-    let options = RecordBatchOptions::new().with_row_count(Some(rows));
-    RecordBatch::try_new_with_options(Arc::clone(schema), columns, &options)
-        .expect("records have the columns of their schema")
+    batch_with_rows(schema, columns, rows).expect("records have the columns of their schema")
 }
 
 /// Converts records to batches, for sources and tests.

@@ -53,10 +53,9 @@ impl<T> fmt::Debug for Side<T> {
 }
 
 /// A type-erased batch builder.
-trait AnyRows {
+trait AnyRows: Any {
     fn schema(&self) -> SchemaRef;
     fn take(&mut self) -> Option<RecordBatch>;
-    fn as_any(&mut self) -> &mut dyn Any;
 }
 
 impl<T: Record> AnyRows for Rows<T> {
@@ -67,22 +66,22 @@ impl<T: Record> AnyRows for Rows<T> {
     fn take(&mut self) -> Option<RecordBatch> {
         Rows::take(self)
     }
-
-    fn as_any(&mut self) -> &mut dyn Any {
-        self
-    }
 }
 
-pub(super) struct Named {
+/// A side output that has a reader, with its buffered rows.
+pub(super) struct NamedOutput {
     name: &'static str,
     rows: Box<dyn AnyRows>,
 }
 
+/// The port of the first named side output. It follows the main output and the dead letters.
+const FIRST_NAMED_PORT: usize = 2;
+
 /// The side outputs of one step.
-pub(super) enum Sides {
-    Nothing,
+pub(super) enum SideOutputs {
+    None,
     /// The outputs of a process function: first the dead letters, then each side output that has a reader.
-    Named(RefCell<Vec<Named>>),
+    Named(RefCell<Vec<NamedOutput>>),
     /// The late rows of a window. Each row starts with `prefix_columns` columns for the key, the time and the
     /// aggregates' arguments. The original record's columns follow if the job reads the side output.
     Late {
@@ -100,21 +99,21 @@ pub(super) struct SidePort {
     pub(super) skip: usize,
 }
 
-impl Sides {
-    pub(super) fn named() -> Sides {
-        Sides::Named(RefCell::default())
+impl SideOutputs {
+    pub(super) fn named() -> SideOutputs {
+        SideOutputs::Named(RefCell::default())
     }
 
     /// Returns true if port 1 carries dead letters.
     pub(super) fn has_dead_letters(&self) -> bool {
-        matches!(self, Sides::Named(_))
+        matches!(self, SideOutputs::Named(_))
     }
 
     pub(super) fn schemas(&self) -> Vec<SchemaRef> {
         match self {
-            Sides::Nothing => Vec::new(),
-            Sides::Late { schema, .. } => vec![schema.clone()],
-            Sides::Named(named) => {
+            SideOutputs::None => Vec::new(),
+            SideOutputs::Late { schema, .. } => vec![schema.clone()],
+            SideOutputs::Named(named) => {
                 let named = named.borrow();
                 let named = named.iter().map(|named| named.rows.schema());
                 std::iter::once(rejected_schema()).chain(named).collect()
@@ -125,8 +124,8 @@ impl Sides {
     /// Registers a reader of a side output, and returns where its rows are.
     pub(super) fn read<T: Record>(&self, side: Side<T>) -> Option<SidePort> {
         match self {
-            Sides::Nothing => None,
-            Sides::Late {
+            SideOutputs::None => None,
+            SideOutputs::Late {
                 side: late,
                 prefix_columns,
                 ..
@@ -137,55 +136,49 @@ impl Sides {
                 };
                 (*late == Some((side.name, TypeId::of::<T>()))).then_some(port)
             }
-            Sides::Named(named) => {
+            SideOutputs::Named(named) => {
                 let mut named = named.borrow_mut();
                 let index = match named.iter().position(|other| other.name == side.name) {
                     Some(index) => index,
                     None => {
-                        named.push(Named {
+                        named.push(NamedOutput {
                             name: side.name,
                             rows: Box::new(Rows::<T>::new()),
                         });
                         named.len() - 1
                     }
                 };
-                named[index].rows.as_any().is::<Rows<T>>().then_some(SidePort {
-                    port: 2 + index,
-                    skip: 0,
-                })
+                let (rows, port): (&dyn Any, _) = (&*named[index].rows, FIRST_NAMED_PORT + index);
+                rows.is::<Rows<T>>().then_some(SidePort { port, skip: 0 })
             }
         }
     }
 
     /// Emits a row, if the side output has a reader.
     pub(super) fn emit<T: Record>(&self, side: Side<T>, row: &T, output: &mut Output) {
-        let Sides::Named(named) = self else { return };
+        let SideOutputs::Named(named) = self else { return };
         for (index, named) in named.borrow_mut().iter_mut().enumerate() {
-            if named.name != side.name {
-                continue;
-            }
-            if let Some(rows) = named.rows.as_any().downcast_mut::<Rows<T>>() {
-                rows.emit(row, 2 + index, output);
+            let rows: &mut dyn Any = &mut *named.rows;
+            if named.name == side.name
+                && let Some(rows) = rows.downcast_mut::<Rows<T>>()
+            {
+                rows.emit(row, FIRST_NAMED_PORT + index, output);
             }
         }
     }
 
     pub(super) fn flush(&self, output: &mut Output) {
-        let Sides::Named(named) = self else { return };
+        let SideOutputs::Named(named) = self else { return };
         for (index, named) in named.borrow_mut().iter_mut().enumerate() {
-            named
-                .rows
-                .take()
-                .into_iter()
-                .for_each(|batch| output.emit_to(2 + index, batch));
+            if let Some(batch) = named.rows.take() {
+                output.emit_to(FIRST_NAMED_PORT + index, batch);
+            }
         }
     }
-}
 
-impl Sides {
     /// The late rows of a window. `input` ends with the columns of a `T` if `side` is read.
-    pub(super) fn late<T: Record>(side: Option<Side<T>>, input: SchemaRef) -> Sides {
-        Sides::Late {
+    pub(super) fn late<T: Record>(side: Option<Side<T>>, input: SchemaRef) -> SideOutputs {
+        SideOutputs::Late {
             prefix_columns: input.fields().len() - if side.is_some() { T::WIDTH } else { 0 },
             schema: input,
             side: side.map(|side| (side.name, TypeId::of::<T>())),

@@ -10,7 +10,7 @@ use arrow_select::filter::filter_record_batch;
 use super::Record;
 use super::dead_letters::DeadLetters;
 use super::record::{Rows, build_batch};
-use crate::batch::{RecordBatch, SchemaRef, row_text};
+use crate::batch::{RecordBatch, SchemaRef, batch_with_rows, row_text};
 use crate::operators::{Operator, OperatorError, Output};
 
 /// Calls `visit` with every row and its index, reusing the memory of the previous row.
@@ -122,7 +122,7 @@ impl<T: Record, U: Record, F: FnMut(&T) -> U> Operator for Prepare<T, U, F> {
     }
 }
 
-/// Selects some columns.
+/// A projection to these input columns.
 #[derive(Debug)]
 pub(super) struct SelectColumns {
     pub(super) columns: Vec<usize>,
@@ -151,12 +151,7 @@ impl Operator for CheckSchema {
             output.emit(batch);
             return Ok(());
         }
-        let rows = batch.num_rows();
-        let checked = RecordBatch::try_new_with_options(
-            self.0.clone(),
-            batch.columns().to_vec(),
-            &arrow_array::RecordBatchOptions::new().with_row_count(Some(rows)),
-        );
+        let checked = batch_with_rows(&self.0, batch.columns().to_vec(), batch.num_rows());
         output.emit(checked.map_err(|error| {
             OperatorError(format!(
                 "the source returned a batch that does not match its record type: {error}"

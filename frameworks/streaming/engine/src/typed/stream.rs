@@ -5,12 +5,14 @@ use std::marker::PhantomData;
 use std::rc::Rc;
 
 use super::destination::Destination;
+use super::event_time_check::TimeRequirement;
 use super::keyed::Keyed;
-use super::nodes::{Node, Shared, Step, StepOutput};
+use super::nodes::{Node, SharedNodes, Step, StepOutput};
 use super::record::{Rows, schema};
-use super::stateless::{Each, Filter, SelectColumns};
+use super::side_output::SideOutputs;
+use super::stateless::{Each, Filter, Prepare, SelectColumns};
 use super::{JobError, Record, Side};
-use crate::dataflow::Route;
+use crate::batch::SchemaRef;
 use crate::operators::{Operator, Output};
 
 /// A stream of records, on all workers of a job.
@@ -19,7 +21,7 @@ use crate::operators::{Operator, Output};
 /// Operations consume the stream; [`Clone`] it to branch.
 #[must_use = "a stream has no effect unless it is consumed"]
 pub struct Stream<T> {
-    pub(super) nodes: Shared,
+    pub(super) nodes: SharedNodes,
     pub(super) output: StepOutput,
     marker: PhantomData<fn() -> T>,
 }
@@ -37,7 +39,7 @@ impl<T> fmt::Debug for Stream<T> {
 }
 
 impl<T> Stream<T> {
-    pub(super) fn at(nodes: &Shared, output: StepOutput) -> Stream<T> {
+    pub(super) fn at(nodes: &SharedNodes, output: StepOutput) -> Stream<T> {
         Stream {
             nodes: Rc::clone(nodes),
             output,
@@ -55,6 +57,32 @@ impl<T: Record> Stream<T> {
     ) -> Stream<U> {
         let make = Box::new(make);
         let node = Node::new::<U>(kind, None, &[self.output], Step::Stateless { make, rejects });
+        Stream::at(&self.nodes, self.nodes.borrow_mut().add(node))
+    }
+
+    /// Adds the step that computes a `U` from each record for a stateful step: the key, and maybe the event time and
+    /// the arguments of aggregates. `schema` starts with the columns of a `U`. If it is wider, the record follows them.
+    pub(super) fn prepare<U: Record>(&self, schema: SchemaRef, make: impl FnMut(&T) -> U + 'static) -> Stream<U> {
+        let prepare = Prepare::new(make, schema.clone());
+        let prepared = self.stateless("key", false, |_| Box::new(prepare));
+        self.nodes.borrow_mut().widen(prepared.output.node, schema);
+        prepared
+    }
+
+    /// Adds a stateful step, whose input is this stream, partitioned by its leading `K`.
+    pub(super) fn stateful<K: Record, U: Record>(
+        &self,
+        kind: &'static str,
+        sides: Rc<SideOutputs>,
+        time_requirement: TimeRequirement,
+        make: impl FnOnce(&str) -> Box<dyn Operator> + 'static,
+    ) -> Stream<U> {
+        let step = Step::Operator {
+            make: Box::new(make),
+            sides,
+            time_requirement,
+        };
+        let node = Node::keyed::<K>(kind, &[self.output], schema::<U>(), step);
         Stream::at(&self.nodes, self.nodes.borrow_mut().add(node))
     }
 
@@ -146,14 +174,7 @@ impl<T: Record> Stream<T> {
         let mut nodes = self.nodes.borrow_mut();
         match destination.open(name) {
             Ok(open) => {
-                nodes.add(Node {
-                    kind: "sink",
-                    name: Some(name.to_owned()),
-                    inputs: vec![(self.output, Route::Here)],
-                    schema: schema::<T>(),
-                    event_time: None,
-                    step: Step::Sink(open),
-                });
+                nodes.add(Node::new::<T>("sink", Some(name), &[self.output], Step::Sink(open)));
             }
             Err(error) => nodes.fail(error),
         }

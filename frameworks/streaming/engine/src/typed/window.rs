@@ -6,14 +6,12 @@ use std::time::Duration;
 
 use super::aggregate::{Aggregates, Count, Of};
 use super::event_time_check::TimeRequirement;
-use super::fold::{Fold, FoldProcess};
-use super::keyed::{Keyed, key_columns, stateful};
-use super::nodes::OperatorFactory;
+use super::fold::Fold;
+use super::keyed::Keyed;
 use super::process::Process;
 use super::record::schema;
-use super::side_output::Sides;
+use super::side_output::SideOutputs;
 use super::state::OptionalRecord;
-use super::stateless::Prepare;
 use super::timestamp::millis;
 use super::{JobError, Key, Record, Side, State, Stream, Timed, Timestamp};
 use crate::batch::SchemaRef;
@@ -50,15 +48,10 @@ impl Window {
         Window(Kind::Session { gap_ms: millis(gap) })
     }
 
-    fn check(self) -> Result<(), &'static str> {
-        let is_valid = match self.0 {
+    fn is_valid(self) -> bool {
+        match self.0 {
             Kind::Hop { size_ms, slide_ms } => size_ms > 0 && slide_ms > 0,
             Kind::Session { gap_ms } => gap_ms > 0,
-        };
-        if is_valid {
-            Ok(())
-        } else {
-            Err("a window's size, slide and gap must be at least one millisecond")
         }
     }
 }
@@ -107,7 +100,8 @@ impl<K, T, F> fmt::Debug for Windowed<K, T, F> {
 
 impl<K: Record, T: Timed, F: FnMut(&T) -> K + 'static> Windowed<K, T, F> {
     pub(super) fn new(keyed: Keyed<K, T, F>, window: Window) -> Windowed<K, T, F> {
-        if let Err(message) = window.check() {
+        if !window.is_valid() {
+            let message = "a window's size, slide and gap must be at least one millisecond";
             keyed.stream.nodes.borrow_mut().fail(JobError::Window(message));
         }
         Windowed {
@@ -155,33 +149,24 @@ impl<K: Record, T: Timed, F: FnMut(&T) -> K + 'static> Windowed<K, T, F> {
     }
 
     fn add_aggregate<A: Aggregates<T>>(self, kind: &'static str, mut aggregates: A) -> Stream<InWindow<K, A::Results>> {
-        let Windowed {
-            keyed: Keyed { stream, mut key, .. },
-            window,
-            lateness,
-            late,
-        } = self;
-        if lateness > Duration::ZERO && matches!(window.0, Kind::Session { .. }) {
+        let Keyed { stream, mut key, .. } = self.keyed;
+        let (window, late, lateness_ms) = (self.window, self.late, millis(self.lateness));
+        if self.lateness > Duration::ZERO && matches!(window.0, Kind::Session { .. }) {
             stream.nodes.borrow_mut().fail(JobError::Window(NO_LATENESS));
         }
-        let lateness_ms = millis(lateness);
         let mut calls = Vec::new();
         aggregates.plan(K::WIDTH + 1, &mut calls);
         let input = match late {
             Some(_) => schema::<(K, Timestamp, A::Arguments, T)>(),
             None => schema::<(K, Timestamp, A::Arguments)>(),
         };
-        let (prepared, output) = (input.clone(), schema::<InWindow<K, A::Results>>());
-        let keyed = stream.stateless::<(K, Timestamp, A::Arguments)>("key", false, move |_| {
-            let prepare = move |row: &T| (key(row), row.time(), aggregates.arguments(row));
-            Box::new(Prepare::new(prepare, prepared))
-        });
-        keyed.nodes.borrow_mut().widen(keyed.output.node, input.clone());
-        let sides = Rc::new(Sides::late(late, input.clone()));
-        let output_schema = output.clone();
-        let make: OperatorFactory = Box::new(move |_| operator::<K>(window, &input, output_schema, calls, lateness_ms));
-        let inputs = vec![(keyed.output, key_columns::<K>())];
-        stateful(&keyed.nodes, kind, inputs, output, sides, TimeRequirement::Time, make)
+        let output = schema::<InWindow<K, A::Results>>();
+        let prepare = move |row: &T| (key(row), row.time(), aggregates.arguments(row));
+        let keyed = stream.prepare(input.clone(), prepare);
+        let sides = Rc::new(SideOutputs::late(late, input.clone()));
+        keyed.stateful::<K, _>(kind, sides, TimeRequirement::EventTime, move |_| {
+            operator::<K>(window, &input, output, calls, lateness_ms)
+        })
     }
 
     /// Combines the records, two at a time.
@@ -205,7 +190,7 @@ impl<K: Record, T: Timed, F: FnMut(&T) -> K + 'static> Windowed<K, T, F> {
         };
         let finish = |state: &OptionalRecord<T>| state.0.clone();
         let fold = Fold::new(self.window, self.late, accumulate, merge, finish);
-        self.add_fold("reduce", FoldProcess(fold))
+        self.add_fold("reduce", fold)
     }
 
     fn add_fold<P: Process<K, T>>(self, kind: &'static str, fold: P) -> Stream<P::Output>
@@ -215,7 +200,7 @@ impl<K: Record, T: Timed, F: FnMut(&T) -> K + 'static> Windowed<K, T, F> {
         if self.lateness > Duration::ZERO {
             self.keyed.stream.nodes.borrow_mut().fail(JobError::Window(NO_LATENESS));
         }
-        self.keyed.add_process(kind, TimeRequirement::Time, fold)
+        self.keyed.add_process(kind, TimeRequirement::EventTime, fold)
     }
 
     /// Computes a custom aggregate. `add` adds a record to an accumulator, which starts as the default. `merge`
@@ -234,7 +219,7 @@ impl<K: Record, T: Timed, F: FnMut(&T) -> K + 'static> Windowed<K, T, F> {
         let fold = Fold::new(self.window, self.late, add, merge, move |accumulator: &A| {
             Some(finish(accumulator))
         });
-        self.add_fold("fold", FoldProcess(fold))
+        self.add_fold("fold", fold)
     }
 }
 
