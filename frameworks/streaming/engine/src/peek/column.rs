@@ -1,7 +1,7 @@
 //! Type inference for a column, from sample values.
 
 use std::collections::HashSet;
-use std::ops::RangeInclusive;
+use std::ops::RangeBounds;
 
 use super::InferredColumn;
 use crate::calendar::TimePattern;
@@ -51,6 +51,7 @@ const PLAUSIBLE: std::ops::Range<i64> = -2_208_988_800_000..4_133_980_800_000;
 /// The notation of a file: its decimal separator and its NULL marker.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Notation {
+    /// True if the decimal separator is a comma.
     pub(super) comma: bool,
     pub(super) null: Option<&'static str>,
 }
@@ -87,6 +88,12 @@ impl Notation {
         }
     }
 
+    /// The trimmed values that are not missing.
+    fn present<'a>(&self, values: &[&'a str]) -> impl Iterator<Item = &'a str> {
+        let values = values.iter().map(|value| value.trim());
+        values.filter(|value| !value.is_empty() && Some(*value) != self.null)
+    }
+
     /// Normalizes a number to a decimal point without thousands separators.
     fn number(&self, value: &str) -> String {
         match self.comma {
@@ -101,18 +108,13 @@ impl Notation {
         const VALUES_MAX: usize = 200;
         let mut column = self.infer_column(name, values);
         if column.data_type == "VARCHAR" && column.comment.is_none() && column.computed.is_empty() {
-            let present = values.iter().map(|value| value.trim());
-            let present = present.filter(|value| !value.is_empty() && Some(*value) != self.null);
             let is_text = |value: &&str| self.infer_column("", &[value]).data_type == "VARCHAR";
             let has_digits = |value: &&str| value.bytes().any(|byte| byte.is_ascii_digit());
-            let (texts, others): (Vec<_>, Vec<_>) = present
-                .take(VALUES_MAX)
-                .partition(|value| !has_digits(value) || is_text(value));
+            let present = self.present(values).take(VALUES_MAX);
+            let (texts, others): (Vec<_>, Vec<_>) = present.partition(|value| !has_digits(value) || is_text(value));
             let data_type = self.infer_column("", &others).data_type;
-            if let Some(text) = texts
-                .first()
-                .filter(|_| others.len() >= texts.len() && data_type != "VARCHAR")
-            {
+            let has_outliers = others.len() >= texts.len() && data_type != "VARCHAR";
+            if has_outliers && let Some(text) = texts.first() {
                 let text: String = text.chars().take(40).collect();
                 column.comment = Some(format!("most values are {data_type}, but {text:?} is not"));
             }
@@ -122,11 +124,7 @@ impl Notation {
 
     /// Infers a column from its values.
     pub(super) fn infer_column(&self, name: &str, values: &[&str]) -> InferredColumn {
-        let present: Vec<&str> = values
-            .iter()
-            .map(|value| value.trim())
-            .filter(|value| !value.is_empty() && Some(*value) != self.null)
-            .collect();
+        let present: Vec<&str> = self.present(values).collect();
         let all =
             |predicate: &dyn Fn(&str) -> bool| !present.is_empty() && present.iter().all(|value| predicate(value));
         let declared = |data_type: &str| InferredColumn::new(name, data_type);
@@ -202,17 +200,19 @@ pub(super) fn is_missing(value: &str) -> bool {
 
 fn has_decimal_comma(value: &str) -> bool {
     let (whole, fraction) = value.rsplit_once(',').unwrap_or(("", ""));
-    let digits = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    digits(fraction) && digits(&whole.trim_start_matches('-').replace('.', ""))
+    let whole = whole.trim_start_matches('-').replace('.', "");
+    is_digits(fraction, 1..) && is_digits(&whole, 1..)
+}
+
+/// Returns true if a text has only digits, and its length is in this range.
+fn is_digits(text: &str, length: impl RangeBounds<usize>) -> bool {
+    length.contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
 /// Returns true if the only point or comma may be a thousands separator: `1,234`, but not `0,234` or `1234,567`.
 fn may_be_thousands(value: &str) -> bool {
-    let digits = |text: &str, count: RangeInclusive<usize>| {
-        count.contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_digit())
-    };
     let parts = value.trim_start_matches('-').split_once([',', '.']);
-    parts.is_some_and(|(whole, rest)| digits(whole, 1..=3) && !whole.starts_with('0') && digits(rest, 3..=3))
+    parts.is_some_and(|(whole, rest)| is_digits(whole, 1..=3) && !whole.starts_with('0') && is_digits(rest, 3..=3))
 }
 
 fn has_decimal_point(value: &str) -> bool {
@@ -237,10 +237,8 @@ fn infer_by_pattern(values: &[&str]) -> Option<InferredColumn> {
     for (pattern, other) in PATTERNS {
         // Also try two-digit years, which mean this century.
         let short = pattern.replace("yyyy", "yy");
-        let Some(pattern) = [pattern.to_owned(), short]
-            .into_iter()
-            .find(|pattern| parses_all(pattern))
-        else {
+        let mut candidates = [pattern.to_owned(), short].into_iter();
+        let Some(pattern) = candidates.find(|pattern| parses_all(pattern)) else {
             continue;
         };
         let also_parses = |other: &str| parses_all(other) || parses_all(&other.replace("yyyy", "yy"));
@@ -252,17 +250,15 @@ fn infer_by_pattern(values: &[&str]) -> Option<InferredColumn> {
                 values[0]
             );
             return Some(InferredColumn {
-                data_type: "VARCHAR".to_owned(),
                 comment: Some(comment),
-                ..InferredColumn::default()
+                ..InferredColumn::new("", "VARCHAR")
             });
         }
         let has_time = pattern.contains("mm");
         return Some(InferredColumn {
-            data_type: if has_time { "TIMESTAMP" } else { "DATE" }.to_owned(),
             disorder_ms: has_time.then_some(0),
             pattern: Some(pattern),
-            ..InferredColumn::default()
+            ..InferredColumn::new("", if has_time { "TIMESTAMP" } else { "DATE" })
         });
     }
     None
@@ -270,8 +266,7 @@ fn infer_by_pattern(values: &[&str]) -> Option<InferredColumn> {
 
 /// Returns true for an integer of at most 38 digits. A DOUBLE would keep only the first 15.
 pub(super) fn is_long_integer(value: &str) -> bool {
-    let digits = value.strip_prefix('-').unwrap_or(value);
-    (1..=38).contains(&digits.len()) && digits.bytes().all(|byte| byte.is_ascii_digit())
+    is_digits(value.strip_prefix('-').unwrap_or(value), 1..=38)
 }
 
 /// The SQL type of a value that is nested `depth` levels deep.
@@ -328,11 +323,11 @@ pub(super) fn is_reserved(name: &str) -> bool {
 /// Quotes a name if SQL requires it.
 pub(super) fn quoted(name: &str) -> String {
     let plain = |character: char| character.is_ascii_alphanumeric() || character == '_';
-    let is_canonical = !name.is_empty()
+    let is_plain = !name.is_empty()
         && name.chars().all(plain)
         && !name.starts_with(|first: char| first.is_ascii_digit())
         && !is_reserved(name);
-    match is_canonical {
+    match is_plain {
         true => name.to_owned(),
         false => format!("\"{}\"", name.replace('"', "\"\"")),
     }

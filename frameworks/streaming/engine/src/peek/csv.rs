@@ -124,10 +124,8 @@ pub(super) fn infer(text: &str, is_csv: bool) -> Option<Declaration> {
         record
             .is_some_and(|record| record.width() >= width.min(2) && is_header(record, &rows(index + 1), index <= first))
     });
-    let (skipped, rows) = (
-        records[header.unwrap_or(first)].line,
-        rows(header.map_or(first, |header| header + 1)),
-    );
+    let skipped = records[header.unwrap_or(first)].line;
+    let rows = rows(header.map_or(first, |header| header + 1));
     let header = header.map(|header| &records[header]);
     let count = header.map_or(count, |header| width.max(header.width()).min(header.fields.len()));
     let names = Columns::header_names((0..count).map(|column| header.map_or("", |header| header.field(column))));
@@ -152,16 +150,12 @@ pub(super) fn infer(text: &str, is_csv: bool) -> Option<Declaration> {
         .zip(&columns)
         .map(|(name, values)| notation.infer_with_comment(name, values));
     let empty = rows.iter().find(|row| row.non_blank_count() == 0);
-    let comment = |row: &&Record| {
-        format!(
-            "Line {} has delimiters only. Such lines are rows of NULLs.",
-            row.line + 1
-        )
-    };
+    let empty_line = empty.map(|row| row.line + 1);
+    let comment = |line| format!("Line {line} has delimiters only. Such lines are rows of NULLs.");
     Some(Declaration {
         columns: columns.collect(),
         options,
-        comments: empty.map(comment).into_iter().collect(),
+        comments: empty_line.map(comment).into_iter().collect(),
         ..Declaration::default()
     })
 }

@@ -5,10 +5,11 @@ use std::collections::HashSet;
 use super::{Declaration, InferredColumn, json};
 use crate::encoding::json_nested::{Kind, Node};
 
+/// A change record.
 struct Change<'a, 'b> {
     operation: &'b str,
-    before: Option<&'b Node<'a>>,
-    after: Option<&'b Node<'a>>,
+    /// The row after the change or, for a delete, the row before it.
+    row: &'b Node<'a>,
     schema: Option<&'b Node<'a>>,
 }
 
@@ -39,13 +40,11 @@ fn change<'a, 'b>(record: &'b Node<'a>) -> Option<Change<'a, 'b>> {
     let envelope = member(record, "payload").unwrap_or(record);
     let row = |name| member(envelope, name).filter(|row| matches!(row.kind, Kind::Object(_)));
     let schema = member(record, "schema").and_then(|schema| fields(schema).find(|(name, _)| *name == "after"));
-    let change = Change {
+    Some(Change {
         operation: text(envelope, "op").filter(|operation| ["c", "r", "u", "d"].contains(operation))?,
-        before: row("before"),
-        after: row("after"),
+        row: row("after").or(row("before"))?,
         schema: schema.map(|(_, schema)| schema),
-    };
-    change.before.or(change.after).map(|_| change)
+    })
 }
 
 /// Infers a table if most records are change records.
@@ -57,10 +56,7 @@ pub(super) fn infer(records: &[&Node<'_>]) -> Option<Declaration> {
     if changes.len() * 2 <= records.len() - records.iter().filter(is_tombstone).count() {
         return None;
     }
-    let rows: Vec<_> = changes
-        .iter()
-        .filter_map(|change| change.after.or(change.before))
-        .collect();
+    let rows: Vec<_> = changes.iter().map(|change| change.row).collect();
     let mut declaration = json::objects(&rows)?;
     // Use the newest schema, which includes any columns that were added during the sample.
     match changes.iter().rev().find_map(|change| change.schema) {
@@ -88,15 +84,13 @@ pub(super) fn infer(records: &[&Node<'_>]) -> Option<Declaration> {
 /// columns in order until the inserted rows are unique.
 fn key(columns: &[InferredColumn], changes: &[Change<'_, '_>]) -> Vec<String> {
     let names = columns.iter().map(|column| column.name.as_str());
-    let rows = changes.iter().filter_map(|change| change.after.or(change.before));
-    let mut names: Vec<_> = names
-        .filter(|name| rows.clone().all(|row| member(row, name).is_some()))
-        .collect();
+    let is_in_all_rows = |name: &&str| changes.iter().all(|change| member(change.row, name).is_some());
+    let mut names: Vec<_> = names.filter(is_in_all_rows).collect();
     names.sort_by_key(|name| !name.eq_ignore_ascii_case("id"));
     let is_unique = |key: &[&str]| {
         let mut present = HashSet::new();
         changes.iter().all(|change| {
-            let value = |name: &&str| member(change.after.or(change.before)?, name).map(|value| value.text);
+            let value = |name: &&str| member(change.row, name).map(|value| value.text);
             let values: Vec<_> = key.iter().map(value).collect();
             match change.operation {
                 "c" | "r" => present.insert(values),
@@ -137,10 +131,8 @@ fn data_type(field: &Node<'_>) -> String {
         (_, "int64") => "BIGINT",
         (_, "bytes") => "BYTES",
         (_, "array") => {
-            return format!(
-                "ARRAY<{}>",
-                member(field, "items").map_or("VARCHAR".to_owned(), data_type)
-            );
+            let element = member(field, "items").map_or("VARCHAR".to_owned(), data_type);
+            return format!("ARRAY<{element}>");
         }
         _ => "VARCHAR",
     }

@@ -34,17 +34,10 @@ pub(super) fn infer(text: &str) -> Option<Declaration> {
     };
     let is_blank = |line: &&str| line.trim().is_empty();
     let first = text.lines().position(|line| line.trim_start().starts_with('{'))?;
-    let title = text
-        .lines()
-        .take(first)
-        .filter(|line| !is_blank(line) && line.trim() != "null")
-        .count();
-    let records = text
-        .lines()
-        .skip(first)
-        .filter(|line| !is_blank(line))
-        .take(RECORDS_MAX);
-    let nodes: Vec<Option<Node<'_>>> = records.map(Node::read).collect();
+    let is_title = |line: &&str| !is_blank(line) && line.trim() != "null";
+    let title = text.lines().take(first).filter(is_title).count();
+    let records = text.lines().skip(first).filter(|line| !is_blank(line));
+    let nodes: Vec<Option<Node<'_>>> = records.take(RECORDS_MAX).map(Node::read).collect();
     let records: Vec<&Node<'_>> = nodes.iter().flatten().collect();
     if title > TITLE_LINES_MAX || records.len() * 2 < nodes.len() {
         return None;
@@ -92,6 +85,7 @@ fn members<'a, 'b>(nodes: &[&'b Node<'a>]) -> Members<'a, 'b> {
     members
 }
 
+/// Infers a column. All numeric timestamps of a source have one `unit`, which the first such column sets.
 fn column(name: &str, values: &[&Node<'_>], unit: &mut Option<&'static str>) -> InferredColumn {
     let declared = |data_type: String| InferredColumn::new(name, data_type);
     let numbers = || values.iter().map(|value| value.text.trim_matches('"').parse::<i64>());
@@ -137,10 +131,8 @@ fn column(name: &str, values: &[&Node<'_>], unit: &mut Option<&'static str>) -> 
 }
 
 fn data_type(values: &[&Node<'_>], depth: usize) -> String {
-    let present: Vec<&&Node<'_>> = values
-        .iter()
-        .filter(|value| !matches!(value.kind, Kind::Null))
-        .collect();
+    let mut present = values.to_vec();
+    present.retain(|value| !matches!(value.kind, Kind::Null));
     let all =
         |predicate: &dyn Fn(&Node<'_>) -> bool| !present.is_empty() && present.iter().all(|value| predicate(value));
     let is_boolean = |node: &Node<'_>| matches!(node.kind, Kind::Literal) && ["true", "false"].contains(&node.text);
@@ -165,14 +157,9 @@ fn data_type(values: &[&Node<'_>], depth: usize) -> String {
         return format!("ARRAY<{}>", data_type(&elements.collect::<Vec<_>>(), depth + 1));
     }
     if depth < DEPTH_MAX && all(&|node| matches!(node.kind, Kind::Object(_))) {
-        let nodes: Vec<&Node<'_>> = present.into_iter().copied().collect();
-        let fields = members(&nodes);
-        return row_type(
-            fields
-                .iter()
-                .map(|(name, values)| (*name, data_type(values, depth + 1)))
-                .collect(),
-        );
+        let fields = members(&present).into_iter();
+        let fields = fields.map(|(name, values)| (name, data_type(&values, depth + 1)));
+        return row_type(fields.collect());
     }
     "VARCHAR".to_owned()
 }

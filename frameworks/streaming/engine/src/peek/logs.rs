@@ -61,10 +61,8 @@ pub(super) fn infer(text: &str) -> Option<Declaration> {
     computed.push("WATERMARK FOR at AS at - INTERVAL '10' SECOND".to_owned());
     Some(Declaration {
         columns: vec![InferredColumn {
-            name: "line".to_owned(),
-            data_type: "VARCHAR".to_owned(),
             computed,
-            ..InferredColumn::default()
+            ..InferredColumn::new("line", "VARCHAR")
         }],
         options: vec![("format", "raw".to_owned())],
         ..Declaration::default()

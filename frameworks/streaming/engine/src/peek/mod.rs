@@ -38,6 +38,11 @@ pub enum PeekError {
     Unknown(String),
 }
 
+/// Builds the error for an input that cannot be declared.
+fn unsupported(message: impl Into<String>) -> PeekError {
+    PeekError::Unknown(message.into())
+}
+
 #[derive(Debug, Clone, Default, PartialEq)]
 struct InferredColumn {
     name: String,
@@ -109,14 +114,12 @@ pub fn peek(path: &Path) -> Result<String, PeekError> {
     }
     if path.is_dir() {
         let message = format!("{} is a directory: pass one of its files", path.display());
-        return Err(PeekError::Unknown(message));
+        return Err(unsupported(message));
     }
     let file_name = path.file_name().unwrap_or_default().to_string_lossy();
+    let stem = file_name.split('.').find(|part| !part.is_empty()).unwrap_or("file");
     let input = Input {
-        name: identifier(
-            file_name.split('.').find(|part| !part.is_empty()).unwrap_or("file"),
-            "file",
-        ),
+        name: identifier(stem, "file"),
         options: vec![
             ("connector".to_owned(), "files".to_owned()),
             // `${` would begin a parameter, and `?` matches any character.
@@ -141,9 +144,7 @@ pub fn peek_topic(url: &str, options: &[(String, String)]) -> Result<String, Pee
     #[cfg(not(feature = "kafka"))]
     {
         let _ = (url, options);
-        Err(PeekError::Unknown(
-            "this program was built without the feature `kafka`".to_owned(),
-        ))
+        Err(unsupported("this program was built without the feature `kafka`"))
     }
 }
 
@@ -167,21 +168,18 @@ fn infer_from_sample(path: &Path) -> Result<Declaration, PeekError> {
     }
     let is_gzip = head.starts_with(&[0x1f, 0x8b]);
     if is_gzip && path.extension().is_none_or(|extension| extension != "gz") {
-        return Err(PeekError::Unknown(
-            "the file is gzip-compressed, so its name must end in .gz".to_owned(),
-        ));
+        return Err(unsupported("the file is gzip-compressed, so its name must end in .gz"));
     }
-    let bytes: Box<dyn Read> = if is_gzip {
-        Box::new(MultiGzDecoder::new(file))
-    } else {
-        Box::new(file)
+    let bytes: Box<dyn Read> = match is_gzip {
+        true => Box::new(MultiGzDecoder::new(file)),
+        false => Box::new(file),
     };
     let mut text = DecodeReaderBytesBuilder::new().utf8_passthru(true).build(bytes);
     let mut sample = Vec::new();
     let is_complete = loop {
         let read = text.by_ref().take(BYTES_MAX).read_to_end(&mut sample);
         let is_complete =
-            read.map_err(|error| PeekError::Unknown(format!("failed to read the file: {error}")))? < BYTES_MAX as usize;
+            read.map_err(|error| unsupported(format!("failed to read the file: {error}")))? < BYTES_MAX as usize;
         let has_line = memchr::memchr2(b'\n', b'\r', &sample).is_some() || sample.starts_with(b"[");
         if is_complete || has_line || sample.len() >= crate::format::BATCH_BYTES_MAX {
             break is_complete;
@@ -223,10 +221,9 @@ fn keep_declarable(declaration: &mut Declaration) {
 /// Decodes the sample. Also returns its encoding, unless that is UTF-8.
 fn decode_sample(sample: &[u8], is_complete: bool) -> Result<(String, Option<&'static str>), PeekError> {
     if sample.contains(&0) {
-        return Err(PeekError::Unknown(
+        return Err(unsupported(
             "the file is neither text, Parquet nor Avro: export a spreadsheet as CSV, unpack an archive, or save UTF-16 \
-         with a byte order mark"
-                .to_owned(),
+         with a byte order mark",
         ));
     }
     let sample = crate::format::strip_bom(sample);
@@ -250,7 +247,7 @@ fn decode_sample(sample: &[u8], is_complete: bool) -> Result<(String, Option<&'s
 /// Detects the format of a text. `is_csv` is true if the file name suggests CSV.
 fn infer(text: &str, is_csv: bool) -> Result<Declaration, PeekError> {
     if text.trim().is_empty() {
-        return Err(PeekError::Unknown("the file is empty".to_owned()));
+        return Err(unsupported("the file is empty"));
     }
     if let Some(declaration) = json::infer(text).or_else(|| logs::infer(text)) {
         return Ok(declaration);
@@ -269,12 +266,12 @@ fn infer(text: &str, is_csv: bool) -> Result<Declaration, PeekError> {
 
 #[cfg(not(feature = "parquet"))]
 fn parquet(_: &File) -> Result<Declaration, PeekError> {
-    Err(PeekError::Unknown("this program was built without Parquet".to_owned()))
+    Err(unsupported("this program was built without Parquet"))
 }
 
 #[cfg(feature = "parquet")]
 fn parquet(file: &File) -> Result<Declaration, PeekError> {
-    let fields = crate::connect::parquet_fields(file).map_err(|error| PeekError::Unknown(error.to_string()))?;
+    let fields = crate::connect::parquet_fields(file).map_err(|error| unsupported(error.to_string()))?;
     Ok(Declaration {
         options: vec![("format", "parquet".to_owned())],
         ..Declaration::of_fields(fields.iter().map(|field| -> &crate::batch::Field { field }))
@@ -283,14 +280,12 @@ fn parquet(file: &File) -> Result<Declaration, PeekError> {
 
 #[cfg(not(feature = "avro"))]
 fn avro(_: &File) -> Result<Declaration, PeekError> {
-    Err(PeekError::Unknown(
-        "this program was built without the feature `avro`".to_owned(),
-    ))
+    Err(unsupported("this program was built without the feature `avro`"))
 }
 
 #[cfg(feature = "avro")]
 fn avro(file: &File) -> Result<Declaration, PeekError> {
-    let schema = crate::connect::files::avro_schema(file).map_err(|error| PeekError::Unknown(error.to_string()))?;
+    let schema = crate::connect::files::avro_schema(file).map_err(|error| unsupported(error.to_string()))?;
     Ok(Declaration {
         options: vec![("format", "avro".to_owned())],
         ..Declaration::of_fields(&schema.columns())
@@ -299,21 +294,15 @@ fn avro(file: &File) -> Result<Declaration, PeekError> {
 
 /// Derives the name of a source from that of a file or topic. `kind` is prepended where SQL needs that.
 fn identifier(stem: &str, kind: &str) -> String {
-    let plain = |character: char| {
-        if character.is_ascii_alphanumeric() {
-            character.to_ascii_lowercase()
-        } else {
-            '_'
-        }
-    };
-    let name: String = stem.chars().map(plain).take(60).collect();
+    let stem = stem.replace(|character: char| !character.is_ascii_alphanumeric(), "_");
+    let name: String = stem.to_ascii_lowercase().chars().take(60).collect();
     match name.starts_with(|first: char| first.is_ascii_digit()) || column::is_reserved(&name) {
         true => format!("{kind}_{name}"),
         false => name,
     }
 }
 
-/// `is_bounded` makes the source end with the data that exists.
+/// Formats the CREATE statement. `is_bounded` makes the source end with the data that exists.
 fn statement(input: &Input, declaration: &Declaration, is_bounded: bool) -> String {
     let mut text = String::new();
     for comment in &declaration.comments {
@@ -335,10 +324,8 @@ fn statement(input: &Input, declaration: &Declaration, is_bounded: bool) -> Stri
         let (name, ms) = (column::quoted(&column.name), column.disorder_ms.unwrap_or(0));
         // Twice the observed out-of-orderness, plus 5 s.
         let seconds = ms.saturating_mul(2).div_euclid(1_000) + 5;
-        lines.push((
-            format!("WATERMARK FOR {name} AS {name} - INTERVAL '{seconds}' SECOND"),
-            None,
-        ));
+        let watermark = format!("WATERMARK FOR {name} AS {name} - INTERVAL '{seconds}' SECOND");
+        lines.push((watermark, None));
     }
     if !declaration.key.is_empty() {
         let key: Vec<_> = declaration.key.iter().map(|name| column::quoted(name)).collect();
@@ -360,20 +347,16 @@ fn one_line(comment: &str) -> String {
     comment.replace(char::is_control, " ")
 }
 
+/// Formats each option of the WITH clause as `key = value`.
 fn options(input: &Input, declaration: &Declaration, is_bounded: bool) -> Vec<String> {
     let mut options = input.options.clone();
-    options.extend(
-        declaration
-            .options
-            .iter()
-            .map(|(key, value)| ((*key).to_owned(), value.clone())),
-    );
+    for (key, value) in &declaration.options {
+        options.push(((*key).to_owned(), value.clone()));
+    }
     for column in &declaration.columns {
-        let pattern = column
-            .pattern
-            .iter()
-            .map(|pattern| (format!("pattern.{}", column.name), pattern.clone()));
-        options.extend(pattern);
+        if let Some(pattern) = &column.pattern {
+            options.push((format!("pattern.{}", column.name), pattern.clone()));
+        }
     }
     let (key, value) = if input.is_topic {
         ("end", "latest")
@@ -391,15 +374,10 @@ fn options(input: &Input, declaration: &Declaration, is_bounded: bool) -> Vec<St
                 .bytes()
                 .all(|byte| byte.is_ascii_lowercase() || b"._".contains(&byte)),
         };
-        let key = if plain {
-            key.clone()
-        } else {
-            format!("'{}'", key.replace('\'', "''"))
-        };
-        match value.as_str() {
-            "TRUE" => format!("{key} = TRUE"),
-            value => format!("{key} = '{}'", value.replace('\'', "''")),
-        }
+        let literal = |text: &str| format!("'{}'", text.replace('\'', "''"));
+        let key = if plain { key.clone() } else { literal(key) };
+        let value = if value == "TRUE" { value.clone() } else { literal(value) };
+        format!("{key} = {value}")
     });
     formatted.collect()
 }

@@ -7,7 +7,7 @@ use arrow_array::cast::AsArray;
 use proffer_errors::with_causes;
 
 use super::verify::{self, retry};
-use super::{Declaration, InferredColumn, Input, PeekError, json};
+use super::{Declaration, InferredColumn, Input, PeekError, json, unsupported};
 use crate::batch::{DataType, Field, Schema};
 use crate::connect::kafka::{Registry, SchemaLookups};
 use crate::connect::{ConnectError, Options};
@@ -25,7 +25,7 @@ struct Record {
     value: Vec<u8>,
 }
 
-fn unknown(error: impl std::error::Error) -> PeekError {
+fn read_error(error: impl std::error::Error) -> PeekError {
     PeekError::Unknown(with_causes(&error))
 }
 
@@ -33,7 +33,7 @@ fn unknown(error: impl std::error::Error) -> PeekError {
 pub(super) fn input(url: &str, options: &[(String, String)]) -> Result<Input, PeekError> {
     let parts = url.strip_prefix("kafka://").and_then(|rest| rest.split_once('/'));
     let Some((brokers, topic)) = parts.filter(|_| !url.contains('@')) else {
-        return Err(PeekError::Unknown("expected kafka://HOST:PORT/TOPIC".to_owned()));
+        return Err(unsupported("expected kafka://HOST:PORT/TOPIC"));
     };
     if let Some((key, _)) = options.iter().find(|(key, _)| key.ends_with("password")) {
         let message = format!("{key} would be printed: use {key}_env or {key}_file");
@@ -55,48 +55,36 @@ pub(super) fn infer(input: &Input) -> Result<Declaration, PeekError> {
         let columns = Columns::all(&Arc::new(Schema::empty()));
         let decoding =
             Decoding::parse(&columns, &mut Options::new(options)).and_then(|decoding| decoding.load_schema());
-        return Ok(Declaration::of_fields(&decoding.map_err(unknown)?.schema_columns()));
+        return Ok(Declaration::of_fields(&decoding.map_err(read_error)?.schema_columns()));
     }
-    let registry = Registry::parse(&mut Options::new(options.clone())).map_err(unknown)?;
-    let records = sample(options).map_err(unknown)?;
+    let registry = Registry::parse(&mut Options::new(options.clone())).map_err(read_error)?;
+    let records = sample(options).map_err(read_error)?;
     if records.is_empty() {
-        return Err(PeekError::Unknown("the topic has no records".to_owned()));
+        return Err(unsupported("the topic has no records"));
     }
     let has_registry = registry.is_some();
     let schemas = match registry {
-        Some(registry) => fetch_schemas(registry, &records).map_err(unknown)?,
+        Some(registry) => fetch_schemas(registry, &records).map_err(read_error)?,
         None => HashMap::new(),
     };
-    let declaration = infer_from_records(&records, &schemas).ok_or_else(|| {
-        PeekError::Unknown(match has_registry {
-            true => "the registry has no usable schema for the records".to_owned(),
-            false => "the records have schema ids: set the option registry".to_owned(),
-        })
+    let declaration = infer_from_records(&records, &schemas).ok_or_else(|| match has_registry {
+        true => unsupported("the registry has no usable schema for the records"),
+        false => unsupported("the records have schema ids: set the option registry"),
     })?;
-    match has_registry
-        && declaration
-            .options
-            .iter()
-            .all(|(key, value)| *key != "format" || value == "raw")
-    {
-        true => Err(PeekError::Unknown(
-            "the records are neither Avro nor Protobuf: omit the option registry".to_owned(),
-        )),
-        false => Ok(declaration),
+    let has_schema_format = |(key, value): &(&str, String)| *key == "format" && value != "raw";
+    if has_registry && !declaration.options.iter().any(has_schema_format) {
+        let message = "the records are neither Avro nor Protobuf: omit the option registry";
+        return Err(unsupported(message));
     }
+    Ok(declaration)
 }
 
 /// Reads records as bytes. Skips tombstones.
 fn sample(mut options: BTreeMap<String, String>) -> Result<Vec<Record>, ConnectError> {
     options.retain(|key, _| !key.starts_with("registry") && !FORMAT_OPTIONS.contains(&key.as_str()));
-    let record_bytes_max = BATCH_BYTES_MAX.to_string();
-    for (key, value) in [
-        ("format", "raw"),
-        ("end", "latest"),
-        ("record_bytes_max", &record_bytes_max),
-    ] {
-        options.insert(key.to_owned(), value.to_owned());
-    }
+    options.insert("format".to_owned(), "raw".to_owned());
+    options.insert("end".to_owned(), "latest".to_owned());
+    options.insert("record_bytes_max".to_owned(), BATCH_BYTES_MAX.to_string());
     let fields = ["kafka_key", "value"].map(|name| Field::new(name, DataType::Binary, true));
     let (mut records, mut counts) = (Vec::new(), HashMap::new());
     verify::read(&Arc::new(Schema::new(fields.to_vec())), &options, |result| {

@@ -24,6 +24,7 @@ const RUNS_MAX: usize = 12;
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 const TIMEOUT: Duration = Duration::from_secs(60);
 
+/// The findings of one trial read.
 #[derive(Default)]
 struct Trial {
     /// For each rejection reason, the number of records and the position of the first.
