@@ -4,13 +4,12 @@
 //! An epoch is the interval between two snapshots, and an attempt is one run of the job.
 
 use std::fs;
-use std::io::{self, Write as _};
+use std::io;
 use std::panic::{self, AssertUnwindSafe};
 use std::path::PathBuf;
-use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::mpsc;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, Thread};
-use std::time::Duration;
 
 use proffer_errors::with_causes;
 use timely::CommunicationConfig;
@@ -19,10 +18,13 @@ use crate::dataflow::{
     self, End, Event, Graph, Loss, Losses, Measures, OpenedSinks, Order, Restore, Settings, WrittenEpoch,
 };
 use crate::key;
-use crate::modes::PRIVATE;
 use crate::sql::{self, PlannerVersion};
 use crate::state::manifest::{Manifest, Report, SnapshotCollector};
 use crate::state::store::{Store, StoreError};
+
+/// The extensions of a job's marker files: the path of its latest snapshot, and the number of its latest attempt.
+const CURRENT_MARKER: &str = "current";
+const ATTEMPT_MARKER: &str = "attempt";
 
 /// The error of a local run.
 #[derive(Debug, thiserror::Error)]
@@ -80,7 +82,7 @@ struct JobStatus {
     measures: Vec<Vec<(String, Measures)>>,
     losses: Vec<Vec<Loss>>,
     committed: u64,
-    troubles: Vec<(String, Option<String>)>,
+    problems: Vec<(String, Option<String>)>,
     permanent_problem: Option<(String, String)>,
 }
 
@@ -146,13 +148,25 @@ impl Handle {
     }
 
     /// The problems of the vertices, in order. `None` means that a vertex has recovered.
-    pub fn troubles(&self) -> Vec<(String, Option<String>)> {
-        self.lock().troubles.clone()
+    pub fn problems(&self) -> Vec<(String, Option<String>)> {
+        self.lock().problems.clone()
     }
 
     /// The first permanent problem, with its vertex.
-    pub fn lasting_trouble(&self) -> Option<(String, String)> {
+    pub fn permanent_problem(&self) -> Option<(String, String)> {
         self.lock().permanent_problem.clone()
+    }
+
+    /// The former name of [`Handle::problems`].
+    #[deprecated(note = "renamed to `problems`")]
+    pub fn troubles(&self) -> Vec<(String, Option<String>)> {
+        self.problems()
+    }
+
+    /// The former name of [`Handle::permanent_problem`].
+    #[deprecated(note = "renamed to `permanent_problem`")]
+    pub fn lasting_trouble(&self) -> Option<(String, String)> {
+        self.permanent_problem()
     }
 }
 
@@ -165,16 +179,13 @@ impl JobStatus {
     }
 }
 
+/// A message from a worker, or from the snapshot writer, to the coordinating thread.
 enum Message {
     /// The planner version of the graph. It is the first message of each worker.
     Planned(PlannerVersion),
     Event(usize, Event),
     Report(Result<Report, StoreError>),
     Ended(End),
-}
-
-fn panicked() -> End {
-    End::Fault("a worker panicked; see standard error for details".to_owned())
 }
 
 impl Local {
@@ -202,11 +213,11 @@ impl Local {
     ) -> Result<Outcome, LocalError> {
         let store = self.open_store()?;
         store.iter().try_for_each(|store| store.protect(&self.job))?;
-        let (snapshot, version) = match (&store, self.current_snapshot()?) {
-            (Some(store), Some(path)) => Some(store.read_snapshot(&path)?),
-            _ => None,
-        }
-        .unzip();
+        let latest = store.as_ref().zip(self.read_marker(CURRENT_MARKER)?);
+        let (snapshot, version) = latest
+            .map(|(store, path)| store.read_snapshot(&path))
+            .transpose()?
+            .unzip();
         let (graph, sinks) = (Arc::new(graph), OpenedSinks::default());
         let build_graph = {
             let (graph, sinks) = (Arc::clone(&graph), sinks.clone());
@@ -228,12 +239,9 @@ impl Local {
         if !is_killed && !matches!(outcome, Ok(Outcome::Finished)) {
             for (name, sink) in sinks.graphs(&*graph) {
                 if let Err(error) = self.clean_up(sink, store.as_ref(), settings.attempt) {
-                    let trouble = format!(
-                        "failed to close transactions, which stay open until they time out: {}",
-                        with_causes(&*error)
-                    );
-                    let mut status = handle.lock();
-                    status.troubles.push((name, Some(trouble)));
+                    let cause = with_causes(&*error);
+                    let problem = format!("failed to close transactions, which stay open until they time out: {cause}");
+                    handle.lock().problems.push((name, Some(problem)));
                 }
             }
         }
@@ -242,16 +250,10 @@ impl Local {
 
     /// Commits or aborts the transactions that the workers of `attempt` have left open.
     fn clean_up(&self, sinks: Graph, store: Option<&Store>, attempt: u64) -> Result<(), Box<dyn std::error::Error>> {
-        let latest = store
-            .zip(self.current_snapshot()?)
-            .map(|(store, path)| store.read_manifest(&path));
-        let manifest = latest.transpose()?;
-        Ok(dataflow::clean_up(
-            sinks,
-            &self.job,
-            attempt + 1,
-            store.zip(manifest.as_ref()),
-        )?)
+        let latest = store.zip(self.read_marker(CURRENT_MARKER)?);
+        let manifest = latest.map(|(store, path)| store.read_manifest(&path)).transpose()?;
+        let snapshot = store.zip(manifest.as_ref());
+        Ok(dataflow::clean_up(sinks, &self.job, attempt + 1, snapshot)?)
     }
 
     fn open_store(&self) -> Result<Option<Store>, StoreError> {
@@ -301,13 +303,11 @@ impl Local {
         };
         let (settings, handle, sender) = (settings.clone(), handle.clone(), sender.clone());
         let worker_inputs = Mutex::new(worker_inputs);
-        let sender = Mutex::new(sender);
         thread::spawn(move || {
             let workers = timely::execute(config, move |worker| {
                 let index = worker.index();
                 let input = worker_inputs.lock().unwrap_or_else(PoisonError::into_inner)[index].take();
                 let Some((orders, restore)) = input else { return };
-                let sender = sender.lock().unwrap_or_else(PoisonError::into_inner).clone();
                 handle.lock().workers[index].1 = Some(thread::current());
                 let events = sender.clone();
                 let send_event = move |event| drop(events.send(Message::Event(index, event)));
@@ -319,7 +319,8 @@ impl Local {
                     Err(mismatch) => End::Fault(mismatch.to_string()),
                 };
                 let result = panic::catch_unwind(AssertUnwindSafe(run));
-                let end = result.as_ref().map_or_else(|_| panicked(), Clone::clone);
+                let panicked = |_| End::Fault("a worker panicked; see standard error for details".to_owned());
+                let end = result.as_ref().map_or_else(panicked, Clone::clone);
                 let _ = sender.send(Message::Ended(end));
                 result.map_or_else(|payload| panic::resume_unwind(payload), drop);
             });
@@ -346,42 +347,39 @@ impl Local {
             if running == 0 {
                 break Ok(outcome);
             }
-            match receiver.recv_timeout(Duration::from_secs(3_600)) {
-                Ok(Message::Planned(planned)) => version = planned,
-                Ok(Message::Event(worker, Event::Snapshot(written))) => drop(snapshot_sender.send((worker, written))),
-                Ok(Message::Event(worker, Event::Measures { measures, .. })) => {
-                    handle.lock().measures[worker] = measures;
-                }
-                Ok(Message::Event(worker, Event::Losses(losses))) => {
-                    handle.lock().losses[worker] = losses;
-                }
-                Ok(Message::Event(
+            match receiver.recv().expect("this thread holds a sender") {
+                Message::Planned(planned) => version = planned,
+                Message::Event(worker, Event::Snapshot(written)) => drop(snapshot_sender.send((worker, written))),
+                Message::Event(worker, Event::Measures { measures, .. }) => handle.lock().measures[worker] = measures,
+                Message::Event(worker, Event::Losses(losses)) => handle.lock().losses[worker] = losses,
+                Message::Event(
                     _,
                     Event::Trouble {
                         vertex,
-                        trouble,
-                        lasting,
+                        trouble: problem,
+                        lasting: is_permanent,
                     },
-                )) => {
+                ) => {
                     let mut status = handle.lock();
-                    if let (true, None, Some(trouble)) = (lasting, &status.permanent_problem, &trouble) {
-                        status.permanent_problem = Some((vertex.clone(), trouble.clone()));
+                    if is_permanent && let Some(problem) = &problem {
+                        status
+                            .permanent_problem
+                            .get_or_insert((vertex.clone(), problem.clone()));
                     }
-                    status.troubles.push((vertex, trouble));
+                    status.problems.push((vertex, problem));
                 }
-                Ok(Message::Report(report)) => {
+                Message::Report(report) => {
                     if let Some(manifest) = collector.report(report?) {
                         self.commit(handle, &manifest, version, store.as_ref())?;
                     }
                 }
-                Ok(Message::Ended(End::Fault(fault))) => break Err(LocalError::Fault(fault)),
-                Ok(Message::Ended(end)) => {
+                Message::Ended(End::Fault(fault)) => break Err(LocalError::Fault(fault)),
+                Message::Ended(end) => {
                     running -= 1;
                     if end == End::Stopped {
                         outcome = Outcome::Stopped;
                     }
                 }
-                Err(RecvTimeoutError::Timeout | RecvTimeoutError::Disconnected) => {}
             }
         };
         drop(snapshot_sender);
@@ -421,8 +419,7 @@ impl Local {
         store: Option<&Store>,
     ) -> Result<(), LocalError> {
         if let Some(store) = store {
-            let path = store.write_snapshot(manifest, version)?;
-            self.set_current_snapshot(&path)?;
+            self.write_marker(CURRENT_MARKER, &store.write_snapshot(manifest, version)?)?;
             store.sweep(manifest, &[])?;
         }
         let mut status = handle.lock();
@@ -431,21 +428,11 @@ impl Local {
         Ok(())
     }
 
-    fn current_snapshot(&self) -> Result<Option<String>, LocalError> {
-        self.read_marker("current")
-    }
-
-    fn set_current_snapshot(&self, manifest: &str) -> Result<(), LocalError> {
-        self.write_marker("current", manifest)
-    }
-
     fn next_attempt(&self) -> Result<u64, LocalError> {
-        let last: u64 = self
-            .read_marker("attempt")?
-            .and_then(|last| last.parse().ok())
-            .unwrap_or(0);
-        self.write_marker("attempt", &(last + 1).to_string())?;
-        Ok(last + 1)
+        let last = self.read_marker(ATTEMPT_MARKER)?.and_then(|last| last.parse().ok());
+        let next = last.unwrap_or(0_u64) + 1;
+        self.write_marker(ATTEMPT_MARKER, &next.to_string())?;
+        Ok(next)
     }
 
     fn marker_path(&self, name: &str) -> Option<PathBuf> {
@@ -468,11 +455,6 @@ impl Local {
         let Some(path) = self.marker_path(name) else {
             return Ok(());
         };
-        let temporary = path.with_extension("new");
-        let written = PRIVATE
-            .open(fs::File::options().create(true).truncate(true), &temporary)
-            .and_then(|mut file| file.write_all(text.as_bytes()).and_then(|()| file.sync_all()))
-            .and_then(|()| fs::rename(&temporary, &path));
-        written.map_err(|source| LocalError::Current { path, source })
+        proffer_files::atomic::write_private(&path, text).map_err(|source| LocalError::Current { path, source })
     }
 }

@@ -123,7 +123,7 @@ fn a_slow_log_beside_others_is_named_and_loses_no_row() {
     append(&path("web3.log"), [3 * MINUTE + 50_000]);
     append(&path("web1.log"), [20_000]);
     let stalls = || {
-        let troubles = running.handle.troubles().into_iter();
+        let troubles = running.handle.problems().into_iter();
         let stalls = troubles.filter(|(step, _)| step == "event time of t");
         stalls.map(|(_, text)| text).collect::<Vec<_>>()
     };

@@ -252,11 +252,11 @@ fn a_sink_that_cannot_write_holds_the_job_back_until_it_can() {
     let deadline = Instant::now() + Duration::from_secs(60);
     let trouble = |text: &Option<String>| text.as_ref().is_some_and(|text| text.contains("failed to create"));
     while !handle
-        .troubles()
+        .problems()
         .iter()
         .any(|(name, text)| name == "copies" && trouble(text))
     {
-        assert!(Instant::now() < deadline, "{:?}", handle.troubles());
+        assert!(Instant::now() < deadline, "{:?}", handle.problems());
         thread::yield_now();
     }
     fs::remove_file(dir.path().join("copies")).unwrap();
@@ -334,8 +334,8 @@ fn what_is_missing_or_cannot_be_made_is_told_before_the_first_row_comes() {
         let told = |(place, trouble): &(String, Option<String>)| {
             place == name && trouble.as_ref().is_some_and(|trouble| trouble.contains(why))
         };
-        while !handle.troubles().iter().any(told) {
-            assert!(Instant::now() < deadline, "{:?}", handle.troubles());
+        while !handle.problems().iter().any(told) {
+            assert!(Instant::now() < deadline, "{:?}", handle.problems());
             thread::yield_now();
         }
     }
@@ -348,7 +348,7 @@ fn what_is_missing_or_cannot_be_made_is_told_before_the_first_row_comes() {
         .flatten()
         .any(|entry| is_shown(&entry))
     {
-        assert!(Instant::now() < deadline, "{:?}", handle.troubles());
+        assert!(Instant::now() < deadline, "{:?}", handle.problems());
         thread::yield_now();
     }
     handle.stop();

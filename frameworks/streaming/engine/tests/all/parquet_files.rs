@@ -222,5 +222,5 @@ fn a_damaged_page_ends_a_bounded_job_and_is_never_reported_as_resolved() {
         .run(move || plan.graph().unwrap(), &handle)
         .unwrap_err();
     assert!(error.to_string().contains("t.parquet: the file is corrupt"), "{error}");
-    assert!(handle.troubles().iter().all(|(_, trouble)| trouble.is_some()));
+    assert!(handle.problems().iter().all(|(_, trouble)| trouble.is_some()));
 }

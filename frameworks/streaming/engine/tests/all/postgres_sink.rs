@@ -46,7 +46,7 @@ impl Job {
         let is_outage = |text: &String| text.contains("failed to connect to PostgreSQL database postgres at 127.");
         let is_reported = || {
             self.handle
-                .troubles()
+                .problems()
                 .iter()
                 .any(|(_, text)| text.iter().any(is_outage))
         };
@@ -124,7 +124,7 @@ fn appends_and_upserts_survive_kills_of_the_job_and_of_the_database() {
         job.wait_for_outage();
         postgres.restart();
         wait_for_price(&job, &postgres, write());
-        assert_eq!(job.handle.lasting_trouble(), None);
+        assert_eq!(job.handle.permanent_problem(), None);
         job.kill();
     }
     let job = Job::start(&script, 2, Some(&store));
@@ -172,7 +172,7 @@ fn unique_values_move_between_rows_of_different_workers() {
     apply(&|id| upsert(id, id), "mail::int = id");
     apply(&|id| upsert(id, 19 - id), "mail::int = 19 - id");
     apply(&|id| delete(id) + &upsert(100 + id, 19 - id), "mail::int = 119 - id");
-    assert_eq!(job.handle.troubles(), []);
+    assert_eq!(job.handle.problems(), []);
     job.handle.drain();
     assert_eq!(job.end(), Ok(Outcome::Finished));
     assert_eq!(
@@ -192,11 +192,11 @@ fn the_last_epoch_of_a_finished_job_is_committed_by_its_restart() {
         postgres.options()
     );
     let job = Job::start(&script, 2, Some(store.path()));
-    job.wait("the failed commit", || job.handle.lasting_trouble().is_some());
+    job.wait("the failed commit", || job.handle.permanent_problem().is_some());
     job.wait("the last snapshot", || job.handle.committed() == LAST);
     assert!(
         job.handle
-            .lasting_trouble()
+            .permanent_problem()
             .unwrap()
             .1
             .contains(r#"check constraint "cheap""#)

@@ -103,7 +103,7 @@ fn an_empty_table_is_no_reason_to_wait_and_a_missing_one_is_told() {
             let told = |(step, trouble): &(String, Option<String>)| {
                 step == "orders" && trouble.as_ref().is_some_and(|text| text.contains("lookup table users"))
             };
-            handle.troubles().iter().any(told)
+            handle.problems().iter().any(told)
         });
         fs::write(&users, "{\"id\":0,\"name\":\"Ada\"}\n").unwrap();
         running.wait_for("out.join", 5);

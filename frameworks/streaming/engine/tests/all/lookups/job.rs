@@ -107,7 +107,7 @@ impl Job {
             assert!(
                 !has_ended && Instant::now() < deadline,
                 "no sign of {what}: {:?} {:?}",
-                self.handle.troubles(),
+                self.handle.problems(),
                 self.handle.measures()
             );
             thread::park_timeout(Duration::from_millis(10));
@@ -116,7 +116,7 @@ impl Job {
 
     /// Waits until the latest report is a problem that contains `text`, and returns it.
     pub(super) fn wait_for_problem(&self, text: &str) -> String {
-        let problems = |job: &Job| job.handle.troubles().into_iter().map(|(_, problem)| problem);
+        let problems = |job: &Job| job.handle.problems().into_iter().map(|(_, problem)| problem);
         self.wait(text, |job| {
             problems(job)
                 .next_back()
@@ -145,7 +145,7 @@ impl Job {
     }
 
     pub(super) fn assert_recovered(&self) {
-        assert_eq!(self.handle.troubles().last().map(|(_, problem)| problem), Some(&None));
+        assert_eq!(self.handle.problems().last().map(|(_, problem)| problem), Some(&None));
     }
 }
 

@@ -140,7 +140,7 @@ fn invalid_keys_and_values_are_dead_letters_and_a_wrong_table_is_reported() {
         uuid(3)
     ));
     job.wait_for_problem("has more than one row");
-    assert!(job.handle.lasting_trouble().is_some());
+    assert!(job.handle.permanent_problem().is_some());
     postgres.run("DELETE FROM devices WHERE size = 2");
     job.drain();
     assert_eq!(

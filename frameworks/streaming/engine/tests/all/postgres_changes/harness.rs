@@ -104,7 +104,7 @@ impl Job {
         wait(|| {
             // A worker that has not started yet would miss the command.
             self.handle.drain();
-            (!thread.is_finished()).then(|| format!("{:?}", self.handle.troubles()))
+            (!thread.is_finished()).then(|| format!("{:?}", self.handle.problems()))
         });
         assert_eq!(thread.join().unwrap(), Outcome::Finished);
     }
@@ -130,7 +130,7 @@ impl Job {
         wait(|| {
             let rows = self.rows();
             let difference = rows.iter().zip(&expected).find(|(row, expected)| row != expected);
-            let (counts, troubles) = ((rows.len(), expected.len()), self.handle.troubles());
+            let (counts, troubles) = ((rows.len(), expected.len()), self.handle.problems());
             (rows != expected).then(|| format!("{counts:?} rows, {difference:?}, {troubles:?}"))
         });
     }
@@ -138,7 +138,7 @@ impl Job {
     /// Waits until the job reports a problem that contains `text`.
     pub(super) fn wait_for_trouble(&self, text: &str) {
         wait(|| {
-            let troubles = self.handle.troubles();
+            let troubles = self.handle.problems();
             let mut messages = troubles.iter().filter_map(|(_, trouble)| trouble.as_ref());
             (!messages.any(|message| message.contains(text))).then(|| format!("{text} is not in {troubles:?}"))
         });

@@ -49,7 +49,7 @@ fn a_job_equals_its_table_after_kills_of_workers_and_of_the_database() {
     postgres.run("UPDATE t SET n = n + 1");
     job.drain();
     assert_eq!(job.rows(), query(&postgres, select));
-    assert_eq!(job.handle.lasting_trouble(), None);
+    assert_eq!(job.handle.permanent_problem(), None);
 }
 
 #[test]
@@ -106,7 +106,7 @@ fn a_stream_is_joined_with_the_loaded_table() {
         orders.display()
     );
     let mut job = Job::start(script, 2);
-    wait(|| (job.output.rows().len() < 3).then(|| format!("{:?}", job.handle.troubles())));
+    wait(|| (job.output.rows().len() < 3).then(|| format!("{:?}", job.handle.problems())));
     postgres.run("INSERT INTO other VALUES (1); TRUNCATE other");
     job.drain();
     assert_eq!(job.output.rows(), ["1 free", "2 paid", "3 NULL"]);

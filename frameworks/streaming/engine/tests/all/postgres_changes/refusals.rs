@@ -106,7 +106,7 @@ fn harmless_ddl_is_followed() {
         postgres.run("UPDATE t SET id = id + 1, name = name || 'x'");
         job.wait_until_equal(&postgres, SELECT);
     }
-    assert_eq!(job.handle.troubles(), []);
+    assert_eq!(job.handle.problems(), []);
 }
 
 #[test]
@@ -141,7 +141,7 @@ fn ddl_that_changes_rows_without_replicating_them_stops_the_source() {
         job.wait_for_trouble(expected);
         job.restart(1);
         job.wait_for_trouble(expected);
-        assert!(job.handle.lasting_trouble().is_some());
+        assert!(job.handle.permanent_problem().is_some());
         assert_eq!(job.rows(), ["1 a"]);
         job.kill();
         reset(&postgres);

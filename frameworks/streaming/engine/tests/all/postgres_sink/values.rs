@@ -180,8 +180,8 @@ fn a_value_that_does_not_fit_is_reported_and_never_truncated() {
     );
 
     let job = start(r#"{"id": 1, "code": "abc"}"#);
-    job.wait("the failed commit", || job.handle.lasting_trouble().is_some());
-    assert!(job.handle.lasting_trouble().unwrap().1.contains("value too long"));
+    job.wait("the failed commit", || job.handle.permanent_problem().is_some());
+    assert!(job.handle.permanent_problem().unwrap().1.contains("value too long"));
     postgres.run("ALTER TABLE codes ALTER code TYPE text");
     job.end().unwrap();
     assert_eq!(postgres.run("TABLE codes"), "1|abc\n");

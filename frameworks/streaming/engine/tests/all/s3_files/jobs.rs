@@ -25,7 +25,7 @@ fn start(script: &str, workers: usize, store: &Path) -> (Handle, JoinHandle<Outc
 /// Waits until a vertex has reported a problem since the first `seen` reports.
 fn wait_for_problem(handle: &Handle, seen: usize, vertex: &str) -> String {
     wait_for(vertex, || {
-        let mut reports = handle.troubles().into_iter().skip(seen);
+        let mut reports = handle.problems().into_iter().skip(seen);
         reports.find_map(|(name, problem)| problem.filter(|_| name.starts_with(vertex)))
     })
 }
@@ -53,7 +53,7 @@ fn a_job_waits_for_a_store_that_is_down_and_copies_each_row_once() {
     }
     bucket.proxy.set_down(false);
     wait_for("the first upload", || (bucket.proxy.count("put /") > 0).then_some(()));
-    let seen = handle.troubles().len();
+    let seen = handle.problems().len();
     bucket.proxy.set_down(true);
     (10..15).for_each(put);
     wait_for_problem(&handle, seen, "input");

@@ -14,7 +14,7 @@ use proffer_test_postgres::pem;
 /// Waits for a reported problem that contains `text`, and returns it.
 fn wait_for_problem(handle: &Handle, text: &str) -> String {
     wait_for(text, || {
-        let mut problems = handle.troubles().into_iter().filter_map(|(_, problem)| problem);
+        let mut problems = handle.problems().into_iter().filter_map(|(_, problem)| problem);
         problems.find(|problem| problem.contains(text))
     })
 }
