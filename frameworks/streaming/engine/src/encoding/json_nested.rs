@@ -9,7 +9,7 @@ use arrow_buffer::{NullBuffer, OffsetBuffer};
 use arrow_schema::{FieldRef, Fields};
 
 use super::cells::Cells;
-use super::json_scan::{Malformed, Scanner, Text};
+use super::json_scan::{Items, Malformed, Scanner, Text};
 use super::json_write::put;
 use super::rows::column_of;
 use super::text::Timestamps;
@@ -58,41 +58,24 @@ impl<'a> Node<'a> {
         let start = scanner.offset();
         let kind = match scanner.peek() {
             b'"' => Kind::Text(string(scanner, unescaped)?),
-            open @ (b'[' | b'{') => {
+            b'[' => {
                 let depth = depth.checked_sub(1).ok_or(Malformed)?;
-                let end = if open == b'[' { b']' } else { b'}' };
-                let (mut list, mut object) = (Vec::new(), Vec::new());
-                scanner.advance();
-                let mut next = scanner.skip_whitespace();
-                while next != end {
-                    if open == b'{' {
-                        if scanner.peek() != b'"' {
-                            return Err(Malformed);
-                        }
-                        let name = string(scanner, unescaped)?;
-                        scanner.expect(b':')?;
-                        scanner.skip_whitespace();
-                        object.push((name, Node::parse_value(source, scanner, depth, unescaped)?));
-                    } else {
-                        list.push(Node::parse_value(source, scanner, depth, unescaped)?);
-                    }
-                    next = scanner.skip_whitespace();
-                    if next == b',' {
-                        scanner.advance();
-                        next = scanner.skip_whitespace();
-                        if next == end {
-                            return Err(Malformed);
-                        }
-                    } else if next != end {
-                        return Err(Malformed);
-                    }
+                let (mut items, mut elements) = (Items::open(scanner, b'[')?, Vec::new());
+                while items.next(scanner)? {
+                    elements.push(Node::parse_value(source, scanner, depth, unescaped)?);
                 }
-                scanner.advance();
-                if open == b'[' {
-                    Kind::List(list)
-                } else {
-                    Kind::Object(object)
+                Kind::List(elements)
+            }
+            b'{' => {
+                let depth = depth.checked_sub(1).ok_or(Malformed)?;
+                let (mut items, mut members) = (Items::open(scanner, b'{')?, Vec::new());
+                while items.next(scanner)? {
+                    let name = string(scanner, unescaped)?;
+                    scanner.expect(b':')?;
+                    scanner.skip_whitespace();
+                    members.push((name, Node::parse_value(source, scanner, depth, unescaped)?));
                 }
+                Kind::Object(members)
             }
             b'n' => {
                 scanner.expect_literal(b"null")?;

@@ -1,6 +1,6 @@
 //! JSON path lookup. It scans the text once, and copies only the value at the path.
 
-use super::json_scan::{Malformed, Scanner};
+use super::json_scan::{Items, Malformed, Scanner};
 
 /// The maximum number of steps in a path.
 const DEPTH_MAX: usize = 127;
@@ -75,17 +75,12 @@ impl<'a, 'b> PathSearch<'a, 'b> {
 
     fn members(&mut self) -> Result<Vec<(String, Option<String>)>, Malformed> {
         let mut members = Vec::new();
-        self.scanner.expect(b'{')?;
-        let mut is_done = self.scanner.expect(b'}').is_ok();
-        while !is_done {
-            if self.scanner.skip_whitespace() != b'"' {
-                return Err(Malformed);
-            }
+        let mut items = Items::open(&mut self.scanner, b'{')?;
+        while items.next(&mut self.scanner)? {
             self.copy_value()?;
             let key = self.output.clone();
             self.scanner.expect(b':')?;
             members.push((key, self.value(&[])?.then(|| self.output.clone())));
-            is_done = self.read_separator(b'}')?;
         }
         Ok(members)
     }
@@ -125,14 +120,8 @@ impl<'a, 'b> PathSearch<'a, 'b> {
 
     fn member(&mut self, wanted: &str, steps: &[Step]) -> Result<bool, Malformed> {
         let mut found = false;
-        self.scanner.advance();
-        if self.scanner.expect(b'}').is_ok() {
-            return Ok(false);
-        }
-        loop {
-            if self.scanner.skip_whitespace() != b'"' {
-                return Err(Malformed);
-            }
+        let mut items = Items::open(&mut self.scanner, b'{')?;
+        while items.next(&mut self.scanner)? {
             let name = self.scanner.string(&mut self.unescaped)?.content(&self.unescaped);
             let is_match = name == wanted.as_bytes();
             self.scanner.expect(b':')?;
@@ -141,40 +130,22 @@ impl<'a, 'b> PathSearch<'a, 'b> {
             } else {
                 self.skip_value()?;
             }
-            if self.read_separator(b'}')? {
-                return Ok(found);
-            }
         }
+        Ok(found)
     }
 
     fn element(&mut self, wanted: usize, steps: &[Step]) -> Result<bool, Malformed> {
-        let mut found = false;
-        self.scanner.advance();
-        if self.scanner.expect(b']').is_ok() {
-            return Ok(false);
-        }
-        for index in 0.. {
+        let (mut found, mut index) = (false, 0);
+        let mut items = Items::open(&mut self.scanner, b'[')?;
+        while items.next(&mut self.scanner)? {
             if index == wanted {
                 found = self.value(steps)?;
             } else {
                 self.skip_value()?;
             }
-            if self.read_separator(b']')? {
-                break;
-            }
+            index += 1;
         }
         Ok(found)
-    }
-
-    /// Consumes the separator after a member or element. Returns true if it closes the container.
-    fn read_separator(&mut self, end: u8) -> Result<bool, Malformed> {
-        let next = self.scanner.skip_whitespace();
-        self.scanner.advance();
-        match next {
-            b',' => Ok(false),
-            next if next == end => Ok(true),
-            _ => Err(Malformed),
-        }
     }
 }
 

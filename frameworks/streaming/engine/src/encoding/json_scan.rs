@@ -368,37 +368,52 @@ impl<'a> Scanner<'a> {
             b't' => self.expect_literal(b"true"),
             b'f' => self.expect_literal(b"false"),
             b'n' => self.expect_literal(b"null"),
-            b'{' => self.skip_container(depth.checked_sub(1).ok_or(Malformed)?, b'}', unescaped),
-            b'[' => self.skip_container(depth.checked_sub(1).ok_or(Malformed)?, b']', unescaped),
+            open @ (b'{' | b'[') => self.skip_container(depth.checked_sub(1).ok_or(Malformed)?, open, unescaped),
             _ => Err(Malformed),
         }
     }
 
     /// Skips an array or object, starting at its opening bracket.
-    fn skip_container(&mut self, depth: u32, end: u8, unescaped: &mut Vec<u8>) -> Result<(), Malformed> {
-        self.offset += 1;
-        if self.expect(end).is_ok() {
-            return Ok(());
-        }
-        loop {
-            if end == b'}' {
-                if self.skip_whitespace() != b'"' {
-                    return Err(Malformed);
-                }
+    fn skip_container(&mut self, depth: u32, open: u8, unescaped: &mut Vec<u8>) -> Result<(), Malformed> {
+        let mut items = Items::open(self, open)?;
+        while items.next(self)? {
+            if open == b'{' {
                 self.string(unescaped)?;
                 self.expect(b':')?;
+                self.skip_whitespace();
             }
-            self.skip_whitespace();
             self.skip_value(depth, unescaped)?;
-            let next = self.skip_whitespace();
-            self.offset += 1;
-            if next == end {
-                return Ok(());
-            }
-            if next != b',' {
-                return Err(Malformed);
-            }
         }
+        Ok(())
+    }
+}
+
+/// Steps through the elements of an array or the members of an object. The caller reads each of them.
+pub(crate) struct Items {
+    close: u8,
+    is_first: bool,
+}
+
+impl Items {
+    /// Consumes the opening `bracket`, which is `[` or `{`.
+    #[inline]
+    pub(crate) fn open(scanner: &mut Scanner<'_>, bracket: u8) -> Result<Items, Malformed> {
+        scanner.expect(bracket)?;
+        let close = if bracket == b'[' { b']' } else { b'}' };
+        Ok(Items { close, is_first: true })
+    }
+
+    /// Moves to the next element, or to the name of the next member. Returns false after the closing bracket.
+    #[inline]
+    pub(crate) fn next(&mut self, scanner: &mut Scanner<'_>) -> Result<bool, Malformed> {
+        if scanner.expect(self.close).is_ok() {
+            return Ok(false);
+        }
+        if !std::mem::take(&mut self.is_first) {
+            scanner.expect(b',')?;
+        }
+        let is_valid = scanner.skip_whitespace() == b'"' || self.close == b']';
+        is_valid.then_some(true).ok_or(Malformed)
     }
 }
 

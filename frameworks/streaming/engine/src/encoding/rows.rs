@@ -290,9 +290,7 @@ impl Column {
                 texts.bytes.truncate(texts.offsets[rows] as usize);
             }
         }
-        while self.nulls.last().is_some_and(|null| *null as usize >= rows) {
-            self.nulls.pop();
-        }
+        while self.nulls.pop_if(|null| *null as usize >= rows).is_some() {}
         self.length = rows;
     }
 

@@ -4,7 +4,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE_NO_PAD};
 pub(crate) use proffer_units::hex;
 
-use crate::calendar::Date;
+use crate::calendar::{DAY, Date};
 use crate::options::{OptionError, Options};
 use crate::read_result::DecodeError;
 
@@ -34,7 +34,7 @@ impl Timestamps {
     pub(crate) fn number(self, text: &[u8]) -> Option<i64> {
         match self {
             Timestamps::Milliseconds => integer(text),
-            Timestamps::Iso => parse_compact_date(text).map(|days| days * DAY_MS),
+            Timestamps::Iso => parse_compact_date(text).map(|days| days * DAY),
             Timestamps::Microseconds => integer(text).map(|number| number.div_euclid(1_000)),
             Timestamps::Seconds => {
                 // Parse as microseconds, so that rounding does not affect the milliseconds.
@@ -58,8 +58,6 @@ impl Timestamps {
         }
     }
 }
-
-const DAY_MS: i64 = 86_400_000;
 
 pub(crate) fn utf8(record: &[u8]) -> Result<&str, DecodeError> {
     std::str::from_utf8(record).map_err(|_| DecodeError::not_utf8())
@@ -201,7 +199,7 @@ fn parse_compact_date(text: &[u8]) -> Option<i64> {
 /// UTC and midnight.
 pub(crate) fn timestamp(text: &[u8]) -> Option<i64> {
     let (days, rest) = parse_date_prefix(text)?;
-    let midnight = days.checked_mul(DAY_MS)?;
+    let midnight = days.checked_mul(DAY)?;
     let Some((b'T' | b't' | b' ', rest)) = rest.split_first() else {
         return rest.is_empty().then_some(midnight);
     };
@@ -215,11 +213,11 @@ pub(crate) fn time(text: &[u8]) -> Option<i64> {
         [hour, b':', rest @ ..] => {
             return time(&[&[b'0', *hour, b':'], rest].concat()).filter(|_| hour.is_ascii_digit());
         }
-        _ => parse_time_prefix(text, 24).filter(|(micros, _)| *micros <= DAY_MS * 1_000)?,
+        _ => parse_time_prefix(text, 24).filter(|(micros, _)| *micros <= DAY * 1_000)?,
     };
     match parse_utc_offset(rest)? {
         0 => Some(micros),
-        minutes => Some((micros - minutes * 60_000_000).rem_euclid(DAY_MS * 1_000)),
+        minutes => Some((micros - minutes * 60_000_000).rem_euclid(DAY * 1_000)),
     }
 }
 
@@ -370,8 +368,8 @@ pub(crate) fn write_date(days: i64, bytes: &mut Vec<u8>) {
 
 /// Appends an ISO 8601 timestamp in UTC.
 pub(crate) fn write_timestamp(millis: i64, bytes: &mut Vec<u8>) {
-    write_date(millis.div_euclid(86_400_000), bytes);
-    let time = millis.rem_euclid(86_400_000);
+    write_date(millis.div_euclid(DAY), bytes);
+    let time = millis.rem_euclid(DAY);
     for (separator, number, width) in [
         (b'T', time / 3_600_000, 2),
         (b':', time / 60_000 % 60, 2),

@@ -13,14 +13,12 @@ pub(super) use self::debezium::{DebeziumDecoder, DebeziumOptions};
 pub(super) use self::decode::JsonDecoder;
 pub(super) use self::encode::JsonEncoder;
 use super::DecodeError;
+use super::binary::split_header;
 
 /// Strips the prefix of Confluent's Schema Registry: a zero byte, which cannot start JSON, and a four-byte schema id.
 #[inline]
 fn strip_registry_prefix(record: &[u8]) -> &[u8] {
-    match record {
-        [0, _, _, _, _, json @ ..] => json,
-        _ => record,
-    }
+    split_header(record).map_or(record, |(_, json)| json)
 }
 
 fn not_json(record: &[u8]) -> DecodeError {

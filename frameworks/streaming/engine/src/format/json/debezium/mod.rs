@@ -16,7 +16,7 @@ use super::decode::JsonDecoder;
 use super::{not_json, strip_registry_prefix};
 use crate::batch::RecordBatch;
 use crate::changes::DELETES;
-use crate::encoding::json_scan::{Malformed, Scanner};
+use crate::encoding::json_scan::{Items, Malformed, Scanner};
 use crate::encoding::text::Timestamps;
 use crate::format::{Columns, DecodeError, Decoder, Patterns};
 use crate::options::OptionError;
@@ -155,34 +155,22 @@ impl Decoder for DebeziumDecoder {
 /// An iterator over the members of a JSON object.
 struct Members<'a> {
     scanner: Scanner<'a>,
-    is_first: bool,
+    items: Items,
 }
 
 impl<'a> Members<'a> {
     fn new(text: &'a [u8]) -> Result<Members<'a>, Malformed> {
         let mut scanner = Scanner::new(text);
-        scanner.expect(b'{')?;
-        Ok(Members {
-            scanner,
-            is_first: true,
-        })
+        let items = Items::open(&mut scanner, b'{')?;
+        Ok(Members { scanner, items })
     }
 
     /// Returns the next name with its quotes, or `None` at the end. The caller then reads the value from the scanner.
     fn next_name(&mut self, unescaped: &mut Vec<u8>) -> Result<Option<&'a [u8]>, Malformed> {
         let scanner = &mut self.scanner;
-        match (scanner.skip_whitespace(), std::mem::take(&mut self.is_first)) {
-            (b'}', _) => {
-                scanner.advance();
-                scanner.skip_whitespace();
-                return if scanner.is_at_end() { Ok(None) } else { Err(Malformed) };
-            }
-            (b',', false) => scanner.advance(),
-            (_, false) => return Err(Malformed),
-            (_, true) => {}
-        }
-        if scanner.skip_whitespace() != b'"' {
-            return Err(Malformed);
+        if !self.items.next(scanner)? {
+            scanner.skip_whitespace();
+            return if scanner.is_at_end() { Ok(None) } else { Err(Malformed) };
         }
         let name = scanner.value(unescaped)?;
         scanner.expect(b':')?;
