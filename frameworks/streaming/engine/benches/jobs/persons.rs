@@ -9,7 +9,7 @@ use proffer_stream_engine::connect::{ConnectError, Discovered, Progress, ReadRes
 use proffer_stream_engine::dataflow::{Body, Edge, EventTimes, Graph, Vertex, rejected_schema};
 use proffer_stream_engine::key::hash_number;
 use proffer_stream_engine::operators::aggregate::WindowAggregate;
-use proffer_stream_engine::operators::join::Shape;
+use proffer_stream_engine::operators::join::JoinSpec;
 use proffer_stream_engine::operators::join::window::WindowJoin;
 use proffer_stream_engine::plan::{JoinKind, Window};
 
@@ -138,7 +138,7 @@ pub(super) fn graph(events: u64, splits: u64) -> (Graph, usize) {
     let (persons, auctions) = (side("persons", true), side("auctions", false));
     let fields = [distinct.fields().to_vec(), distinct.fields().to_vec()].concat();
     let pairs = Arc::new(proffer_stream_engine::batch::Schema::new(fields));
-    let shape = Shape {
+    let shape = JoinSpec {
         inputs: [Arc::clone(&distinct), distinct],
         schema: Arc::clone(&pairs),
         keys: [vec![0], vec![0]],

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arrow_array::{ArrayRef, UInt32Array};
-use arrow_select::take::take_record_batch;
+use arrow_schema::ArrowError;
+use arrow_select::take::{take, take_record_batch};
 
 use crate::batch::{DataType, RecordBatch, SchemaRef};
 
@@ -20,6 +21,11 @@ pub(super) fn types_of(schema: &SchemaRef, columns: &[usize]) -> Vec<DataType> {
 /// Gathers rows by index from a batch that has at least one column.
 pub(super) fn take_rows(batch: &RecordBatch, rows: Vec<u32>) -> RecordBatch {
     take_record_batch(batch, &UInt32Array::from(rows)).expect("the indices are within the batch")
+}
+
+/// Gathers rows by index from each column. A NULL index yields NULL.
+pub(super) fn take_columns(columns: &[ArrayRef], rows: &UInt32Array) -> Result<Vec<ArrayRef>, ArrowError> {
+    columns.iter().map(|column| take(column, rows, None)).collect()
 }
 
 /// Splits a batch by the key of each row. The parts are in key order.

@@ -111,11 +111,11 @@ impl Operator for AdjacentConsolidator {
         }
         let batch = match kept_rows.len() == operations.len() {
             true => batch,
-            false => take_record_batch(&batch, &UInt32Array::from(kept_rows)).map_err(OperatorError::arrow)?,
+            false => take_record_batch(&batch, &UInt32Array::from(kept_rows))?,
         };
         let mut columns = batch.columns().to_vec();
         columns[last] = Arc::new(Int8Array::from(outgoing));
-        output.emit(RecordBatch::try_new(batch.schema(), columns).map_err(OperatorError::arrow)?);
+        output.emit(RecordBatch::try_new(batch.schema(), columns)?);
         Ok(())
     }
 }
@@ -251,7 +251,7 @@ impl Operator for BufferedConsolidator {
             emitted += outgoing.len();
             let columns = self.rows.columns(outgoing.iter().map(|(change, _)| self.row(change)));
             let operations = outgoing.iter().map(|(_, operation)| *operation).collect();
-            output.emit(changes::batch(&self.schema, columns, operations).map_err(OperatorError::arrow)?);
+            output.emit(changes::batch(&self.schema, columns, operations)?);
         }
         if self.outgoing.is_empty() {
             self.bytes.clear();

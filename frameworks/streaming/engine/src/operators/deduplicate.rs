@@ -76,13 +76,6 @@ impl FirstRows {
         }
     }
 
-    fn expire(&mut self) {
-        let Some(expiry) = &mut self.expiry else { return };
-        let expired = expiry.take_expired(&mut self.first_seen);
-        self.expired_count += expired.len();
-        self.changed.extend(expired);
-    }
-
     /// Drops expired keys once they are the majority. Call only directly after a snapshot.
     fn compact(&mut self) {
         if self.expired_count * 2 <= self.first_seen.len() {
@@ -90,14 +83,11 @@ impl FirstRows {
         }
         let mut groups = Groups::new(&self.key_types);
         let mut first_seen = Vec::new();
-        for (slot, &time) in self
-            .first_seen
-            .iter()
-            .enumerate()
-            .filter(|(_, first_seen)| **first_seen != DELETED)
-        {
-            groups.insert_from(&self.groups, slot);
-            first_seen.push(time);
+        for (slot, &time) in self.first_seen.iter().enumerate() {
+            if time != DELETED {
+                groups.insert_from(&self.groups, slot);
+                first_seen.push(time);
+            }
         }
         (self.groups, self.first_seen, self.expired_count) = (groups, first_seen, 0);
     }
@@ -132,14 +122,14 @@ impl Operator for FirstRows {
             }
         }
         let first = match is_first.contains(&false) {
-            true => filter_record_batch(&batch, &BooleanArray::from(is_first)).map_err(OperatorError::arrow)?,
+            true => filter_record_batch(&batch, &BooleanArray::from(is_first))?,
             false => batch,
         };
         let mut columns = columns_of(&first, &self.columns);
         if self.with_row_number {
             columns.push(Arc::new(Int64Array::from(vec![1; first.num_rows()])));
         }
-        output.emit(RecordBatch::try_new(Arc::clone(&self.schema), columns).map_err(OperatorError::arrow)?);
+        output.emit(RecordBatch::try_new(Arc::clone(&self.schema), columns)?);
         Ok(())
     }
 
@@ -148,7 +138,11 @@ impl Operator for FirstRows {
     }
 
     fn end_epoch(&mut self, _: &mut Output) -> Result<(), OperatorError> {
-        self.expire();
+        if let Some(expiry) = &mut self.expiry {
+            let expired = expiry.take_expired(&mut self.first_seen);
+            self.expired_count += expired.len();
+            self.changed.extend(expired);
+        }
         Ok(())
     }
 
@@ -173,17 +167,11 @@ impl Operator for FirstRows {
     }
 
     fn restore(&mut self, part: &Part<'_>) -> Result<(), OperatorError> {
-        if part.common.iter().any(|block| **block != [FORMAT_VERSION]) {
-            return Err(crate::operators::restore::newer_version());
-        }
+        restore::require_version(part, FORMAT_VERSION)?;
         restore::blocks(part, |reader| {
             restore::entries(reader, |reader| self.deserialize(reader))
         })?;
-        self.expired_count = self
-            .first_seen
-            .iter()
-            .filter(|first_seen| **first_seen == DELETED)
-            .count();
+        self.expired_count = self.first_seen.iter().filter(|time| **time == DELETED).count();
         Ok(())
     }
 

@@ -16,7 +16,7 @@ use crate::batch::{END, EventTime, ROWS_MAX, SchemaRef, batch_with_rows};
 use crate::changes;
 use crate::key::{self, KeyGroup};
 use crate::operators::groups::RowFormat;
-use crate::operators::restore::corrupt_state;
+use crate::operators::restore::{corrupt_state, require_version};
 use crate::operators::{Operator, OperatorError, Output};
 use crate::state::codec::{Reader, put_bytes};
 use crate::state::{Part, Writer};
@@ -120,8 +120,7 @@ impl Operator for FinalRows {
         let expanded: Vec<&[u8]> = expanded.collect();
         for rows in expanded.chunks(ROWS_MAX) {
             let columns = self.format.columns(rows.iter().copied());
-            let batch = batch_with_rows(&self.schema, columns, rows.len());
-            output.emit(batch.map_err(OperatorError::arrow)?);
+            output.emit(batch_with_rows(&self.schema, columns, rows.len())?);
         }
         Ok(())
     }
@@ -167,9 +166,7 @@ impl Operator for FinalRows {
     }
 
     fn restore(&mut self, part: &Part<'_>) -> Result<(), OperatorError> {
-        if part.common.iter().any(|block| **block != [FORMAT_VERSION]) {
-            return Err(crate::operators::restore::newer_version());
-        }
+        require_version(part, FORMAT_VERSION)?;
         for (group, block) in &part.blocks {
             self.deserialize(*group, block).ok_or_else(corrupt_state)?;
         }

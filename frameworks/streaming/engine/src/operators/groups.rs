@@ -6,10 +6,9 @@
 
 use std::sync::Arc;
 
-use arrow_array::builder::PrimitiveBuilder;
 use arrow_array::cast::AsArray;
 use arrow_array::types::{Float64Type, Int64Type, TimestampMillisecondType};
-use arrow_array::{Array, ArrayRef, ArrowPrimitiveType, new_null_array};
+use arrow_array::{Array, ArrayRef, Int64Array, new_null_array};
 use arrow_row::{RowConverter, SortField};
 use hashbrown::HashTable;
 
@@ -33,7 +32,7 @@ enum Table {
         seen: bool,
     },
     Integer(IntegerKeys),
-    EncodedKeys(EncodedKeys),
+    Encoded(EncodedKeys),
 }
 
 impl Groups {
@@ -43,7 +42,7 @@ impl Groups {
             [data_type] if *data_type == DataType::Int64 || *data_type == EVENT_TIME => {
                 Table::Integer(IntegerKeys::new(data_type.clone()))
             }
-            types => Table::EncodedKeys(EncodedKeys::new(types)),
+            types => Table::Encoded(EncodedKeys::new(types)),
         })
     }
 
@@ -59,8 +58,8 @@ impl Groups {
     pub(crate) fn len(&self) -> usize {
         match &self.0 {
             Table::NoKey { seen } => usize::from(*seen),
-            Table::Integer(numbers) => numbers.len(),
-            Table::EncodedKeys(rows) => rows.ends.len(),
+            Table::Integer(integers) => integers.len(),
+            Table::Encoded(rows) => rows.ends.len(),
         }
     }
 
@@ -73,8 +72,8 @@ impl Groups {
                 *seen = true;
                 slots.resize(hashes.len(), 0);
             }
-            Table::Integer(numbers) => numbers.slots(&keys[0], hashes, slots),
-            Table::EncodedKeys(rows) => rows.slots(keys, hashes, slots),
+            Table::Integer(integers) => integers.slots(&keys[0], hashes, slots),
+            Table::Encoded(rows) => rows.slots(keys, hashes, slots),
         }
     }
 
@@ -83,19 +82,19 @@ impl Groups {
         slots.clear();
         match &self.0 {
             Table::NoKey { seen } => slots.resize(hashes.len(), if *seen { 0 } else { NO_SLOT }),
-            Table::Integer(numbers) => {
-                let (values, nulls) = (numbers.values(&keys[0]), keys[0].nulls());
-                numbers.probe_first(values, hashes, slots);
+            Table::Integer(integers) => {
+                let (values, nulls) = (integers.values(&keys[0]), keys[0].nulls());
+                integers.probe_first(values, hashes, slots);
                 for (row, slot) in slots.iter_mut().enumerate() {
                     let found = match nulls {
-                        Some(nulls) if nulls.is_null(row) => numbers.null,
-                        _ if *slot == NO_SLOT => numbers.find(values[row], hashes[row]),
+                        Some(nulls) if nulls.is_null(row) => integers.null,
+                        _ if *slot == NO_SLOT => integers.probe(values[row], hashes[row]).ok(),
                         _ => continue,
                     };
                     *slot = found.unwrap_or(NO_SLOT);
                 }
             }
-            Table::EncodedKeys(rows) => {
+            Table::Encoded(rows) => {
                 let keys = rows.convert(keys);
                 let slot = |(key, hash): (arrow_row::Row<'_>, &u64)| rows.find(key.as_ref(), *hash);
                 slots.extend(keys.iter().zip(hashes).map(|row| slot(row).unwrap_or(NO_SLOT)));
@@ -106,8 +105,8 @@ impl Groups {
     pub(crate) fn hash(&self, slot: usize) -> u64 {
         match &self.0 {
             Table::NoKey { .. } => 0,
-            Table::Integer(numbers) => numbers.hash(slot),
-            Table::EncodedKeys(rows) => rows.hashes[slot],
+            Table::Integer(integers) => integers.hash(slot),
+            Table::Encoded(rows) => rows.hashes[slot],
         }
     }
 
@@ -129,8 +128,8 @@ impl Groups {
     pub(crate) fn columns(&self, slots: &[u32]) -> Vec<ArrayRef> {
         match &self.0 {
             Table::NoKey { .. } => Vec::new(),
-            Table::Integer(numbers) => vec![numbers.column(slots)],
-            Table::EncodedKeys(rows) => rows.columns(slots),
+            Table::Integer(integers) => vec![integers.column(slots)],
+            Table::Encoded(rows) => rows.columns(slots),
         }
     }
 
@@ -138,12 +137,12 @@ impl Groups {
     pub(crate) fn serialize(&self, slot: usize, bytes: &mut Vec<u8>) {
         match &self.0 {
             Table::NoKey { .. } => {}
-            Table::Integer(numbers) => {
-                let key = numbers.key(slot);
+            Table::Integer(integers) => {
+                let key = integers.key(slot);
                 bytes.push(u8::from(key.is_some()));
                 bytes.extend_from_slice(&key.unwrap_or(0).to_le_bytes());
             }
-            Table::EncodedKeys(rows) => {
+            Table::Encoded(rows) => {
                 bytes.extend_from_slice(&rows.hashes[slot].to_le_bytes());
                 put_bytes(bytes, rows.key(slot));
             }
@@ -157,15 +156,15 @@ impl Groups {
                 *seen = true;
                 Some(0)
             }
-            Table::Integer(numbers) => {
+            Table::Integer(integers) => {
                 let (is_some, key) = (reader.u8()? == 1, reader.i64()?);
                 Some(if is_some {
-                    numbers.slot(key, key::hash_number(key as u64))
+                    integers.slot(key, key::hash_number(key as u64))
                 } else {
-                    numbers.null_slot()
+                    integers.null_slot()
                 })
             }
-            Table::EncodedKeys(rows) => {
+            Table::Encoded(rows) => {
                 let hash = reader.u64()?;
                 Some(rows.slot(reader.bytes()?, hash))
             }
@@ -179,7 +178,7 @@ impl Groups {
                 Some(key) => target.slot(key, other.hash(slot)),
                 None => target.null_slot(),
             },
-            (Table::EncodedKeys(target), Table::EncodedKeys(other)) => target.slot(other.key(slot), other.hashes[slot]),
+            (Table::Encoded(target), Table::Encoded(other)) => target.slot(other.key(slot), other.hashes[slot]),
             (Table::NoKey { seen }, _) => {
                 *seen = true;
                 0
@@ -192,8 +191,8 @@ impl Groups {
     pub(crate) fn bytes(&self) -> usize {
         match &self.0 {
             Table::NoKey { .. } => 0,
-            Table::Integer(numbers) => numbers.buckets.capacity() * 4 + numbers.keys.capacity() * 8,
-            Table::EncodedKeys(rows) => {
+            Table::Integer(integers) => integers.buckets.capacity() * 4 + integers.keys.capacity() * 8,
+            Table::Encoded(rows) => {
                 rows.table.capacity() * 5
                     + rows.bytes.capacity()
                     + rows.ends.capacity() * 8
@@ -282,10 +281,6 @@ impl IntegerKeys {
         }
     }
 
-    fn find(&self, key: i64, hash: u64) -> Option<u32> {
-        self.probe(key, hash).ok()
-    }
-
     fn slot(&mut self, key: i64, hash: u64) -> u32 {
         match self.probe(key, hash) {
             Ok(slot) => slot,
@@ -335,22 +330,13 @@ impl IntegerKeys {
     }
 
     fn column(&self, slots: &[u32]) -> ArrayRef {
-        fn build<T: ArrowPrimitiveType<Native = i64>>(numbers: &IntegerKeys, slots: &[u32]) -> ArrayRef {
-            let mut builder = PrimitiveBuilder::<T>::with_capacity(slots.len());
-            if numbers.null.is_none() {
-                slots
-                    .iter()
-                    .for_each(|&slot| builder.append_value(numbers.keys[slot as usize + 1]));
-            } else {
-                slots
-                    .iter()
-                    .for_each(|&slot| builder.append_option(numbers.key(slot as usize)));
-            }
-            Arc::new(builder.finish())
-        }
+        let keys = match self.null {
+            None => Int64Array::from_iter_values(slots.iter().map(|&slot| self.keys[slot as usize + 1])),
+            Some(_) => slots.iter().map(|&slot| self.key(slot as usize)).collect(),
+        };
         match self.data_type {
-            DataType::Int64 => build::<Int64Type>(self, slots),
-            _ => build::<TimestampMillisecondType>(self, slots),
+            DataType::Int64 => Arc::new(keys),
+            _ => Arc::new(keys.reinterpret_cast::<TimestampMillisecondType>()),
         }
     }
 }
@@ -363,7 +349,6 @@ struct EncodedKeys {
     bytes: Vec<u8>,
     ends: Vec<usize>,
     hashes: Vec<u64>,
-    has_doubles: bool,
 }
 
 /// Normalizes DOUBLEs so that equal values have equal bytes: -0.0 becomes 0.0, and all NaNs become one.
@@ -384,7 +369,6 @@ impl EncodedKeys {
             bytes: Vec::new(),
             ends: Vec::new(),
             hashes: Vec::new(),
-            has_doubles: types.contains(&DataType::Float64),
         }
     }
 
@@ -395,17 +379,9 @@ impl EncodedKeys {
     }
 
     fn convert(&self, keys: &[ArrayRef]) -> arrow_row::Rows {
-        let canonical: Vec<ArrayRef>;
-        let keys = match self.has_doubles {
-            true => {
-                canonical = keys.iter().map(canonical_doubles).collect();
-                &canonical[..]
-            }
-            false => keys,
-        };
-        self.converter
-            .convert_columns(keys)
-            .expect("the columns have the planned types")
+        let keys: Vec<ArrayRef> = keys.iter().map(canonical_doubles).collect();
+        let rows = self.converter.convert_columns(&keys);
+        rows.expect("the columns have the planned types")
     }
 
     fn find(&self, key: &[u8], hash: u64) -> Option<u32> {

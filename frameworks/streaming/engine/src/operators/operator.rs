@@ -19,8 +19,8 @@ use crate::state::{Part, Writer};
 #[error("{0}")]
 pub struct OperatorError(pub String);
 
-impl OperatorError {
-    pub(crate) fn arrow(error: arrow_schema::ArrowError) -> OperatorError {
+impl From<arrow_schema::ArrowError> for OperatorError {
+    fn from(error: arrow_schema::ArrowError) -> OperatorError {
         OperatorError(error.to_string())
     }
 }

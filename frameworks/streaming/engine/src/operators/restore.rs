@@ -32,6 +32,12 @@ pub(crate) fn entries<'a>(reader: &mut Reader<'a>, mut read: impl FnMut(&mut Rea
     Some(())
 }
 
+/// Fails unless each common block is the one byte `version`.
+pub(crate) fn require_version(part: &Part<'_>, version: u8) -> Result<(), OperatorError> {
+    let is_known = part.common.iter().all(|block| **block == [version]);
+    is_known.then_some(()).ok_or_else(newer_version)
+}
+
 /// Checks the format version, which is stored as a common block of one byte. Returns true if the state has the older,
 /// unversioned format, whose common blocks have other lengths.
 pub(crate) fn check_version(part: &Part<'_>, version: u8) -> Result<bool, OperatorError> {

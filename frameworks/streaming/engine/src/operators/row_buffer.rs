@@ -14,7 +14,7 @@ const SMALL_BATCH_ROWS: usize = 1_024;
 const MERGED_BYTES_MAX: usize = 256 << 20;
 
 /// Rows with consecutive numbers, stored in chunks.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct RowBuffer {
     chunks: VecDeque<Chunk>,
     /// The number of chunks that were dropped from the front.
@@ -46,10 +46,8 @@ impl RowBuffer {
     /// Creates an empty buffer whose first row gets the number `start`.
     pub(crate) fn new(start: u32) -> RowBuffer {
         RowBuffer {
-            chunks: VecDeque::new(),
-            dropped: 0,
             end: start,
-            bytes: 0,
+            ..RowBuffer::default()
         }
     }
 
@@ -110,10 +108,9 @@ impl RowBuffer {
 
     /// Drops the chunks that end before `row`.
     pub(crate) fn drop_before(&mut self, row: u32) {
-        while let Some(first) = self.chunks.front() {
-            if first.start + first.batch.num_rows() as u32 > row {
-                break;
-            }
+        while let Some(first) = self.chunks.front()
+            && first.start + first.batch.num_rows() as u32 <= row
+        {
             self.remove(0);
             self.dropped += 1;
         }

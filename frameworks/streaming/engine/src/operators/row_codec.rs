@@ -50,7 +50,7 @@ impl RowCodec {
     pub(crate) fn batches(&self, rows: &[&[u8]]) -> Result<Vec<RecordBatch>, OperatorError> {
         let batch = |rows: &[&[u8]]| {
             let columns = self.format.columns(rows.iter().copied());
-            RecordBatch::try_new(Arc::clone(&self.schema), columns).map_err(OperatorError::arrow)
+            Ok(RecordBatch::try_new(Arc::clone(&self.schema), columns)?)
         };
         rows.chunks(ROWS_MAX).map(batch).collect()
     }

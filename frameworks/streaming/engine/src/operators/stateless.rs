@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use arrow_array::cast::AsArray;
 use arrow_array::types::TimestampMillisecondType;
-use arrow_array::{ArrayRef, Int8Array, RecordBatch, TimestampMillisecondArray};
+use arrow_array::{Int8Array, RecordBatch, TimestampMillisecondArray};
 use arrow_select::filter::filter_record_batch;
 
 use super::aggregate::slices::Slices;
@@ -42,7 +42,7 @@ impl Operator for Filter {
             if let Some(message) = self.0.failed_assertion(&batch) {
                 return Err(OperatorError(message.to_owned()));
             }
-            output.emit(filter_record_batch(&batch, mask).map_err(OperatorError::arrow)?);
+            output.emit(filter_record_batch(&batch, mask)?);
         }
         Ok(())
     }
@@ -70,7 +70,7 @@ impl Operator for Project {
     fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
         let columns = self.exprs.iter().map(|expr| expr.try_evaluate(&batch));
         let columns = columns.collect::<Result<_, _>>()?;
-        output.emit(build_batch(&self.schema, columns, batch.num_rows())?);
+        output.emit(batch_with_rows(&self.schema, columns, batch.num_rows())?);
         Ok(())
     }
 }
@@ -107,7 +107,7 @@ impl Operator for Compute {
         for (expr, schema) in self.exprs.iter().zip(&self.schemas) {
             let mut columns = batch.columns().to_vec();
             columns.push(expr.try_evaluate(&batch)?);
-            batch = build_batch(schema, columns, batch.num_rows())?;
+            batch = batch_with_rows(schema, columns, batch.num_rows())?;
         }
         output.emit(batch);
         Ok(())
@@ -153,7 +153,7 @@ impl Operator for Assign {
         for bounds in [starts, ends] {
             columns.push(Arc::new(TimestampMillisecondArray::from(bounds)));
         }
-        output.emit(build_batch(&self.schema, columns, count)?);
+        output.emit(batch_with_rows(&self.schema, columns, count)?);
         Ok(())
     }
 }
@@ -170,7 +170,7 @@ impl Operator for Union {
         if columns.len() < self.0.fields().len() && changes::are_in(&self.0) {
             columns.push(Arc::new(Int8Array::from(vec![changes::INSERT; rows])));
         }
-        output.emit(build_batch(&self.0, columns, rows)?);
+        output.emit(batch_with_rows(&self.0, columns, rows)?);
         Ok(())
     }
 }
@@ -197,13 +197,9 @@ impl Operator for Deletions {
             .ok_or_else(|| OperatorError("the deletion column of the table is not BOOLEAN".to_owned()))?;
         let operation = |deletes: bool| if deletes { changes::DELETE } else { changes::INSERT };
         let operations = flags.values().iter().map(operation).collect();
-        output.emit(changes::batch(&self.schema, batch.columns().to_vec(), operations).map_err(OperatorError::arrow)?);
+        output.emit(changes::batch(&self.schema, batch.columns().to_vec(), operations)?);
         Ok(())
     }
-}
-
-fn build_batch(schema: &SchemaRef, columns: Vec<ArrayRef>, rows: usize) -> Result<RecordBatch, OperatorError> {
-    batch_with_rows(schema, columns, rows).map_err(OperatorError::arrow)
 }
 
 #[cfg(test)]

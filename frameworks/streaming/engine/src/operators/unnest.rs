@@ -8,6 +8,7 @@ use arrow_schema::ArrowError;
 use arrow_select::take::take;
 
 use crate::batch::{ROWS_MAX, SchemaRef, batch_with_rows};
+use crate::operators::batches::{columns_of, take_columns};
 use crate::operators::{Operator, OperatorError, Output};
 
 /// Expands an array column into rows.
@@ -37,16 +38,12 @@ impl Unnest {
     fn rows(&self, batch: &RecordBatch, elements: &[(u32, Option<(u32, i64)>)]) -> Result<RecordBatch, ArrowError> {
         let rows: UInt32Array = elements.iter().map(|(row, _)| Some(*row)).collect();
         let indices: UInt32Array = elements.iter().map(|(_, element)| Some(element.as_ref()?.0)).collect();
-        let kept = self.kept.iter().map(|column| take(batch.column(*column), &rows, None));
-        let mut columns = kept.collect::<Result<Vec<_>, _>>()?;
+        let mut columns = take_columns(&columns_of(batch, &self.kept), &rows)?;
         let values = take(batch.column(self.column).as_list::<i32>().values(), &indices, None)?;
         match values.as_struct_opt() {
             Some(row) => {
                 let valid = (0..row.len()).map(|index| row.is_valid(index).then_some(index as u32));
-                let valid: UInt32Array = valid.collect();
-                for field in row.columns() {
-                    columns.push(take(field, &valid, None)?);
-                }
+                columns.extend(take_columns(row.columns(), &valid.collect())?);
             }
             None => columns.push(values),
         }
@@ -77,8 +74,7 @@ impl Operator for Unnest {
             elements.extend(row_elements);
         }
         for elements in elements.chunks(ROWS_MAX) {
-            let rows = self.rows(&batch, elements);
-            output.emit(rows.map_err(OperatorError::arrow)?);
+            output.emit(self.rows(&batch, elements)?);
         }
         Ok(())
     }

@@ -16,7 +16,7 @@ use crate::operators::aggregate::WindowAggregate;
 use crate::operators::aggregate::updating::UpdatingAggregate;
 use crate::operators::deduplicate::FirstRows;
 use crate::operators::final_rows::FinalRows;
-use crate::operators::join::Shape;
+use crate::operators::join::JoinSpec;
 use crate::operators::join::updating::UpdatingJoin;
 use crate::operators::testing::{Instances, Written};
 use crate::operators::top::TopN;
@@ -205,14 +205,14 @@ fn top(changes: bool, n: usize, number: bool) -> Box<dyn Operator> {
 }
 
 /// A join on the key, with or without a condition.
-fn shape(outer: JoinKind, changes: [bool; 2], condition: bool) -> Shape {
+fn spec(outer: JoinKind, changes: [bool; 2], condition: bool) -> JoinSpec {
     let schema = schema(&["k", "v", "k2", "v2"], true);
     let less = Expr::compare(
         Comparison::LessEqual,
         Expr::column(&schema, 1),
         Expr::column(&schema, 3),
     );
-    Shape {
+    JoinSpec {
         inputs: changes.map(input),
         keys: [vec![0], vec![0]],
         outer,
@@ -285,7 +285,7 @@ proptest! {
     fn join_pairs_match_the_current_rows(
         changes in any::<[bool; 2]>(), outer in outer(), condition in any::<bool>(), epochs in epochs(),
     ) {
-        let make = || -> Box<dyn Operator> { Box::new(UpdatingJoin::new(&shape(outer, changes, condition), [None; 2])) };
+        let make = || -> Box<dyn Operator> { Box::new(UpdatingJoin::new(&spec(outer, changes, condition), [None; 2])) };
         check(make, &[vec![0], vec![0]], changes, epochs, |sides| pairs(sides, outer, condition))?;
     }
 }
@@ -373,11 +373,11 @@ fn a_first_row_is_emitted_once_until_its_key_expires() {
 fn expired_join_rows_retract_their_pairs_unless_append_only() {
     for outer in [JoinKind::Inner, JoinKind::Left] {
         let make = || -> Box<dyn Operator> {
-            let mut shape = shape(outer, [false; 2], false);
+            let mut spec = spec(outer, [false; 2], false);
             if outer == JoinKind::Inner {
-                shape.schema = changes::without(&shape.schema);
+                spec.schema = changes::without(&spec.schema);
             }
-            Box::new(UpdatingJoin::new(&shape, [Some(10_000); 2]))
+            Box::new(UpdatingJoin::new(&spec, [Some(10_000); 2]))
         };
         let mut instances = Instances::new(make, vec![vec![0], vec![0]], 2);
         let mut at = |second: i64, side: usize, values: &[(i64, i64)]| {
@@ -521,7 +521,7 @@ fn state_of_operators_that_emitted_only_at_the_end_is_restored() {
 fn state_that_was_recorded_is_read() {
     type Make = Box<dyn Fn() -> Box<dyn Operator>>;
     let joined = |outer, changes| -> Make {
-        Box::new(move || Box::new(UpdatingJoin::new(&shape(outer, changes, false), [None; 2])))
+        Box::new(move || Box::new(UpdatingJoin::new(&spec(outer, changes, false), [None; 2])))
     };
     let steps: Vec<(&str, Make, [bool; 2], Vec<String>)> = vec![
         (

@@ -13,7 +13,7 @@ use arrow_array::{
 };
 
 use super::average::Average;
-use super::collect::{Collect, RowExtreme};
+use super::collect::{Collect, RowMinMax};
 use super::decimal::Decimals;
 use super::first_last::{FirstOrLast, NthValue};
 use super::multiset::{Multiset, MultisetFunction};
@@ -106,6 +106,7 @@ impl<'a> AccumulatorInput<'a> {
 
 pub(crate) fn new(aggregate: &Aggregate, argument: Option<&DataType>) -> Box<dyn Accumulator> {
     let is_float = argument == Some(&DataType::Float64);
+    let is_max = aggregate.function == Function::Max;
     match (aggregate.function, argument) {
         (Function::Collect(order), _) => {
             Box::new(Collect::new(argument, &aggregate.data_type, order, aggregate.distinct))
@@ -113,7 +114,7 @@ pub(crate) fn new(aggregate: &Aggregate, argument: Option<&DataType>) -> Box<dyn
         (
             Function::Min | Function::Max,
             Some(rows @ (DataType::Struct(_) | DataType::Binary | DataType::Time64(_))),
-        ) => Box::new(RowExtreme::new(rows, aggregate.function == Function::Max)),
+        ) => Box::new(RowMinMax::new(rows, is_max)),
         (Function::Min | Function::Max, Some(DataType::List(_))) => super::retract::new(aggregate, argument),
         (Function::Count, _) if aggregate.distinct => super::distinct::new(argument),
         (Function::Count, _) => Box::<Count>::default(),
@@ -121,12 +122,10 @@ pub(crate) fn new(aggregate: &Aggregate, argument: Option<&DataType>) -> Box<dyn
         (Function::Sum | Function::Min | Function::Max, Some(DataType::Decimal128(..))) => {
             Box::new(Decimals::new(aggregate.function, &aggregate.data_type))
         }
-        (Function::Sum, _) if is_float => Box::<SumFloat>::default(),
-        (Function::Sum, _) => Box::<SumInteger>::default(),
-        (Function::Min, Some(DataType::Utf8)) => Box::new(TextExtreme::new(false)),
-        (Function::Max, Some(DataType::Utf8)) => Box::new(TextExtreme::new(true)),
-        (Function::Min, Some(argument)) => Box::new(Extreme::new(argument, false)),
-        (Function::Max, Some(argument)) => Box::new(Extreme::new(argument, true)),
+        (Function::Sum, _) if is_float => Box::<FloatSum>::default(),
+        (Function::Sum, _) => Box::<IntegerSum>::default(),
+        (Function::Min | Function::Max, Some(DataType::Utf8)) => Box::new(TextMinMax::new(is_max)),
+        (Function::Min | Function::Max, Some(argument)) => Box::new(MinMax::new(argument, is_max)),
         (
             Function::FirstValue
             | Function::LastValue
@@ -271,11 +270,11 @@ impl Accumulator for Count {
 
 /// Exact SUM of integers. The result is NULL only if the final sum overflows.
 #[derive(Debug, Default)]
-struct SumInteger {
+struct IntegerSum {
     sums: Vec<Option<i128>>,
 }
 
-impl Accumulator for SumInteger {
+impl Accumulator for IntegerSum {
     fn resize(&mut self, groups: usize) {
         self.sums.resize(groups, None);
     }
@@ -289,7 +288,7 @@ impl Accumulator for SumInteger {
     }
 
     fn merge(&mut self, slot: usize, accumulator: &dyn Accumulator, from: usize) {
-        if let Some(sum) = downcast::<SumInteger>(accumulator).sums[from] {
+        if let Some(sum) = downcast::<IntegerSum>(accumulator).sums[from] {
             *self.sums[slot].get_or_insert(0) += sum;
         }
     }
@@ -316,11 +315,11 @@ impl Accumulator for SumInteger {
 }
 
 #[derive(Debug, Default)]
-struct SumFloat {
+struct FloatSum {
     sums: Vec<Option<f64>>,
 }
 
-impl Accumulator for SumFloat {
+impl Accumulator for FloatSum {
     fn resize(&mut self, groups: usize) {
         self.sums.resize(groups, None);
     }
@@ -332,7 +331,7 @@ impl Accumulator for SumFloat {
     }
 
     fn merge(&mut self, slot: usize, accumulator: &dyn Accumulator, from: usize) {
-        if let Some(sum) = downcast::<SumFloat>(accumulator).sums[from] {
+        if let Some(sum) = downcast::<FloatSum>(accumulator).sums[from] {
             *self.sums[slot].get_or_insert(0.0) += sum;
         }
     }
@@ -343,14 +342,11 @@ impl Accumulator for SumFloat {
     }
 
     fn serialize(&self, slot: usize, bytes: &mut Vec<u8>) {
-        bytes.push(u8::from(self.sums[slot].is_some()));
-        bytes.extend_from_slice(&self.sums[slot].unwrap_or(0.0).to_le_bytes());
+        serialize_option(self.sums[slot].map(|sum| sum.to_bits() as i64), bytes);
     }
 
     fn deserialize(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
-        let is_some = reader.u8()? == 1;
-        let sum = f64::from_bits(reader.u64()?);
-        self.sums[slot] = is_some.then_some(sum);
+        self.sums[slot] = deserialize_option(reader)?.map(|bits| f64::from_bits(bits as u64));
         Some(())
     }
 
@@ -361,7 +357,7 @@ impl Accumulator for SumFloat {
 
 /// MIN or MAX of numbers, timestamps or booleans, stored as order-preserving `i64`s.
 #[derive(Debug)]
-struct Extreme {
+struct MinMax {
     data_type: DataType,
     is_max: bool,
     values: Vec<Option<i64>>,
@@ -381,9 +377,9 @@ fn from_ordered(value: i64) -> i64 {
     value ^ ((value >> 63) as u64 >> 1) as i64
 }
 
-impl Extreme {
-    fn new(data_type: &DataType, is_max: bool) -> Extreme {
-        Extreme {
+impl MinMax {
+    fn new(data_type: &DataType, is_max: bool) -> MinMax {
+        MinMax {
             data_type: data_type.clone(),
             is_max,
             values: Vec::new(),
@@ -401,7 +397,7 @@ impl Extreme {
     }
 }
 
-impl Accumulator for Extreme {
+impl Accumulator for MinMax {
     fn resize(&mut self, groups: usize) {
         self.values.resize(groups, None);
     }
@@ -435,7 +431,7 @@ impl Accumulator for Extreme {
     }
 
     fn merge(&mut self, slot: usize, accumulator: &dyn Accumulator, from: usize) {
-        if let Some(value) = downcast::<Extreme>(accumulator).values[from] {
+        if let Some(value) = downcast::<MinMax>(accumulator).values[from] {
             self.accumulate(slot, value);
         }
     }
@@ -475,14 +471,14 @@ pub(super) fn deserialize_option(reader: &mut Reader<'_>) -> Option<Option<i64>>
 
 /// MIN or MAX of strings.
 #[derive(Debug)]
-struct TextExtreme {
+struct TextMinMax {
     is_max: bool,
     values: Vec<Option<Box<str>>>,
 }
 
-impl TextExtreme {
-    fn new(is_max: bool) -> TextExtreme {
-        TextExtreme {
+impl TextMinMax {
+    fn new(is_max: bool) -> TextMinMax {
+        TextMinMax {
             is_max,
             values: Vec::new(),
         }
@@ -499,7 +495,7 @@ impl TextExtreme {
     }
 }
 
-impl Accumulator for TextExtreme {
+impl Accumulator for TextMinMax {
     fn resize(&mut self, groups: usize) {
         self.values.resize(groups, None);
     }
@@ -511,7 +507,7 @@ impl Accumulator for TextExtreme {
     }
 
     fn merge(&mut self, slot: usize, accumulator: &dyn Accumulator, from: usize) {
-        if let Some(value) = &downcast::<TextExtreme>(accumulator).values[from] {
+        if let Some(value) = &downcast::<TextMinMax>(accumulator).values[from] {
             self.accumulate(slot, value);
         }
     }

@@ -107,19 +107,19 @@ impl Accumulator for Collect {
 
 /// MIN or MAX in the row format. ROWs are compared field by field.
 #[derive(Debug)]
-pub(super) struct RowExtreme {
+pub(super) struct RowMinMax {
     data_type: DataType,
     format: RowFormat,
     values: Vec<Option<Box<[u8]>>>,
 }
 
-impl RowExtreme {
-    pub(super) fn new(data_type: &DataType, is_max: bool) -> RowExtreme {
+impl RowMinMax {
+    pub(super) fn new(data_type: &DataType, is_max: bool) -> RowMinMax {
         let fields = match data_type {
             DataType::Struct(fields) => fields.iter().map(|field| field.data_type().clone()).collect(),
             other => vec![other.clone()],
         };
-        RowExtreme {
+        RowMinMax {
             data_type: data_type.clone(),
             // In descending order, NULL would come first.
             format: RowFormat::new(fields.into_iter().map(|field| (field, is_max))),
@@ -134,7 +134,7 @@ impl RowExtreme {
     }
 }
 
-impl Accumulator for RowExtreme {
+impl Accumulator for RowMinMax {
     fn resize(&mut self, groups: usize) {
         self.values.resize(groups, None);
     }
@@ -153,7 +153,7 @@ impl Accumulator for RowExtreme {
     }
 
     fn merge(&mut self, slot: usize, accumulator: &dyn Accumulator, from: usize) {
-        if let Some(value) = &downcast::<RowExtreme>(accumulator).values[from] {
+        if let Some(value) = &downcast::<RowMinMax>(accumulator).values[from] {
             self.accumulate(slot, value);
         }
     }

@@ -44,6 +44,22 @@ impl Decimals {
     }
 }
 
+/// Builds a DECIMAL column from unscaled values. A value that exceeds the precision becomes NULL.
+pub(super) fn decimal_column(data_type: &DataType, values: impl Iterator<Item = Option<i128>>) -> ArrayRef {
+    let DataType::Decimal128(precision, scale) = *data_type else {
+        return new_null_array(data_type, values.count());
+    };
+    let limit = 10_u128.pow(precision.into());
+    let array: Decimal128Array = values
+        .map(|value| value.filter(|value| value.unsigned_abs() < limit))
+        .collect();
+    let rows = array.len();
+    match array.with_precision_and_scale(precision, scale) {
+        Ok(array) => Arc::new(array),
+        Err(_) => new_null_array(data_type, rows),
+    }
+}
+
 impl Accumulator for Decimals {
     fn resize(&mut self, groups: usize) {
         self.values.resize(groups, None);
@@ -62,16 +78,8 @@ impl Accumulator for Decimals {
     }
 
     fn finish(&self, slots: &[u32]) -> ArrayRef {
-        let DataType::Decimal128(precision, scale) = self.data_type else {
-            return new_null_array(&self.data_type, slots.len());
-        };
-        let limit = 10_u128.pow(precision.into());
-        let value = |&slot: &u32| self.values[slot as usize].filter(|value| value.unsigned_abs() < limit);
-        let array: Decimal128Array = slots.iter().map(value).collect();
-        match array.with_precision_and_scale(precision, scale) {
-            Ok(array) => Arc::new(array),
-            Err(_) => new_null_array(&self.data_type, slots.len()),
-        }
+        let values = slots.iter().map(|&slot| self.values[slot as usize]);
+        decimal_column(&self.data_type, values)
     }
 
     fn serialize(&self, slot: usize, bytes: &mut Vec<u8>) {

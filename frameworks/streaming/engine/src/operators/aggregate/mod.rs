@@ -248,7 +248,7 @@ impl WindowAggregate {
         if self.spec.aggregates.is_empty() {
             let pane = &self.panes[&0];
             let new: Vec<u32> = (previous as u32..pane.groups.len() as u32).collect();
-            self.emit(pane, &new, None, output);
+            self.emit(INSERT, pane, &new, None, output);
         }
     }
 
@@ -278,13 +278,13 @@ impl WindowAggregate {
             });
             slots.sort_unstable();
             slots.dedup();
-            self.emit_as(operation, pane, &slots, Some((slices, window)), output);
+            self.emit(operation, pane, &slots, Some((slices, window)), output);
         }
     }
 
     /// The effective watermark for the key with this hash.
     fn effective_watermark(&self, hash: u64) -> EventTime {
-        self.watermark.max(self.restored_watermarks.for_hash(hash))
+        self.restored_watermarks.effective(self.watermark, hash)
     }
 
     fn merged(&self, slices: Slices, window: i64) -> Pane {
@@ -298,27 +298,19 @@ impl WindowAggregate {
     /// Emits the results of a window.
     fn fire(&self, slices: Slices, window: i64, output: &mut Output) {
         let last = slices.end_of_window(window) - 1;
-        let merged;
-        let pane = if slices.has_one_slice_per_window() {
-            let Some(pane) = self.panes.get(&window) else { return };
-            pane
-        } else {
-            merged = self.merged(slices, window);
-            &merged
+        let merged = (!slices.has_one_slice_per_window()).then(|| self.merged(slices, window));
+        let Some(pane) = merged.as_ref().or_else(|| self.panes.get(&window)) else {
+            return;
         };
         let mut slots: Vec<u32> = (0..pane.groups.len() as u32).collect();
         let restored = &self.restored_watermarks;
         if !restored.is_empty() {
             slots.retain(|&slot| !restored.has_passed(pane.groups.hash(slot as usize), last));
         }
-        self.emit(pane, &slots, Some((slices, window)), output);
+        self.emit(INSERT, pane, &slots, Some((slices, window)), output);
     }
 
-    fn emit(&self, pane: &Pane, slots: &[u32], window: Option<(Slices, i64)>, output: &mut Output) {
-        self.emit_as(INSERT, pane, slots, window, output);
-    }
-
-    fn emit_as(&self, operation: i8, pane: &Pane, slots: &[u32], window: Option<(Slices, i64)>, output: &mut Output) {
+    fn emit(&self, operation: i8, pane: &Pane, slots: &[u32], window: Option<(Slices, i64)>, output: &mut Output) {
         for slots in slots.chunks(ROWS_MAX) {
             let mut columns = pane.groups.columns(slots);
             if let Some((slices, window)) = window {
@@ -351,16 +343,12 @@ impl WindowAggregate {
             self.fire(slices, window, output);
         }
         self.watermark = watermark;
-        let expires_at: Vec<(i64, Option<EventTime>)> = self
-            .panes
-            .keys()
-            .map(|&slice| (slice, self.expiry(slices, slice)))
-            .collect();
-        for (slice, expires_at) in expires_at {
-            if expires_at.is_none_or(|expires_at| expires_at <= watermark) {
-                self.panes.remove(&slice);
-            }
-        }
+        let mut panes = std::mem::take(&mut self.panes);
+        panes.retain(|&slice, _| {
+            self.expiry(slices, slice)
+                .is_some_and(|expires_at| expires_at > watermark)
+        });
+        self.panes = panes;
         self.next_deadline = self.next_due(slices);
     }
 
@@ -431,17 +419,13 @@ impl Operator for WindowAggregate {
             Slicing::Clock { slices } if watermark == END => self.advance(slices, watermark, output),
             Slicing::Unwindowed if watermark == END => {
                 let empty_pane = (self.is_scalar && self.owns_scalar_group).then(|| Pane::with_empty_group(&self.spec));
-                if let Some(pane) = self
-                    .panes
-                    .remove(&0)
-                    .or(empty_pane)
-                    .filter(|_| !self.spec.aggregates.is_empty())
-                {
+                let pane = self.panes.remove(&0).or(empty_pane);
+                if let Some(pane) = pane.filter(|_| !self.spec.aggregates.is_empty()) {
                     let effective_watermark = |slot: &u32| self.effective_watermark(pane.groups.hash(*slot as usize));
                     let slots: Vec<u32> = (0..pane.groups.len() as u32)
                         .filter(|slot| effective_watermark(slot) < END)
                         .collect();
-                    self.emit(&pane, &slots, None, output);
+                    self.emit(INSERT, &pane, &slots, None, output);
                 }
                 self.watermark = END;
             }

@@ -197,16 +197,15 @@ impl Pane {
         }
     }
 
-    /// Like [`Pane::mark`], and appends the newly marked slots to `new`.
-    pub(super) fn mark_new(&mut self, new: &mut Vec<u32>) {
-        if self.changed_count < self.changed.len() {
-            for &slot in &self.slots {
-                if !std::mem::replace(&mut self.changed[slot as usize], true) {
-                    new.push(slot);
-                }
-            }
-            self.changed_count += new.len();
+    /// Like [`Pane::mark`], and returns the slots that were not marked before.
+    pub(super) fn mark_new(&mut self) -> Vec<u32> {
+        if self.changed_count == self.changed.len() {
+            return Vec::new();
         }
+        let is_new = |slot: &u32| !std::mem::replace(&mut self.changed[*slot as usize], true);
+        let new: Vec<u32> = self.slots.iter().copied().filter(is_new).collect();
+        self.changed_count += new.len();
+        new
     }
 
     pub(super) fn mark_all(&mut self, slots: &[u32]) {

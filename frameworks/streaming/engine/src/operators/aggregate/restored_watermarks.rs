@@ -28,6 +28,11 @@ impl RestoredWatermarks {
         self.0.get(usize::from(key::group(hash))).copied().unwrap_or(BEGINNING)
     }
 
+    /// The watermark that applies to the key with this hash: the operator's `own`, or the restored one if that is later.
+    pub(crate) fn effective(&self, own: EventTime, hash: u64) -> EventTime {
+        own.max(self.for_hash(hash))
+    }
+
     /// Returns true if a watermark at or after `time` was restored for the key with this hash.
     pub(crate) fn has_passed(&self, hash: u64, time: EventTime) -> bool {
         !self.is_empty() && self.for_hash(hash) >= time

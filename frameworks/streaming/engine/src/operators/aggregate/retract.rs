@@ -6,9 +6,10 @@
 
 use std::sync::Arc;
 
-use arrow_array::{ArrayRef, Decimal128Array, Float64Array, Int64Array, new_null_array};
+use arrow_array::{ArrayRef, Float64Array, Int64Array};
 
 use super::accumulator::{Accumulator, AccumulatorInput, Count, digits, downcast, floats};
+use super::decimal::decimal_column;
 use super::multiset::{Multiset, MultisetFunction};
 use super::sketch::Percentile;
 use super::statistic::ExactMoments;
@@ -94,16 +95,10 @@ impl Accumulator for ExactSum {
     fn finish(&self, slots: &[u32]) -> ArrayRef {
         let sum = |slot: u32| Some(self.sums[slot as usize]).filter(|(count, _)| *count != 0);
         let sums = slots.iter().map(|&slot| sum(slot).map(|(_, sum)| sum));
-        let DataType::Decimal128(precision, scale) = self.data_type else {
-            let sums = sums.map(|sum| sum.and_then(|sum| i64::try_from(sum).ok()));
-            return Arc::new(sums.collect::<Int64Array>());
-        };
-        let limit = 10_u128.pow(precision.into());
-        let sums: Decimal128Array = sums.map(|sum| sum.filter(|sum| sum.unsigned_abs() < limit)).collect();
-        match sums.with_precision_and_scale(precision, scale) {
-            Ok(sums) => Arc::new(sums),
-            Err(_) => new_null_array(&self.data_type, slots.len()),
+        if matches!(self.data_type, DataType::Decimal128(..)) {
+            return decimal_column(&self.data_type, sums);
         }
+        Arc::new(sums.map(|sum| i64::try_from(sum?).ok()).collect::<Int64Array>())
     }
 
     fn serialize(&self, slot: usize, bytes: &mut Vec<u8>) {

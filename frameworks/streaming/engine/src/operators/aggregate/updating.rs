@@ -112,8 +112,7 @@ impl UpdatingAggregate {
     /// Saves the previous results of the groups that the current batch changes for the first time in this epoch.
     /// `old_group_count` is the number of groups before the batch.
     fn save_previous(&mut self, old_group_count: usize) {
-        let mut changed = Vec::new();
-        self.pane.mark_new(&mut changed);
+        let changed = self.pane.mark_new();
         let existed = |slot: &u32| {
             let is_deleted = self.updated_at.get(*slot as usize) == Some(&DELETED);
             (*slot as usize) < old_group_count && !is_deleted
@@ -212,9 +211,9 @@ impl UpdatingAggregate {
                     None => interleave(&[&**now], &indices),
                     Some(before) => interleave(&[&**now, &*before[index]], &indices),
                 };
-                columns.push(column.map_err(OperatorError::arrow)?);
+                columns.push(column?);
             }
-            output.emit(changes::batch(&self.schema, columns, operations).map_err(OperatorError::arrow)?);
+            output.emit(changes::batch(&self.schema, columns, operations)?);
         }
         self.deleted_count += deleted.len();
         if self.operation.is_some() {
@@ -286,7 +285,7 @@ impl UpdatingAggregate {
 fn rows_differ(one: &[ArrayRef], other: &[ArrayRef], rows: usize) -> Result<Vec<bool>, OperatorError> {
     let mut differs = vec![false; rows];
     for (one, other) in one.iter().zip(other) {
-        let found = distinct(one, other).map_err(OperatorError::arrow)?;
+        let found = distinct(one, other)?;
         for (differs, found) in differs.iter_mut().zip(found.values()) {
             *differs |= found;
         }

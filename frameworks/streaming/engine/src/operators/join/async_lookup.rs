@@ -12,14 +12,14 @@ use arrow_array::{Array as _, ArrayRef, UInt32Array};
 use proffer_errors::with_causes;
 use proffer_units::unix_time;
 
-use super::lookup::{emit_joined, take_columns};
+use super::lookup::emit_joined;
 use super::lookup_cache::{Entry, LookupCache, LookupResult};
 use super::probe::{LEFT, Matcher};
-use super::{AsyncOperator, Shape};
+use super::{AsyncOperator, JoinSpec};
 use crate::batch::{RecordBatch, SchemaRef};
 use crate::connect::lookup::{LookupClient, LookupConfig, Response};
 use crate::connect::{ConnectError, Waker};
-use crate::operators::batches::columns_of;
+use crate::operators::batches::{columns_of, take_columns};
 use crate::operators::groups::RowFormat;
 use crate::operators::{Operator, OperatorError, Output};
 use crate::read_result::rejected_batch;
@@ -32,7 +32,7 @@ pub(crate) const REJECTED: usize = 1;
 #[derive(Debug)]
 pub(crate) struct AsyncLookupJoin {
     table: String,
-    shape: Shape,
+    spec: JoinSpec,
     matcher: Matcher,
     key_schema: SchemaRef,
     key_format: RowFormat,
@@ -52,20 +52,13 @@ pub(crate) struct AsyncLookupJoin {
 }
 
 impl AsyncLookupJoin {
-    /// The right input of `shape` describes the columns of the lookup table `table`.
-    pub(crate) fn new(table: &str, shape: Shape, config: LookupConfig) -> AsyncLookupJoin {
-        let [left, right] = &shape.inputs;
+    /// The right input of `spec` describes the columns of the lookup table `table`.
+    pub(crate) fn new(table: &str, spec: JoinSpec, config: LookupConfig) -> AsyncLookupJoin {
         let (keys, values) = (&config.columns.keys, config.columns.values.wanted());
         AsyncLookupJoin {
             table: table.to_owned(),
-            // The lookup already guarantees equal keys.
-            matcher: Matcher::new(
-                [left, right],
-                Arc::clone(&shape.schema),
-                [&[], &[]],
-                shape.condition.clone(),
-            ),
-            shape,
+            matcher: Matcher::new(&spec.inputs[LEFT], &spec.schema, spec.condition.as_ref()),
+            spec,
             key_schema: Arc::clone(keys),
             key_format: RowFormat::for_schema(keys),
             value_format: (!values.fields().is_empty()).then(|| RowFormat::for_schema(values)),
@@ -151,18 +144,18 @@ impl AsyncLookupJoin {
             output.emit_to(REJECTED, rejected_batch(&self.table, &rejected, now_ms));
         }
         let rows = UInt32Array::from(rows);
-        let keys = take_columns(&columns_of(batch, &self.shape.keys[LEFT]), &rows)?;
+        let keys = take_columns(&columns_of(batch, &self.spec.keys[LEFT]), &rows)?;
         let values = self
             .value_format
             .as_ref()
             .map(|format| format.columns(values.into_iter()));
         let mut values = values.into_iter().flatten();
-        let table_column = |column| match self.shape.keys[1].iter().position(|key| *key == column) {
+        let table_column = |column| match self.spec.keys[1].iter().position(|key| *key == column) {
             Some(index) => Some(Arc::clone(&keys[index])),
             None => values.next(),
         };
-        let table_columns = (0..self.shape.inputs[1].fields().len()).filter_map(table_column);
-        let is_outer = self.shape.is_outer(LEFT);
+        let table_columns = (0..self.spec.inputs[1].fields().len()).filter_map(table_column);
+        let is_outer = self.spec.is_outer(LEFT);
         emit_joined(&self.matcher, is_outer, batch, &rows, table_columns.collect(), output)
     }
 }
@@ -170,12 +163,12 @@ impl AsyncLookupJoin {
 impl Operator for AsyncLookupJoin {
     fn batch(&mut self, _: usize, batch: RecordBatch, _: &mut Output) -> Result<(), OperatorError> {
         self.cache.evict(Instant::now());
-        let keys = columns_of(&batch, &self.shape.keys[LEFT]);
+        let keys = columns_of(&batch, &self.spec.keys[LEFT]);
         let missing = self.assign_entries(&keys);
         self.pending.push_back(batch);
         if !missing.is_empty() {
             let keys = take_columns(&keys, &missing.into())?;
-            let keys = RecordBatch::try_new(Arc::clone(&self.key_schema), keys).map_err(OperatorError::arrow)?;
+            let keys = RecordBatch::try_new(Arc::clone(&self.key_schema), keys)?;
             self.client.as_ref().expect("the operator was started").request(keys);
         }
         Ok(())

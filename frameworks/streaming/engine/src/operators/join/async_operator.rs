@@ -1,4 +1,4 @@
-//! The interface of operators whose rows wait for an external system.
+//! The [`AsyncOperator`] trait, for operators whose rows wait for an external system, such as a lookup table.
 
 use crate::connect::{ConnectError, Waker};
 use crate::operators::{OperatorError, Output};

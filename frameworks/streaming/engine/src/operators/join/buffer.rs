@@ -138,11 +138,7 @@ impl JoinBuffer {
 
     /// Reserves capacity for `additional` rows.
     pub(super) fn reserve(&mut self, additional: usize) -> Result<(), OperatorError> {
-        if u32::try_from(additional)
-            .ok()
-            .and_then(|additional| self.rows.end().checked_add(additional))
-            .is_none()
-        {
+        if additional > (u32::MAX - self.rows.end()) as usize {
             self.compact(|_, _| true)?;
         }
         let slots = (self.len() + additional).next_power_of_two().max(16);
@@ -235,16 +231,13 @@ impl JoinBuffer {
     /// For an outer side: returns the unmatched rows that have expired by `watermark`, each only once.
     pub(super) fn take_unmatched(&mut self, watermark: EventTime) -> Vec<u32> {
         let mut unmatched = Vec::new();
-        while self
-            .expiry_queue
-            .peek()
-            .is_some_and(|Reverse((end, _))| *end <= watermark)
+        while let Some(&Reverse((expires_at, row))) = self.expiry_queue.peek()
+            && expires_at <= watermark
         {
-            if let Some(Reverse((_, row))) = self.expiry_queue.pop() {
-                let ring_index = self.ring_index(row);
-                // Mark the row as matched, so that it is not emitted again.
-                unmatched.extend((!std::mem::replace(&mut self.matched[ring_index], true)).then_some(row));
-            }
+            self.expiry_queue.pop();
+            let ring_index = self.ring_index(row);
+            // Mark the row as matched, so that it is not emitted again.
+            unmatched.extend((!std::mem::replace(&mut self.matched[ring_index], true)).then_some(row));
         }
         unmatched.sort_unstable();
         unmatched

@@ -6,19 +6,16 @@
 //!
 //! In a snapshot, each block of rows starts with a tag byte, which says whether the rows are present or deleted.
 
-use std::sync::Arc;
-
 use arrow_array::cast::AsArray;
 use arrow_array::{ArrayRef, RecordBatch, UInt32Array};
 use arrow_select::filter::filter_record_batch;
-use arrow_select::take::take;
 
-use super::Shape;
+use super::JoinSpec;
 use super::probe::{LEFT, Matcher, split_nulls};
 use crate::batch::ROWS_MAX;
 use crate::changes::{self, DELETE, INSERT};
 use crate::key;
-use crate::operators::batches::columns_of;
+use crate::operators::batches::{columns_of, take_columns};
 use crate::operators::groups::NO_SLOT;
 use crate::operators::restore::corrupt_state;
 use crate::operators::row_codec::RowCodec;
@@ -48,20 +45,14 @@ const DELETED: u8 = 1;
 impl LookupJoin {
     /// Creates the operator. The right key is the table's primary key, and only the left side can be outer. If the
     /// table's records end with [`changes::OPERATION`], a retraction deletes the row of its key.
-    pub fn new(shape: &Shape) -> LookupJoin {
-        let (left, right) = (&shape.inputs[0], &changes::without(&shape.inputs[1]));
+    pub fn new(spec: &JoinSpec) -> LookupJoin {
+        let (left, right) = (&spec.inputs[0], &changes::without(&spec.inputs[1]));
         LookupJoin {
-            // The lookup already guarantees equal keys.
-            matcher: Matcher::new(
-                [left, right],
-                Arc::clone(&shape.schema),
-                [&[], &[]],
-                shape.condition.clone(),
-            ),
-            keys: shape.keys.clone(),
-            outer: shape.is_outer(LEFT),
+            matcher: Matcher::new(left, &spec.schema, spec.condition.as_ref()),
+            keys: spec.keys.clone(),
+            outer: spec.is_outer(LEFT),
             deletes: None,
-            table: LastRows::new(right, &shape.keys[1]),
+            table: LastRows::new(right, &spec.keys[1]),
             codec: RowCodec::new(right),
             hashes: Vec::new(),
             slots: Vec::new(),
@@ -86,15 +77,14 @@ impl LookupJoin {
                 .iter()
                 .map(|flag| if flag == Some(true) { DELETE } else { INSERT });
             let schema = changes::with(batch.schema_ref());
-            batch = changes::batch(&schema, batch.columns().to_vec(), operations.collect())
-                .map_err(OperatorError::arrow)?;
+            batch = changes::batch(&schema, batch.columns().to_vec(), operations.collect())?;
         }
         let (batch, _) = split_nulls(batch, &self.keys[1])?;
         self.table.apply(Upserts::new(batch), output, |_, _| {})?;
         self.table.compact()
     }
 
-    fn look_up(&mut self, batch: &RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
+    fn join_stream_rows(&mut self, batch: &RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
         key::hashes(batch, &self.keys[0], &mut self.hashes);
         let keys = columns_of(batch, &self.keys[0]);
         self.table.find(&keys, &self.hashes, &mut self.slots);
@@ -120,7 +110,7 @@ pub(super) fn emit_joined(
 ) -> Result<(), OperatorError> {
     if rows.is_empty() {
         return match is_outer {
-            true => matcher.emit_unmatched(LEFT, batch.columns().to_vec(), batch.num_rows(), output),
+            true => matcher.emit_unmatched(LEFT, batch, output),
             false => Ok(()),
         };
     }
@@ -144,22 +134,17 @@ pub(super) fn emit_joined(
         output.emit(matcher.batch(columns, batch.num_rows())?);
     } else {
         output.emit(match mask {
-            Some(mask) => filter_record_batch(&pairs, &mask).map_err(OperatorError::arrow)?,
+            Some(mask) => filter_record_batch(&pairs, &mask)?,
             None => pairs,
         });
     }
     Ok(())
 }
 
-pub(super) fn take_columns(columns: &[ArrayRef], rows: &UInt32Array) -> Result<Vec<ArrayRef>, OperatorError> {
-    let columns = columns.iter().map(|column| take(column, rows, None));
-    columns.collect::<Result<_, _>>().map_err(OperatorError::arrow)
-}
-
 impl Operator for LookupJoin {
     fn batch(&mut self, port: usize, batch: RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
         match port {
-            LEFT if batch.num_rows() > 0 => self.look_up(&batch, output),
+            LEFT if batch.num_rows() > 0 => self.join_stream_rows(&batch, output),
             LEFT => Ok(()),
             _ => self.update(batch, output),
         }

@@ -24,7 +24,7 @@ use crate::plan::JoinKind;
 
 /// The parameters that all two-input joins share: the schemas, the key columns, the join type and the condition.
 #[derive(Debug, Clone)]
-pub struct Shape {
+pub struct JoinSpec {
     /// The schemas of the left and the right input.
     pub inputs: [SchemaRef; 2],
     /// The output schema: the left columns, then the right ones.
@@ -37,18 +37,16 @@ pub struct Shape {
     pub condition: Option<Expr>,
 }
 
-impl Shape {
-    fn matcher(&self) -> probe::Matcher {
-        let [left, right] = &self.inputs;
-        let keys = [&*self.keys[0], &*self.keys[1]];
-        probe::Matcher::new([left, right], self.schema.clone(), keys, self.condition.clone())
-    }
-
+impl JoinSpec {
     /// Returns true if the unmatched rows of `side` are emitted.
     fn is_outer(&self, side: usize) -> bool {
         self.outer.is_outer(side)
     }
 }
+
+/// The former name of [`JoinSpec`].
+#[deprecated(note = "renamed to `JoinSpec`")]
+pub type Shape = JoinSpec;
 
 /// The former name of [`lookup`].
 #[deprecated(note = "renamed to `lookup`")]

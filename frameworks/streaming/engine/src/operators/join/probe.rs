@@ -7,14 +7,16 @@ use arrow_array::cast::AsArray;
 use arrow_array::types::Float64Type;
 use arrow_array::{Array, ArrayRef, BooleanArray, RecordBatch, UInt32Array, new_null_array};
 use arrow_buffer::{BooleanBuffer, NullBuffer};
+use arrow_schema::FieldRef;
 use arrow_select::filter::{filter_record_batch, prep_null_mask_filter};
-use arrow_select::take::take;
 
+use super::JoinSpec;
 use super::buffer::JoinBuffer;
 use crate::batch::{DataType, EventTime, ROWS_MAX, SchemaRef, batch_with_rows};
 use crate::compare;
 use crate::expr::Expr;
 use crate::key;
+use crate::operators::batches::{take_columns, types_of};
 use crate::operators::{OperatorError, Output};
 
 pub(super) const LEFT: usize = 0;
@@ -47,33 +49,28 @@ pub(super) struct Matcher {
 }
 
 impl Matcher {
-    /// `schema` has the columns of the left input, then those of the right.
-    pub(super) fn new(
-        inputs: [&SchemaRef; 2],
-        schema: SchemaRef,
-        keys: [&[usize]; 2],
-        condition: Option<Expr>,
-    ) -> Matcher {
-        let left_width = inputs[0].fields().len();
-        let equal = keys[0]
-            .iter()
-            .zip(keys[1])
-            .map(|(left, right)| (*left, left_width + right));
-        let is_hash_exact = match keys {
-            [&[left], &[right]] => {
-                let (left, right) = (inputs[0].field(left).data_type(), inputs[1].field(right).data_type());
-                left == right && has_injective_hash(left)
-            }
-            _ => false,
-        };
+    /// A matcher for pairs whose keys are known to be equal. `schema` has the columns of `left`, then those of the right
+    /// input.
+    pub(super) fn new(left: &SchemaRef, schema: &SchemaRef, condition: Option<&Expr>) -> Matcher {
         Matcher {
-            left_width,
-            keys_to_compare: equal.filter(|_| !is_hash_exact).collect(),
-            condition,
-            schema,
+            schema: Arc::clone(schema),
+            left_width: left.fields().len(),
+            keys_to_compare: Vec::new(),
+            condition: condition.cloned(),
             candidates: Vec::new(),
             hash_matches: Vec::new(),
         }
+    }
+
+    /// A matcher for pairs of which only the hashes of the keys are known to be equal.
+    pub(super) fn comparing_keys(spec: &JoinSpec) -> Matcher {
+        let mut matcher = Matcher::new(&spec.inputs[LEFT], &spec.schema, spec.condition.as_ref());
+        let [left, right] = [0, 1].map(|side| types_of(&spec.inputs[side], &spec.keys[side]));
+        if left != right || !matches!(&left[..], [key] if has_injective_hash(key)) {
+            let keys = spec.keys[0].iter().zip(&spec.keys[1]);
+            matcher.keys_to_compare = keys.map(|(left, right)| (*left, matcher.left_width + right)).collect();
+        }
+        matcher
     }
 
     /// Emits all matches between `probe` and `other_side`. Marks the buffered rows that matched in `other_side`. Marks
@@ -129,10 +126,7 @@ impl Matcher {
             return Ok(());
         }
         let rows = UInt32Array::from_iter_values(self.hash_matches.iter().map(|(probe_row, _)| *probe_row));
-        let probe_columns = probe.batch.columns().iter().map(|column| take(column, &rows, None));
-        let mut columns = probe_columns
-            .collect::<Result<Vec<_>, _>>()
-            .map_err(OperatorError::arrow)?;
+        let mut columns = take_columns(probe.batch.columns(), &rows)?;
         let build_columns = other_side.columns(self.hash_matches.iter().map(|(_, row)| *row));
         if probe.side == LEFT {
             columns.extend(build_columns);
@@ -150,61 +144,58 @@ impl Matcher {
             }
         }
         output.emit(match mask {
-            Some(mask) => filter_record_batch(&batch, &mask).map_err(OperatorError::arrow)?,
+            Some(mask) => filter_record_batch(&batch, &mask)?,
             None => batch,
         });
         Ok(())
     }
 
     pub(super) fn batch(&self, columns: Vec<ArrayRef>, rows: usize) -> Result<RecordBatch, OperatorError> {
-        batch_with_rows(&self.schema, columns, rows).map_err(OperatorError::arrow)
+        Ok(batch_with_rows(&self.schema, columns, rows)?)
     }
 
     /// Evaluates key equality and the condition. Returns `None` if all pairs pass.
     pub(super) fn filter_mask(&self, pairs: &RecordBatch) -> Result<Option<BooleanArray>, OperatorError> {
-        let mut mask: Option<BooleanArray> = None;
+        let mut masks = Vec::new();
         for &(left, right) in &self.keys_to_compare {
-            let equal = equal(pairs.column(left), pairs.column(right))?;
-            mask = Some(match mask {
-                Some(mask) => and(&mask, &equal),
-                None => equal,
-            });
+            masks.push(equal(pairs.column(left), pairs.column(right))?);
         }
         if let Some(condition) = &self.condition {
             let passes = condition.try_evaluate(pairs)?;
             let passes = passes
                 .as_boolean_opt()
                 .ok_or_else(|| OperatorError(format!("join condition {condition} is not BOOLEAN")))?;
-            let passes = match passes.null_count() {
+            masks.push(match passes.null_count() {
                 0 => passes.clone(),
                 _ => prep_null_mask_filter(passes),
-            };
-            mask = Some(match mask {
-                Some(mask) => and(&mask, &passes),
-                None => passes,
             });
         }
+        // No mask contains NULL.
+        let mask = masks
+            .into_iter()
+            .reduce(|all, mask| (all.values() & mask.values()).into());
         Ok(mask.filter(|mask| mask.true_count() < mask.len()))
     }
 
-    /// Emits unmatched rows of one side, padded with NULL for the other side.
+    /// Pads unmatched rows of one side with NULL for the other side.
+    pub(super) fn pad(&self, side: usize, columns: &[ArrayRef], rows: usize) -> Result<RecordBatch, OperatorError> {
+        let (left, right) = self.schema.fields().split_at(self.left_width);
+        let null = |field: &FieldRef| new_null_array(field.data_type(), rows);
+        let columns = match side {
+            LEFT => columns.iter().cloned().chain(right.iter().map(null)).collect(),
+            _ => left.iter().map(null).chain(columns.iter().cloned()).collect(),
+        };
+        self.batch(columns, rows)
+    }
+
+    /// Emits unmatched rows of one side, padded with NULL.
     pub(super) fn emit_unmatched(
         &self,
         side: usize,
-        columns: Vec<ArrayRef>,
-        rows: usize,
+        rows: &RecordBatch,
         output: &mut Output,
     ) -> Result<(), OperatorError> {
-        let fields = self.schema.fields();
-        let nulls = |fields: &[Arc<crate::batch::Field>]| -> Vec<ArrayRef> {
-            let column = |field: &Arc<crate::batch::Field>| new_null_array(field.data_type(), rows);
-            fields.iter().map(column).collect()
-        };
-        let columns = match side {
-            LEFT => [columns, nulls(&fields[self.left_width..])].concat(),
-            _ => [nulls(&fields[..self.left_width]), columns].concat(),
-        };
-        output.emit(self.batch(columns, rows)?);
+        output.emit(self.pad(side, rows.columns(), rows.num_rows())?);
         Ok(())
     }
 }
@@ -224,11 +215,6 @@ fn has_injective_hash(data_type: &DataType) -> bool {
     )
 }
 
-/// Logical AND of arrays without NULL.
-fn and(left: &BooleanArray, right: &BooleanArray) -> BooleanArray {
-    (left.values() & right.values()).into()
-}
-
 /// Compares arrays without NULL, consistently with their hashes.
 fn equal(left: &ArrayRef, right: &ArrayRef) -> Result<BooleanArray, OperatorError> {
     if let (Some(left), Some(right)) = (
@@ -241,7 +227,7 @@ fn equal(left: &ArrayRef, right: &ArrayRef) -> Result<BooleanArray, OperatorErro
         };
         return Ok(BooleanBuffer::collect_bool(left.len(), equal).into());
     }
-    compare::equal(left, right).map_err(OperatorError::arrow)
+    Ok(compare::equal(left, right)?)
 }
 
 /// Splits a batch into the rows without and with NULL in `columns`.
@@ -259,9 +245,8 @@ pub(super) fn split_nulls(
     split(&batch, &valid).map(|(valid, null)| (valid, Some(null)))
 }
 
-/// Splits a batch into the mask rows and the others.
+/// Splits a batch into the rows that `mask` selects and the others.
 pub(super) fn split(batch: &RecordBatch, mask: &BooleanArray) -> Result<(RecordBatch, RecordBatch), OperatorError> {
-    let other_side = BooleanArray::new(!mask.values(), None);
-    let part = |mask: &BooleanArray| filter_record_batch(batch, mask).map_err(OperatorError::arrow);
-    Ok((part(mask)?, part(&other_side)?))
+    let others = BooleanArray::new(!mask.values(), None);
+    Ok((filter_record_batch(batch, mask)?, filter_record_batch(batch, &others)?))
 }

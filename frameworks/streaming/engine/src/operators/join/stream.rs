@@ -17,7 +17,7 @@ use arrow_array::RecordBatch;
 use arrow_array::cast::AsArray;
 use arrow_array::types::TimestampMillisecondType;
 
-use super::Shape;
+use super::JoinSpec;
 use super::buffer::JoinBuffer;
 use super::probe::{LEFT, Matcher, ProbeBatch, has_only_hash, split, split_nulls};
 use crate::batch::{BEGINNING, END, EventTime, ROWS_MAX};
@@ -74,7 +74,7 @@ struct Side {
 const MATCHED: u8 = 2;
 
 impl Side {
-    fn new(shape: &Shape, side: usize, time_bounds: Option<TimeBounds>) -> Side {
+    fn new(spec: &JoinSpec, side: usize, time_bounds: Option<TimeBounds>) -> Side {
         let time_bounds = time_bounds.map(|time_bounds| match side {
             LEFT => (time_bounds.times[0], time_bounds.lower_ms, time_bounds.upper_ms),
             _ => (
@@ -83,15 +83,15 @@ impl Side {
                 time_bounds.lower_ms.saturating_neg(),
             ),
         });
-        let keys = shape.keys[side].clone();
-        let outer = shape.is_outer(side);
+        let keys = spec.keys[side].clone();
+        let outer = spec.is_outer(side);
         let retention_ms = time_bounds.map_or(EventTime::MAX, |(_, _, max_offset)| max_offset);
         Side {
             not_null: keys.iter().copied().chain(time_bounds.map(|(time, ..)| time)).collect(),
             keys,
             time_bounds,
             outer,
-            codec: RowCodec::new(&shape.inputs[side]),
+            codec: RowCodec::new(&spec.inputs[side]),
             buffer: JoinBuffer::new(retention_ms, outer),
             restored_rows: HashMap::new(),
         }
@@ -149,10 +149,10 @@ impl Side {
 
 impl StreamJoin {
     /// Creates the operator. Its output may lag the watermark by `delay_ms`.
-    pub fn new(shape: &Shape, time_bounds: Option<TimeBounds>, delay_ms: i64) -> StreamJoin {
+    pub fn new(spec: &JoinSpec, time_bounds: Option<TimeBounds>, delay_ms: i64) -> StreamJoin {
         StreamJoin {
-            matcher: shape.matcher(),
-            sides: [Side::new(shape, 0, time_bounds), Side::new(shape, 1, time_bounds)],
+            matcher: Matcher::comparing_keys(spec),
+            sides: [Side::new(spec, 0, time_bounds), Side::new(spec, 1, time_bounds)],
             bounded: [false; 2],
             delay_ms,
             watermark: BEGINNING,
@@ -163,10 +163,10 @@ impl StreamJoin {
     }
 
     /// Creates the operator for bounded inputs. The input opposite an outer side must be bounded.
-    pub(crate) fn with_bounded(shape: &Shape, bounded: [bool; 2]) -> StreamJoin {
+    pub(crate) fn with_bounded(spec: &JoinSpec, bounded: [bool; 2]) -> StreamJoin {
         StreamJoin {
             bounded,
-            ..StreamJoin::new(shape, None, 0)
+            ..StreamJoin::new(spec, None, 0)
         }
     }
 
@@ -175,7 +175,7 @@ impl StreamJoin {
         let buffer = &mut self.sides[port].buffer;
         for rows in buffer.take_unmatched(watermark).chunks(ROWS_MAX) {
             let columns = buffer.columns(rows.iter().copied());
-            self.matcher.emit_unmatched(port, columns, rows.len(), output)?;
+            output.emit(self.matcher.pad(port, &columns, rows.len())?);
         }
         Ok(())
     }
@@ -211,7 +211,7 @@ impl StreamJoin {
             let unmatched: Vec<bool> = unmatched.collect();
             if unmatched.contains(&true) {
                 let (unmatched, _) = split(&batch, &unmatched.into())?;
-                self.emit_unmatched(port, &unmatched, output)?;
+                self.matcher.emit_unmatched(port, &unmatched, output)?;
             }
             (_, batch) = split(&batch, &expired.clone().into())?;
             retain(&mut self.hashes, &expired);
@@ -233,16 +233,11 @@ impl StreamJoin {
         let side = &self.sides[port];
         let times = times(side.time_bounds, batch);
         let is_expired = |(row, hash): (usize, &u64)| {
-            let floor = self.restored_watermarks.for_hash(*hash);
+            let watermark = self.restored_watermarks.effective(self.watermark, *hash);
             let time = times.map_or(0, |times| times[row]);
-            side.buffer.is_expired(time, self.watermark.max(floor))
+            side.buffer.is_expired(time, watermark)
         };
         self.hashes.iter().enumerate().map(is_expired).collect()
-    }
-
-    fn emit_unmatched(&self, port: usize, rows: &RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
-        self.matcher
-            .emit_unmatched(port, rows.columns().to_vec(), rows.num_rows(), output)
     }
 }
 
@@ -262,7 +257,7 @@ impl Operator for StreamJoin {
         self.finish_restore()?;
         let (batch, unmatched) = split_nulls(batch, &self.sides[port].not_null)?;
         if let Some(unmatched) = unmatched.filter(|_| self.sides[port].outer) {
-            self.emit_unmatched(port, &unmatched, output)?;
+            self.matcher.emit_unmatched(port, &unmatched, output)?;
         }
         if batch.num_rows() == 0 {
             return Ok(());
@@ -270,17 +265,12 @@ impl Operator for StreamJoin {
         let [left, right] = &mut self.sides;
         let (own, other_side) = if port == LEFT { (left, right) } else { (right, left) };
         key::hashes(&batch, &own.keys, &mut self.hashes);
+        let own_times = times(own.time_bounds, &batch).unwrap_or_default();
         let probe = ProbeBatch {
             side: port,
             batch: &batch,
             hashes: &self.hashes,
-            time_bounds: own.time_bounds.map(|(_, min_offset, max_offset)| {
-                (
-                    times(own.time_bounds, &batch).unwrap_or_default(),
-                    min_offset,
-                    max_offset,
-                )
-            }),
+            time_bounds: own.time_bounds.map(|(_, min, max)| (own_times, min, max)),
             watermark: self.watermark,
         };
         let mut matched = vec![false; if own.outer { batch.num_rows() } else { 0 }];

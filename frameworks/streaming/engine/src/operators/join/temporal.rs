@@ -14,11 +14,10 @@ use std::sync::Arc;
 
 use arrow_array::cast::AsArray;
 use arrow_array::types::TimestampMillisecondType;
-use arrow_array::{Array, ArrayRef, RecordBatch, UInt32Array};
-use arrow_select::filter::filter_record_batch;
-use arrow_select::take::take;
+use arrow_array::{Array, ArrayRef, RecordBatch};
 
-use super::Shape;
+use super::JoinSpec;
+use super::lookup::emit_joined;
 use super::probe::{LEFT, Matcher};
 use crate::batch::{BEGINNING, EventTime, ROWS_MAX, SchemaRef};
 use crate::changes;
@@ -73,22 +72,17 @@ fn times(batch: &RecordBatch, column: usize) -> Vec<Option<EventTime>> {
 impl TemporalJoin {
     /// Creates the operator. The right key is the table's primary key. `times` are the stream's event-time column and
     /// the table's valid-from column.
-    pub fn new(shape: &Shape, times: [usize; 2]) -> TemporalJoin {
-        let (left, right) = (&shape.inputs[0], &changes::without(&shape.inputs[1]));
+    pub fn new(spec: &JoinSpec, times: [usize; 2]) -> TemporalJoin {
+        let (left, right) = (&spec.inputs[0], &changes::without(&spec.inputs[1]));
 
         TemporalJoin {
-            matcher: Matcher::new(
-                [left, right],
-                Arc::clone(&shape.schema),
-                [&[], &[]],
-                shape.condition.clone(),
-            ),
+            matcher: Matcher::new(left, &spec.schema, spec.condition.as_ref()),
             formats: [left, right].map(RowFormat::for_schema),
             stream: Arc::clone(left),
-            keys: shape.keys.clone(),
+            keys: spec.keys.clone(),
             times,
-            outer: shape.is_outer(LEFT),
-            groups: Groups::new(&types_of(right, &shape.keys[1])),
+            outer: spec.is_outer(LEFT),
+            groups: Groups::new(&types_of(right, &spec.keys[1])),
             versions: Vec::new(),
             changed: Vec::new(),
             waiting: BTreeMap::new(),
@@ -142,7 +136,7 @@ impl TemporalJoin {
         let mut late = Vec::new();
         for (row, time) in times(batch, self.times[LEFT]).into_iter().enumerate() {
             let hash = self.hashes[row];
-            match time.filter(|time| *time > self.effective_watermark(hash)) {
+            match time.filter(|time| *time > self.restored_watermarks.effective(self.watermark, hash)) {
                 Some(time) => {
                     let row = rows.row(row).as_ref().into();
                     self.waiting.entry(time).or_default().push((hash, row, false));
@@ -156,56 +150,30 @@ impl TemporalJoin {
         Ok(())
     }
 
-    /// The effective watermark for the key with this hash.
-    fn effective_watermark(&self, hash: u64) -> EventTime {
-        self.watermark.max(self.restored_watermarks.for_hash(hash))
-    }
-
     /// Joins and emits rows that the watermark has passed.
     fn emit(&mut self, rows: &[Row], output: &mut Output) -> Result<(), OperatorError> {
         let columns = self.formats[LEFT].columns(rows.iter().map(AsRef::as_ref));
-        let batch = RecordBatch::try_new(Arc::clone(&self.stream), columns).map_err(OperatorError::arrow)?;
+        let batch = RecordBatch::try_new(Arc::clone(&self.stream), columns)?;
         key::hashes(&batch, &self.keys[LEFT], &mut self.hashes);
         let keys = columns_of(&batch, &self.keys[LEFT]);
         self.groups.find(&keys, &self.hashes, &mut self.slots);
-        let (mut found, mut indices) = (Vec::new(), Vec::with_capacity(rows.len()));
+        let (mut matched_rows, mut table_rows) = (Vec::new(), Vec::new());
         for (row, (time, slot)) in times(&batch, self.times[LEFT]).into_iter().zip(&self.slots).enumerate() {
             let versions = match *slot != NO_SLOT && keys.iter().all(|key| key.is_valid(row)) {
                 true => &self.versions[*slot as usize][..],
                 false => &[],
             };
             let valid_count = versions.partition_point(|(valid_from, _)| time.is_some_and(|time| *valid_from <= time));
-            let version = versions[..valid_count].last().filter(|(_, row)| !row.is_empty());
-            indices.push(version.map(|(_, row)| {
-                found.push(&**row);
-                found.len() as u32 - 1
-            }));
+            if let Some((_, version)) = versions[..valid_count]
+                .last()
+                .filter(|(_, version)| !version.is_empty())
+            {
+                matched_rows.push(row as u32);
+                table_rows.push(&**version);
+            }
         }
-        if found.is_empty() && !self.outer {
-            return Ok(());
-        }
-        let table_columns = self.formats[1].columns(found.into_iter());
-        let joined = |indices: Vec<Option<u32>>| {
-            let indices = UInt32Array::from(indices);
-            let table_columns = table_columns.iter().map(|column| take(column, &indices, None));
-            let table_columns = table_columns
-                .collect::<Result<Vec<_>, _>>()
-                .map_err(OperatorError::arrow)?;
-            self.matcher
-                .batch([batch.columns().to_vec(), table_columns].concat(), batch.num_rows())
-        };
-        // A row without a version never matches, even if the condition is TRUE for NULL.
-        let pairs = joined(indices.clone())?;
-        let mask = self.matcher.filter_mask(&pairs)?;
-        let is_match = |row: usize| indices[row].is_some() && mask.as_ref().is_none_or(|mask| mask.value(row));
-        if self.outer {
-            let indices = (0..indices.len()).map(|row| indices[row].filter(|_| is_match(row)));
-            output.emit(joined(indices.collect())?);
-        } else {
-            let match_mask = (0..indices.len()).map(|row| Some(is_match(row))).collect();
-            output.emit(filter_record_batch(&pairs, &match_mask).map_err(OperatorError::arrow)?);
-        }
-        Ok(())
+        let (rows, table_columns) = (matched_rows.into(), self.formats[1].columns(table_rows.into_iter()));
+        emit_joined(&self.matcher, self.outer, &batch, &rows, table_columns, output)
     }
 
     fn deserialize(&mut self, tag: u8, reader: &mut Reader<'_>) -> Option<()> {

@@ -68,10 +68,10 @@ fn text(row: Option<&Row>) -> String {
 }
 
 /// A join on `keys`. With `condition`, the right row must also be `ok`.
-fn shape(keys: &[usize], outer: JoinKind, condition: bool) -> Shape {
+fn spec(keys: &[usize], outer: JoinKind, condition: bool) -> JoinSpec {
     let fields = [schema().fields().to_vec(), schema().fields().to_vec()].concat();
     let schema_of_pairs = Arc::new(Schema::new(fields));
-    Shape {
+    JoinSpec {
         inputs: [schema(), schema()],
         keys: [keys.to_vec(), keys.to_vec()],
         outer,
@@ -81,20 +81,20 @@ fn shape(keys: &[usize], outer: JoinKind, condition: bool) -> Shape {
 }
 
 /// The reference result, computed over all rows at once.
-fn expected(sides: &[Vec<Row>; 2], shape: &Shape, time_bounds: impl Fn(&Row, &Row) -> bool) -> Vec<String> {
+fn expected(sides: &[Vec<Row>; 2], spec: &JoinSpec, time_bounds: impl Fn(&Row, &Row) -> bool) -> Vec<String> {
     let [left, right] = sides;
     let mut lines = Vec::new();
     let mut matched = [vec![false; left.len()], vec![false; right.len()]];
     for (at, one) in left.iter().enumerate() {
         for (beside, other) in right.iter().enumerate() {
-            let equal = shape.keys[0].is_empty() || (one.key.is_some() && one.key == other.key);
-            if equal && time_bounds(one, other) && (shape.condition.is_none() || other.ok == Some(true)) {
+            let equal = spec.keys[0].is_empty() || (one.key.is_some() && one.key == other.key);
+            if equal && time_bounds(one, other) && (spec.condition.is_none() || other.ok == Some(true)) {
                 lines.push(format!("{} {}", text(Some(one)), text(Some(other))));
                 (matched[0][at], matched[1][beside]) = (true, true);
             }
         }
     }
-    for (side, rows) in sides.iter().enumerate().filter(|(side, _)| shape.is_outer(*side)) {
+    for (side, rows) in sides.iter().enumerate().filter(|(side, _)| spec.is_outer(*side)) {
         for (row, _) in rows.iter().zip(&matched[side]).filter(|(_, matched)| !**matched) {
             let both = if side == 0 {
                 [Some(row), None]
@@ -172,13 +172,13 @@ proptest! {
         width in 0_i64..30,
         steps in steps(),
     ) {
-        let shape = shape(&keys, outer, condition);
+        let spec = spec(&keys, outer, condition);
         let time_bounds = TimeBounds { times: [0, 0], lower_ms: lower, upper_ms: lower + width };
-        let make = || -> Box<dyn Operator> { Box::new(StreamJoin::new(&shape, Some(time_bounds), 0)) };
+        let make = || -> Box<dyn Operator> { Box::new(StreamJoin::new(&spec, Some(time_bounds), 0)) };
         let mut instances = Instances::new(make, vec![keys.clone(), keys], 2);
         let sides = drive(&mut instances, steps);
         let is_near = |one: &Row, other: &Row| (lower..=lower + width).contains(&(other.time - one.time));
-        prop_assert_eq!(instances.rows(0), expected(&sides, &shape, is_near));
+        prop_assert_eq!(instances.rows(0), expected(&sides, &spec, is_near));
     }
 
     #[test]
@@ -187,11 +187,11 @@ proptest! {
         condition in any::<bool>(),
         steps in steps(),
     ) {
-        let shape = shape(&keys, JoinKind::Inner, condition);
-        let make = || -> Box<dyn Operator> { Box::new(StreamJoin::new(&shape, None, 0)) };
+        let spec = spec(&keys, JoinKind::Inner, condition);
+        let make = || -> Box<dyn Operator> { Box::new(StreamJoin::new(&spec, None, 0)) };
         let mut instances = Instances::new(make, vec![keys.clone(), keys], 2);
         let sides = drive(&mut instances, steps);
-        prop_assert_eq!(instances.rows(0), expected(&sides, &shape, |_, _| true));
+        prop_assert_eq!(instances.rows(0), expected(&sides, &spec, |_, _| true));
     }
 
     #[test]
@@ -201,11 +201,11 @@ proptest! {
         condition in any::<bool>(),
         steps in steps(),
     ) {
-        let shape = shape(&keys, outer, condition);
-        let make = || -> Box<dyn Operator> { Box::new(WindowJoin::new(&shape, [WINDOW; 2])) };
+        let spec = spec(&keys, outer, condition);
+        let make = || -> Box<dyn Operator> { Box::new(WindowJoin::new(&spec, [WINDOW; 2])) };
         let mut instances = Instances::new(make, vec![window::route(&keys, WINDOW); 2], 2);
         let sides = drive(&mut instances, steps);
-        prop_assert_eq!(instances.rows(0), expected(&sides, &shape, |one, other| start(one) == start(other)));
+        prop_assert_eq!(instances.rows(0), expected(&sides, &spec, |one, other| start(one) == start(other)));
     }
 }
 
@@ -221,9 +221,9 @@ proptest! {
         deletes in any::<bool>(),
         steps in steps(),
     ) {
-        let shape = shape(&keys, if left { JoinKind::Left } else { JoinKind::Inner }, condition);
+        let spec = spec(&keys, if left { JoinKind::Left } else { JoinKind::Inner }, condition);
         let make = || -> Box<dyn Operator> {
-            let join = LookupJoin::new(&shape);
+            let join = LookupJoin::new(&spec);
             Box::new(if deletes { join.with_deletes(COLUMNS) } else { join })
         };
         let mut instances = Instances::new(make, vec![keys.clone(), keys.clone()], 2);
@@ -271,7 +271,7 @@ fn with_deletes(batch: &RecordBatch, rows: &[Row]) -> RecordBatch {
 
 #[test]
 fn a_table_frees_deleted_keys() {
-    let mut operator = LookupJoin::new(&shape(&[1], JoinKind::Inner, false)).with_deletes(COLUMNS);
+    let mut operator = LookupJoin::new(&spec(&[1], JoinKind::Inner, false)).with_deletes(COLUMNS);
     for round in 0..200 {
         let row = |key: i64, ok: bool| Row {
             time: 0,
@@ -293,7 +293,7 @@ fn a_table_frees_deleted_keys() {
 
 #[test]
 fn a_table_frees_replaced_rows() {
-    let mut operator = LookupJoin::new(&shape(&[1], JoinKind::Inner, false));
+    let mut operator = LookupJoin::new(&spec(&[1], JoinKind::Inner, false));
     let mut output = Output::default();
     for round in 0..100 {
         let table: Vec<(i64, i64)> = (0..1_000).map(|key| (round, key)).collect();
@@ -333,13 +333,13 @@ fn times<F: FnMut() -> Box<dyn Operator>>(instances: &Instances<F>) -> Vec<Strin
 
 /// An interval join in which the right row is up to 10 ms after the left one.
 fn ten_later(outer: JoinKind) -> Instances<impl FnMut() -> Box<dyn Operator>> {
-    let shape = shape(&[1], outer, false);
+    let spec = spec(&[1], outer, false);
     let time_bounds = TimeBounds {
         times: [0, 0],
         lower_ms: 0,
         upper_ms: 10,
     };
-    let make = move || -> Box<dyn Operator> { Box::new(StreamJoin::new(&shape, Some(time_bounds), 10)) };
+    let make = move || -> Box<dyn Operator> { Box::new(StreamJoin::new(&spec, Some(time_bounds), 10)) };
     Instances::new(make, vec![vec![1]; 2], 1)
 }
 
@@ -375,8 +375,8 @@ fn an_unmatched_row_is_emitted_once_after_rescaling() {
 
 #[test]
 fn a_row_for_a_fired_window_is_dropped() {
-    let shape = shape(&[1], JoinKind::Full, false);
-    let make = || -> Box<dyn Operator> { Box::new(WindowJoin::new(&shape, [WINDOW; 2])) };
+    let spec = spec(&[1], JoinKind::Full, false);
+    let make = || -> Box<dyn Operator> { Box::new(WindowJoin::new(&spec, [WINDOW; 2])) };
     let mut instances = Instances::new(make, vec![vec![1]; 2], 1);
     instances.batch(0, &rows(&[(0, 1)]));
     instances.watermark(8);
@@ -390,13 +390,13 @@ fn a_row_for_a_fired_window_is_dropped() {
 
 #[test]
 fn expired_rows_are_evicted_even_after_a_live_row() {
-    let shape = shape(&[1], JoinKind::Inner, false);
+    let spec = spec(&[1], JoinKind::Inner, false);
     let time_bounds = TimeBounds {
         times: [0, 0],
         lower_ms: 0,
         upper_ms: 10,
     };
-    let mut operator = StreamJoin::new(&shape, Some(time_bounds), 10);
+    let mut operator = StreamJoin::new(&spec, Some(time_bounds), 10);
     let mut output = Output::default();
     operator.batch(0, rows(&[(1_000_000, 5)]), &mut output).unwrap();
     let mut most = 0;
@@ -415,9 +415,9 @@ fn expired_rows_are_evicted_even_after_a_live_row() {
 
 #[test]
 fn versioned_state_that_was_recorded_is_read() {
-    let mut shape = shape(&[1], JoinKind::Left, false);
-    shape.inputs[1] = changes::with(&shape.inputs[1]);
-    let make = || Box::new(TemporalJoin::new(&shape, [0, 0])) as Box<dyn Operator>;
+    let mut spec = spec(&[1], JoinKind::Left, false);
+    spec.inputs[1] = changes::with(&spec.inputs[1]);
+    let make = || Box::new(TemporalJoin::new(&spec, [0, 0])) as Box<dyn Operator>;
     let row = |time: i64| Row {
         time,
         key: Some(1),
@@ -430,7 +430,7 @@ fn versioned_state_that_was_recorded_is_read() {
         let operations = vec![changes::INSERT, changes::DELETE, changes::INSERT];
         columns.push(Arc::new(arrow_array::Int8Array::from(operations)));
         let mut recorded = Instances::new(make, vec![vec![1], vec![1]], 2);
-        recorded.batch(1, &RecordBatch::try_new(Arc::clone(&shape.inputs[1]), columns).unwrap());
+        recorded.batch(1, &RecordBatch::try_new(Arc::clone(&spec.inputs[1]), columns).unwrap());
         recorded.snapshot(true);
         std::fs::write(path, serde_json::to_string(&recorded.written()).unwrap()).unwrap();
     }
@@ -455,8 +455,8 @@ proptest! {
         condition in any::<bool>(),
         steps in prop::collection::vec((any::<bool>(), prop::collection::vec((0_i64..20, 0_i64..4, any::<bool>()), 1..9), 0_i64..10, between()), 1..25),
     ) {
-        let shape = shape(&[1], outer, condition);
-        let made = shape.clone();
+        let spec = spec(&[1], outer, condition);
+        let made = spec.clone();
         let make = move || Box::new(TemporalJoin::new(&made, [0, 0])) as Box<dyn Operator>;
         let mut instances = Instances::new(make, vec![vec![1], vec![1]], 2);
         let (mut sides, mut now, mut id) = ([Vec::new(), Vec::new()], 100, 0);

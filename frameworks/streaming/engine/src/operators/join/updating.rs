@@ -16,10 +16,11 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use arrow_array::{ArrayRef, Int8Array, RecordBatch, UInt32Array};
+use arrow_array::{Int8Array, RecordBatch, UInt32Array};
+use arrow_select::filter::filter_record_batch;
 use arrow_select::take::take_record_batch;
 
-use super::Shape;
+use super::JoinSpec;
 use super::changelog_side::SideRows;
 use super::probe::{LEFT, Matcher, has_only_hash, split_nulls};
 use crate::batch::{BEGINNING, ROWS_MAX, SchemaRef};
@@ -60,8 +61,8 @@ pub struct UpdatingJoin {
     sides: [Side; 2],
     /// The keys of both sides.
     groups: Groups,
-    /// The TTL cutoff of each key group in the restored snapshot. Cutoffs are stored like watermarks, hence the name.
-    restored_watermarks: RestoredWatermarks,
+    /// The TTL cutoff of each key group in the restored snapshot. Cutoffs are stored like watermarks.
+    restored_cutoffs: RestoredWatermarks,
     ttl_cutoff: i64,
     restored: bool,
     hashes: Vec<u64>,
@@ -78,31 +79,24 @@ struct Incoming<'a> {
 
 impl UpdatingJoin {
     /// Creates the operator. Each input is a changelog or append-only, and has an optional state TTL.
-    pub fn new(shape: &Shape, ttl_ms: [Option<i64>; 2]) -> UpdatingJoin {
-        let inputs = [0, 1].map(|side| changes::without(&shape.inputs[side]));
-        let pair_schema = changes::without(&shape.schema);
+    pub fn new(spec: &JoinSpec, ttl_ms: [Option<i64>; 2]) -> UpdatingJoin {
+        let inputs = [0, 1].map(|side| changes::without(&spec.inputs[side]));
         let side = |side: usize| Side {
             schema: Arc::clone(&inputs[side]),
-            keys: shape.keys[side].clone(),
-            outer: shape.is_outer(side),
+            keys: spec.keys[side].clone(),
+            outer: spec.is_outer(side),
             format: RowFormat::for_schema(&inputs[side]),
-            rows: SideRows::new(changes::are_in(&shape.inputs[side])),
+            rows: SideRows::new(changes::are_in(&spec.inputs[side])),
             unwritten: Vec::new(),
             expiry: ttl_ms[side].map(Expiry::new),
         };
 
         UpdatingJoin {
-            // Pairs are formed only among rows with the same key, so the matcher need not compare keys.
-            matcher: Matcher::new(
-                [&inputs[0], &inputs[1]],
-                pair_schema,
-                [&[], &[]],
-                shape.condition.clone(),
-            ),
-            schema: Arc::clone(&shape.schema),
+            matcher: Matcher::new(&inputs[LEFT], &changes::without(&spec.schema), spec.condition.as_ref()),
+            schema: Arc::clone(&spec.schema),
             sides: [side(0), side(1)],
-            groups: Groups::new(&types_of(&inputs[LEFT], &shape.keys[LEFT])),
-            restored_watermarks: RestoredWatermarks::default(),
+            groups: Groups::new(&types_of(&inputs[LEFT], &spec.keys[LEFT])),
+            restored_cutoffs: RestoredWatermarks::default(),
             ttl_cutoff: BEGINNING,
             restored: false,
             hashes: Vec::new(),
@@ -116,24 +110,7 @@ impl UpdatingJoin {
             return Ok(());
         }
         let columns = batch.columns().to_vec();
-        output.emit(changes::batch(&self.schema, columns, signs).map_err(OperatorError::arrow)?);
-        Ok(())
-    }
-
-    /// Emits rows of one side, padded with NULL for the other.
-    fn emit_unmatched(
-        &self,
-        side: usize,
-        columns: Vec<ArrayRef>,
-        signs: Vec<i8>,
-        output: &mut Output,
-    ) -> Result<(), OperatorError> {
-        let mut unmatched = Output::default();
-        self.matcher
-            .emit_unmatched(side, columns, signs.len(), &mut unmatched)?;
-        for (_, batch) in unmatched.drain() {
-            self.emit(batch, signs.clone(), output)?;
-        }
+        output.emit(changes::batch(&self.schema, columns, signs)?);
         Ok(())
     }
 
@@ -167,7 +144,7 @@ impl UpdatingJoin {
         }
         let other_side = &self.sides[1 - incoming.side];
         let indices = UInt32Array::from_iter_values(found.iter().map(|(index, _)| *index));
-        let incoming_rows = take_record_batch(incoming.batch, &indices).map_err(OperatorError::arrow)?;
+        let incoming_rows = take_record_batch(incoming.batch, &indices)?;
         let stored_columns = found.iter().map(|(_, number)| &*other_side.rows.row(*number).bytes);
         let stored_columns = other_side.format.columns(stored_columns);
         let columns = match incoming.side {
@@ -178,14 +155,8 @@ impl UpdatingJoin {
         match self.matcher.filter_mask(&batch)? {
             None => visit(&batch, found)?,
             Some(mask) => {
-                let indices: Vec<u32> = (0..)
-                    .zip(mask.values())
-                    .filter(|(_, passes)| *passes)
-                    .map(|(index, _)| index)
-                    .collect();
-                let matches: Vec<(u32, u32)> = indices.iter().map(|index| found[*index as usize]).collect();
-                let batch = take_record_batch(&batch, &UInt32Array::from(indices)).map_err(OperatorError::arrow)?;
-                visit(&batch, &matches)?;
+                let matches: Vec<(u32, u32)> = mask.values().set_indices().map(|pair| found[pair]).collect();
+                visit(&filter_record_batch(&batch, &mask)?, &matches)?;
             }
         }
         found.clear();
@@ -225,7 +196,7 @@ impl UpdatingJoin {
                 indices.len() == pairs.len() && (0..).zip(&indices).all(|(position, index)| position == *index);
             let batch = match is_identity {
                 true => batch.clone(),
-                false => take_record_batch(batch, &UInt32Array::from(indices)).map_err(OperatorError::arrow)?,
+                false => take_record_batch(batch, &UInt32Array::from(indices))?,
             };
             self.emit(batch, signs, output)
         })?;
@@ -237,9 +208,8 @@ impl UpdatingJoin {
                 signs.push(incoming.signs[index as usize]);
             }
             if !indices.is_empty() {
-                let unmatched =
-                    take_record_batch(incoming.batch, &UInt32Array::from(indices)).map_err(OperatorError::arrow)?;
-                self.emit_unmatched(side, unmatched.columns().to_vec(), signs, output)?;
+                let unmatched = take_record_batch(incoming.batch, &UInt32Array::from(indices))?;
+                self.emit(self.matcher.pad(side, unmatched.columns(), signs.len())?, signs, output)?;
             }
         }
         match numbers {
@@ -280,7 +250,7 @@ impl UpdatingJoin {
             let state = &self.sides[side];
             let rows = numbers.iter().map(|number| &*state.rows.row(*number).bytes);
             let columns = state.format.columns(rows);
-            self.emit_unmatched(side, columns, signs.to_vec(), output)?;
+            self.emit(self.matcher.pad(side, &columns, signs.len())?, signs.to_vec(), output)?;
         }
         Ok(())
     }
@@ -341,12 +311,12 @@ impl UpdatingJoin {
         if !std::mem::take(&mut self.restored) {
             return Ok(());
         }
-        let restored_watermarks = std::mem::take(&mut self.restored_watermarks);
+        let restored_cutoffs = std::mem::take(&mut self.restored_cutoffs);
         for side in self.sides.iter_mut().filter(|side| side.expiry.is_some()) {
             let all: Vec<u32> = side.rows.all().collect();
             for number in all {
                 let row = side.rows.row(number);
-                let floor = restored_watermarks.for_hash(self.groups.hash(row.slot as usize));
+                let floor = restored_cutoffs.for_hash(self.groups.hash(row.slot as usize));
                 if row.arrived_at > UNKNOWN && i64::from(row.arrived_at) <= floor {
                     side.rows.remove(number);
                 }
@@ -406,8 +376,7 @@ impl UpdatingJoin {
         }
         for read in read.chunks(ROWS_MAX) {
             let columns = self.sides[side].format.columns(read.iter().map(|(row, ..)| *row));
-            let batch =
-                RecordBatch::try_new(Arc::clone(&self.sides[side].schema), columns).map_err(OperatorError::arrow)?;
+            let batch = RecordBatch::try_new(Arc::clone(&self.sides[side].schema), columns)?;
             self.find(side, &batch);
             let state = &mut self.sides[side];
             for (&slot, &(row, count, arrived_at)) in self.slots.iter().zip(read) {
@@ -430,7 +399,7 @@ impl Side {
     fn load(&self, numbers: &[u32]) -> Result<(RecordBatch, Vec<u32>), OperatorError> {
         let rows = numbers.iter().map(|number| self.rows.row(*number));
         let columns = self.format.columns(rows.clone().map(|row| &*row.bytes));
-        let batch = RecordBatch::try_new(Arc::clone(&self.schema), columns).map_err(OperatorError::arrow)?;
+        let batch = RecordBatch::try_new(Arc::clone(&self.schema), columns)?;
         Ok((batch, rows.map(|row| row.slot).collect()))
     }
 
@@ -506,7 +475,7 @@ impl Operator for UpdatingJoin {
         if let Some(unmatched) = unmatched.filter(|_| self.sides[port].outer) {
             let (unmatched, operations) = changes::split(unmatched);
             let signs = signs(operations, unmatched.num_rows());
-            self.emit_unmatched(port, unmatched.columns().to_vec(), signs, output)?;
+            self.emit(self.matcher.pad(port, unmatched.columns(), signs.len())?, signs, output)?;
         }
         if batch.num_rows() == 0 {
             return Ok(());
@@ -574,9 +543,7 @@ impl Operator for UpdatingJoin {
         self.restored = true;
         for block in &part.common {
             match block.split_first() {
-                Some((&FORMAT_VERSION, floor)) => {
-                    self.restored_watermarks.deserialize(floor).ok_or_else(corrupt_state)?
-                }
+                Some((&FORMAT_VERSION, floor)) => self.restored_cutoffs.deserialize(floor).ok_or_else(corrupt_state)?,
                 _ => return Err(newer_version()),
             }
         }

@@ -9,7 +9,7 @@ use arrow_array::cast::AsArray;
 use arrow_array::types::TimestampMillisecondType;
 use arrow_array::{BooleanArray, RecordBatch};
 
-use super::Shape;
+use super::JoinSpec;
 use super::buffer::JoinBuffer;
 use super::probe::{Matcher, ProbeBatch, split, split_nulls};
 use crate::batch::{BEGINNING, EventTime, ROWS_MAX};
@@ -50,37 +50,28 @@ struct Side {
 }
 
 /// The rows of one side in one window.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct WindowRows {
     buffer: RowBuffer,
     /// The number of the first row that has not been written to a snapshot.
     unwritten: u32,
 }
 
-impl WindowRows {
-    fn new() -> WindowRows {
-        WindowRows {
-            buffer: RowBuffer::new(0),
-            unwritten: 0,
-        }
-    }
-}
-
 impl WindowJoin {
     /// Creates the operator. `windows` has the start and end columns of each input.
-    pub fn new(shape: &Shape, windows: [(usize, usize); 2]) -> WindowJoin {
+    pub fn new(spec: &JoinSpec, windows: [(usize, usize); 2]) -> WindowJoin {
         let side = |side: usize| {
-            let (keys, window) = (&shape.keys[side], windows[side]);
+            let (keys, window) = (&spec.keys[side], windows[side]);
             Side {
                 partition_columns: route(keys, window),
                 not_null: [&**keys, &[window.0, window.1]].concat(),
                 window,
-                outer: shape.is_outer(side),
-                codec: RowCodec::new(&shape.inputs[side]),
+                outer: spec.is_outer(side),
+                codec: RowCodec::new(&spec.inputs[side]),
             }
         };
         WindowJoin {
-            matcher: shape.matcher(),
+            matcher: Matcher::comparing_keys(spec),
             sides: [side(0), side(1)],
             windows: BTreeMap::new(),
             watermark: BEGINNING,
@@ -104,11 +95,7 @@ impl WindowJoin {
         }
         let batch = self.drop_late(side, last, batch)?;
         if batch.num_rows() > 0 {
-            let rows = self
-                .windows
-                .entry(window)
-                .or_insert_with(|| [WindowRows::new(), WindowRows::new()]);
-            rows[side].buffer.push(batch);
+            self.windows.entry(window).or_default()[side].buffer.push(batch);
         }
         Ok(())
     }
@@ -175,22 +162,17 @@ impl WindowJoin {
             self.matcher.probe(&probe, &mut buffer, &mut matched, output)?;
             if outer {
                 let (_, unmatched) = split(&batch, &BooleanArray::from(matched))?;
-                self.emit_unmatched(probe_side, &unmatched, output)?;
+                self.matcher.emit_unmatched(probe_side, &unmatched, output)?;
             }
         }
         if self.sides[build_side].outer {
             let unmatched: Vec<u32> = buffer.rows().filter(|&row| !buffer.is_matched(row)).collect();
             for rows in unmatched.chunks(ROWS_MAX) {
                 let columns = buffer.columns(rows.iter().copied());
-                self.matcher.emit_unmatched(build_side, columns, rows.len(), output)?;
+                output.emit(self.matcher.pad(build_side, &columns, rows.len())?);
             }
         }
         Ok(())
-    }
-
-    fn emit_unmatched(&self, side: usize, rows: &RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
-        self.matcher
-            .emit_unmatched(side, rows.columns().to_vec(), rows.num_rows(), output)
     }
 }
 
@@ -207,17 +189,16 @@ impl Operator for WindowJoin {
     fn batch(&mut self, port: usize, batch: RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
         let (batch, unmatched) = split_nulls(batch, &self.sides[port].not_null)?;
         if let Some(unmatched) = unmatched.filter(|_| self.sides[port].outer) {
-            self.emit_unmatched(port, &unmatched, output)?;
+            self.matcher.emit_unmatched(port, &unmatched, output)?;
         }
         self.by_window(port, batch, output)
     }
 
     fn watermark(&mut self, watermark: EventTime, output: &mut Output) -> Result<(), OperatorError> {
         self.watermark = watermark;
-        while let Some(entry) = self.windows.first_entry() {
-            if entry.key().0.saturating_sub(1) > watermark {
-                break;
-            }
+        while let Some(entry) = self.windows.first_entry()
+            && entry.key().0.saturating_sub(1) <= watermark
+        {
             let (window, rows) = entry.remove_entry();
             self.fire(window, &rows, output)?;
         }

@@ -194,12 +194,8 @@ impl WindowFunction {
         partitions: &[PartitionRows],
     ) -> Result<ArrayRef, ArrowError> {
         let compute = |frames: Vec<Range<usize>>| {
-            let partition_states: Vec<(u32, Range<usize>)> = (0..).zip(frames).collect();
-            accumulate_ranges(
-                self.accumulator(partition_states.len()).as_mut(),
-                argument,
-                &partition_states,
-            )
+            let ranges: Vec<(u32, Range<usize>)> = (0..).zip(frames).collect();
+            accumulate_ranges(self.accumulator(ranges.len()).as_mut(), argument, &ranges)
         };
         let (mut results, mut sources) = (Vec::new(), Vec::new());
         let (mut pending, mut rows) = (Vec::new(), 0);
@@ -227,14 +223,14 @@ pub(super) fn ranks(
     sorted: &SortedRows,
 ) -> Vec<Ranks> {
     let rank = |(partition, position): (&PartitionRows, usize)| {
-        let part = &mut partition_states[partition.slot as usize];
-        part.number += 1;
-        if part.number == 1 || sorted.order_of(position) != &*part.peer {
-            part.rank = part.number;
-            part.dense_rank += 1;
-            part.peer = sorted.order_of(position).into();
+        let state = &mut partition_states[partition.slot as usize];
+        state.number += 1;
+        if state.number == 1 || sorted.order_of(position) != &*state.peer {
+            state.rank = state.number;
+            state.dense_rank += 1;
+            state.peer = sorted.order_of(position).into();
         }
-        [part.number, part.rank, part.dense_rank]
+        [state.number, state.rank, state.dense_rank]
     };
     emitted(partitions).map(rank).collect()
 }
@@ -274,20 +270,16 @@ fn pick_values(
 fn accumulate_ranges(
     accumulator: &mut dyn Accumulator,
     argument: Option<&ArrayRef>,
-    partition_states: &[(u32, Range<usize>)],
+    ranges: &[(u32, Range<usize>)],
 ) -> Result<ArrayRef, ArrowError> {
-    let rows = partition_states
-        .iter()
-        .flat_map(|(_, rows)| rows.clone().map(|row| row as u32));
+    let rows = ranges.iter().flat_map(|(_, rows)| rows.clone().map(|row| row as u32));
     let values = argument.map(|argument| take(argument, &UInt32Array::from_iter_values(rows), None));
-    let slots = partition_states
-        .iter()
-        .flat_map(|(slot, rows)| rows.clone().map(|_| *slot));
+    let slots = ranges.iter().flat_map(|(slot, rows)| rows.clone().map(|_| *slot));
     accumulator.update(
         &slots.collect::<Vec<_>>(),
         &AccumulatorInput::unfiltered(values.transpose()?.as_ref()),
     );
-    Ok(accumulator.finish(&partition_states.iter().map(|(slot, _)| *slot).collect::<Vec<_>>()))
+    Ok(accumulator.finish(&ranges.iter().map(|(slot, _)| *slot).collect::<Vec<_>>()))
 }
 
 /// Incremental accumulator updates, batched across partitions. Each round has at most one step of each partition.

@@ -20,7 +20,6 @@ use arrow_array::cast::AsArray;
 use arrow_array::types::TimestampMillisecondType;
 use arrow_array::{Array, RecordBatch, UInt32Array};
 use arrow_schema::ArrowError;
-use arrow_select::take::take;
 
 use self::frame::{Frames, PartitionRows, SortedRows};
 use self::functions::{WindowFunction, ranks};
@@ -29,13 +28,13 @@ use crate::batch::{BEGINNING, DataType, END, EventTime, ROWS_MAX, SchemaRef};
 use crate::key;
 use crate::operators::aggregate::LATE;
 use crate::operators::aggregate::restored_watermarks::RestoredWatermarks;
-use crate::operators::batches::{columns_of, split_by, take_rows, types_of};
+use crate::operators::batches::{columns_of, split_by, take_columns, take_rows, types_of};
 use crate::operators::groups::{RowFormat, canonical_doubles, in_schema_order};
 use crate::operators::restore;
 use crate::operators::snapshot::write_blocks;
 use crate::operators::{Operator, OperatorError, Output};
 use crate::plan::{Descending, Due, OverCall};
-use crate::state::{Part as StatePart, Writer};
+use crate::state::{Part, Writer};
 
 /// Computes window functions over partitions.
 #[derive(Debug)]
@@ -130,7 +129,7 @@ impl Over {
         };
         let times: Vec<EventTime> = (0..batch.num_rows()).map(time).collect();
         key::hashes(&batch, &self.partition, &mut self.hashes);
-        let effective_watermark = |row: usize| self.watermark.max(self.restored_watermarks.for_hash(self.hashes[row]));
+        let effective_watermark = |row: usize| self.restored_watermarks.effective(self.watermark, self.hashes[row]);
         let is_late = |&row: &u32| times[row as usize] <= effective_watermark(row as usize);
         let (late, rest): (Vec<u32>, Vec<u32>) = (0..times.len() as u32).partition(is_late);
         if late.is_empty() {
@@ -153,20 +152,19 @@ impl Over {
     ) -> Result<(), OperatorError> {
         let (mut partitions, mut count) = (Vec::new(), 0);
         for (position, &slot) in slots.iter().enumerate() {
-            let part = &mut pane.partition_states[slot as usize];
-            part.sort_due(until, self.due != Due::Arrival);
-            if part.open > 0 {
-                let end = count + part.rows.len();
+            let state = &mut pane.partition_states[slot as usize];
+            state.sort_due(until, self.due != Due::Arrival);
+            if state.open > 0 {
+                let end = count + state.rows.len();
                 partitions.push(PartitionRows {
                     slot,
                     all: count..end,
-                    emitted: end - part.open..end,
+                    emitted: end - state.open..end,
                 });
                 count = end;
             }
             if count >= ROWS_MAX || count > 0 && position + 1 == slots.len() {
-                let emitted = self.emit(pane, std::mem::take(&mut partitions), (!ended).then_some(until), output);
-                emitted.map_err(OperatorError::arrow)?;
+                self.emit(pane, std::mem::take(&mut partitions), (!ended).then_some(until), output)?;
                 count = 0;
             }
         }
@@ -199,7 +197,7 @@ impl Over {
             .map(|call| Frames::new(call.frame(), &sorted, &self.order));
         let frames: Vec<Frames<'_>> = frames.collect();
         for partition in &mut partitions {
-            let part = &mut pane.partition_states[partition.slot as usize];
+            let state = &mut pane.partition_states[partition.slot as usize];
             let is_open = |position: &usize| {
                 watermark.is_some_and(|watermark| {
                     !frames
@@ -210,10 +208,10 @@ impl Over {
             if let Some(first) = partition.emitted.clone().find(is_open) {
                 partition.emitted.end = first;
                 let times = frames.iter().filter_map(|frames| frames.completes_at(first));
-                part.wake_at = times.max().filter(|time| Some(*time) > watermark);
+                state.wake_at = times.max().filter(|time| Some(*time) > watermark);
             }
-            part.open -= partition.emitted.len();
-            part.changed |= !partition.emitted.is_empty();
+            state.open -= partition.emitted.len();
+            state.changed |= !partition.emitted.is_empty();
         }
         partitions.retain(|partition| !partition.emitted.is_empty());
         if partitions.is_empty() {
@@ -221,10 +219,7 @@ impl Over {
         }
         let positions = partitions.iter().flat_map(|partition| partition.emitted.clone());
         let positions = UInt32Array::from_iter_values(positions.map(|position| position as u32));
-        let mut columns = Vec::with_capacity(self.schema.fields().len());
-        for column in &sorted.columns {
-            columns.push(take(column, &positions, None)?);
-        }
+        let mut columns = take_columns(&sorted.columns, &positions)?;
         let ranks = match self.calls.iter().any(WindowFunction::is_rank) {
             true => ranks(&mut pane.partition_states, &partitions, &sorted),
             false => Vec::new(),
@@ -334,18 +329,18 @@ impl Operator for Over {
         for (last, pane) in &self.panes {
             let changed = (0..)
                 .zip(&pane.partition_states)
-                .filter(|(_, part)| all || part.changed);
+                .filter(|(_, state)| all || state.changed);
             let slots = pane.groups.by_key_group(changed.map(|(slot, _)| slot));
             write_blocks(writer, &slots, &last.to_le_bytes(), |slot, bytes| {
                 pane.serialize(slot as usize, bytes)
             });
         }
         let partition_states = self.panes.values_mut().flat_map(|pane| &mut pane.partition_states);
-        partition_states.for_each(|part| part.changed = false);
+        partition_states.for_each(|state| state.changed = false);
         Ok(())
     }
 
-    fn restore(&mut self, part: &StatePart<'_>) -> Result<(), OperatorError> {
+    fn restore(&mut self, part: &Part<'_>) -> Result<(), OperatorError> {
         self.restored_watermarks.restore(part)?;
         restore::blocks(part, |reader| {
             let last = reader.i64()?;

@@ -59,14 +59,14 @@ impl Pane {
     }
 
     pub(super) fn buffer_row(&mut self, slot: u32, time: EventTime, row: Box<[u8]>) {
-        let part = &mut self.partition_states[slot as usize];
-        part.changed = true;
-        let is_first = part.waiting.first().is_none_or(|(first, _)| time < *first);
-        part.waiting.push((time, row));
+        let partition = &mut self.partition_states[slot as usize];
+        partition.changed = true;
+        let is_first = partition.waiting.first().is_none_or(|(first, _)| time < *first);
+        partition.waiting.push((time, row));
         if is_first {
             // Keep the earliest row first.
-            let last = part.waiting.len() - 1;
-            part.waiting.swap(0, last);
+            let last = partition.waiting.len() - 1;
+            partition.waiting.swap(0, last);
             self.due_queue.push(Reverse((time, slot)));
         }
     }
@@ -96,16 +96,21 @@ impl Pane {
     }
 
     pub(super) fn serialize(&self, slot: usize, bytes: &mut Vec<u8>) {
-        let part = &self.partition_states[slot];
+        let partition = &self.partition_states[slot];
         self.groups.serialize(slot, bytes);
-        for number in [part.number, part.rank, part.dense_rank, part.open as i64] {
+        for number in [
+            partition.number,
+            partition.rank,
+            partition.dense_rank,
+            partition.open as i64,
+        ] {
             bytes.extend_from_slice(&number.to_le_bytes());
         }
-        put_bytes(bytes, &part.peer);
-        bytes.extend_from_slice(&(part.rows.len() as u32).to_le_bytes());
-        part.rows.iter().for_each(|row| put_bytes(bytes, row));
-        bytes.extend_from_slice(&(part.waiting.len() as u32).to_le_bytes());
-        for (time, row) in &part.waiting {
+        put_bytes(bytes, &partition.peer);
+        bytes.extend_from_slice(&(partition.rows.len() as u32).to_le_bytes());
+        partition.rows.iter().for_each(|row| put_bytes(bytes, row));
+        bytes.extend_from_slice(&(partition.waiting.len() as u32).to_le_bytes());
+        for (time, row) in &partition.waiting {
             bytes.extend_from_slice(&time.to_le_bytes());
             put_bytes(bytes, row);
         }
@@ -119,7 +124,7 @@ impl Pane {
     pub(super) fn deserialize(&mut self, reader: &mut Reader<'_>) -> Option<()> {
         let slot = self.groups.deserialize(reader)? as usize;
         self.grow();
-        let mut part = Partition {
+        let mut partition = Partition {
             number: reader.i64()?,
             rank: reader.i64()?,
             dense_rank: reader.i64()?,
@@ -128,28 +133,31 @@ impl Pane {
             ..Partition::default()
         };
         for _ in 0..reader.u32()? {
-            part.rows.push_back(reader.bytes()?.into());
+            partition.rows.push_back(reader.bytes()?.into());
         }
         for _ in 0..reader.u32()? {
-            part.waiting.push((reader.i64()?, reader.bytes()?.into()));
+            partition.waiting.push((reader.i64()?, reader.bytes()?.into()));
         }
         for running in self.running.iter_mut().flatten() {
             running.deserialize(slot, reader)?;
         }
         // The next watermark recomputes when the open rows are due.
-        part.wake_at = (part.open > 0).then_some(BEGINNING);
-        self.partition_states[slot] = part;
+        partition.wake_at = (partition.open > 0).then_some(BEGINNING);
+        self.partition_states[slot] = partition;
         self.schedule(slot as u32);
         Some(())
     }
 
     pub(super) fn bytes(&self) -> usize {
-        let part = |part: &Partition| {
-            let rows = part.rows.iter().chain(part.waiting.iter().map(|(_, row)| row));
+        let partition_bytes = |partition: &Partition| {
+            let rows = partition
+                .rows
+                .iter()
+                .chain(partition.waiting.iter().map(|(_, row)| row));
             size_of::<Partition>() + rows.map(|row| 24 + row.len()).sum::<usize>()
         };
         let running = self.running.iter().flatten().map(|running| running.bytes());
-        self.groups.bytes() + running.sum::<usize>() + self.partition_states.iter().map(part).sum::<usize>()
+        self.groups.bytes() + running.sum::<usize>() + self.partition_states.iter().map(partition_bytes).sum::<usize>()
     }
 }
 

@@ -148,7 +148,7 @@ impl Evaluator for Expressions {
             return Ok(BooleanBuffer::new_set(views.len()));
         };
         let columns = condition.terms.iter().map(|term| self.column(term, views)).collect();
-        let batch = batch_with_rows(schema, columns, views.len()).map_err(OperatorError::arrow)?;
+        let batch = batch_with_rows(schema, columns, views.len())?;
         let results = condition.expr.try_evaluate(&batch)?;
         let values = results.as_boolean().values();
         Ok(results
@@ -161,7 +161,7 @@ impl Evaluator for Expressions {
         columns.extend(self.measures.iter().map(|term| self.column(term, matches)));
         let times = matches.iter().map(|view| view.time(view.end() - 1));
         columns.push(Arc::new(TimestampMillisecondArray::from_iter_values(times)));
-        output.emit(RecordBatch::try_new(Arc::clone(&self.schema), columns).map_err(OperatorError::arrow)?);
+        output.emit(RecordBatch::try_new(Arc::clone(&self.schema), columns)?);
         Ok(())
     }
 }

@@ -111,7 +111,7 @@ impl<E: Evaluator> PatternMatcher<E> {
                     columns.push(Arc::new(TimestampMillisecondArray::from(vec![time])));
                     let names = self.keys.iter().chain([&self.time]);
                     let names = names.map(|column| self.input.field(*column).name());
-                    let row = RecordBatch::try_from_iter(names.zip(columns)).map_err(OperatorError::arrow)?;
+                    let row = RecordBatch::try_from_iter(names.zip(columns))?;
                     output.warn(ABANDONED, 1, row_text(&row, 0..row.num_columns(), 0));
                 }
             }

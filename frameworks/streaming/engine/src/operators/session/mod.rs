@@ -100,18 +100,12 @@ impl SessionAggregate {
         }
     }
 
-    /// The watermark for the key with this hash: the current one, or the one restored for the key's group if that is
-    /// later.
-    fn effective_watermark(&self, hash: u64) -> EventTime {
-        self.watermark.max(self.restored_watermarks.for_hash(hash))
-    }
-
     /// Appends the session of each row to `slots`. Returns the late rows, which get no slot.
     fn assign(&mut self, batch: &RecordBatch, slots: &mut Vec<u32>) -> Vec<u32> {
         let times = batch.column(self.time).as_primitive::<TimestampMillisecondType>();
         let mut late = Vec::new();
         for (row, &key) in self.key_slots.iter().enumerate() {
-            let effective_watermark = self.effective_watermark(self.hashes[row]);
+            let effective_watermark = self.restored_watermarks.effective(self.watermark, self.hashes[row]);
             let time = times.is_valid(row).then(|| times.value(row));
             match time.and_then(|time| self.open.add_row(key, time, effective_watermark)) {
                 Some(slot) => slots.push(slot),

@@ -184,10 +184,9 @@ impl OpenSessions {
     /// Returns the sessions whose last millisecond the watermark has reached. The caller closes them.
     pub(super) fn take_due(&mut self, watermark: EventTime) -> Vec<u32> {
         let mut fired = Vec::new();
-        while let Some(&Reverse((due, slot, generation))) = self.timers.peek() {
-            if due > watermark {
-                break;
-            }
+        while let Some(&Reverse((due, slot, generation))) = self.timers.peek()
+            && due <= watermark
+        {
             self.timers.pop();
             if self.sessions[slot as usize].generation != generation {
                 continue;
@@ -229,10 +228,9 @@ impl OpenSessions {
             if changed[previous] {
                 self.mark_changed(key);
             }
-            let slots: Vec<u32> = self.sessions(key).collect();
-            slots
-                .into_iter()
-                .for_each(|slot| self.sessions[slot as usize].key = key);
+            for slot in self.sessions(key).collect::<Vec<_>>() {
+                self.sessions[slot as usize].key = key;
+            }
         }
     }
 

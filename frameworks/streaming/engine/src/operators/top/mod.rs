@@ -197,8 +197,7 @@ impl TopN {
                 let numbers = rows.iter().map(|(row_number, _)| *row_number);
                 columns.push(Arc::new(Int64Array::from_iter_values(numbers)));
             }
-            let batch = RecordBatch::try_new(Arc::clone(&self.schema), columns);
-            output.emit(batch.map_err(OperatorError::arrow)?);
+            output.emit(RecordBatch::try_new(Arc::clone(&self.schema), columns)?);
         }
         Ok(())
     }
@@ -235,10 +234,9 @@ impl Operator for TopN {
             return latest.watermark(watermark, output);
         }
         self.watermark = watermark;
-        while let Some(entry) = self.panes.first_entry() {
-            if entry.key().0 > watermark {
-                break;
-            }
+        while let Some(entry) = self.panes.first_entry()
+            && entry.key().0 <= watermark
+        {
             let (window, mut pane) = entry.remove_entry();
             if self.n == usize::MAX {
                 pane.rows.iter_mut().for_each(|rows| rows.sort_unstable());

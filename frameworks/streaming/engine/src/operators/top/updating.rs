@@ -181,7 +181,7 @@ impl UpdatingTop {
             columns.push(Arc::new(Int64Array::from_iter_values(numbers)));
         }
         let operations = rows.iter().map(|(.., operation)| *operation).collect();
-        output.emit(changes::batch(&self.schema, columns, operations).map_err(OperatorError::arrow)?);
+        output.emit(changes::batch(&self.schema, columns, operations)?);
         Ok(())
     }
 

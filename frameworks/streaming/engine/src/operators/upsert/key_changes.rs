@@ -56,7 +56,7 @@ impl KeyChanges {
 
 impl Operator for KeyChanges {
     fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
-        output.emit(self.split(&batch).map_err(OperatorError::arrow)?);
+        output.emit(self.split(&batch)?);
         Ok(())
     }
 }

@@ -191,7 +191,7 @@ impl LastRows {
 
     /// The last records of `slots`: rows, or unsaved deletions.
     pub(crate) fn batch(&self, slots: &[u32]) -> Result<RecordBatch, OperatorError> {
-        RecordBatch::try_new(Arc::clone(&self.schema), self.newest(slots)).map_err(OperatorError::arrow)
+        Ok(RecordBatch::try_new(Arc::clone(&self.schema), self.newest(slots))?)
     }
 
     /// The keys that a snapshot must write, ordered by key group.

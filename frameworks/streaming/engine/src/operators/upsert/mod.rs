@@ -29,7 +29,7 @@ use crate::batch::{END, EventTime, ROWS_MAX, SchemaRef};
 use crate::changes::{self, DELETE, INSERT};
 use crate::operators::aggregate::restored_watermarks::RestoredWatermarks;
 use crate::operators::groups::RowFormat;
-use crate::operators::restore::corrupt_state;
+use crate::operators::restore::{check_version, corrupt_state};
 use crate::operators::ttl::UNKNOWN;
 use crate::operators::{Operator, OperatorError, Output};
 use crate::state::codec::{Reader, put_bytes};
@@ -105,8 +105,8 @@ impl UpsertMaterializer {
                 differs[old..old + 2].fill(bytes.row(old) != bytes.row(old + 1));
             }
         }
-        let batch = changes::batch(&self.schema, columns, operations).map_err(OperatorError::arrow)?;
-        output.emit(filter_record_batch(&batch, &differs.into()).map_err(OperatorError::arrow)?);
+        let batch = changes::batch(&self.schema, columns, operations)?;
+        output.emit(filter_record_batch(&batch, &differs.into())?);
         Ok(())
     }
 
@@ -230,16 +230,13 @@ impl Operator for UpsertMaterializer {
     }
 
     fn restore(&mut self, part: &Part<'_>) -> Result<(), OperatorError> {
-        let is_top_n_format = part.common.iter().any(|block| block.len() != 1);
-        if !is_top_n_format && part.common.iter().any(|block| **block != [FORMAT_VERSION]) {
-            return Err(crate::operators::restore::newer_version());
-        }
+        let is_top_n_format = check_version(part, FORMAT_VERSION)?;
         for (_, block) in &part.blocks {
             let rows = self.read_block(block, is_top_n_format).ok_or_else(corrupt_state)?;
             for rows in rows.chunks(ROWS_MAX) {
                 let columns = self.format.columns(rows.iter().copied());
-                let rows = RecordBatch::try_new(changes::without(&self.schema), columns);
-                self.rows.restore(rows.map_err(OperatorError::arrow)?, false);
+                let rows = RecordBatch::try_new(changes::without(&self.schema), columns)?;
+                self.rows.restore(rows, false);
             }
         }
         if is_top_n_format && self.retracts() {

@@ -102,10 +102,10 @@ impl Upserts {
             let null = new_null_array(columns[column].data_type(), 1);
             let mut arrays: Vec<&dyn Array> = vec![&columns[column], &null];
             arrays.extend(previous.iter().map(|previous| &*previous[column]));
-            columns[column] = interleave(&arrays, &picks).map_err(OperatorError::arrow)?;
+            columns[column] = interleave(&arrays, &picks)?;
         }
         if let Some(&first) = unknown.first() {
-            let key = self.rows.project(keys).map_err(OperatorError::arrow)?;
+            let key = self.rows.project(keys)?;
             let key = row_text(&key, 0..keys.len(), first);
             // A NOT NULL column cannot show that its value is unknown.
             let mut fields = self.rows.schema_ref().fields().iter().zip(&columns);
@@ -117,7 +117,7 @@ impl Upserts {
             }
             output.warn(UNKNOWN_VALUE, unknown.len() as u64, key);
         }
-        self.rows = RecordBatch::try_new(self.rows.schema(), columns).map_err(OperatorError::arrow)?;
+        self.rows = RecordBatch::try_new(self.rows.schema(), columns)?;
         Ok(())
     }
 }
