@@ -121,7 +121,7 @@ pub(crate) struct Found {
 }
 
 impl Found {
-    /// Adds a dead letter, whose place is the key.
+    /// Adds a dead letter, whose location is the key.
     pub(super) fn reject(&mut self, keys: &RecordBatch, position: usize, error: &DecodeError, record: &[u8]) {
         let key = row_text(keys, 0..keys.num_columns(), position);
         self.rejected.push((position, Rejected::new(error, key, record)));

@@ -30,8 +30,10 @@ pub use self::blackhole::Blackhole;
 pub(crate) use self::files::parquet_fields;
 pub(crate) use self::registry::BuiltinConnectors;
 pub use self::registry::{check_sink, check_source, open_sink, open_source};
+use self::sink::SinkFactory;
 pub use self::sink::{Sink, SinkContext};
-pub use self::source::{Discovered, Outlook, Progress, Source, SourceContext, Split, Waker};
+use self::source::SourceFactory;
+pub use self::source::{Discovered, Growth, Progress, Source, SourceContext, Split, Waker};
 pub use crate::capabilities::{Accepts, accepts, asks_for_changes, has_end, needs_cleanup};
 pub use crate::changes::DELETES;
 pub use crate::options::{OptionError, Options};
@@ -81,6 +83,14 @@ impl ConnectError {
         }
     }
 
+    /// Like [`ConnectError::retriable`], without an underlying cause.
+    pub fn retriable_msg(what: impl Into<String>) -> ConnectError {
+        ConnectError::Again {
+            what: what.into(),
+            source: None,
+        }
+    }
+
     /// Creates an error that needs manual intervention.
     pub fn permanent(what: impl Into<String>, source: impl Into<BoxError>) -> ConnectError {
         ConnectError::Lost {
@@ -104,9 +114,7 @@ impl ConnectError {
             source: Some(source.into()),
         }
     }
-}
 
-impl ConnectError {
     /// The former name of [`ConnectError::retriable`].
     #[deprecated(note = "renamed to `retriable`")]
     pub fn again(what: impl Into<String>, source: impl Into<BoxError>) -> ConnectError {

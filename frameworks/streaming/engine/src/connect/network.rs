@@ -1,11 +1,12 @@
 //! Shared code of the network connectors: TCP and Unix socket addresses, timeouts and background threads.
 
 use std::fmt;
-use std::future::Future;
 use std::io;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::{Builder, Runtime};
@@ -29,6 +30,11 @@ pub(super) enum Listener {
 }
 
 impl Address {
+    /// Takes the option `address`.
+    pub(super) fn from_options(options: &mut Options) -> Result<Address, OptionError> {
+        Address::parse("address", &options.text("address").unwrap_or_default())
+    }
+
     /// Parses `tcp://HOST:PORT` or `unix:///PATH`.
     pub(super) fn parse(key: &'static str, text: &str) -> Result<Address, OptionError> {
         let tcp = |rest: &str| {
@@ -102,13 +108,32 @@ impl Listener {
     }
 }
 
+/// The last error of a background task, which the worker reports as retriable until it is cleared. Clones share it.
+#[derive(Debug, Clone, Default)]
+pub(super) struct LastError(Arc<Mutex<Option<(String, String)>>>);
+
+impl LastError {
+    pub(super) fn set(&self, message: String, cause: &dyn fmt::Display) {
+        *self.0.lock() = Some((message, cause.to_string()));
+    }
+
+    pub(super) fn clear(&self) {
+        *self.0.lock() = None;
+    }
+
+    pub(super) fn check(&self) -> Result<(), ConnectError> {
+        match self.0.lock().clone() {
+            Some((message, cause)) => Err(ConnectError::retriable(message, io::Error::other(cause))),
+            None => Ok(()),
+        }
+    }
+}
+
 /// Takes the option `timeout_ms`, the timeout of one request.
 pub(super) fn parse_timeout(options: &mut Options) -> Result<Duration, OptionError> {
     let expected = "a number of milliseconds from 1 to 3600000";
-    match options.parsed("timeout_ms", expected)?.unwrap_or(30_000) {
-        timeout_ms @ 1..=3_600_000 => Ok(Duration::from_millis(timeout_ms)),
-        _ => Err(OptionError::new("timeout_ms", expected)),
-    }
+    let timeout_ms = options.in_range("timeout_ms", 1..=3_600_000, expected)?;
+    Ok(Duration::from_millis(timeout_ms.unwrap_or(30_000)))
 }
 
 /// A background runtime with one thread, which stops when this is dropped.

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use arrow_array::{ArrayRef, RecordBatch, StringArray};
+use arrow_array::{RecordBatch, StringArray};
 
 use super::{ConnectError, OptionError, Options, Sink};
 use crate::batch::{DataType, Field, Schema, SchemaRef};
@@ -38,32 +38,18 @@ fn operation_name(operation: i8) -> &'static str {
 /// Wraps a sink, and appends the operation column to each row.
 #[derive(Debug)]
 pub(super) struct WithOperation {
-    sink: Box<dyn Sink>,
-    schema: SchemaRef,
-}
-
-impl WithOperation {
-    /// `schema` is the schema of the wrapped sink, which includes the operation column.
-    pub(super) fn new(sink: Box<dyn Sink>, schema: SchemaRef) -> WithOperation {
-        WithOperation { sink, schema }
-    }
+    pub(super) sink: Box<dyn Sink>,
+    /// The schema of the wrapped sink, which includes the operation column.
+    pub(super) schema: SchemaRef,
 }
 
 impl Sink for WithOperation {
     fn write(&mut self, batch: &RecordBatch) -> Result<(), ConnectError> {
         let (batch, operations) = changes::split(batch.clone());
-        let names: ArrayRef = match operations {
-            Some(operations) => {
-                let names = operations.values().iter().map(|operation| operation_name(*operation));
-                Arc::new(StringArray::from_iter_values(names))
-            }
-            None => Arc::new(StringArray::from(vec![
-                operation_name(changes::INSERT);
-                batch.num_rows()
-            ])),
-        };
+        let operation = |row| operations.as_ref().map_or(changes::INSERT, |column| column.value(row));
+        let names = (0..batch.num_rows()).map(operation).map(operation_name);
         let mut columns = batch.columns().to_vec();
-        columns.push(names);
+        columns.push(Arc::new(StringArray::from_iter_values(names)));
         let batch = RecordBatch::try_new(Arc::clone(&self.schema), columns);
         self.sink
             .write(&batch.map_err(|error| ConnectError::permanent("failed to add the operation column", error))?)

@@ -1,39 +1,39 @@
 //! A bounded queue from a sink to its background sender, which tracks delivery.
 
-use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
-use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use super::ConnectError;
+use super::network::LastError;
 
 const QUEUE_CAPACITY: usize = 16;
 
 #[derive(Debug, Default)]
 struct State {
-    queued: u64,
-    delivered: u64,
-    error: Option<(String, String)>,
+    /// The number of items that are queued or being sent.
+    undelivered: AtomicU64,
+    last_error: LastError,
 }
 
 /// The sink's end of the queue.
 #[derive(Debug)]
 pub(super) struct Outbox<T> {
     queue: mpsc::Sender<T>,
-    state: Arc<Mutex<State>>,
+    state: Arc<State>,
 }
 
 /// The sender's end of the queue.
 #[derive(Debug)]
 pub(super) struct OutboxReceiver<T> {
     queue: mpsc::Receiver<T>,
-    state: Arc<Mutex<State>>,
+    state: Arc<State>,
 }
 
 pub(super) fn outbox<T>() -> (Outbox<T>, OutboxReceiver<T>) {
     let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
-    let state = Arc::<Mutex<State>>::default();
+    let state = Arc::<State>::default();
     let outbox = Outbox {
         queue: sender,
         state: Arc::clone(&state),
@@ -44,32 +44,23 @@ pub(super) fn outbox<T>() -> (Outbox<T>, OutboxReceiver<T>) {
 impl<T> Outbox<T> {
     /// Queues the result of `make_item`, unless the queue is full.
     pub(super) fn push(&self, make_item: impl FnOnce() -> T) -> Result<(), ConnectError> {
-        let Ok(permit) = self.queue.try_reserve() else {
-            return Err(self.pending_error());
-        };
-        self.state.lock().queued += 1;
+        let permit = self.queue.try_reserve().map_err(|_| self.pending_error())?;
+        self.state.undelivered.fetch_add(1, Ordering::SeqCst);
         permit.send(make_item());
         Ok(())
     }
 
     /// Fails unless everything was delivered.
     pub(super) fn check_delivered(&self) -> Result<(), ConnectError> {
-        let state = self.state.lock();
-        let all_delivered = state.delivered == state.queued;
-        drop(state);
-        if all_delivered {
-            Ok(())
-        } else {
-            Err(self.pending_error())
+        match self.state.undelivered.load(Ordering::SeqCst) {
+            0 => Ok(()),
+            _ => Err(self.pending_error()),
         }
     }
 
     /// The reason why delivery is pending: the last error, or backpressure.
     fn pending_error(&self) -> ConnectError {
-        match &self.state.lock().error {
-            Some((message, cause)) => ConnectError::retriable(message.clone(), io::Error::other(cause.clone())),
-            None => ConnectError::Busy,
-        }
+        self.state.last_error.check().err().unwrap_or(ConnectError::Busy)
     }
 }
 
@@ -80,14 +71,12 @@ impl<T> OutboxReceiver<T> {
     }
 
     pub(super) fn delivered(&self) {
-        let mut state = self.state.lock();
-        state.delivered += 1;
-        state.error = None;
+        self.state.last_error.clear();
+        self.state.undelivered.fetch_sub(1, Ordering::SeqCst);
     }
 
     /// Records an error for the current item, which will be retried.
     pub(super) fn record_error(&self, message: String, cause: &dyn std::fmt::Display) {
-        let mut state = self.state.lock();
-        state.error = Some((message, cause.to_string()));
+        self.state.last_error.set(message, cause);
     }
 }

@@ -8,28 +8,35 @@ use crate::changes;
 use crate::format::{Encoder, Encoding, Records};
 
 #[derive(Debug)]
-pub(super) struct PrintConfig(Encoding);
+pub(super) struct Print {
+    encoder: Box<dyn Encoder>,
+    /// The header line, until it is printed with the first batch.
+    header: Vec<u8>,
+}
 
-impl PrintConfig {
-    pub(super) fn parse(schema: &SchemaRef, options: &mut Options) -> Result<PrintConfig, OptionError> {
-        Encoding::parse_lines(schema, options).map(PrintConfig)
+impl Print {
+    pub(super) fn parse(schema: &SchemaRef, options: &mut Options) -> Result<Print, OptionError> {
+        let encoding = Encoding::parse_lines(schema, options)?;
+        let (encoder, header) = (encoding.encoder(), encoding.header_line());
+        Ok(Print { encoder, header })
     }
 
-    pub(super) fn open(self) -> Print {
-        let mut encoder = self.0.encoder();
-        let mut records = Records::default();
-        if self.0.has_header() {
-            encoder.header(&mut records);
+    fn text(&mut self, batch: &RecordBatch) -> Vec<u8> {
+        let (batch, operations) = changes::split(batch.clone());
+        let (mut text, mut records) = (std::mem::take(&mut self.header), Records::default());
+        self.encoder.encode(&batch, &mut records);
+        match operations {
+            None => text.extend_from_slice(records.bytes()),
+            Some(operations) => text.extend(with_signs(&records, operations.values())),
         }
-        Print { encoder, records }
+        text
     }
 }
 
-#[derive(Debug)]
-pub(super) struct Print {
-    encoder: Box<dyn Encoder>,
-    /// The records that have not been printed yet.
-    records: Records,
+pub(super) fn write_stdout(text: &[u8]) -> Result<(), ConnectError> {
+    let mut output = io::stdout().lock();
+    let printed = output.write_all(text).and_then(|()| output.flush());
+    printed.map_err(|error| ConnectError::permanent("failed to write to standard output", error))
 }
 
 /// Prefixes each record with `+` for an insertion or `-` for a retraction.
@@ -45,16 +52,7 @@ fn with_signs(records: &Records, operations: &[i8]) -> Vec<u8> {
 
 impl Sink for Print {
     fn write(&mut self, batch: &RecordBatch) -> Result<(), ConnectError> {
-        let (batch, operations) = changes::split(batch.clone());
-        self.encoder.encode(&batch, &mut self.records);
-        let mut output = io::stdout().lock();
-        let printed = match operations {
-            None => output.write_all(self.records.bytes()),
-            Some(operations) => output.write_all(&with_signs(&self.records, operations.values())),
-        };
-        let printed = printed.and_then(|()| output.flush());
-        self.records.clear();
-        printed.map_err(|error| ConnectError::permanent("failed to write to standard output", error))
+        write_stdout(&self.text(batch))
     }
 
     fn prepare(&mut self, _epoch: u64) -> Result<Option<Vec<u8>>, ConnectError> {
@@ -68,14 +66,30 @@ impl Sink for Print {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use super::*;
+    use crate::batch::{DataType, Field, Schema};
     use crate::changes::{INSERT, UPDATE_AFTER, UPDATE_BEFORE};
 
     #[test]
-    fn changelog_rows_are_prefixed_with_a_sign() {
-        use std::sync::Arc;
+    fn a_csv_header_takes_no_sign_from_the_rows_of_a_changelog() {
+        let schema: SchemaRef = Arc::new(Schema::new(vec![Field::new("n", DataType::Int64, false)]));
+        let options = [("format", "csv"), ("header", "true")].map(|(key, value)| (key.to_owned(), value.to_owned()));
+        let mut print = Print::parse(&schema, &mut Options::new(options)).unwrap();
+        let numbers = Arc::new(arrow_array::Int64Array::from(vec![1, 2]));
+        let batch = changes::batch(
+            &changes::with(&schema),
+            vec![numbers],
+            vec![UPDATE_BEFORE, UPDATE_AFTER],
+        )
+        .unwrap();
+        assert_eq!(print.text(&batch), b"n\n- 1\n+ 2\n");
+        assert_eq!(print.text(&batch), b"- 1\n+ 2\n");
+    }
 
-        use crate::batch::{DataType, Field, Schema};
+    #[test]
+    fn changelog_rows_are_prefixed_with_a_sign() {
         let schema: SchemaRef = Arc::new(Schema::new(vec![Field::new("n", DataType::Int64, false)]));
         let numbers = arrow_array::Int64Array::from(vec![1, 1, 2]);
         let batch = RecordBatch::try_new(Arc::clone(&schema), vec![Arc::new(numbers)]).unwrap();

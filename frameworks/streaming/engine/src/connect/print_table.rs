@@ -1,9 +1,8 @@
 //! The `table` format of the print sink: aligned columns on standard output. All rows go to one worker.
 
-use std::io::{self, Write};
-
 use arrow_cast::display::{ArrayFormatter, FormatOptions};
 
+use super::print::write_stdout;
 use super::{ConnectError, OptionError, Options, Sink};
 use crate::batch::{RecordBatch, SchemaRef};
 use crate::capabilities::ROWS_OPTION;
@@ -11,31 +10,6 @@ use crate::changes;
 
 /// Long values do not widen a column beyond this.
 const WIDTH_MAX: usize = 40;
-
-#[derive(Debug)]
-pub(super) struct TableConfig {
-    schema: SchemaRef,
-    rows_max: u64,
-}
-
-impl TableConfig {
-    pub(super) fn parse(schema: &SchemaRef, options: &mut Options) -> Result<TableConfig, OptionError> {
-        Ok(TableConfig {
-            schema: changes::without(schema),
-            rows_max: options.parsed(ROWS_OPTION, "a number of rows")?.unwrap_or(u64::MAX),
-        })
-    }
-
-    pub(super) fn open(self) -> TablePrinter {
-        let fields = self.schema.fields().iter();
-        TablePrinter {
-            widths: fields.map(|field| field.name().chars().count()).collect(),
-            schema: self.schema,
-            header_printed: false,
-            rows_left: self.rows_max,
-        }
-    }
-}
 
 #[derive(Debug)]
 pub(super) struct TablePrinter {
@@ -47,6 +21,17 @@ pub(super) struct TablePrinter {
 }
 
 impl TablePrinter {
+    pub(super) fn parse(schema: &SchemaRef, options: &mut Options) -> Result<TablePrinter, OptionError> {
+        let schema = changes::without(schema);
+        let names = schema.fields().iter().map(|field| field.name());
+        Ok(TablePrinter {
+            widths: names.map(|name| name.chars().count()).collect(),
+            schema,
+            header_printed: false,
+            rows_left: options.parsed(ROWS_OPTION, "a number of rows")?.unwrap_or(u64::MAX),
+        })
+    }
+
     /// Formats the values of a batch, by row.
     fn cells(&self, batch: &RecordBatch) -> Result<Vec<Vec<String>>, arrow_schema::ArrowError> {
         let options = FormatOptions::new()
@@ -114,10 +99,9 @@ impl TablePrinter {
 
 /// Escapes control characters, so that a value stays on one line.
 fn escape_controls(cell: &str) -> String {
-    let escape = |character: char| match character {
-        '\n' => "\\n".to_owned(),
-        character if character.is_control() => character.escape_default().to_string(),
-        character => character.to_string(),
+    let escape = |character: char| match character.is_control() {
+        true => character.escape_default().to_string(),
+        false => character.to_string(),
     };
     match cell.chars().any(char::is_control) {
         true => cell.chars().map(escape).collect(),
@@ -130,9 +114,7 @@ impl Sink for TablePrinter {
         let text = self
             .text(batch)
             .map_err(|error| ConnectError::permanent("failed to format rows as a table", error))?;
-        let mut output = io::stdout().lock();
-        let printed = output.write_all(text.as_bytes()).and_then(|()| output.flush());
-        printed.map_err(|error| ConnectError::permanent("failed to write to standard output", error))
+        write_stdout(text.as_bytes())
     }
 
     fn prepare(&mut self, _epoch: u64) -> Result<Option<Vec<u8>>, ConnectError> {
@@ -160,11 +142,8 @@ mod tests {
             Field::new("clicks", DataType::Int64, true),
             Field::new("at", EVENT_TIME, true),
         ]));
-        let mut table = TableConfig {
-            schema: Arc::clone(&schema),
-            rows_max: 3,
-        }
-        .open();
+        let mut options = Options::new([(ROWS_OPTION.to_owned(), "3".to_owned())]);
+        let mut table = TablePrinter::parse(&schema, &mut options).unwrap();
         let batch = |pages: Vec<Option<&str>>, clicks: Vec<Option<i64>>, at: Vec<Option<i64>>| {
             let columns = vec![
                 Arc::new(StringArray::from(pages)) as _,

@@ -12,11 +12,11 @@ use super::lookup::{LookupColumns, LookupConfig};
 use super::operation_column::{self, WithOperation};
 #[cfg(feature = "postgres")]
 use super::postgres;
-use super::print::PrintConfig;
-use super::print_table::TableConfig;
+use super::print::Print;
+use super::print_table::TablePrinter;
 use super::{
-    Blackhole, ConnectError, OptionError, Options, Sink, SinkContext, Source, SourceContext, files, generator, http,
-    socket,
+    Blackhole, ConnectError, OptionError, Options, Sink, SinkContext, SinkFactory, Source, SourceContext,
+    SourceFactory, files, generator, http, socket,
 };
 use crate::batch::SchemaRef;
 use crate::capabilities::{Connectors, TABLE_FORMAT};
@@ -50,12 +50,12 @@ impl Connectors for BuiltinConnectors {
 
 /// Validates the options of a source, without I/O.
 pub fn check_source(columns: impl Into<Columns>, options: &BTreeMap<String, String>) -> Result<(), OptionError> {
-    SourceConfig::parse(&columns.into(), options).map(drop)
+    parse_source(&columns.into(), options).map(drop)
 }
 
 /// Validates the options of a sink, without I/O.
 pub fn check_sink(schema: &SchemaRef, options: &BTreeMap<String, String>) -> Result<(), OptionError> {
-    SinkConfig::parse(schema, options).map(drop)
+    parse_sink(schema, options).map(drop)
 }
 
 /// Opens a source on a worker.
@@ -64,8 +64,8 @@ pub fn open_source(
     options: &BTreeMap<String, String>,
     context: &SourceContext,
 ) -> Result<Box<dyn Source>, ConnectError> {
-    let config = SourceConfig::parse(&columns.into(), options).map_err(invalid_options)?;
-    config.open(context)
+    let factory = parse_source(&columns.into(), options).map_err(invalid_options)?;
+    factory.open(context)
 }
 
 /// Opens a sink on a worker.
@@ -74,123 +74,66 @@ pub fn open_sink(
     options: &BTreeMap<String, String>,
     context: &SinkContext,
 ) -> Result<Box<dyn Sink>, ConnectError> {
-    let config = SinkConfig::parse(schema, options).map_err(invalid_options)?;
-    config.open(context)
+    let (factory, with_operation) = parse_sink(schema, options).map_err(invalid_options)?;
+    let sink = factory.open(context)?;
+    Ok(match with_operation {
+        Some(schema) => Box::new(WithOperation { sink, schema }),
+        None => sink,
+    })
 }
 
 fn invalid_options(error: OptionError) -> ConnectError {
     ConnectError::permanent("invalid connector options", error)
 }
 
-enum SourceConfig {
-    Files(files::SourceConfig),
-    Generator(generator::Config),
-    Http(http::SourceConfig),
-    #[cfg(feature = "kafka")]
-    Kafka(Box<kafka::SourceConfig>),
-    #[cfg(feature = "postgres")]
-    Postgres(Box<postgres::SourceConfig>),
-    Socket(socket::SourceConfig),
+fn parse_source(columns: &Columns, options: &BTreeMap<String, String>) -> Result<Box<dyn SourceFactory>, OptionError> {
+    let mut options = Options::new(options.clone());
+    let factory: Box<dyn SourceFactory> = match connector(&mut options, SOURCES)?.as_str() {
+        "files" => files::parse_source(columns, &mut options)?,
+        "generator" => Box::new(generator::Config::parse(columns.wanted(), &mut options)?),
+        "http" => Box::new(http::SourceConfig::parse(columns, &mut options)?),
+        #[cfg(feature = "kafka")]
+        "kafka" => Box::new(kafka::SourceConfig::parse(columns, &mut options)?),
+        #[cfg(feature = "postgres")]
+        "postgres" => Box::new(postgres::SourceConfig::parse(columns, &mut options)?),
+        "socket" => Box::new(socket::SourceConfig::parse(columns, &mut options)?),
+        _ => return Err(unknown_connector(SOURCES)),
+    };
+    options.finish()?;
+    Ok(factory)
 }
 
-impl SourceConfig {
-    fn parse(columns: &Columns, options: &BTreeMap<String, String>) -> Result<SourceConfig, OptionError> {
-        let mut options = Options::new(options.clone());
-        let config = match connector(&mut options, SOURCES)?.as_str() {
-            "files" => SourceConfig::Files(files::SourceConfig::parse(columns, &mut options)?),
-            "generator" => SourceConfig::Generator(generator::Config::parse(columns.wanted(), &mut options)?),
-            "http" => SourceConfig::Http(http::SourceConfig::parse(columns, &mut options)?),
-            #[cfg(feature = "kafka")]
-            "kafka" => SourceConfig::Kafka(Box::new(kafka::SourceConfig::parse(columns, &mut options)?)),
-            #[cfg(feature = "postgres")]
-            "postgres" => SourceConfig::Postgres(Box::new(postgres::SourceConfig::parse(columns, &mut options)?)),
-            "socket" => SourceConfig::Socket(socket::SourceConfig::parse(columns, &mut options)?),
-            _ => return Err(unknown_connector(SOURCES)),
-        };
-        options.finish()?;
-        Ok(config)
-    }
-
-    fn open(self, context: &SourceContext) -> Result<Box<dyn Source>, ConnectError> {
-        match self {
-            SourceConfig::Files(config) => config.open_source(context),
-            SourceConfig::Generator(config) => Ok(Box::new(config.open(context))),
-            SourceConfig::Http(config) => Ok(Box::new(config.open(context))),
-            #[cfg(feature = "kafka")]
-            SourceConfig::Kafka(config) => Ok(Box::new(config.open(context)?)),
-            #[cfg(feature = "postgres")]
-            SourceConfig::Postgres(config) => config.open(context),
-            SourceConfig::Socket(config) => Ok(Box::new(config.open(context))),
-        }
-    }
-}
-
-enum SinkConfig {
-    Blackhole,
-    Files(files::SinkConfig),
-    Http(http::SinkConfig),
-    #[cfg(feature = "kafka")]
-    Kafka(Box<kafka::SinkConfig>),
-    #[cfg(feature = "postgres")]
-    Postgres(Box<postgres::SinkConfig>),
-    Print(PrintConfig),
-    Socket(socket::SinkConfig),
-    /// A sink with an operation column, and its schema.
-    WithOperation(Box<SinkConfig>, SchemaRef),
-    Table(TableConfig),
-}
-
-impl SinkConfig {
-    fn parse(schema: &SchemaRef, options: &BTreeMap<String, String>) -> Result<SinkConfig, OptionError> {
-        let mut options = Options::new(options.clone());
-        let connector = connector(&mut options, SINKS)?;
-        let with_operation = match connector.as_str() {
-            "blackhole" | "print" => None,
-            _ => operation_column::parse(schema, &mut options)?,
-        };
-        let schema = with_operation.as_ref().unwrap_or(schema);
-        let config = match connector.as_str() {
-            "blackhole" => SinkConfig::Blackhole,
-            "files" => SinkConfig::Files(files::SinkConfig::parse(schema, &mut options)?),
-            "http" => SinkConfig::Http(http::SinkConfig::parse(schema, &mut options)?),
-            #[cfg(feature = "kafka")]
-            "kafka" => SinkConfig::Kafka(Box::new(kafka::SinkConfig::parse(schema, &mut options)?)),
-            #[cfg(feature = "postgres")]
-            "postgres" => {
-                let config = postgres::SinkConfig::parse(schema, with_operation.is_some(), &mut options)?;
-                SinkConfig::Postgres(Box::new(config))
-            }
-            "print" if options.take_if("format", TABLE_FORMAT) => {
-                SinkConfig::Table(TableConfig::parse(schema, &mut options)?)
-            }
-            "print" => SinkConfig::Print(PrintConfig::parse(schema, &mut options)?),
-            "socket" => SinkConfig::Socket(socket::SinkConfig::parse(schema, &mut options)?),
-            _ => return Err(unknown_connector(SINKS)),
-        };
-        options.finish()?;
-        Ok(match with_operation {
-            Some(schema) => SinkConfig::WithOperation(Box::new(config), schema),
-            None => config,
-        })
-    }
-
-    fn open(self, context: &SinkContext) -> Result<Box<dyn Sink>, ConnectError> {
-        match self {
-            SinkConfig::Blackhole => Ok(Box::new(Blackhole::default())),
-            SinkConfig::Files(config) => config.open_sink(context),
-            SinkConfig::Http(config) => Ok(Box::new(config.open(context)?)),
-            #[cfg(feature = "kafka")]
-            SinkConfig::Kafka(config) => Ok(Box::new(config.open(context)?)),
-            #[cfg(feature = "postgres")]
-            SinkConfig::Postgres(config) => Ok(Box::new(config.open(context)?)),
-            SinkConfig::Print(config) => Ok(Box::new(config.open())),
-            SinkConfig::Socket(config) => Ok(Box::new(config.open()?)),
-            SinkConfig::WithOperation(config, schema) => {
-                Ok(Box::new(WithOperation::new(config.open(context)?, schema)))
-            }
-            SinkConfig::Table(config) => Ok(Box::new(config.open())),
-        }
-    }
+/// Also returns the schema with the operation column, if the options ask for one.
+fn parse_sink(
+    schema: &SchemaRef,
+    options: &BTreeMap<String, String>,
+) -> Result<(Box<dyn SinkFactory>, Option<SchemaRef>), OptionError> {
+    let mut options = Options::new(options.clone());
+    let connector = connector(&mut options, SINKS)?;
+    let with_operation = match connector.as_str() {
+        "blackhole" | "print" => None,
+        _ => operation_column::parse(schema, &mut options)?,
+    };
+    let schema = with_operation.as_ref().unwrap_or(schema);
+    let factory: Box<dyn SinkFactory> = match connector.as_str() {
+        "blackhole" => Box::new(Blackhole::default()),
+        "files" => files::parse_sink(schema, &mut options)?,
+        "http" => Box::new(http::SinkConfig::parse(schema, &mut options)?),
+        #[cfg(feature = "kafka")]
+        "kafka" => Box::new(kafka::SinkConfig::parse(schema, &mut options)?),
+        #[cfg(feature = "postgres")]
+        "postgres" => Box::new(postgres::SinkConfig::parse(
+            schema,
+            with_operation.is_some(),
+            &mut options,
+        )?),
+        "print" if options.take_if("format", TABLE_FORMAT) => Box::new(TablePrinter::parse(schema, &mut options)?),
+        "print" => Box::new(Print::parse(schema, &mut options)?),
+        "socket" => Box::new(socket::SinkConfig::parse(schema, &mut options)?),
+        _ => return Err(unknown_connector(SINKS)),
+    };
+    options.finish()?;
+    Ok((factory, with_operation))
 }
 
 fn connector(options: &mut Options, valid_names: &str) -> Result<String, OptionError> {

@@ -23,6 +23,19 @@ pub struct SinkContext {
     pub restored: u64,
 }
 
+/// The validated options of a built-in sink.
+pub(super) trait SinkFactory {
+    /// Opens the sink on a worker.
+    fn open(self: Box<Self>, context: &SinkContext) -> Result<Box<dyn Sink>, ConnectError>;
+}
+
+/// A sink that needs no I/O to open is its own factory.
+impl<S: Sink + 'static> SinkFactory for S {
+    fn open(self: Box<Self>, _: &SinkContext) -> Result<Box<dyn Sink>, ConnectError> {
+        Ok(self)
+    }
+}
+
 /// One worker's instance of a sink.
 ///
 /// An exactly-once sink stages its output, and returns a commit *handle* at the end of each epoch: opaque bytes that

@@ -56,6 +56,20 @@ pub struct Discovered {
     pub complete: bool,
 }
 
+impl Discovered {
+    /// The result for a source that always has one split.
+    pub(super) fn single(name: &str) -> Discovered {
+        let splits = vec![name.to_owned()];
+        Discovered { splits, complete: true }
+    }
+}
+
+/// The validated options of a built-in source.
+pub(super) trait SourceFactory {
+    /// Opens the source on a worker.
+    fn open(self: Box<Self>, context: &SourceContext) -> Result<Box<dyn Source>, ConnectError>;
+}
+
 /// One worker's instance of a source. Methods may block only about as long as disk I/O.
 pub trait Source: fmt::Debug + Send {
     /// Restore hook, called first: passes the splits that this worker had begun but not finished in the restored
@@ -96,10 +110,10 @@ pub trait Source: fmt::Debug + Send {
         None
     }
 
-    /// Predicts whether more data will be appended to a split; see [`Outlook`]. Called after each [`Source::discover`].
-    fn outlook(&self, split: &str) -> Outlook {
+    /// Predicts whether more data will be appended to a split; see [`Growth`]. Called after each [`Source::discover`].
+    fn growth(&self, split: &str) -> Growth {
         let _ = split;
-        Outlook::Open
+        Growth::Possible
     }
 
     /// Describes a split for messages: `file /srv/a.log`.
@@ -115,12 +129,12 @@ pub trait Source: fmt::Debug + Send {
 /// anyway.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Outlook {
+pub enum Growth {
     /// The split may grow, so it holds back the watermark.
-    Open,
+    Possible,
     /// The split arrived complete. It holds back the watermark until another split appears whose event times continue
     /// its own.
-    Landed,
+    Complete,
     /// Its writer has moved on to another split. It does not hold back event time.
     Rotated,
 }
@@ -128,7 +142,7 @@ pub enum Outlook {
 /// The reader of one split.
 pub trait Split: fmt::Debug + Send {
     /// Reads up to about `rows_max` available rows, in batches no larger than that.
-    fn read(&mut self, rows_max: usize, intake: &mut ReadResult) -> Result<Progress, ConnectError>;
+    fn read(&mut self, rows_max: usize, result: &mut ReadResult) -> Result<Progress, ConnectError>;
 
     /// The position after the last row read. A split that is opened there continues with the next row.
     fn position(&self) -> Vec<u8>;

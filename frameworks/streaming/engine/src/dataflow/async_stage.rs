@@ -16,7 +16,7 @@ use super::context::WorkerContext;
 use super::graph::run_chain;
 use super::metrics::Meter;
 use super::timestamp::Time;
-use crate::batch::{BEGINNING, END, EventTime, RecordBatch};
+use crate::batch::{END, EventTime, RecordBatch};
 use crate::connect::Waker;
 use crate::operators::join::AsyncOperator;
 use crate::operators::{Operator, OperatorError, Output};
@@ -77,11 +77,9 @@ impl AsyncStage {
             self.shared.fail(&self.name, error);
         }
         let oldest = self.pending.front().map(|([rows, _], _)| rows.time().watermark);
-        let watermark = watermark.min(oldest.unwrap_or(END));
-        self.meter.update(|measures| {
-            measures.watermark_ms = (watermark > BEGINNING && watermark < END - 1).then_some(watermark);
-            measures.state_bytes = self.operator.state_bytes() as u64;
-        });
+        self.meter.set_watermark(watermark.min(oldest.unwrap_or(END)));
+        let state_bytes = self.operator.state_bytes() as u64;
+        self.meter.update(|measures| measures.state_bytes = state_bytes);
         self.meter.record_busy_time(started_at);
     }
 

@@ -1,18 +1,17 @@
 //! The message that travels along the edges of the dataflow: one Arrow batch. A message to another worker also has its
-//! sender (`origin`) and size (`weight`), which the receiver acknowledges for credit-based backpressure.
+//! sender (`origin`) and size, which the receiver acknowledges for credit-based backpressure.
 //!
 //! Within a process, a message is not serialized. Between processes, it is an Arrow IPC message without its schema.
 //! Both sides have the schema from the plan, and look it up by its hash, the *fingerprint*.
 //!
 //! ```text
 //! empty:     0 u64
-//! otherwise: fingerprint u64 · weight u64 · origin u32 · IPC header length u32 · IPC header · body
+//! otherwise: fingerprint u64 · size_bytes u64 · origin u32 · IPC header length u32 · IPC header · body
 //!            (little-endian; the header and the body are each padded to 8 bytes)
 //! ```
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, HashMap};
-use std::fmt;
 use std::io::Write;
 use std::sync::Arc;
 
@@ -44,14 +43,14 @@ fn fingerprint(schema: &SchemaRef) -> u64 {
 }
 
 /// A batch in transit.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(super) struct BatchMessage {
     batch: Option<RecordBatch>,
-    /// The index of the sending worker, to which the receiver acknowledges `weight`.
+    /// The index of the sending worker, to which the receiver acknowledges `size_bytes`.
     pub(super) origin: u32,
     /// The size of the batch in bytes, which counts against the sender's backpressure credit. Zero if the message uses
     /// no credit.
-    pub(super) weight: u64,
+    pub(super) size_bytes: u64,
     encoded: OnceCell<Encoded>,
 }
 
@@ -60,18 +59,12 @@ struct Encoded {
     data: EncodedData,
 }
 
-impl fmt::Debug for Encoded {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Encoded").field(&self.fingerprint).finish()
-    }
-}
-
 impl Clone for BatchMessage {
     fn clone(&self) -> BatchMessage {
         BatchMessage {
             batch: self.batch.clone(),
             origin: self.origin,
-            weight: self.weight,
+            size_bytes: self.size_bytes,
             encoded: OnceCell::new(),
         }
     }
@@ -86,16 +79,9 @@ impl BatchMessage {
         }
     }
 
-    /// A message for another worker.
-    pub(super) fn sent(batch: RecordBatch, origin: u32) -> BatchMessage {
-        let mut message = BatchMessage::new(batch);
-        message.set_origin(origin);
-        message
-    }
-
-    /// Sets the sender, and computes the weight.
+    /// Sets the sender, and computes the size.
     pub(super) fn set_origin(&mut self, origin: u32) {
-        self.weight = self.batch.as_ref().map_or(0, weight);
+        self.size_bytes = self.batch.as_ref().map_or(0, batch_bytes);
         self.origin = origin;
     }
 
@@ -112,7 +98,7 @@ impl BatchMessage {
     }
 }
 
-fn weight(batch: &RecordBatch) -> u64 {
+fn batch_bytes(batch: &RecordBatch) -> u64 {
     // Count only the sliced range, or shared buffers would be counted many times.
     let columns = batch.columns().iter();
     let bytes: usize = columns
@@ -164,7 +150,7 @@ impl ContainerBytes for BatchMessage {
             };
             let Encoded { fingerprint, data } = self.encoded(batch);
             writer.write_all(&fingerprint.to_le_bytes())?;
-            writer.write_all(&self.weight.to_le_bytes())?;
+            writer.write_all(&self.size_bytes.to_le_bytes())?;
             writer.write_all(&self.origin.to_le_bytes())?;
             writer.write_all(&(data.ipc_message.len() as u32).to_le_bytes())?;
             for part in [&data.ipc_message, &data.arrow_data] {
@@ -183,7 +169,7 @@ fn decode(bytes: &[u8]) -> Option<BatchMessage> {
     if fingerprint == 0 {
         return Some(BatchMessage::default());
     }
-    let (weight, rest) = rest.split_first_chunk()?;
+    let (size_bytes, rest) = rest.split_first_chunk()?;
     let (origin, rest) = rest.split_first_chunk()?;
     let (length, rest) = rest.split_first_chunk()?;
     let length = u32::from_le_bytes(*length) as usize;
@@ -201,7 +187,7 @@ fn decode(bytes: &[u8]) -> Option<BatchMessage> {
     Some(BatchMessage {
         batch: Some(batch.ok()?),
         origin: u32::from_le_bytes(*origin),
-        weight: u64::from_le_bytes(*weight),
+        size_bytes: u64::from_le_bytes(*size_bytes),
         encoded: OnceCell::new(),
     })
 }
@@ -219,14 +205,15 @@ mod tests {
         let batch = RecordBatch::try_from_iter_with_nullable([("n", numbers, true), ("w", words, true)]).unwrap();
         register(&batch.schema());
         for batch in [batch.clone(), batch.slice(1, 2)] {
-            let message = BatchMessage::sent(batch.clone(), 3);
+            let mut message = BatchMessage::new(batch.clone());
+            message.set_origin(3);
             let mut bytes = Vec::new();
             let length = message.length_in_bytes();
             message.into_bytes(&mut bytes);
             assert_eq!((bytes.len(), bytes.len() % 8), (length, 0));
             let arrived = decode(&bytes).unwrap();
             assert_eq!((arrived.batch.as_ref(), arrived.origin), (Some(&batch), 3));
-            assert_eq!(arrived.weight, message.weight);
+            assert_eq!(arrived.size_bytes, message.size_bytes);
         }
     }
 

@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use proffer_errors::with_causes;
+use timely::ExchangeData;
 use timely::container::CapacityContainerBuilder;
-use timely::dataflow::channels::pact::{DistributorPact, Exchange, Pipeline};
+use timely::dataflow::channels::pact::{DistributorPact, Exchange, ParallelizationContract, Pipeline};
 use timely::dataflow::operators::Capability;
 use timely::dataflow::operators::core::unordered_input::UnorderedInput;
 use timely::dataflow::operators::generic::builder_rc::OperatorBuilder;
@@ -42,75 +43,51 @@ const BLOCKED_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 type BatchStream<'scope> = Stream<'scope, Time, BatchMessage>;
 
-/// The channel on which workers acknowledge the bytes that they have received. That returns backpressure credit to the
-/// sender.
-pub(super) struct Acknowledgements {
-    pub(super) credit: Rc<Credit>,
-    /// Called with the index of the sending worker and the number of bytes.
-    pub(super) acknowledge: Rc<dyn Fn(u32, u64)>,
-}
-
-/// Builds the auxiliary dataflow for acknowledgements. All its messages have the same timestamp.
-pub(super) fn acknowledgements(worker: &mut Worker, credit_bytes: u64) -> Acknowledgements {
-    let credit = Rc::new(Credit::new(credit_bytes));
-    let peers = worker.peers();
-    let returned_credit = Rc::clone(&credit);
+/// Builds an auxiliary dataflow, in which all messages have the same timestamp. Returns the function that sends a message
+/// to the worker with the index `target(message)`, which passes it to `receive`.
+fn side_channel<T: ExchangeData + Clone>(
+    worker: &mut Worker,
+    name: &str,
+    target: fn(&T) -> u64,
+    receive: impl Fn(T) + 'static,
+) -> Box<dyn Fn(T)> {
     let (handle, capability) = worker.dataflow::<u64, _, _>(|scope| {
-        let (input, stream) = scope.new_unordered_input::<CapacityContainerBuilder<Vec<(u32, u64)>>>();
-        let to_sender = Exchange::new(|(origin, _): &(u32, u64)| u64::from(*origin));
-        stream.sink(to_sender, "credit", move |(input, _)| {
-            input.for_each(|_, acknowledged: &mut Vec<(u32, u64)>| {
-                returned_credit.acknowledged(acknowledged.drain(..).map(|(_, bytes)| bytes).sum());
-            });
+        let (input, stream) = scope.new_unordered_input::<CapacityContainerBuilder<Vec<T>>>();
+        stream.sink(Exchange::new(target), name, move |(input, _)| {
+            input.for_each(|_, messages: &mut Vec<T>| messages.drain(..).for_each(&receive));
         });
         input
     });
-    // Send acknowledgements in batches, but never withhold so much credit that a sender blocks forever.
-    let min_batch_bytes = credit_bytes / (4 * peers as u64);
-    let unacknowledged = RefCell::new(vec![0; peers]);
     let handle = RefCell::new(handle);
-    let acknowledge = move |origin: u32, bytes: u64| {
+    Box::new(move |message| handle.borrow_mut().activate().session(&capability).give(message))
+}
+
+/// Builds the channel on which workers acknowledge the bytes that they have received, which returns backpressure credit
+/// to the sender. Call the result with the index of the sending worker and the number of bytes.
+pub(super) fn acknowledgements(worker: &mut Worker, credit: Rc<Credit>, credit_bytes: u64) -> Rc<dyn Fn(u32, u64)> {
+    let to_sender = |(origin, _): &(u32, u64)| u64::from(*origin);
+    let send = side_channel(worker, "credit", to_sender, move |(_, bytes)| {
+        credit.acknowledged(bytes)
+    });
+    // Send acknowledgements in batches, but never withhold so much credit that a sender blocks forever.
+    let min_batch_bytes = credit_bytes / (4 * worker.peers() as u64);
+    let unacknowledged = RefCell::new(vec![0; worker.peers()]);
+    Rc::new(move |origin, bytes| {
         let unacknowledged = &mut unacknowledged.borrow_mut()[origin as usize];
         *unacknowledged += bytes;
         if *unacknowledged >= min_batch_bytes {
-            let bytes = std::mem::take(unacknowledged);
-            handle
-                .borrow_mut()
-                .activate()
-                .session(&capability)
-                .give((origin, bytes));
+            send((origin, std::mem::take(unacknowledged)));
         }
-    };
-    Acknowledgements {
-        credit,
-        acknowledge: Rc::new(acknowledge),
-    }
+    })
 }
 
-/// Builds the auxiliary dataflow on which workers exchange the progress of their sources.
+/// Builds the channel on which workers exchange the progress of their sources.
 pub(super) fn source_progress(worker: &mut Worker, dependencies: Vec<SourceDependencies>) -> Rc<ProgressBoard> {
-    let (index, peers) = (worker.index(), worker.peers());
-    let board_cell: Rc<OnceCell<Rc<ProgressBoard>>> = Rc::default();
-    let receiver_cell = Rc::clone(&board_cell);
-    let (handle, capability) = worker.dataflow::<u64, _, _>(|scope| {
-        let (input, stream) = scope.new_unordered_input::<CapacityContainerBuilder<Vec<ProgressUpdate>>>();
-        let to_worker = Exchange::new(|update: &ProgressUpdate| update.to as u64);
-        stream.sink(to_worker, "standings", move |(input, _)| {
-            input.for_each(|_, updates: &mut Vec<ProgressUpdate>| {
-                for update in updates.drain(..) {
-                    receiver_cell
-                        .get()
-                        .iter()
-                        .for_each(|source_progress| source_progress.receive(update));
-                }
-            });
-        });
-        input
-    });
-    let handle = RefCell::new(handle);
-    let send_update = move |update| handle.borrow_mut().activate().session(&capability).give(update);
-    let source_progress = Rc::new(ProgressBoard::new(index, peers, dependencies, Box::new(send_update)));
-    Rc::clone(board_cell.get_or_init(|| source_progress))
+    let board: Rc<OnceCell<Rc<ProgressBoard>>> = Rc::default();
+    let receiver = Rc::clone(&board);
+    let receive = move |update| receiver.get().iter().for_each(|board| board.receive(update));
+    let send = side_channel(worker, "progress", |update: &ProgressUpdate| update.to as u64, receive);
+    Rc::clone(board.get_or_init(|| Rc::new(ProgressBoard::new(worker.index(), worker.peers(), dependencies, send))))
 }
 
 /// Builds the job's dataflow on this worker. Returns the activators of its sources.
@@ -178,16 +155,7 @@ fn add_combined<'scope>(
         ..edge
     };
     let name = format!("{}/combined", vertex.name);
-    let combined = add_stage(
-        scope,
-        name,
-        &[local_edge],
-        2,
-        streams,
-        combiner.operator,
-        Vec::new(),
-        shared,
-    )?;
+    let combined = add_stage(scope, name, &[local_edge], 2, streams, vec![combiner.operator], shared)?;
     vertex.inputs = [edge.route, Route::ByKey(combiner.keys)]
         .into_iter()
         .enumerate()
@@ -229,19 +197,7 @@ fn add_vertex<'scope>(
                 Ok(source) => source,
                 Err(error) => return abort_build(builder, with_causes(&error)),
             };
-            let participant = shared.tracker.borrow_mut().add(&name);
-            let meter = shared.meter(&name);
-            let source = SourceVertex::new(
-                name,
-                source,
-                head,
-                event_times,
-                tail,
-                participant,
-                shared.clone(),
-                meter,
-            );
-            let source = match source {
+            let source = match SourceVertex::new(name, source, head, event_times, tail, shared.clone()) {
                 Ok(source) => Rc::new(RefCell::new(source)),
                 Err(reason) => return abort_build(builder, reason),
             };
@@ -250,20 +206,7 @@ fn add_vertex<'scope>(
             activators.push(activate);
             Ok(streams)
         }
-        Body::Operator { operators } => {
-            let mut operators = operators.into_iter();
-            let first = operators.next().ok_or("the vertex has no operator")?;
-            add_stage(
-                scope,
-                name,
-                &inputs,
-                outputs.len(),
-                streams,
-                first,
-                operators.collect(),
-                shared,
-            )
-        }
+        Body::Operator { operators } => add_stage(scope, name, &inputs, outputs.len(), streams, operators, shared),
         Body::Sink { open } => {
             let context = SinkContext {
                 job: crate::job_id::public(&settings.job).to_owned(),
@@ -282,7 +225,7 @@ fn add_vertex<'scope>(
             }));
             shared.sinks.borrow_mut().push(Rc::clone(&pending));
             let operator = Box::new(SinkOperator::new(pending, shared.clone()));
-            add_stage(scope, name, &inputs, 0, streams, operator, Vec::new(), shared)
+            add_stage(scope, name, &inputs, 0, streams, vec![operator], shared)
         }
     }
 }
@@ -358,38 +301,37 @@ fn add_input<'scope>(
     shared: &WorkerContext,
 ) -> InputReader {
     let stream = streams[edge.from][edge.port].clone();
-    // Each message has exactly one timestamp, that of its capability.
     match &edge.route {
-        Route::Here => {
-            let mut input = builder.new_input(stream, Pipeline);
-            Box::new(move |on_message| {
-                input.for_each(|capability, message| {
-                    on_message(*capability.stamp().expect_singleton(), std::mem::take(message))
-                });
-            })
-        }
+        Route::Here => input_reader(builder, stream, Pipeline),
         Route::ByKey(columns) => {
             let (columns, index, credit) = (columns.clone(), shared.index, Rc::clone(&shared.credit));
             let pact = DistributorPact(move |peers| HashExchange::new(columns, index, peers, credit));
-            let mut input = builder.new_input(stream, pact);
-            Box::new(move |on_message| {
-                input.for_each(|capability, message| {
-                    on_message(*capability.stamp().expect_singleton(), std::mem::take(message))
-                });
-            })
+            input_reader(builder, stream, pact)
         }
     }
 }
 
-#[expect(clippy::too_many_arguments, reason = "these are the fields of a vertex")]
+fn input_reader<'scope>(
+    builder: &mut OperatorBuilder<'scope, Time>,
+    stream: BatchStream<'scope>,
+    pact: impl ParallelizationContract<Time, BatchMessage>,
+) -> InputReader {
+    let mut input = builder.new_input(stream, pact);
+    Box::new(move |on_message| {
+        // Each message has exactly one timestamp, that of its capability.
+        input.for_each(|capability, message| {
+            on_message(*capability.stamp().expect_singleton(), std::mem::take(message))
+        });
+    })
+}
+
 fn add_stage<'scope>(
     scope: Scope<'scope, Time>,
     name: String,
     inputs: &[Edge],
     outputs: usize,
     streams: &[Vec<BatchStream<'scope>>],
-    first: Box<dyn Operator>,
-    rest: Vec<Box<dyn Operator>>,
+    operators: Vec<Box<dyn Operator>>,
     shared: &WorkerContext,
 ) -> Result<Vec<BatchStream<'scope>>, String> {
     let mut builder = OperatorBuilder::new(name.clone(), scope);
@@ -402,7 +344,7 @@ fn add_stage<'scope>(
     let activator = scope.activator_for(builder.operator_info().address);
     subscribe_to_gates(scope, &builder, shared);
     let is_ordered = matches!(inputs, [edge] if shared.peers == 1 || edge.route == Route::Here);
-    let mut stage = match Stage::new(name, first, rest, is_ordered, shared.clone()) {
+    let mut stage = match Stage::new(name, operators, is_ordered, shared.clone()) {
         Ok(stage) => stage,
         Err(reason) => return abort_build(builder, reason),
     };
@@ -451,18 +393,11 @@ fn add_async_stage<'scope>(
     streams: &[Vec<BatchStream<'scope>>],
     shared: &WorkerContext,
 ) -> Result<Vec<BatchStream<'scope>>, String> {
-    let [
-        Edge {
-            from,
-            port,
-            route: Route::Here,
-        },
-    ] = vertex.inputs[..]
-    else {
+    let [edge @ Edge { route: Route::Here, .. }] = &vertex.inputs[..] else {
         return Err("an asynchronous operator must have one input, without an exchange".to_owned());
     };
     let mut builder = OperatorBuilder::new(vertex.name.clone(), scope);
-    let mut input = builder.new_input(streams[from][port].clone(), Pipeline);
+    let mut input = builder.new_input(streams[edge.from][edge.port].clone(), Pipeline);
     let (mut output_handles, streams): (Vec<_>, Vec<_>) = (0..2).map(|_| builder.new_output::<BatchMessage>()).unzip();
     let activator = scope.activator_for(builder.operator_info().address);
     subscribe_to_gates(scope, &builder, shared);

@@ -32,7 +32,7 @@ pub(super) struct WorkerContext {
     pub(super) read_limit: Rc<Cell<ReadLimit>>,
     pub(super) restore: Rc<Restore>,
     /// The names of the sources that never hold back the watermark, such as lookup tables.
-    pub(super) timeless: Rc<HashSet<String>>,
+    pub(super) without_watermark: Rc<HashSet<String>>,
     pub(super) source_progress: Rc<ProgressBoard>,
     /// Set by a source that waits for the end of the current epoch.
     pub(super) end_epoch_early: Rc<Cell<bool>>,

@@ -45,11 +45,11 @@ impl HashExchange {
     }
 
     fn message(&self, target: usize, batch: RecordBatch) -> BatchMessage {
-        if target == self.index {
-            return BatchMessage::new(batch);
+        let mut message = BatchMessage::new(batch);
+        if target != self.index {
+            message.set_origin(self.index as u32);
+            self.credit.sent(message.size_bytes);
         }
-        let message = BatchMessage::sent(batch, self.index as u32);
-        self.credit.sent(message.weight);
         message
     }
 }

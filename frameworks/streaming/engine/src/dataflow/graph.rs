@@ -138,8 +138,10 @@ pub struct Vertex {
 #[derive(Debug, Default)]
 pub struct Graph {
     pub(crate) vertices: Vec<Vertex>,
-    pub(crate) timeless: HashSet<String>,
-    pub(crate) look_ups: HashSet<String>,
+    /// The names of the sources that never hold back the watermark.
+    pub(crate) without_watermark: HashSet<String>,
+    /// The names of the vertices whose second input is a lookup table.
+    pub(crate) lookup_joins: HashSet<String>,
     /// The triggers downstream of each source's watermark. A source without an entry has [`Trigger::ANY`].
     pub(crate) triggers: HashMap<String, Vec<Trigger>>,
 }
@@ -173,14 +175,26 @@ impl Graph {
     }
 
     /// Marks a source without event time as never holding back the watermark. Used for the table of a lookup join.
-    pub fn hold_up_nothing(&mut self, source: &str) {
-        self.timeless.insert(source.to_owned());
+    pub fn exclude_from_watermark(&mut self, source: &str) {
+        self.without_watermark.insert(source.to_owned());
     }
 
     /// Marks the second input of a vertex as a lookup table. The sources of the first input wait until the table is
     /// read as far as it reached at the start of the job. A source that feeds both inputs does not wait.
+    pub fn mark_lookup_join(&mut self, vertex: &str) {
+        self.lookup_joins.insert(vertex.to_owned());
+    }
+
+    /// The former name of [`Graph::exclude_from_watermark`].
+    #[deprecated(note = "renamed to `exclude_from_watermark`")]
+    pub fn hold_up_nothing(&mut self, source: &str) {
+        self.exclude_from_watermark(source);
+    }
+
+    /// The former name of [`Graph::mark_lookup_join`].
+    #[deprecated(note = "renamed to `mark_lookup_join`")]
     pub fn look_up(&mut self, vertex: &str) {
-        self.look_ups.insert(vertex.to_owned());
+        self.mark_lookup_join(vertex);
     }
 
     /// Returns, for each vertex, the asynchronous vertices downstream of it.

@@ -6,6 +6,8 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
+use crate::batch::{BEGINNING, END, EventTime};
+
 /// The metrics of one operator on one worker, since the worker started.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Measures {
@@ -53,6 +55,13 @@ impl Meter {
         let mut measures = self.0.get();
         update(&mut measures);
         self.0.set(measures);
+    }
+
+    /// Reports a watermark, or none before the first and after the last row.
+    pub(super) fn set_watermark(&self, watermark: EventTime) {
+        self.update(|measures| {
+            measures.watermark_ms = (watermark > BEGINNING && watermark < END - 1).then_some(watermark)
+        });
     }
 
     /// Adds the time since `started_at` to the busy time.

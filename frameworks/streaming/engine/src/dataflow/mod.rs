@@ -50,6 +50,7 @@ use std::time::{Duration, Instant};
 
 use timely::worker::Worker;
 
+use self::backpressure::Credit;
 pub(crate) use self::cleanup::OpenedSinks;
 pub use self::cleanup::clean_up;
 use self::context::{ReadLimit, WorkerContext};
@@ -162,27 +163,27 @@ pub fn run(
     on_event: impl Fn(Event) + 'static,
 ) -> End {
     allocator_tuning::raise_trim_threshold();
-    let acknowledge = build::acknowledgements(worker, settings.credit_bytes);
+    let credit = Rc::new(Credit::new(settings.credit_bytes));
     let restored = restore.epoch();
     let owned = key::owned(worker.index(), worker.peers());
     let shared = WorkerContext {
         index: worker.index(),
         peers: worker.peers(),
-        credit: Rc::clone(&acknowledge.credit),
+        acknowledge: build::acknowledgements(worker, Rc::clone(&credit), settings.credit_bytes),
+        credit,
         tracker: Rc::new(RefCell::new(SnapshotTracker::new(restored, owned))),
         blocked: Rc::default(),
         gates: Vec::new(),
         epoch: Rc::new(Cell::new(restored + 1)),
         read_limit: Rc::new(Cell::new(ReadLimit::Unlimited)),
         restore: Rc::new(restore),
-        timeless: Rc::new(graph.timeless.clone()),
+        without_watermark: Rc::new(graph.without_watermark.clone()),
         source_progress: build::source_progress(worker, source_dependencies::dependencies(&graph)),
         end_epoch_early: Rc::default(),
         meters: Rc::default(),
         losses: Rc::default(),
         sinks: Rc::default(),
         sources: Rc::default(),
-        acknowledge: Rc::clone(&acknowledge.acknowledge),
         fatal_error: Rc::default(),
         report_event: Rc::new(on_event),
     };
@@ -220,7 +221,6 @@ pub fn run(
         }
     };
     control.report_metrics();
-    drop(acknowledge);
     drop_dataflows(worker);
     end
 }
@@ -250,13 +250,12 @@ struct ControlLoop<'a> {
 impl ControlLoop<'_> {
     /// The values whose change must wake the sources at once.
     fn wake_state(&self) -> (u64, ReadLimit, u64) {
-        let WorkerContext {
-            epoch,
-            read_limit,
-            source_progress,
-            ..
-        } = &self.shared;
-        (epoch.get(), read_limit.get(), source_progress.changes())
+        let shared = &self.shared;
+        (
+            shared.epoch.get(),
+            shared.read_limit.get(),
+            shared.source_progress.changes(),
+        )
     }
 
     fn poll(&mut self, commands: &mpsc::Receiver<Order>) -> Option<End> {

@@ -72,10 +72,8 @@ impl Retries {
                 (retries.report)(&name, Some(with_causes(error)));
                 thread::sleep(backoff);
                 backoff = (backoff * 2).min(BACKOFF_MAX);
-                let mut vertices = (retries.build)()
-                    .map_err(ConnectError::permanent_msg)?
-                    .vertices
-                    .into_iter();
+                let graph = (retries.build)().map_err(ConnectError::permanent_msg)?;
+                let mut vertices = graph.vertices.into_iter();
                 let open = vertices
                     .find(|vertex| vertex.name == name)
                     .and_then(|vertex| opener(vertex.body));

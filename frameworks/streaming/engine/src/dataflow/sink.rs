@@ -177,12 +177,9 @@ pub(super) fn restored_handles(name: &str, restore: &Restore) -> Result<Vec<Vec<
         for block in &part.common {
             let mut reader = Reader(block);
             while !reader.is_empty() {
-                handles.push(
-                    reader
-                        .bytes()
-                        .ok_or("failed to restore the sink: its commit handles are truncated")?
-                        .to_vec(),
-                );
+                let handle = reader.bytes();
+                let handle = handle.ok_or("failed to restore the sink: its commit handles are truncated")?;
+                handles.push(handle.to_vec());
             }
         }
     }
@@ -192,10 +189,9 @@ pub(super) fn restored_handles(name: &str, restore: &Restore) -> Result<Vec<Vec<
 impl PendingCommits {
     /// Commits the output that was staged up to `epoch`.
     pub(super) fn commit(&mut self, epoch: u64) -> Result<(), ConnectError> {
-        while let Some((staged_epoch, handle)) = self.handles.first() {
-            if *staged_epoch > epoch {
-                break;
-            }
+        while let Some((staged_epoch, handle)) = self.handles.first()
+            && *staged_epoch <= epoch
+        {
             self.sink.commit(handle)?;
             self.handles.remove(0);
         }

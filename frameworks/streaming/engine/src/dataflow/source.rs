@@ -40,14 +40,14 @@ const WAIT_REPORT_DELAY: Duration = Duration::from_millis(500);
 /// extracted. `participant` is the source's index in the snapshot tracker, and `number` is its index among the job's
 /// sources.
 pub(super) struct SourceVertex {
-    pub(super) name: String,
-    pub(super) source: Box<dyn Source>,
-    pub(super) head: Vec<Box<dyn Operator>>,
+    name: String,
+    source: Box<dyn Source>,
+    head: Vec<Box<dyn Operator>>,
     event_time: Option<WatermarkGenerator>,
-    pub(super) tail: Vec<Box<dyn Operator>>,
-    pub(super) participant: usize,
-    pub(super) shared: WorkerContext,
-    pub(super) meter: Meter,
+    tail: Vec<Box<dyn Operator>>,
+    participant: usize,
+    shared: WorkerContext,
+    meter: Meter,
     /// Restored checkpoints of splits that have not been discovered yet.
     restored: BTreeMap<String, SplitCheckpoint>,
     splits: Vec<SplitReader>,
@@ -72,7 +72,7 @@ pub(super) struct SourceVertex {
     idle_backoff: Duration,
     is_failing: bool,
     /// The last reported message about missing input.
-    missing: Option<String>,
+    missing_input: Option<String>,
     /// The last reported message about a stalled watermark.
     stall: Option<String>,
     stall_check_at: Instant,
@@ -83,16 +83,13 @@ pub(super) struct SourceVertex {
 type Emit<'a> = dyn FnMut(&[Capability<Time>; 2], usize, RecordBatch) + 'a;
 
 impl SourceVertex {
-    #[expect(clippy::too_many_arguments, reason = "these are the fields of the vertex")]
     pub(super) fn new(
         name: String,
         mut source: Box<dyn Source>,
         head: Vec<Box<dyn Operator>>,
         event_times: Option<EventTimes>,
         tail: Vec<Box<dyn Operator>>,
-        participant: usize,
         shared: WorkerContext,
-        meter: Meter,
     ) -> Result<SourceVertex, String> {
         let mut restored: BTreeMap<String, SplitCheckpoint> = BTreeMap::new();
         for part in shared.restore.parts(&name) {
@@ -119,7 +116,7 @@ impl SourceVertex {
             .iter()
             .map(|(name, checkpoint)| (name.as_str(), checkpoint.position.as_slice()));
         source.read_before(&read.collect::<Vec<_>>());
-        let watermark = if shared.timeless.contains(&name) {
+        let watermark = if shared.without_watermark.contains(&name) {
             END
         } else {
             BEGINNING
@@ -136,14 +133,15 @@ impl SourceVertex {
         }
         let finished = shared.restore.is_finished();
         let must_wait = !finished && !dependencies.tables.is_empty();
+        let participant = shared.tracker.borrow_mut().add(&name);
         Ok(SourceVertex {
+            meter: shared.meter(&name),
             name,
             source,
             head,
             event_time,
             tail,
             participant,
-            meter,
             restored,
             splits: Vec::new(),
             next_split: 0,
@@ -161,7 +159,7 @@ impl SourceVertex {
             backpressured_since: None,
             idle_backoff: IDLE_BACKOFF_MIN,
             is_failing: false,
-            missing: None,
+            missing_input: None,
             stall: None,
             stall_check_at: Instant::now(),
             draining: false,
@@ -183,9 +181,7 @@ impl SourceVertex {
         match self.shared.read_limit.get() {
             ReadLimit::Unlimited => {}
             ReadLimit::Drain => self.drain(),
-            ReadLimit::Stop => {
-                return Some(IDLE_BACKOFF_MAX);
-            }
+            ReadLimit::Stop => return Some(IDLE_BACKOFF_MAX),
         }
         self.discover_splits(started_at);
         if self.waiting_since.is_some_and(|since| !self.are_tables_loaded(since)) {
@@ -204,9 +200,8 @@ impl SourceVertex {
             has_records |= read != ReadOutcome::Nothing;
             empty_reads = if read == ReadOutcome::More { 0 } else { empty_reads + 1 };
             for (port, batch) in output.drain() {
-                self.meter.update(|measures| {
-                    measures.rows_out += if port == 0 { batch.num_rows() as u64 } else { 0 };
-                });
+                let rows = if port == 0 { batch.num_rows() as u64 } else { 0 };
+                self.meter.update(|measures| measures.rows_out += rows);
                 emit(capabilities, port, batch);
             }
             // Advancing the watermark visits every split, which would make a round of empty reads quadratic.
@@ -283,7 +278,7 @@ impl SourceVertex {
     /// Reports recovery after a success, unless another problem remains.
     fn report_recovery(&mut self) {
         let all_healthy = || self.splits.iter().all(|split| split.retry_at.is_none());
-        if self.is_failing && self.waiting_since.is_none() && self.missing.is_none() && all_healthy() {
+        if self.is_failing && self.waiting_since.is_none() && self.missing_input.is_none() && all_healthy() {
             self.is_failing = false;
             self.shared.report_problem(&self.name, None);
         }
@@ -419,9 +414,9 @@ impl SourceVertex {
         };
         self.has_discovered = true;
         let missing = self.source.missing();
-        if missing != self.missing {
+        if missing != self.missing_input {
             self.shared.report_problem(&self.name, missing.clone());
-            self.missing = missing;
+            self.missing_input = missing;
         }
         self.report_recovery();
         // Splits that appear during a drain are ignored.
@@ -443,7 +438,7 @@ impl SourceVertex {
                 watermark.global_progress = global_progress;
             }
             for split in self.splits.iter_mut().filter(|split| !split.is_finished()) {
-                split.outlook = self.source.outlook(&split.name);
+                split.growth = self.source.growth(&split.name);
             }
         }
     }
@@ -482,7 +477,7 @@ impl SourceVertex {
     }
 
     fn process(&mut self, index: usize, result: ReadResult, output: &mut Output) -> bool {
-        let has_records = !result.batches.is_empty() || !result.rejected.is_empty();
+        let has_records = result.has_records();
         if has_records {
             self.last_active = Instant::now();
         }
@@ -584,8 +579,7 @@ impl SourceVertex {
             capabilities
                 .iter_mut()
                 .for_each(|capability| capability.downgrade(&time));
-            let watermark = (time.watermark > BEGINNING && time.watermark < END - 1).then_some(time.watermark);
-            self.meter.update(|measures| measures.watermark_ms = watermark);
+            self.meter.set_watermark(time.watermark);
         }
     }
 }

@@ -45,7 +45,7 @@ pub(super) fn dependencies(graph: &Graph) -> Vec<SourceDependencies> {
         _ => false,
     };
     for (number, vertex) in graph.vertices.iter().enumerate() {
-        if let ([stream, table], true) = (&vertex.inputs[..], graph.look_ups.contains(&vertex.name)) {
+        if let ([stream, table], true) = (&vertex.inputs[..], graph.lookup_joins.contains(&vertex.name)) {
             for table in sources_of(table.from) {
                 for stream in sources_of(stream.from) {
                     add_dependency(&mut dependencies, stream, table);
@@ -83,7 +83,7 @@ fn upstream_sources(graph: &Graph, vertex: usize) -> BTreeSet<usize> {
     let (mut seen, mut next) = (BTreeSet::from([vertex]), vec![vertex]);
     while let Some(vertex) = next.pop() {
         let vertex = &graph.vertices[vertex];
-        let inputs = match graph.look_ups.contains(&vertex.name) {
+        let inputs = match graph.lookup_joins.contains(&vertex.name) {
             true => &vertex.inputs[..1],
             false => &vertex.inputs,
         };
@@ -128,7 +128,7 @@ mod tests {
                 operators: vec![Box::new(Union(super::super::rejected_schema()))],
             },
         });
-        graph.look_up(name);
+        graph.mark_lookup_join(name);
         vertex
     }
 

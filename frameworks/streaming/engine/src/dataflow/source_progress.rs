@@ -133,8 +133,8 @@ pub(super) struct ProgressBoard {
 
 struct SourceState {
     dependencies: SourceDependencies,
-    /// Indexed by worker.
-    source_progress: Vec<SourceProgress>,
+    /// The progress on each worker.
+    workers: Vec<SourceProgress>,
     /// The last update sent to each worker.
     sent: Vec<SourceProgress>,
     sent_at: Vec<Instant>,
@@ -146,25 +146,20 @@ struct SourceState {
 impl SourceState {
     /// The lowest watermark among the reading workers, and the first worker that has it.
     fn slowest(&self) -> Option<(EventTime, usize)> {
-        let workers = self.source_progress.iter().enumerate();
+        let workers = self.workers.iter().enumerate();
         let reading = workers.filter(|(_, progress)| progress.activity == Activity::Reading);
         reading.map(|(worker, progress)| (progress.watermark, worker)).min()
     }
 
     /// The watermark of the whole source.
     fn watermark(&self) -> EventTime {
-        let max_watermark = self
-            .source_progress
-            .iter()
-            .map(|progress| progress.coverage.max_watermark);
+        let max_watermark = self.workers.iter().map(|progress| progress.coverage.max_watermark);
         let slowest = self.slowest().map(|(watermark, _)| watermark);
         slowest.or_else(|| max_watermark.max()).unwrap_or(BEGINNING)
     }
 
     fn is_idle(&self) -> bool {
-        self.source_progress
-            .iter()
-            .all(|progress| progress.activity == Activity::Idle)
+        self.workers.iter().all(|progress| progress.activity == Activity::Idle)
     }
 }
 
@@ -177,7 +172,7 @@ impl ProgressBoard {
     ) -> ProgressBoard {
         let state = |dependencies| SourceState {
             dependencies,
-            source_progress: vec![SourceProgress::UNKNOWN; peers],
+            workers: vec![SourceProgress::UNKNOWN; peers],
             sent: vec![SourceProgress::UNKNOWN; peers],
             sent_at: vec![Instant::now(); peers],
             global_progress: GlobalProgress::NONE,
@@ -229,27 +224,26 @@ impl ProgressBoard {
         let sources = self.sources.borrow();
         let state = &sources[source];
         let co_inputs = state.dependencies.co_inputs.iter().map(|other| &sources[*other]);
-        let source_progress = co_inputs.chain([state]).flat_map(|state| &state.source_progress);
+        let workers = co_inputs.chain([state]).flat_map(|state| &state.workers);
+        let coverages = workers.map(|progress| progress.coverage);
         let lag = Lag {
-            earliest: source_progress
-                .clone()
-                .map(|progress| progress.coverage.earliest)
-                .min()?,
-            ahead: source_progress.map(|progress| progress.coverage.max_watermark).max()?,
+            earliest: coverages.clone().map(|coverage| coverage.earliest).min()?,
+            ahead: coverages.map(|coverage| coverage.max_watermark).max()?,
         };
         (state.slowest().map_or(0, |(_, worker)| worker) == self.index).then_some(lag)
     }
 
     /// The epoch in which the last worker finished the initial load of a source; `None` while one is still loading.
     pub(super) fn caught_up_epoch(&self, source: usize) -> Option<u64> {
-        let mut source_progress = self.sources.borrow()[source].source_progress.clone().into_iter();
-        source_progress.try_fold(0, |latest, progress| Some(latest.max(progress.caught_up_epoch?)))
+        let sources = self.sources.borrow();
+        let mut workers = sources[source].workers.iter();
+        workers.try_fold(0, |latest, progress| Some(latest.max(progress.caught_up_epoch?)))
     }
 
     /// Records this worker's progress, and sends it to the workers for which an update is due.
     pub(super) fn publish(&self, source: usize, progress: SourceProgress) {
         let sources = &mut *self.sources.borrow_mut();
-        if sources[source].source_progress[self.index] != progress {
+        if sources[source].workers[self.index] != progress {
             self.update(sources, source, self.index, progress);
         }
         if self.peers == 1 {
@@ -293,35 +287,29 @@ impl ProgressBoard {
     }
 
     fn update(&self, sources: &mut [SourceState], source: usize, worker: usize, progress: SourceProgress) {
-        let state = &mut sources[source].source_progress[worker];
+        let state = &mut sources[source].workers[worker];
         let previous = std::mem::replace(state, progress);
         if previous.caught_up_epoch != progress.caught_up_epoch {
             self.changes.set(self.changes.get() + 1);
         }
-        let SourceState {
-            global_progress,
-            discovered_at,
-            ..
-        } = &mut sources[source];
-        global_progress.completed_start = global_progress.completed_start.max(progress.coverage.completed_start);
-        global_progress.completed_watermark = global_progress
-            .completed_watermark
-            .max(progress.coverage.completed_watermark);
+        let (global, coverage) = (&mut sources[source].global_progress, progress.coverage);
+        global.completed_start = global.completed_start.max(coverage.completed_start);
+        global.completed_watermark = global.completed_watermark.max(coverage.completed_watermark);
         if previous.splits != progress.splits && worker != self.index {
-            *discovered_at = Instant::now();
+            sources[source].discovered_at = Instant::now();
         }
         if previous.activity == Activity::Reading && progress.activity != Activity::Reading {
             // First apply the watermark that it reached while it was still reading.
-            sources[source].source_progress[worker].activity = Activity::Reading;
+            sources[source].workers[worker].activity = Activity::Reading;
             self.update_adoptable(sources);
-            sources[source].source_progress[worker].activity = progress.activity;
+            sources[source].workers[worker].activity = progress.activity;
         }
         self.update_adoptable(sources);
     }
 
     fn update_adoptable(&self, sources: &mut [SourceState]) {
         for source in 0..sources.len() {
-            if sources[source].source_progress[self.index].activity == Activity::Reading {
+            if sources[source].workers[self.index].activity == Activity::Reading {
                 continue;
             }
             let adoptable_watermark = adoptable_watermark(sources, source);
@@ -335,13 +323,9 @@ impl ProgressBoard {
 
 /// Returns true if `worker` follows other workers' watermarks for a source.
 fn follows(sources: &[SourceState], source: usize, worker: usize) -> bool {
-    let is_paused = |source: usize| sources[source].source_progress[worker].activity != Activity::Reading;
-    is_paused(source)
-        || sources[source]
-            .dependencies
-            .co_inputs
-            .iter()
-            .any(|other| is_paused(*other))
+    let is_paused = |source: usize| sources[source].workers[worker].activity != Activity::Reading;
+    let co_inputs = &sources[source].dependencies.co_inputs;
+    is_paused(source) || co_inputs.iter().copied().any(is_paused)
 }
 
 /// The watermark that a worker without input may adopt: that of the source or, if the source is idle, of its active

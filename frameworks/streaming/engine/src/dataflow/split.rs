@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use crate::batch::{BEGINNING, EventTime, ROWS_MAX};
-use crate::connect::{ConnectError, Outlook, Progress, ReadResult, Source, Split};
+use crate::connect::{ConnectError, Growth, Progress, ReadResult, Source, Split};
 use crate::state::codec::{Reader, put_bytes};
 
 pub(super) const RETRY_BACKOFF: Duration = Duration::from_millis(100);
@@ -18,14 +18,14 @@ pub(super) struct SplitCheckpoint {
     pub(super) extent: ReadExtent,
 }
 
-/// How much of a split has been read.
+/// How much of a split has been read. Snapshots store these numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ReadExtent {
-    Partial,
+    Partial = 0,
     /// The split has ended, and was read completely.
-    Ended,
+    Ended = 1,
     /// Everything that the split contained at the start of the job was read.
-    CaughtUp,
+    CaughtUp = 2,
 }
 
 impl SplitCheckpoint {
@@ -33,11 +33,7 @@ impl SplitCheckpoint {
         put_bytes(bytes, name.as_bytes());
         put_bytes(bytes, &self.position);
         bytes.extend_from_slice(&self.max_event_time.to_le_bytes());
-        bytes.push(match self.extent {
-            ReadExtent::Partial => 0,
-            ReadExtent::Ended => 1,
-            ReadExtent::CaughtUp => 2,
-        });
+        bytes.push(self.extent as u8);
     }
 
     pub(super) fn decode(reader: &mut Reader<'_>) -> Option<(String, SplitCheckpoint)> {
@@ -49,14 +45,12 @@ impl SplitCheckpoint {
             2 => ReadExtent::CaughtUp,
             _ => ReadExtent::Partial,
         };
-        Some((
-            name,
-            SplitCheckpoint {
-                position,
-                max_event_time,
-                extent,
-            },
-        ))
+        let checkpoint = SplitCheckpoint {
+            position,
+            max_event_time,
+            extent,
+        };
+        Some((name, checkpoint))
     }
 }
 
@@ -70,7 +64,7 @@ pub(super) struct SplitReader {
     pub(super) start: Option<EventTime>,
     /// True once the split was read to its current end, and had at least one row.
     pub(super) was_read_to_end: bool,
-    pub(super) outlook: Outlook,
+    pub(super) growth: Growth,
     pub(super) ended: bool,
     /// True if the job is draining (reading its existing input before it finishes), and the split has no more of that
     /// input.
@@ -101,7 +95,7 @@ impl SplitReader {
             ended: checkpoint.is_some_and(|checkpoint| checkpoint.extent == ReadExtent::Ended),
             start: None,
             was_read_to_end: false,
-            outlook: Outlook::Open,
+            growth: Growth::Possible,
             drained: false,
             caught_up: checkpoint.is_some_and(|checkpoint| checkpoint.extent != ReadExtent::Partial),
             idle_since: None,
@@ -158,7 +152,7 @@ impl SplitReader {
     }
 
     pub(super) fn record_progress(&mut self, progress: Progress, result: &ReadResult) {
-        let has_records = !result.batches.is_empty() || !result.rejected.is_empty();
+        let has_records = result.has_records();
         self.retry_backoff = RETRY_BACKOFF;
         self.is_dirty |= has_records;
         self.retry_at = None;
@@ -183,7 +177,7 @@ impl SplitReader {
 
     /// Schedules a retry after a failed read, which may have returned rows too.
     pub(super) fn schedule_retry(&mut self, result: &ReadResult) {
-        self.is_dirty |= !result.batches.is_empty() || !result.rejected.is_empty();
+        self.is_dirty |= result.has_records();
         self.retry_at = Some(Instant::now() + self.retry_backoff);
         self.retry_backoff = (self.retry_backoff * 2).min(RETRY_BACKOFF_MAX);
         // A failing split is not idle: it may have unread records.

@@ -70,11 +70,12 @@ pub(super) struct Stage {
 impl Stage {
     pub(super) fn new(
         name: String,
-        mut operator: Box<dyn Operator>,
-        rest: Vec<Box<dyn Operator>>,
+        operators: Vec<Box<dyn Operator>>,
         in_order: bool,
         shared: WorkerContext,
     ) -> Result<Stage, String> {
+        let mut operators = operators.into_iter();
+        let mut operator = operators.next().ok_or("the vertex has no operator")?;
         operator.owns(match shared.restore.is_finished() {
             true => 0..0,
             false => key::owned(shared.index, shared.peers),
@@ -91,7 +92,7 @@ impl Stage {
             pairs_left: PAIRS_PER_ACTIVATION,
             open_bounded_inputs: operator.bounded_inputs(),
             operator,
-            rest,
+            rest: operators.collect(),
             participant,
             shared,
             watermark: BEGINNING,
@@ -147,8 +148,8 @@ impl Stage {
         if time.epoch > self.epoch || self.pairs_left == 0 || self.has_backlog() {
             return self.stash_batch(port, time, message);
         }
-        if message.weight > 0 {
-            (self.shared.acknowledge)(message.origin, message.weight);
+        if message.size_bytes > 0 {
+            (self.shared.acknowledge)(message.origin, message.size_bytes);
         }
         let Some(mut batch) = message.take() else { return };
         let fan_out = self.operator.fan_out(port, &batch);
@@ -163,12 +164,9 @@ impl Stage {
             self.set_watermark(time.watermark, emitter);
             emitter.downgrade(self.output_frontier());
         }
-        self.run_operator(emitter, |stage, output| {
-            stage
-                .meter
-                .update(|measures| measures.rows_in += batch.num_rows() as u64);
-            stage.operator.batch(port, batch, output)
-        });
+        self.meter
+            .update(|measures| measures.rows_in += batch.num_rows() as u64);
+        self.run_operator(emitter, |stage, output| stage.operator.batch(port, batch, output));
     }
 
     /// Advances the watermark and the epoch as far as the frontiers allow. Returns false once all input has ended.
@@ -207,42 +205,37 @@ impl Stage {
     fn stash_batch(&mut self, port: usize, time: Time, mut message: BatchMessage) {
         // A stashed batch uses credit, even a local one. Otherwise sources would keep reading, and the stash would
         // grow.
-        if message.weight == 0 {
+        if message.size_bytes == 0 {
             message.set_origin(self.shared.index as u32);
-            self.shared.credit.sent(message.weight);
+            self.shared.credit.sent(message.size_bytes);
         }
-        let stashed_batch = StashedBatch {
+        let stashed = StashedBatch {
             port,
             watermark: time.watermark,
             message,
         };
-        self.stash
-            .entry(time.epoch.max(self.epoch))
-            .or_default()
-            .push(stashed_batch);
+        self.stash.entry(time.epoch.max(self.epoch)).or_default().push(stashed);
+    }
+
+    fn stashed(&self) -> impl Iterator<Item = &StashedBatch> {
+        self.stash.values().flatten()
     }
 
     /// Processes the stashed batches of the current epoch.
     fn process_stash(&mut self, emitter: &mut Emitter<'_>) {
-        for stashed_batch in self.stash.remove(&self.epoch).unwrap_or_default() {
+        for stashed in self.stash.remove(&self.epoch).unwrap_or_default() {
             let time = Time {
                 epoch: self.epoch,
-                watermark: stashed_batch.watermark,
+                watermark: stashed.watermark,
             };
-            self.receive_batch(stashed_batch.port, time, stashed_batch.message, emitter);
+            self.receive_batch(stashed.port, time, stashed.message, emitter);
         }
     }
 
     /// Notifies the operator, once, of each bounded input that is fully processed.
     fn end_inputs(&mut self, frontiers: &[MutableAntichain<Time>], emitter: &mut Emitter<'_>) {
         for port in std::mem::take(&mut self.open_bounded_inputs) {
-            match frontiers[port].is_empty()
-                && self
-                    .stash
-                    .values()
-                    .flatten()
-                    .all(|stashed_batch| stashed_batch.port != port)
-            {
+            match frontiers[port].is_empty() && self.stashed().all(|batch| batch.port != port) {
                 true => self.run_operator(emitter, |stage, output| stage.operator.end_input(port, output)),
                 false => self.open_bounded_inputs.push(port),
             }
@@ -261,12 +254,7 @@ impl Stage {
     }
 
     fn advance_watermark(&mut self, frontier: EventTime, emitter: &mut Emitter<'_>) {
-        let stashed = self
-            .stash
-            .values()
-            .flatten()
-            .map(|stashed_batch| stashed_batch.watermark)
-            .min();
+        let stashed = self.stashed().map(|batch| batch.watermark).min();
         let watermark = frontier.min(stashed.unwrap_or(END));
         if watermark > self.watermark && self.open_bounded_inputs.is_empty() {
             self.set_watermark(watermark, emitter);
@@ -276,8 +264,7 @@ impl Stage {
     fn set_watermark(&mut self, watermark: EventTime, emitter: &mut Emitter<'_>) {
         self.watermark = watermark;
         self.run_operator(emitter, |stage, output| stage.operator.watermark(watermark, output));
-        let reported = (watermark > BEGINNING && watermark < END - 1).then_some(watermark);
-        self.meter.update(|measures| measures.watermark_ms = reported);
+        self.meter.set_watermark(watermark);
     }
 
     /// Calls the operator's `clock` if it is due.

@@ -74,17 +74,15 @@ impl Refines<()> for Time {
 /// The lowest epoch and the lowest watermark in the input frontiers. If all are empty, these are `u64::MAX` and
 /// [`END`].
 pub(super) fn min_frontier(frontiers: &[MutableAntichain<Time>]) -> Time {
-    let times = frontiers
-        .iter()
-        .flat_map(|frontier| frontier.frontier().iter().copied().collect::<Vec<_>>());
-    times.fold(
-        Time {
-            epoch: u64::MAX,
-            watermark: END,
-        },
-        |min, time| Time {
-            epoch: min.epoch.min(time.epoch),
-            watermark: min.watermark.min(time.watermark),
-        },
-    )
+    let mut min = Time {
+        epoch: u64::MAX,
+        watermark: END,
+    };
+    for frontier in frontiers {
+        for time in frontier.frontier().iter() {
+            min.epoch = min.epoch.min(time.epoch);
+            min.watermark = min.watermark.min(time.watermark);
+        }
+    }
+    min
 }

@@ -16,7 +16,7 @@ use super::graph::EventTimes;
 use super::source_progress::{Activity, GlobalProgress, Lag, TimeCoverage};
 use super::split::SplitReader;
 use crate::batch::{BEGINNING, EventTime};
-use crate::connect::{Outlook, Source};
+use crate::connect::{Growth, Source};
 
 /// The prefix of the vertex name under which a stalled watermark is reported. The name of the source follows.
 pub const STALL_PREFIX: &str = "event time of ";
@@ -193,15 +193,15 @@ impl WatermarkGenerator {
         }
         let own_watermark = self.watermark_for(split.max_event_time);
         let next = self.global_progress.completed_start;
-        match split.outlook {
+        match split.growth {
             _ if split.idle_since.is_none() => Some(own_watermark),
-            Outlook::Rotated => None,
+            Growth::Rotated => None,
             // Only the initial content of other files counts. A file that grows is a log, and this split may be a
             // slower log beside it.
-            Outlook::Landed if next >= own_watermark && next > split.start.unwrap_or(BEGINNING) => {
+            Growth::Complete if next >= own_watermark && next > split.start.unwrap_or(BEGINNING) => {
                 Some(own_watermark.max(self.global_progress.completed_watermark))
             }
-            Outlook::Landed | Outlook::Open => Some(own_watermark),
+            Growth::Complete | Growth::Possible => Some(own_watermark),
         }
     }
 }
@@ -239,29 +239,29 @@ mod tests {
         WatermarkGenerator::new(times, vec![minutes])
     }
 
-    fn quiet(start: EventTime, max_event_time: EventTime, outlook: Outlook) -> SplitReader {
+    fn quiet(start: EventTime, max_event_time: EventTime, growth: Growth) -> SplitReader {
         let mut split = SplitReader::new("a".to_owned(), None);
         (split.start, split.max_event_time) = ((max_event_time > BEGINNING).then_some(start), max_event_time);
-        (split.idle_since, split.outlook) = (Some(Instant::now()), outlook);
+        (split.idle_since, split.growth) = (Some(Instant::now()), growth);
         split
     }
 
     #[test]
     fn a_landed_file_yields_only_to_one_that_continues_it() {
-        for (outlook, next, expected) in [
-            (Outlook::Landed, MINUTE, Some(5 * MINUTE)),
-            (Outlook::Landed, 49_000, Some(5 * MINUTE)),
-            (Outlook::Landed, 48_999, Some(49_000)),
-            (Outlook::Open, MINUTE, Some(49_000)),
-            (Outlook::Rotated, 0, None),
+        for (growth, next, expected) in [
+            (Growth::Complete, MINUTE, Some(5 * MINUTE)),
+            (Growth::Complete, 49_000, Some(5 * MINUTE)),
+            (Growth::Complete, 48_999, Some(49_000)),
+            (Growth::Possible, MINUTE, Some(49_000)),
+            (Growth::Rotated, 0, None),
         ] {
             let mut watermark = watermark(None);
             (
                 watermark.global_progress.completed_start,
                 watermark.global_progress.completed_watermark,
             ) = (next, 5 * MINUTE);
-            let mut split = quiet(0, 50_000, outlook);
-            assert_eq!(watermark.limit(&split), expected, "{outlook:?} {next}");
+            let mut split = quiet(0, 50_000, growth);
+            assert_eq!(watermark.limit(&split), expected, "{growth:?} {next}");
             split.idle_since = None;
             assert_eq!(watermark.limit(&split), Some(49_000), "it is still being read");
         }
@@ -270,7 +270,7 @@ mod tests {
     #[test]
     fn a_stall_is_reported_only_when_a_window_has_waited() {
         let stall = |max_event_time, ahead, idle_s, after| {
-            let (mut watermark, splits) = (watermark(idle_s), [quiet(0, max_event_time, Outlook::Open)]);
+            let (mut watermark, splits) = (watermark(idle_s), [quiet(0, max_event_time, Growth::Possible)]);
             let (lag, now) = (Some(Lag { earliest: 0, ahead }), Instant::now());
             watermark.advance(&splits, now);
             assert_eq!(watermark.stall(&splits, lag, &Named, now), None);

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use super::charset::Charset;
 use super::{DecodeError, Decoder, Decoding, Piece, WriterSchema};
 use crate::batch::ROWS_MAX;
-use crate::read_result::{ReadResult, Rejected};
+use crate::read_result::ReadResult;
 
 /// The total record size at which a batch is closed. Also the upper limit for one record.
 pub const BATCH_BYTES_MAX: usize = 64 << 20;
@@ -59,7 +59,7 @@ impl Batcher {
     pub fn new(decoding: &Decoding) -> Batcher {
         Batcher {
             decoder: decoding.decoder(),
-            charset: decoding.charset(),
+            charset: decoding.charset,
             record_bytes_max: decoding.record_bytes_max(),
             blank: decoding.blank(),
             is_binary: decoding.is_binary(),
@@ -79,7 +79,7 @@ impl Batcher {
             Some(charset) => charset.utf8(record).and_then(|record| self.decoder.record(&record)),
         };
         if let Err(decode_error) = decoded {
-            result.rejected.push(Rejected::new(&decode_error, location(), record));
+            result.reject(&decode_error, location(), record);
             return;
         }
         self.count(record.len(), result);
@@ -146,9 +146,7 @@ impl Batcher {
     #[cold]
     pub fn too_long(&mut self, beginning: &[u8], location: impl FnOnce() -> String, result: &mut ReadResult) {
         let decode_error = DecodeError::too_long(self.record_bytes_max);
-        result
-            .rejected
-            .push(Rejected::new(&decode_error, location(), beginning));
+        result.reject(&decode_error, location(), beginning);
     }
 
     /// The number of buffered rows.

@@ -90,7 +90,10 @@ impl Columns {
     ///
     /// # Errors
     /// If `found` contains none of the declared columns.
-    pub fn places<'a>(&self, found: impl IntoIterator<Item = &'a str>) -> Result<Vec<Option<usize>>, DecodeError> {
+    pub fn field_indices<'a>(
+        &self,
+        found: impl IntoIterator<Item = &'a str>,
+    ) -> Result<Vec<Option<usize>>, DecodeError> {
         let found: Vec<_> = found.into_iter().collect();
         let names = ColumnLookup::new(self);
         let matches: Vec<_> = found.iter().map(|name| names.find(name.as_bytes())).collect();
@@ -107,6 +110,12 @@ impl Columns {
             position_of(NameMatch::Column(column)).or_else(|| position_of(NameMatch::CaseInsensitive(column)))
         };
         Ok((0..self.wanted().fields().len()).map(index).collect())
+    }
+
+    /// The former name of [`Columns::field_indices`].
+    #[deprecated(note = "renamed to `field_indices`")]
+    pub fn places<'a>(&self, found: impl IntoIterator<Item = &'a str>) -> Result<Vec<Option<usize>>, DecodeError> {
+        self.field_indices(found)
     }
 }
 
@@ -138,18 +147,18 @@ mod tests {
     fn the_exact_name_comes_first_and_then_the_one_in_another_case() {
         let columns = columns(&["id", "Größe", "a", "A"], &[1, 0, 3]);
         assert_eq!(
-            columns.places(["ID", "GRÖSSE", "GRÖßE"]),
+            columns.field_indices(["ID", "GRÖSSE", "GRÖßE"]),
             Ok(vec![Some(2), Some(0), None])
         );
-        assert_eq!(columns.places(["ID", "id", "Id"]), Ok(vec![None, Some(1), None]));
+        assert_eq!(columns.field_indices(["ID", "id", "Id"]), Ok(vec![None, Some(1), None]));
         // The name is ambiguous between two columns.
-        assert_eq!(columns.places(["a", "id"]), Ok(vec![None, Some(1), None]));
-        assert_eq!(columns.places(["a"]), Ok(vec![None, None, None]));
+        assert_eq!(columns.field_indices(["a", "id"]), Ok(vec![None, Some(1), None]));
+        assert_eq!(columns.field_indices(["a"]), Ok(vec![None, None, None]));
     }
 
     #[test]
     fn a_header_without_declared_columns_lists_its_names() {
-        let listed = columns(&["id", "name"], &[0]).places(["id;name"]).unwrap_err();
+        let listed = columns(&["id", "name"], &[0]).field_indices(["id;name"]).unwrap_err();
         assert_eq!(
             listed.to_string(),
             r#"expected the columns "id", "name", found "id;name""#

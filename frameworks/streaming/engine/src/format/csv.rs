@@ -179,7 +179,7 @@ pub(super) struct CsvDecoder {
     /// The field index of each column, or `None` if the header lacks it.
     field_indices: Vec<Option<usize>>,
     /// The minimum number of fields in a record.
-    count: usize,
+    fields_min: usize,
     /// A buffer for converting numbers with a decimal comma.
     number: Vec<u8>,
 }
@@ -187,20 +187,15 @@ pub(super) struct CsvDecoder {
 impl CsvDecoder {
     pub(super) fn new(columns: &Columns, dialect: &Dialect) -> Result<CsvDecoder, OptionError> {
         dialect.patterns.check(columns.declared())?;
-        let declared = columns.declared().fields();
-        let index = |name: &str| declared.iter().position(|field| field.name() == name);
+        let wanted = columns.wanted().fields().iter();
+        let field_indices = wanted.map(|field| columns.declared().index_of(field.name()).ok());
         Ok(CsvDecoder {
             dialect: dialect.clone(),
             header_decides_spaces: dialect.skip_initial_space.is_none(),
             rows: BatchBuilder::new(columns.wanted(), &dialect.patterns)?,
             fields: Fields::default(),
-            field_indices: columns
-                .wanted()
-                .fields()
-                .iter()
-                .map(|field| index(field.name()))
-                .collect(),
-            count: declared.len(),
+            field_indices: field_indices.collect(),
+            fields_min: columns.declared().fields().len(),
             columns: columns.clone(),
             number: Vec::new(),
         })
@@ -211,7 +206,7 @@ impl CsvDecoder {
         self.fields.split(record, &self.dialect)?;
         let count = self.fields.ranges.len();
         // Extra fields are ignored, so columns can be appended to a file's schema later.
-        if count < self.count {
+        if count < self.fields_min {
             let hint = if count == 1 {
                 ": the delimiter was not found"
             } else {
@@ -219,7 +214,7 @@ impl CsvDecoder {
             };
             return Err(DecodeError::new(format!(
                 "the CSV record has fewer than {} fields{hint}",
-                self.count
+                self.fields_min
             )));
         }
         for (column, index) in self.field_indices.iter().enumerate() {
@@ -266,15 +261,11 @@ impl Decoder for CsvDecoder {
             .map(str::trim)
             .collect();
         let unique = Columns::header_names(names.iter().copied());
-        self.field_indices = self.columns.places(unique.iter().map(String::as_str))?;
+        self.field_indices = self.columns.field_indices(unique.iter().map(String::as_str))?;
         // Records need not repeat trailing delimiters of the header.
         let named = names.iter().rposition(|name| !name.is_empty());
-        self.count = self
-            .field_indices
-            .iter()
-            .copied()
-            .fold(named, Option::max)
-            .map_or(0, |last| last + 1);
+        let last = self.field_indices.iter().copied().fold(named, Option::max);
+        self.fields_min = last.map_or(0, |last| last + 1);
         Ok(())
     }
 

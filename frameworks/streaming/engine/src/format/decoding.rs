@@ -15,7 +15,8 @@ use crate::options::{OptionError, Options};
 pub struct Decoding {
     pub(super) format: Format,
     columns: Columns,
-    charset: Option<Charset>,
+    /// The character encoding, unless it is UTF-8.
+    pub(super) charset: Option<Charset>,
     record_bytes_max: usize,
     header: bool,
     skipped_lines: u64,
@@ -55,17 +56,14 @@ impl Decoding {
 
     fn parse_format(columns: &Columns, options: &mut Options, has_registry: bool) -> Result<Decoding, OptionError> {
         let expected = "a number of bytes from 1 to 67108864";
-        let record_bytes_max = options.parsed("record_bytes_max", expected)?.unwrap_or(1 << 20);
-        if !(1..=BATCH_BYTES_MAX).contains(&record_bytes_max) {
-            return Err(OptionError::new("record_bytes_max", expected));
-        }
+        let record_bytes_max = options.in_range("record_bytes_max", 1..=BATCH_BYTES_MAX, expected)?;
         let format = Format::parse(options)?;
         let is_text = !has_registry && format.binary().is_none();
         let decoding = Decoding {
             format,
             columns: columns.clone(),
             charset: if is_text { Charset::parse(options)? } else { None },
-            record_bytes_max,
+            record_bytes_max: record_bytes_max.unwrap_or(1 << 20),
             header: false,
             skipped_lines: 0,
             has_registry,
@@ -77,7 +75,7 @@ impl Decoding {
     /// Parses the options for line-based sources, which add `skip_rows` and, for CSV, `header`.
     pub fn parse_lines(columns: &Columns, options: &mut Options) -> Result<Decoding, OptionError> {
         let mut decoding = Decoding::parse_format(columns, options, false)?;
-        decoding.header = decoding.format.header(options)?;
+        decoding.header = decoding.format.parse_header(options)?;
         decoding.skipped_lines = options.parsed("skip_rows", "a number of lines")?.unwrap_or(0);
         Ok(decoding)
     }
@@ -146,11 +144,6 @@ impl Decoding {
     /// The number of lines to skip at the start of a file or stream.
     pub fn skipped_lines(&self) -> u64 {
         self.skipped_lines
-    }
-
-    /// The character encoding, unless it is UTF-8.
-    pub(super) fn charset(&self) -> Option<Charset> {
-        self.charset
     }
 
     /// The CSV dialect, if quoted fields can contain newlines.

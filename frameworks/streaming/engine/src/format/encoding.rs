@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::binary::BinaryEncoder;
-use super::{BinaryFormat, Encoder, Format, csv, json, raw};
+use super::{BinaryFormat, Encoder, Format, Records, csv, json, raw};
 use crate::batch::SchemaRef;
 use crate::encoding::cells::Cell;
 use crate::options::{OptionError, Options};
@@ -62,7 +62,7 @@ impl Encoding {
     /// Parses the options for line-based sinks, which add `header` for CSV.
     pub fn parse_lines(schema: &SchemaRef, options: &mut Options) -> Result<Encoding, OptionError> {
         let mut encoding = Encoding::parse(schema, options)?;
-        encoding.header = encoding.format.header(options)?;
+        encoding.header = encoding.format.parse_header(options)?;
         Ok(encoding)
     }
 
@@ -88,21 +88,14 @@ impl Encoding {
     /// The text of the derived or loaded Avro schema.
     #[cfg(feature = "avro")]
     pub(crate) fn avro_schema(&self) -> Option<&str> {
-        let binary = self
-            .format
-            .binary()
-            .filter(|binary| binary.format == BinaryFormat::Avro);
-        binary?.text.as_deref()
+        let binary = self.format.binary()?;
+        binary.text.as_deref().filter(|_| binary.format == BinaryFormat::Avro)
     }
 
     /// The derived or loaded schema, or `None` for a text format.
     #[cfg(feature = "kafka")]
     pub(crate) fn schema_definition(&self) -> Result<Option<SchemaDefinition>, OptionError> {
-        let Some((binary, text)) = self
-            .format
-            .binary()
-            .and_then(|binary| Some((binary, binary.text.clone()?)))
-        else {
+        let Format::Binary(binary @ super::BinaryOptions { text: Some(text), .. }) = &self.format else {
             return Ok(None);
         };
         let indexes = match &binary.record_type {
@@ -113,7 +106,7 @@ impl Encoding {
         let expected = "a schema that imports only built-in files, because a sink does not register references";
         Ok(Some(SchemaDefinition {
             format: binary.format,
-            text,
+            text: Arc::clone(text),
             indexes: indexes.ok_or_else(|| OptionError::new("schema", expected))?,
         }))
     }
@@ -121,6 +114,15 @@ impl Encoding {
     /// Returns true if a file or stream starts with [`Encoder::header`].
     pub fn has_header(&self) -> bool {
         self.header
+    }
+
+    /// The bytes that start a file or stream. Empty if there is no header.
+    pub(crate) fn header_line(&self) -> Vec<u8> {
+        let mut records = Records::default();
+        if self.header {
+            self.encoder().header(&mut records);
+        }
+        records.bytes
     }
 
     /// The file name extension.

@@ -237,7 +237,7 @@ impl Format {
     }
 
     /// Returns true if files start with a header. Fails for a format whose records are not lines.
-    fn header(&self, options: &mut Options) -> Result<bool, OptionError> {
+    fn parse_header(&self, options: &mut Options) -> Result<bool, OptionError> {
         match self {
             Format::Csv(_) => options.flag("header", false),
             Format::Json(..) | Format::Debezium(_) | Format::Raw => Ok(false),

@@ -1,5 +1,5 @@
-//! Predicts whether a tailed, uncompressed file will still grow. The prediction, an [`Outlook`], is `Open` (the file
-//! may grow), `Rotated` (its writer has moved on to a newer file), or `Landed` (the file arrived complete). The
+//! Predicts whether a tailed, uncompressed file will still grow. The prediction, a [`Growth`], is `Possible` (the file
+//! may grow), `Rotated` (its writer has moved on to a newer file), or `Complete` (the file arrived complete). The
 //! source's watermark waits for a file that may grow.
 //!
 //! A file system does not show whether a file will grow, so a file counts as finished only after a *quiet period*
@@ -14,7 +14,7 @@ use std::time::Duration;
 use regex::Regex;
 
 use super::compressed::log_name;
-use crate::connect::Outlook;
+use crate::connect::Growth;
 
 /// The quiet period of a file that was rotated or renamed after its last write.
 const QUIET_AFTER_RENAME: Duration = Duration::from_secs(1);
@@ -44,7 +44,7 @@ struct TrackedFile {
     /// The first non-zero size that was observed.
     size: u64,
     has_grown: bool,
-    outlook: Outlook,
+    growth: Growth,
 }
 
 impl ArrivalTracker {
@@ -69,22 +69,22 @@ impl ArrivalTracker {
             let has_grown = size != metadata.len() || previous.is_some_and(|previous| previous.has_grown);
             let age = metadata.modified().ok().and_then(|at| at.elapsed().ok());
             let age = age.unwrap_or_default();
-            let outlook = match rotated.contains(path.as_path()) {
-                true if age >= QUIET_AFTER_RENAME => Outlook::Rotated,
-                false if !has_grown && age >= self.quiet_period(metadata) => Outlook::Landed,
-                _ => Outlook::Open,
+            let growth = match rotated.contains(path.as_path()) {
+                true if age >= QUIET_AFTER_RENAME => Growth::Rotated,
+                false if !has_grown && age >= self.quiet_period(metadata) => Growth::Complete,
+                _ => Growth::Possible,
             };
             let tracked = TrackedFile {
                 size,
                 has_grown,
-                outlook,
+                growth,
             };
             self.files.insert(split.clone(), tracked);
         }
     }
 
-    pub(super) fn outlook(&self, split: &str) -> Outlook {
-        self.files.get(split).map_or(Outlook::Open, |file| file.outlook)
+    pub(super) fn growth(&self, split: &str) -> Growth {
+        self.files.get(split).map_or(Growth::Possible, |file| file.growth)
     }
 
     fn quiet_period(&self, metadata: &Metadata) -> Duration {

@@ -16,6 +16,7 @@ use super::avro_codec::{BLOCK_BYTES_MAX, Codec};
 use super::framed::{FrameError, Framing, Position, Step, Window};
 use super::random_access::Cursor;
 use crate::connect::{BoxError, ReadResult, Rejected};
+use crate::encoding::varint;
 use crate::format::avro::{Schema, read_long, write_long};
 use crate::format::{Batcher, DecodeError, Decoding, Records};
 
@@ -23,7 +24,6 @@ const MAGIC: &[u8] = b"Obj\x01";
 const SCHEMA_KEY: &[u8] = b"avro.schema";
 const CODEC_KEY: &[u8] = b"avro.codec";
 const SYNC_BYTES: usize = 16;
-const LONG_BYTES_MAX: usize = 10;
 const HEADER_BYTES_MAX: u64 = 16 << 20;
 const BLOCK_RECORDS_MAX: u64 = 1 << 22;
 /// The uncompressed size at which the writer ends a block.
@@ -47,14 +47,14 @@ struct Parser<'a> {
 
 impl Parser<'_> {
     fn long(&mut self) -> Result<i64, FrameError> {
-        let bytes = self.window.get(self.offset, LONG_BYTES_MAX)?;
+        let bytes = self.window.get(self.offset, varint::BYTES_MAX)?;
         let mut rest = bytes;
         match read_long(&mut rest) {
             Some(value) => {
                 self.offset += (bytes.len() - rest.len()) as u64;
                 Ok(value)
             }
-            None if bytes.len() < LONG_BYTES_MAX => Err(FrameError::Truncated),
+            None if bytes.len() < varint::BYTES_MAX => Err(FrameError::Truncated),
             None => Err(invalid("invalid Avro number")),
         }
     }
@@ -223,7 +223,7 @@ impl BlockReader {
                 let error = DecodeError::new(format!("skipped a damaged Avro block: {reason}"));
                 let beginning = window.get(offset, Rejected::RECORD_BYTES_MAX)?;
                 let location = format!("{name}:{offset}");
-                result.rejected.push(Rejected::new(&error, location, beginning));
+                result.reject(&error, location, beginning);
                 position.skipping = true;
                 return Ok(Step::Records(1));
             }

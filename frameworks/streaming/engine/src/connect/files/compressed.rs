@@ -25,16 +25,6 @@ pub(super) struct CompressedLogs {
     classified: HashMap<String, bool>,
 }
 
-/// The action to take for a compressed file.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Classification {
-    Read,
-    /// Skip the file, because it is a copy of a file that was already read.
-    Copy,
-    /// Decide later: the original still exists, so compression is in progress.
-    Wait,
-}
-
 pub(super) fn is_gzip(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == "gz")
 }
@@ -53,40 +43,26 @@ pub(super) fn log_name(path: &Path) -> PathBuf {
 impl CompressedLogs {
     pub(super) fn observe(&mut self, split: &str, path: &Path, metadata: &Metadata) {
         let signature = log_signature(path, metadata, metadata.len() as u32);
-        match self.uncompressed.get_mut(split) {
-            Some(stored) => *stored = signature,
-            None => drop(self.uncompressed.insert(split.to_owned(), signature)),
-        }
+        self.uncompressed.insert(split.to_owned(), signature);
     }
 
-    /// Classifies a compressed file, after all uncompressed ones in `paths` were recorded.
+    /// Classifies a compressed file, after all uncompressed ones in `paths` were recorded. Returns false if the original
+    /// still exists, because compression is in progress.
     pub(super) fn classify(
         &mut self,
         split: &str,
         path: &Path,
         metadata: &Metadata,
         paths: &BTreeSet<PathBuf>,
-    ) -> io::Result<Classification> {
-        let is_copy = match self.classified.get(split) {
-            Some(is_copy) => *is_copy,
-            None if paths.contains(&path.with_extension("")) => return Ok(Classification::Wait),
-            None => {
-                let mut size = [0; 4];
-                File::open(path)?.read_exact_at(&mut size, metadata.len().saturating_sub(4))?;
-                let signature = log_signature(path, metadata, u32::from_le_bytes(size));
-                let is_copy = self
-                    .uncompressed
-                    .values()
-                    .any(|uncompressed| *uncompressed == signature);
-                self.classified.insert(split.to_owned(), is_copy);
-                is_copy
-            }
-        };
-        Ok(if is_copy {
-            Classification::Copy
-        } else {
-            Classification::Read
-        })
+    ) -> io::Result<bool> {
+        if !self.classified.contains_key(split) && !paths.contains(&path.with_extension("")) {
+            let mut size = [0; 4];
+            File::open(path)?.read_exact_at(&mut size, metadata.len().saturating_sub(4))?;
+            let signature = log_signature(path, metadata, u32::from_le_bytes(size));
+            let is_copy = self.uncompressed.values().any(|original| *original == signature);
+            self.classified.insert(split.to_owned(), is_copy);
+        }
+        Ok(self.classified.contains_key(split))
     }
 
     pub(super) fn is_copy(&self, split: &str) -> bool {

@@ -57,11 +57,10 @@ impl CopyTracker {
             }
         }
         let mut undecided = HashSet::new();
-        for (split, path, metadata) in files
-            .iter()
-            .filter(|(split, ..)| !self.classified.contains_key(split))
-            .collect::<Vec<_>>()
-        {
+        for (split, path, metadata) in files {
+            if self.classified.contains_key(split) {
+                continue;
+            }
             match self.is_copy(split, path, metadata.len()) {
                 Ok(None) => drop(undecided.insert(split.clone())),
                 Ok(Some(copy)) => {

@@ -5,7 +5,7 @@ use super::avro::AvroReader;
 use super::delimited::DelimitedReader;
 use super::framed::{FramedRecords, Framing};
 use super::lines::FileLines;
-use super::parquet::{self, ParquetRows};
+use super::parquet;
 use super::source_file::SourceFile;
 use crate::connect::{ConnectError, OptionError, Options, Split};
 use crate::format::{BinaryFormat, Columns, Decoding};
@@ -44,17 +44,12 @@ impl FileDecoder {
         Ok(())
     }
 
-    /// Opens a file at its stored position. Unless it is `bounded`, the file is followed if its format allows that.
-    pub(super) fn open(
-        &self,
-        file: SourceFile,
-        bounded: bool,
-        position: Option<&[u8]>,
-    ) -> Result<Box<dyn Split>, ConnectError> {
+    /// Opens a file at its stored position. Unless the file is bounded, it is followed if its format allows that.
+    pub(super) fn open(&self, file: SourceFile, position: Option<&[u8]>) -> Result<Box<dyn Split>, ConnectError> {
         Ok(match self {
-            FileDecoder::Lines(decoding) => Box::new(FileLines::open(file, decoding, bounded, position)?),
-            FileDecoder::Framed(decoding) => Box::new(FramedRecords::open(file, framing(decoding), bounded, position)?),
-            FileDecoder::Parquet(columns) => Box::new(ParquetRows::open(file, columns, bounded, position)?),
+            FileDecoder::Lines(decoding) => Box::new(FileLines::open(file, decoding, position)?),
+            FileDecoder::Framed(decoding) => Box::new(FramedRecords::open(file, framing(decoding), position)?),
+            FileDecoder::Parquet(columns) => parquet::open(file, columns, position)?,
         })
     }
 }

@@ -53,7 +53,7 @@ impl Framing for DelimitedReader {
         let mut reject_rest = |window: &mut Window, reason: &str| {
             let error = DecodeError::new(format!("{reason}; the rest of the file is skipped"));
             let beginning = window.get(offset, Rejected::RECORD_BYTES_MAX)?;
-            result.rejected.push(Rejected::new(&error, location(), beginning));
+            result.reject(&error, location(), beginning);
             Ok(Step::EndOfFile)
         };
         let prefix = window.get(offset, PREFIX_BYTES_MAX)?;

@@ -88,12 +88,8 @@ pub(super) struct AppendingEncoder {
 
 impl AppendingEncoder {
     fn new(encoding: &Encoding, layout: Layout) -> AppendingEncoder {
-        let (mut encoder, mut records) = (encoding.encoder(), Records::default());
-        if encoding.has_header() {
-            encoder.header(&mut records);
-        }
         let header = match &layout {
-            Layout::Lines | Layout::Delimited => records.bytes().to_vec(),
+            Layout::Lines | Layout::Delimited => encoding.header_line(),
             #[cfg(feature = "avro")]
             Layout::Avro(writer) => writer.header(encoding.avro_schema().expect("the format is Avro")),
         };
@@ -101,8 +97,8 @@ impl AppendingEncoder {
             header,
             extension: encoding.extension(),
             layout,
-            encoder,
-            records,
+            encoder: encoding.encoder(),
+            records: Records::default(),
             framed: Vec::new(),
         }
     }

@@ -130,7 +130,6 @@ pub(super) trait Framing: fmt::Debug + Send {
 #[derive(Debug)]
 pub(super) struct FramedRecords {
     source_file: SourceFile,
-    bounded: bool,
     is_draining: bool,
     /// `None` after the end.
     framing: Option<Box<dyn Framing>>,
@@ -145,7 +144,6 @@ impl FramedRecords {
     pub(super) fn open(
         source_file: SourceFile,
         framing: Box<dyn Framing>,
-        bounded: bool,
         position: Option<&[u8]>,
     ) -> Result<FramedRecords, ConnectError> {
         let position = position.map_or(Some(Position::default()), Position::decode);
@@ -154,7 +152,6 @@ impl FramedRecords {
                 ConnectError::permanent_msg("failed to restore a file source: its stored position has another format")
             })?,
             source_file,
-            bounded,
             is_draining: false,
             framing: Some(framing),
             window: None,
@@ -165,13 +162,13 @@ impl FramedRecords {
     /// Opens the file. Returns `None` if a followed file no longer exists.
     fn open_window(&mut self) -> Result<Option<Window>, ConnectError> {
         let Some(file) = self.source_file.open_cursor()? else {
-            let vanished = self.source_file.vanished(self.position.offset, self.bounded);
+            let vanished = self.source_file.vanished(self.position.offset);
             return vanished.map(|()| None);
         };
         let (source_file, path) = (&self.source_file, &self.source_file.path);
         if is_gzip(path) {
             let hint = "only line-based formats can be compressed with gzip";
-            return Err(source_file.mismatch_error("unsupported compression", hint, self.bounded));
+            return Err(source_file.mismatch_error("unsupported compression", hint));
         }
         let window = Window::new(file);
         window.map(Some).map_err(|error| source_file.io_error(error))
@@ -186,7 +183,7 @@ impl FramedRecords {
         let Some(framing) = &mut self.framing else {
             return Ok(Step::EndOfFile);
         };
-        (window.size, window.is_final) = (window.file.size()?, self.bounded || self.is_draining);
+        (window.size, window.is_final) = (window.file.size()?, self.source_file.bounded || self.is_draining);
         if window.size < self.position.offset {
             return Err(DecodeError::new("the file is shorter than the part that was already read").into());
         }
@@ -235,9 +232,9 @@ impl Split for FramedRecords {
                 return Ok(Progress::End);
             }
             Err(FrameError::Io(error)) => return Err(self.source_file.io_error(error)),
-            Err(error @ FrameError::Truncated) => return Err(self.source_file.incomplete_error(error, self.bounded)),
+            Err(error @ FrameError::Truncated) => return Err(self.source_file.incomplete_error(error)),
             Err(FrameError::Invalid(error)) => {
-                return Err(self.source_file.mismatch_error("unreadable", error, self.bounded));
+                return Err(self.source_file.mismatch_error("unreadable", error));
             }
         };
         self.window = Some(window);

@@ -118,32 +118,18 @@ impl Pattern {
     }
 }
 
-fn walk(directory: &Path, segments: &[Segment], result: &mut GlobMatches) {
-    // Literal segments need no directory listing.
-    let literal_count = segments
-        .iter()
-        .take_while(|segment| matches!(segment, Segment::Literal(_)))
-        .count();
-    let mut path = directory.to_path_buf();
-    path.extend(segments[..literal_count].iter().map(|segment| match segment {
-        Segment::Literal(name) => name.as_str(),
-        Segment::Wildcard(_) | Segment::AnyDepth => unreachable!("leading literal segments were consumed"),
-    }));
-    match segments[literal_count..].split_first() {
-        None => {
-            if path.exists() {
-                result.paths.insert(path);
-            }
-        }
-        Some((Segment::AnyDepth, rest)) => descend(&path, rest, DEPTH_MAX, result),
+fn walk(path: &Path, segments: &[Segment], result: &mut GlobMatches) {
+    match segments.split_first() {
+        None => result.paths.extend(path.exists().then(|| path.to_owned())),
+        Some((Segment::Literal(name), rest)) => walk(&path.join(name), rest, result),
+        Some((Segment::AnyDepth, rest)) => descend(path, rest, DEPTH_MAX, result),
         Some((Segment::Wildcard(pattern), rest)) => {
-            for entry in entries(&path, result) {
+            for entry in entries(path, result) {
                 if entry.file_name().to_str().is_some_and(|name| matches(pattern, name)) {
                     walk(&entry.path(), rest, result);
                 }
             }
         }
-        Some((Segment::Literal(_), _)) => unreachable!("leading literal segments were consumed"),
     }
 }
 

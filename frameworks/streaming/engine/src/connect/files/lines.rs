@@ -17,7 +17,7 @@ use super::fingerprint::Fingerprint;
 use super::random_access::Cursor;
 use super::source_file::{OpenFile, SourceFile};
 use crate::batch::ROWS_MAX;
-use crate::connect::{ConnectError, Progress, ReadResult, Rejected, Split};
+use crate::connect::{ConnectError, Progress, ReadResult, Split};
 use crate::format::{ArrayLines, DecodeError, Decoding, LinePosition, LineReader};
 
 /// The number of bytes to read before yielding, however few rows they contain.
@@ -34,10 +34,10 @@ const UNKNOWN_LINE_COUNT: u64 = u64::MAX;
 
 /// Encodes a read position for a snapshot: the offset in the decompressed text, whether an oversized line is being
 /// skipped, the line count, and, for a tailed file, its fingerprint.
-fn encode_position(cursor: LinePosition, fingerprint: Option<Fingerprint>) -> Vec<u8> {
-    let mut bytes = cursor.offset.to_le_bytes().to_vec();
-    bytes.push(u8::from(cursor.skipping));
-    let newlines = cursor.newlines.or(fingerprint.map(|_| UNKNOWN_LINE_COUNT));
+fn encode_position(position: LinePosition, fingerprint: Option<Fingerprint>) -> Vec<u8> {
+    let mut bytes = position.offset.to_le_bytes().to_vec();
+    bytes.push(u8::from(position.skipping));
+    let newlines = position.newlines.or(fingerprint.map(|_| UNKNOWN_LINE_COUNT));
     bytes.extend(newlines.iter().flat_map(|newlines| newlines.to_le_bytes()));
     bytes.extend(fingerprint.into_iter().flat_map(Fingerprint::to_bytes));
     bytes
@@ -58,12 +58,12 @@ fn decode_position(bytes: &[u8]) -> Option<(LinePosition, Option<Fingerprint>)> 
             (Some(u64::from_le_bytes(*newlines)), fingerprint)
         }
     };
-    let cursor = LinePosition {
+    let position = LinePosition {
         offset: u64::from_le_bytes(*offset),
         skipping: *skipping == 1,
         newlines: newlines.filter(|newlines| *newlines != UNKNOWN_LINE_COUNT),
     };
-    Some((cursor, fingerprint))
+    Some((position, fingerprint))
 }
 
 /// The fingerprint in a stored position, if it has one.
@@ -160,7 +160,6 @@ impl Input {
 pub(super) struct FileLines {
     source_file: SourceFile,
     decoding: Decoding,
-    bounded: bool,
     /// True if the job is draining, so the file ends at its current size.
     is_draining: bool,
     /// `None` after the end, or if it must be reopened.
@@ -181,7 +180,6 @@ impl FileLines {
     pub(super) fn open(
         source_file: SourceFile,
         decoding: &Decoding,
-        bounded: bool,
         position: Option<&[u8]>,
     ) -> Result<FileLines, ConnectError> {
         let (start, fingerprint) = match position {
@@ -193,7 +191,6 @@ impl FileLines {
         let mut file = FileLines {
             source_file,
             decoding: decoding.clone(),
-            bounded,
             is_draining: false,
             input: None,
             reader: LineReader::new(decoding),
@@ -212,53 +209,48 @@ impl FileLines {
     fn header_error(&mut self, decode_error: DecodeError) -> ConnectError {
         self.input = None;
         self.reader.lines.seek(LinePosition::BEGINNING);
-        self.source_file
-            .mismatch_error("invalid header", decode_error, self.bounded)
+        self.source_file.mismatch_error("invalid header", decode_error)
     }
 
-    fn read_error(&self, error: io::Error) -> ConnectError {
-        self.source_file.read_error(error, self.bounded)
-    }
-
-    fn find(&mut self) -> Result<Option<Input>, ConnectError> {
+    /// Opens the file under its current name. Returns `None` if it no longer exists.
+    fn open_input(&mut self) -> Result<Option<Input>, ConnectError> {
         let Some(file) = self.source_file.open()? else {
             return Ok(None);
         };
         let input = Input::new(file, &self.source_file.path, &self.decoding);
-        input.map(Some).map_err(|error| self.read_error(error))
+        input.map(Some).map_err(|error| self.source_file.read_error(error))
     }
 
     /// Opens the file, and seeks to the next line.
     fn reopen(&mut self) -> Result<(), ConnectError> {
-        let mut cursor = self.reader.lines.mark();
-        let Some(mut input) = self.find()? else {
+        let mut position = self.reader.lines.mark();
+        let Some(mut input) = self.open_input()? else {
             return self.handle_vanished();
         };
         if matches!(input, Input::Array(_)) {
-            cursor.newlines = None;
+            position.newlines = None;
         }
         if self.is_truncated(&input) {
             (self.input, self.needs_truncation_check) = (Some(input), true);
             return Ok(());
         }
-        if cursor.offset > 0 {
-            self.read_head(&mut input, cursor)?;
-            match self.find()? {
+        if position.offset > 0 {
+            self.read_head(&mut input, position)?;
+            match self.open_input()? {
                 Some(reopened) => input = reopened,
                 None => return self.handle_vanished(),
             }
         }
-        input.skip_to(cursor.offset).map_err(|error| self.read_error(error))?;
-        self.reader.lines.seek(cursor);
+        input
+            .skip_to(position.offset)
+            .map_err(|error| self.source_file.read_error(error))?;
+        self.reader.lines.seek(position);
         self.input = Some(input);
         self.needs_truncation_check = true;
         if self.fingerprint.is_none() {
-            let length = || {
-                self.plain()
-                    .and_then(|file| file.metadata().ok())
-                    .map_or(0, |metadata| metadata.len())
-            };
-            self.update_fingerprint(if cursor.offset > 0 { cursor.offset } else { length() });
+            let length = || Some(self.plain()?.metadata().ok()?.len());
+            let offset = Some(position.offset).filter(|offset| *offset > 0);
+            self.update_fingerprint(offset.or_else(length).unwrap_or(0));
         }
         Ok(())
     }
@@ -294,7 +286,7 @@ impl FileLines {
     /// Records the fingerprint of a followed file at `offset`.
     fn update_fingerprint(&mut self, offset: u64) {
         if let Some(file) = self.plain()
-            && !self.bounded
+            && !self.source_file.bounded
             && self.fingerprint.is_none_or(|fingerprint| fingerprint.offset != offset)
             && let Ok(Some(fingerprint)) = Fingerprint::compute(file, offset)
         {
@@ -303,17 +295,16 @@ impl FileLines {
     }
 
     fn handle_vanished(&mut self) -> Result<(), ConnectError> {
-        self.source_file
-            .vanished(self.reader.lines.mark().offset, self.bounded)?;
+        self.source_file.vanished(self.reader.lines.mark().offset)?;
         self.ended = true;
         Ok(())
     }
 
-    /// Reads the header and detects the line ending, for a file that is resumed at `cursor`.
-    fn read_head(&mut self, input: &mut Input, cursor: LinePosition) -> Result<(), ConnectError> {
+    /// Reads the header and detects the line ending, for a file that is resumed at `position`.
+    fn read_head(&mut self, input: &mut Input, position: LinePosition) -> Result<(), ConnectError> {
         self.reader.lines.seek(LinePosition::BEGINNING);
         let read = self.read_first_lines(input);
-        self.reader.lines.seek(cursor);
+        self.reader.lines.seek(position);
         read
     }
 
@@ -323,12 +314,9 @@ impl FileLines {
                 true => self.reader.read(1, |_| String::new(), &mut ReadResult::default()),
                 false => Ok(self.reader.lines.next().is_some()),
             };
-            if !read.map_err(|decode_error| {
-                self.source_file
-                    .mismatch_error("invalid header", decode_error, self.bounded)
-            })? {
+            if !read.map_err(|error| self.source_file.mismatch_error("invalid header", error))? {
                 let filled = self.reader.lines.fill(input.reader());
-                if filled.map_err(|error| self.read_error(error))? == 0 {
+                if filled.map_err(|error| self.source_file.read_error(error))? == 0 {
                     break;
                 }
             }
@@ -345,7 +333,7 @@ impl FileLines {
         let mut remaining = rows_max;
         loop {
             let path = &self.source_file.path;
-            let location = |cursor| format!("{}:{cursor}", path.display());
+            let location = |position| format!("{}:{position}", path.display());
             let decoded = match self.reader.take(remaining, location, result) {
                 Ok(decoded) => decoded,
                 Err(decode_error) => return Err(self.header_error(decode_error)),
@@ -364,7 +352,7 @@ impl FileLines {
                 Err(error) => {
                     // A decompressor cannot continue after an error.
                     self.input = None;
-                    return Err(self.read_error(error));
+                    return Err(self.source_file.read_error(error));
                 }
             }
         }
@@ -388,24 +376,19 @@ impl FileLines {
             return self.end(result);
         };
         let size = file.metadata().map(|metadata| metadata.len());
-        let fingerprint = self
-            .fingerprint
-            .map_or(0, |fingerprint| fingerprint.offset)
-            .max(self.reader.lines.read_to());
-        if self.is_reading_copy || size.map_err(|error| self.read_error(error))? < fingerprint {
+        let known_size = self.fingerprint.map_or(0, |fingerprint| fingerprint.offset);
+        let known_size = known_size.max(self.reader.lines.read_to());
+        if self.is_reading_copy || size.map_err(|error| self.source_file.read_error(error))? < known_size {
             self.restart(result)?;
             return Ok(Progress::More);
         }
-        if self.bounded || self.is_draining {
+        if self.source_file.bounded || self.is_draining {
             return self.end(result);
         }
         self.needs_truncation_check = true;
         self.reader.lines.rest();
         let idle = self.idle_since.get_or_insert_with(Instant::now).elapsed();
-        if idle < CLOSE_AFTER_IDLE {
-            return Ok(Progress::Waiting);
-        }
-        match self.source_file.is_matched() {
+        match idle < CLOSE_AFTER_IDLE || self.source_file.is_matched() {
             true => Ok(Progress::Waiting),
             false => self.end(result),
         }
@@ -426,9 +409,7 @@ impl FileLines {
         if !lines.partial().is_empty() {
             let location = format!("{}:{}", self.source_file.path.display(), lines.mark());
             let decode_error = DecodeError::new("incomplete line: the file was truncated");
-            result
-                .rejected
-                .push(Rejected::new(&decode_error, location, lines.partial()));
+            result.reject(&decode_error, location, lines.partial());
         }
         self.reader.restart(&self.decoding);
         (self.input, self.fingerprint, self.is_reading_copy) = (None, None, false);
@@ -436,12 +417,14 @@ impl FileLines {
     }
 
     fn switch_to_copy(&mut self, file: File) -> Result<(), ConnectError> {
-        let (mut input, cursor) = (Input::Plain(file), self.reader.lines.mark());
-        if cursor.offset > 0 {
-            self.read_head(&mut input, cursor)?;
+        let (mut input, position) = (Input::Plain(file), self.reader.lines.mark());
+        if position.offset > 0 {
+            self.read_head(&mut input, position)?;
         }
-        input.skip_to(cursor.offset).map_err(|error| self.read_error(error))?;
-        self.reader.lines.seek(cursor);
+        input
+            .skip_to(position.offset)
+            .map_err(|error| self.source_file.read_error(error))?;
+        self.reader.lines.seek(position);
         (self.input, self.is_reading_copy) = (Some(input), true);
         Ok(())
     }
@@ -449,7 +432,7 @@ impl FileLines {
     fn end(&mut self, result: &mut ReadResult) -> Result<Progress, ConnectError> {
         self.reader.lines.end();
         let path = &self.source_file.path;
-        let location = |cursor| format!("{}:{cursor}", path.display());
+        let location = |position| format!("{}:{position}", path.display());
         // The buffered rest may be several lines; see [`Lines`](crate::format::Lines).
         loop {
             match self.reader.read(ROWS_MAX, location, result) {
@@ -459,9 +442,7 @@ impl FileLines {
             }
         }
         if let Some(decode_error) = self.reader.skipped_everything() {
-            result
-                .rejected
-                .push(Rejected::new(&decode_error, path.display().to_string(), b""));
+            result.reject(&decode_error, path.display().to_string(), b"");
         }
         self.reader.lines.rest();
         self.input = None;
@@ -474,9 +455,9 @@ impl FileLines {
         if let Some(Input::Plain(file)) = &mut self.input
             && (1..RELEASE_BYTES_MAX).contains(&self.reader.lines.partial().len())
         {
-            let cursor = self.reader.lines.mark();
-            file.seek(SeekFrom::Start(cursor.offset))?;
-            self.reader.lines.seek(cursor);
+            let position = self.reader.lines.mark();
+            file.seek(SeekFrom::Start(position.offset))?;
+            self.reader.lines.seek(position);
             self.reader.lines.rest();
         }
         Ok(())
@@ -485,14 +466,11 @@ impl FileLines {
 
 impl Split for FileLines {
     fn read(&mut self, rows_max: usize, result: &mut ReadResult) -> Result<Progress, ConnectError> {
+        if !self.ended && self.input.is_none() {
+            self.reopen()?;
+        }
         if self.ended {
             return Ok(Progress::End);
-        }
-        if self.input.is_none() {
-            self.reopen()?;
-            if self.ended {
-                return Ok(Progress::End);
-            }
         }
         let progress = self.read_rows(rows_max, result);
         self.reader.finish(result);
@@ -501,7 +479,8 @@ impl Split for FileLines {
             offset => self.update_fingerprint(offset),
         }
         if matches!(progress, Ok(Progress::More)) && self.source_file.open_files() > READ_AHEAD_FILES_MAX {
-            self.release_read_ahead().map_err(|error| self.read_error(error))?;
+            self.release_read_ahead()
+                .map_err(|error| self.source_file.read_error(error))?;
         }
         progress
     }

@@ -26,7 +26,7 @@ mod parquet_pages;
 mod parquet_types;
 mod partition;
 mod random_access;
-#[cfg_attr(not(feature = "s3"), path = "without_s3.rs")]
+#[cfg(feature = "s3")]
 mod s3;
 mod sink;
 mod source;
@@ -41,56 +41,35 @@ use self::decoder::FileDecoder;
 use self::encoder::SinkFormat;
 #[cfg(feature = "parquet")]
 pub(crate) use self::parquet::parquet_fields;
-use super::{ConnectError, OptionError, Options, Sink, SinkContext, Source, SourceContext};
+use super::{ConnectError, OptionError, Options, SinkFactory, SourceFactory};
 use crate::batch::SchemaRef;
 use crate::capabilities::S3_SCHEME;
 use crate::format::Columns;
 
-#[derive(Debug)]
-pub(super) enum SourceConfig {
-    Local(Box<source::SourceConfig>),
-    S3(Box<s3::SourceConfig>),
-}
+#[cfg(not(feature = "s3"))]
+const WITHOUT_S3: &str = "a local path: this program was built without the feature s3";
 
-impl SourceConfig {
-    pub(super) fn parse(columns: &Columns, options: &mut Options) -> Result<SourceConfig, OptionError> {
-        let path = options.required("path", "the path of a file, or a pattern with * ? and **")?;
-        let decoder = FileDecoder::parse(columns, options)?;
-        Ok(match path.starts_with(S3_SCHEME) {
-            true => SourceConfig::S3(s3::SourceConfig::parse(path, decoder, options).map(Box::new)?),
-            false => SourceConfig::Local(Box::new(source::SourceConfig::parse(path, decoder, options)?)),
-        })
-    }
-
-    pub(super) fn open_source(self, context: &SourceContext) -> Result<Box<dyn Source>, ConnectError> {
-        match self {
-            SourceConfig::Local(config) => Ok(Box::new(config.open()?)),
-            SourceConfig::S3(config) => config.open(context),
-        }
+pub(super) fn parse_source(columns: &Columns, options: &mut Options) -> Result<Box<dyn SourceFactory>, OptionError> {
+    let path = options.required("path", "the path of a file, or a pattern with * ? and **")?;
+    let decoder = FileDecoder::parse(columns, options)?;
+    match path.starts_with(S3_SCHEME) {
+        #[cfg(feature = "s3")]
+        true => Ok(Box::new(s3::SourceConfig::parse(path, decoder, options)?)),
+        #[cfg(not(feature = "s3"))]
+        true => Err(OptionError::new("path", WITHOUT_S3)),
+        false => Ok(Box::new(source::SourceConfig::parse(path, decoder, options)?)),
     }
 }
 
-#[derive(Debug)]
-pub(super) enum SinkConfig {
-    Local(Box<sink::SinkConfig>),
-    S3(Box<s3::SinkConfig>),
-}
-
-impl SinkConfig {
-    pub(super) fn parse(schema: &SchemaRef, options: &mut Options) -> Result<SinkConfig, OptionError> {
-        let path = options.required("path", sink::PATH_EXPECTED)?;
-        let format = SinkFormat::parse(schema, options)?;
-        Ok(match path.starts_with(S3_SCHEME) {
-            true => SinkConfig::S3(s3::SinkConfig::parse(&path, schema, format, options).map(Box::new)?),
-            false => SinkConfig::Local(Box::new(sink::SinkConfig::parse(&path, schema, format, options)?)),
-        })
-    }
-
-    pub(super) fn open_sink(self, context: &SinkContext) -> Result<Box<dyn Sink>, ConnectError> {
-        match self {
-            SinkConfig::Local(config) => Ok(Box::new(config.open(context)?)),
-            SinkConfig::S3(config) => config.open(context),
-        }
+pub(super) fn parse_sink(schema: &SchemaRef, options: &mut Options) -> Result<Box<dyn SinkFactory>, OptionError> {
+    let path = options.required("path", sink::PATH_EXPECTED)?;
+    let format = SinkFormat::parse(schema, options)?;
+    match path.starts_with(S3_SCHEME) {
+        #[cfg(feature = "s3")]
+        true => Ok(Box::new(s3::SinkConfig::parse(&path, schema, format, options)?)),
+        #[cfg(not(feature = "s3"))]
+        true => Err(OptionError::new("path", WITHOUT_S3)),
+        false => Ok(Box::new(sink::SinkConfig::parse(&path, schema, format, options)?)),
     }
 }
 

@@ -24,7 +24,7 @@ use super::parquet_types::{convert, sql_type};
 use super::random_access::Cursor;
 use super::source_file::SourceFile;
 use crate::batch::{DataType, Field, ROWS_MAX, RecordBatch, Schema, SchemaRef, TimeUnit, batch_with_rows, type_name};
-use crate::connect::{BoxError, ConnectError, OptionError, Progress, ReadResult, Rejected, Split};
+use crate::connect::{BoxError, ConnectError, OptionError, Progress, ReadResult, Split};
 use crate::format::{Columns, DecodeError, check_types};
 
 /// The columns of a file, with the SQL types that hold their values.
@@ -81,10 +81,9 @@ pub(super) fn columns(columns: &Columns) -> Result<Columns, OptionError> {
 }
 
 /// Reads one Parquet file.
-pub(super) struct ParquetRows {
+struct ParquetRows {
     source_file: SourceFile,
     columns: Columns,
-    bounded: bool,
     reader: Option<ParquetRecordBatchReader>,
     /// For each used column: its index in the reader's batches and its field in the file, or `None` if the file lacks
     /// it.
@@ -107,44 +106,37 @@ fn catch_panic<T>(operation: impl FnOnce() -> Result<T, BoxError>) -> Result<T, 
     catch_unwind(AssertUnwindSafe(operation)).unwrap_or_else(|_| Err("the Parquet file is corrupt".into()))
 }
 
-impl ParquetRows {
-    pub(super) fn open(
-        source_file: SourceFile,
-        columns: &Columns,
-        bounded: bool,
-        position: Option<&[u8]>,
-    ) -> Result<ParquetRows, ConnectError> {
-        let rows = match position {
-            None => 0,
-            Some(position) => position.try_into().map(u64::from_le_bytes).map_err(|error| {
-                ConnectError::permanent(
-                    "failed to restore a Parquet source: its stored position is not 8 bytes long",
-                    error,
-                )
-            })?,
-        };
-        let mut file = ParquetRows {
-            source_file,
-            columns: columns.clone(),
-            bounded,
-            reader: None,
-            sources: Vec::new(),
-            rows,
-            ended: false,
-        };
-        match file.source_file.open_cursor()? {
-            Some(opened) => file.reader = Some(file.open_reader(opened)?),
-            None if bounded => return Err(file.source_file.vanished_error(&format!("{rows} rows"))),
-            None => file.ended = true,
-        }
-        Ok(file)
+/// Opens a file at its stored position, which is the number of rows that were read.
+pub(super) fn open(
+    source_file: SourceFile,
+    columns: &Columns,
+    position: Option<&[u8]>,
+) -> Result<Box<dyn Split>, ConnectError> {
+    let rows = position.map_or(Ok(0), |position| position.try_into().map(u64::from_le_bytes));
+    let message = "failed to restore a Parquet source: its stored position is not 8 bytes long";
+    let rows = rows.map_err(|error| ConnectError::permanent(message, error))?;
+    let mut file = ParquetRows {
+        source_file,
+        columns: columns.clone(),
+        reader: None,
+        sources: Vec::new(),
+        rows,
+        ended: false,
+    };
+    match file.source_file.open_cursor()? {
+        Some(opened) => file.reader = Some(file.open_reader(opened)?),
+        None if file.source_file.bounded => return Err(file.source_file.vanished_error(&format!("{rows} rows"))),
+        None => file.ended = true,
     }
+    Ok(Box::new(file))
+}
 
+impl ParquetRows {
     fn open_reader(&mut self, file: Cursor) -> Result<ParquetRecordBatchReader, ConnectError> {
         let (columns, rows) = (&self.columns, self.rows);
         let opened = catch_panic(|| {
             let footer = Footer::read(&file)?;
-            let roots = columns.places(footer.fields.iter().map(|field| field.name().as_str()))?;
+            let roots = columns.field_indices(footer.fields.iter().map(|field| field.name().as_str()))?;
             for (field, root) in columns.wanted().fields().iter().zip(&roots) {
                 root.map_or(Ok(()), |root| check_column(field, &footer.fields[root]))?;
             }
@@ -154,13 +146,12 @@ impl ParquetRows {
             Ok((reader(file, &footer, &selected, rows)?, sources))
         });
         let (reader, sources) = opened.map_err(|error| match error.downcast::<DecodeError>() {
-            Ok(decode_error) => {
-                self.source_file
-                    .mismatch_error("the columns do not match the declaration", *decode_error, self.bounded)
-            }
+            Ok(decode_error) => self
+                .source_file
+                .mismatch_error("the columns do not match the declaration", *decode_error),
             Err(error) => match error.downcast_ref() {
-                Some(ParquetError::EOF(reason)) => self.source_file.incomplete_error(reason.clone(), self.bounded),
-                _ => self.source_file.corrupt_error(error, self.bounded),
+                Some(ParquetError::EOF(reason)) => self.source_file.incomplete_error(reason.clone()),
+                _ => self.source_file.corrupt_error(error),
             },
         })?;
         self.sources = sources;
@@ -189,22 +180,19 @@ impl ParquetRows {
             }
             columns.push(column);
         }
-        let valid: Option<BooleanArray> = (!reasons.is_empty()).then(|| {
-            (0..actual.num_rows())
+        if !reasons.is_empty() {
+            let valid: BooleanArray = (0..actual.num_rows())
                 .map(|row| Some(!reasons.contains_key(&row)))
-                .collect()
-        });
-        if let Some(valid) = &valid {
-            columns = columns
-                .iter()
-                .map(|column| filter(column, valid))
-                .collect::<Result<_, _>>()?;
+                .collect();
+            for column in &mut columns {
+                *column = filter(column, &valid)?;
+            }
         }
-        let rows = valid.map_or(actual.num_rows(), |valid| valid.true_count());
+        let rows = actual.num_rows() - reasons.range(..actual.num_rows()).count();
         let batch = batch_with_rows(self.columns.wanted(), columns, rows)?;
         for (row, reason) in &reasons {
             let location = format!("{}: row {}", self.source_file.path.display(), self.rows + *row as u64);
-            result.rejected.push(Rejected::new(reason, location, b""));
+            result.reject(reason, location, b"");
         }
         Ok(batch)
     }
@@ -270,7 +258,7 @@ impl Split for ParquetRows {
                 .map(|actual| Ok((actual.num_rows(), self.convert_batch(&actual, result)?)))
                 .transpose()
         });
-        let Some((count, batch)) = next.map_err(|error| self.source_file.corrupt_error(error, self.bounded))? else {
+        let Some((count, batch)) = next.map_err(|error| self.source_file.corrupt_error(error))? else {
             self.ended = true;
             return Ok(Progress::End);
         };

@@ -35,26 +35,10 @@ impl Partitions {
         escaping: Escaping,
         options: &mut Options,
     ) -> Result<Partitions, OptionError> {
-        let Some(names) = options.text("partition_by") else {
-            let columns = Vec::new();
-            return Ok(Partitions { columns, escaping });
-        };
-        let columns = names.split(',').map(str::trim).map(|name| {
-            let index = schema.fields().iter().position(|field| field.name() == name);
-            index.map(|index| (index, name.to_owned()))
-        });
-        let columns: Option<Vec<_>> = columns.collect();
-        let names = || {
-            schema
-                .fields()
-                .iter()
-                .map(|field| field.name().as_str())
-                .collect::<Vec<_>>()
-        };
-        let expected = || format!("comma-separated column names out of {}", names().join(", "));
-        columns
-            .map(|columns| Partitions { columns, escaping })
-            .ok_or_else(|| OptionError::new("partition_by", expected()))
+        let indices = options.columns("partition_by", schema)?.unwrap_or_default();
+        let with_name = |index: usize| (index, schema.field(index).name().clone());
+        let columns = indices.into_iter().map(with_name).collect();
+        Ok(Partitions { columns, escaping })
     }
 
     /// Splits a batch by partition directory.

@@ -21,7 +21,7 @@ use super::parquet::ParquetBuffer;
 use super::partition::{Escaping, Partitions};
 use super::staged::{HandleEntry, StagedFile, io_error, read_handle, sync_directory, write_handle};
 use crate::batch::{RecordBatch, SchemaRef};
-use crate::connect::{ConnectError, OptionError, Options, Sink, SinkContext};
+use crate::connect::{ConnectError, OptionError, Options, Sink, SinkContext, SinkFactory};
 use crate::modes::Mode;
 
 pub(super) const PATH_EXPECTED: &str = "the absolute path of a directory, or s3://BUCKET/PREFIX";
@@ -69,20 +69,22 @@ impl SinkConfig {
             mode: mode.map_or(Ok(DEFAULT_MODE), |text| parse_mode(&text))?,
         })
     }
+}
 
-    pub(super) fn open(self, context: &SinkContext) -> Result<FileSink, ConnectError> {
+impl SinkFactory for SinkConfig {
+    fn open(self: Box<Self>, context: &SinkContext) -> Result<Box<dyn Sink>, ConnectError> {
         let encoder = self.format.encoder()?;
-        Ok(FileSink {
+        Ok(Box::new(FileSink {
             names: FileNames::new(context, "", encoder.extension()),
             encoder,
             attempt: context.attempt,
-            config: self,
+            config: *self,
             open_files: BTreeMap::new(),
             rolled: Vec::new(),
             restored: BTreeMap::new(),
             ended: false,
             has_directory: false,
-        })
+        }))
     }
 }
 
@@ -94,7 +96,7 @@ fn parse_mode(text: &str) -> Result<Mode, OptionError> {
 
 /// Writes rows to files with a two-phase commit.
 #[derive(Debug)]
-pub(super) struct FileSink {
+struct FileSink {
     config: SinkConfig,
     encoder: FileEncoder,
     names: FileNames,
@@ -154,12 +156,8 @@ impl FileSink {
 
     /// Rolls the files that `should_roll` selects.
     fn roll_files(&mut self, should_roll: impl Fn(&StagedFile) -> bool) {
-        let should_roll = self.open_files.iter().filter(|(_, staged)| should_roll(staged));
-        let should_roll: Vec<_> = should_roll.map(|(partition, _)| partition.clone()).collect();
-        let files = should_roll
-            .iter()
-            .filter_map(|partition| self.open_files.remove(partition));
-        self.rolled.extend(files);
+        let files = self.open_files.extract_if(.., |_, staged| should_roll(staged));
+        self.rolled.extend(files.map(|(_, staged)| staged));
     }
 
     /// Rolls back a partly written batch.
@@ -184,11 +182,12 @@ impl FileSink {
     }
 }
 
-fn files(directory: &Path, visit: &mut dyn FnMut(&Path)) -> io::Result<()> {
+/// Calls `visit` for each file in and below a directory.
+fn visit_files(directory: &Path, visit: &mut dyn FnMut(&Path)) -> io::Result<()> {
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
         if entry.file_type()?.is_dir() {
-            files(&entry.path(), visit)?;
+            visit_files(&entry.path(), visit)?;
         } else {
             visit(&entry.path());
         }
@@ -210,9 +209,9 @@ impl Sink for FileSink {
                 }
             }
         }
-        let (roll_bytes, ended) = (self.config.roll_bytes, self.rolled.len());
+        let (roll_bytes, rolled_before) = (self.config.roll_bytes, self.rolled.len());
         self.roll_files(|staged| staged.bytes() >= roll_bytes);
-        for staged in &mut self.rolled[ended..] {
+        for staged in &mut self.rolled[rolled_before..] {
             // The rows are accepted. A retriable failure to close is retried at the end of the epoch.
             if let Err(error @ ConnectError::Lost { .. }) = staged.close() {
                 return Err(error);
@@ -228,12 +227,9 @@ impl Sink for FileSink {
     fn prepare(&mut self, _epoch: u64) -> Result<Option<Vec<u8>>, ConnectError> {
         if !self.has_directory {
             // Report an unusable directory even before the first row arrives.
-            let has_directory = self
-                .config
-                .mode
-                .for_directories()
-                .create_directories(&self.config.directory);
-            has_directory.map_err(|error| io_error("create", &self.config.directory, error))?;
+            let SinkConfig { mode, directory, .. } = &self.config;
+            let created = mode.for_directories().create_directories(directory);
+            created.map_err(|error| io_error("create", directory, error))?;
             self.has_directory = true;
         }
         let (ended, roll_after) = (self.ended, self.config.roll_after);
@@ -272,7 +268,7 @@ impl Sink for FileSink {
         self.restored.values().try_for_each(HandleEntry::recover)?;
         self.restored.clear();
         let mut stale_files = Vec::new();
-        let listed = files(&self.config.directory, &mut |path| {
+        let listed = visit_files(&self.config.directory, &mut |path| {
             if self.is_stale_staged_file(path) {
                 stale_files.push(path.to_owned());
             }

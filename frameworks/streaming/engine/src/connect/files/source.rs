@@ -11,17 +11,20 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use super::arrivals::ArrivalTracker;
-use super::compressed::{Classification, CompressedLogs, is_gzip};
+use super::compressed::{CompressedLogs, is_gzip};
 use super::copytruncate::CopyTracker;
 use super::decoder::FileDecoder;
 use super::file_id::FileId;
 use super::glob::{GlobMatches, Pattern};
 use super::lines::stored_fingerprint;
 use super::source_file::SourceFile;
-use crate::connect::{ConnectError, Discovered, OptionError, Options, Outlook, Progress, ReadResult, Source, Split};
+use crate::connect::{
+    ConnectError, Discovered, Growth, OptionError, Options, Progress, ReadResult, Source, SourceContext, SourceFactory,
+    Split,
+};
 
 /// The pause after a directory listing, as a multiple of the time that the listing took. Listing thus takes at most 2 %
 /// of the time.
@@ -49,11 +52,13 @@ impl SourceConfig {
             bounded: options.flag("bounded", false)?,
         })
     }
+}
 
-    pub(super) fn open(mut self) -> Result<FileSource, ConnectError> {
+impl SourceFactory for SourceConfig {
+    fn open(mut self: Box<Self>, _: &SourceContext) -> Result<Box<dyn Source>, ConnectError> {
         self.decoder.load_schema()?;
-        Ok(FileSource {
-            config: self,
+        Ok(Box::new(FileSource {
+            config: *self,
             listing: SharedListing::default(),
             restored_splits: Vec::new(),
             next_listing: Instant::now(),
@@ -64,7 +69,7 @@ impl SourceConfig {
             compressed: CompressedLogs::default(),
             copies: CopyTracker::default(),
             last_warning: String::new(),
-        })
+        }))
     }
 }
 
@@ -82,19 +87,15 @@ struct Listing {
 }
 
 impl SharedListing {
-    fn lock(&self) -> MutexGuard<'_, Listing> {
-        self.0.lock()
-    }
-
     /// The current path of a split, if the pattern matches it.
     pub(super) fn get(&self, split: &str) -> Option<PathBuf> {
-        self.lock().paths.get(split).cloned()
+        self.0.lock().paths.get(split).cloned()
     }
 
     /// Records that a file could not be decoded, and returns for how long it has failed without a change.
     pub(super) fn failing_for(&self, split: String, metadata: &fs::Metadata) -> Duration {
         let now = ((metadata.len(), metadata.modified().ok()), Instant::now());
-        let mut listed = self.lock();
+        let mut listed = self.0.lock();
         let first = listed.failures.entry(split).or_insert(now);
         if first.0 != now.0 {
             *first = now;
@@ -110,7 +111,7 @@ impl SharedListing {
 
 /// Discovers and opens the files of a source.
 #[derive(Debug)]
-pub(super) struct FileSource {
+struct FileSource {
     config: SourceConfig,
     listing: SharedListing,
     /// The splits that were unfinished in the restored snapshot. They are read to their end even if their names no
@@ -162,8 +163,8 @@ impl Source for FileSource {
         Some(self.listed_at)
     }
 
-    fn outlook(&self, split: &str) -> Outlook {
-        self.arrivals.outlook(split)
+    fn growth(&self, split: &str) -> Growth {
+        self.arrivals.growth(split)
     }
 
     fn describe(&self, split: &str) -> String {
@@ -180,8 +181,8 @@ impl Source for FileSource {
         if position.is_none() && (self.compressed.is_copy(split) || self.copies.is_known_copy(split)) {
             return Ok(Box::new(SkippedCopy));
         }
-        let source_file = SourceFile::new(identity, self.listing.clone());
-        self.config.decoder.open(source_file, self.config.bounded, position)
+        let source_file = SourceFile::new(identity, self.listing.clone(), self.config.bounded);
+        self.config.decoder.open(source_file, position)
     }
 }
 
@@ -236,10 +237,10 @@ impl FileSource {
         paths_by_split.extend(uncompressed.map(|(split, path, _)| (split, path)));
         for (split, path, metadata) in compressed {
             match self.compressed.classify(&split, path, &metadata, &paths) {
-                Ok(Classification::Wait) => {}
+                Ok(false) => {}
                 // Skip a file that has vanished.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                Ok(_) | Err(_) => drop(paths_by_split.insert(split, path.clone())),
+                Ok(true) | Err(_) => drop(paths_by_split.insert(split, path.clone())),
             }
         }
         if let Some(error) = error {
@@ -264,14 +265,10 @@ impl FileSource {
             true => self.describe_no_match(directory)?,
             false => None,
         };
-        let mut splits: Vec<String> = paths_by_split.keys().cloned().collect();
-        splits.extend(
-            self.restored_splits
-                .iter()
-                .filter(|split| !paths_by_split.contains_key(*split))
-                .cloned(),
-        );
-        let mut listed = self.listing.lock();
+        let restored = self.restored_splits.iter();
+        let unlisted = restored.filter(|split| !paths_by_split.contains_key(*split));
+        let splits = paths_by_split.keys().chain(unlisted).cloned().collect();
+        let mut listed = self.listing.0.lock();
         listed.failures.retain(|split, _| paths_by_split.contains_key(split));
         listed.paths = paths_by_split.into_iter().collect();
         Ok(Discovered {
@@ -297,10 +294,7 @@ impl FileSource {
         };
         match directory.is_dir() && !self.config.bounded {
             true => Ok(Some(status)),
-            false => Err(ConnectError::Again {
-                what: status,
-                source: None,
-            }),
+            false => Err(ConnectError::retriable_msg(status)),
         }
     }
 }

@@ -21,6 +21,8 @@ const INCOMPLETE_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) struct SourceFile {
     storage: Storage,
     pub(super) path: PathBuf,
+    /// True if the file is read only to its current end, and not followed.
+    pub(super) bounded: bool,
 }
 
 #[derive(Debug)]
@@ -38,10 +40,11 @@ pub(super) enum OpenFile {
 }
 
 impl SourceFile {
-    pub(super) fn new(identity: FileId, listing: SharedListing) -> SourceFile {
+    pub(super) fn new(identity: FileId, listing: SharedListing, bounded: bool) -> SourceFile {
         SourceFile {
             storage: Storage::Local(identity, listing),
             path: PathBuf::new(),
+            bounded,
         }
     }
 
@@ -50,6 +53,7 @@ impl SourceFile {
         SourceFile {
             storage: Storage::Object(contents),
             path: url.into(),
+            bounded: true,
         }
     }
 
@@ -58,43 +62,47 @@ impl SourceFile {
     }
 
     /// Classifies an error of the operating system or of a decompressor.
-    pub(super) fn read_error(&self, error: io::Error, bounded: bool) -> ConnectError {
+    pub(super) fn read_error(&self, error: io::Error) -> ConnectError {
         match error.kind() {
             _ if error.raw_os_error().is_some() => self.io_error(error),
-            io::ErrorKind::UnexpectedEof => self.incomplete_error(error, bounded),
-            _ => self.corrupt_error(error, bounded),
+            io::ErrorKind::UnexpectedEof => self.incomplete_error(error),
+            _ => self.corrupt_error(error),
         }
     }
 
     /// The error for content that cannot be decoded. It is retriable until the unchanged file has failed for
     /// [`CORRUPT_TIMEOUT`].
-    pub(super) fn corrupt_error(&self, error: impl Into<BoxError>, bounded: bool) -> ConnectError {
-        self.decode_failure("the file is corrupt", error.into(), CORRUPT_TIMEOUT, bounded)
+    pub(super) fn corrupt_error(&self, error: impl Into<BoxError>) -> ConnectError {
+        self.decode_failure("the file is corrupt", error.into(), CORRUPT_TIMEOUT)
     }
 
     /// The error for content that ends too early.
-    pub(super) fn incomplete_error(&self, error: impl Into<BoxError>, bounded: bool) -> ConnectError {
-        let timeout = if bounded { CORRUPT_TIMEOUT } else { INCOMPLETE_TIMEOUT };
-        self.decode_failure("the file is truncated", error.into(), timeout, bounded)
+    pub(super) fn incomplete_error(&self, error: impl Into<BoxError>) -> ConnectError {
+        let timeout = if self.bounded {
+            CORRUPT_TIMEOUT
+        } else {
+            INCOMPLETE_TIMEOUT
+        };
+        self.decode_failure("the file is truncated", error.into(), timeout)
     }
 
-    fn decode_failure(&self, message: &str, error: BoxError, timeout: Duration, bounded: bool) -> ConnectError {
+    fn decode_failure(&self, message: &str, error: BoxError, timeout: Duration) -> ConnectError {
         let is_permanent = match &self.storage {
             Storage::Local(identity, listing) => std::fs::metadata(&self.path)
                 .is_ok_and(|metadata| listing.failing_for(identity.split(), &metadata) >= timeout),
             Storage::Object(_) => true,
         };
         match is_permanent {
-            true => self.mismatch_error(message, error, bounded),
+            true => self.mismatch_error(message, error),
             false => self.io_error(error),
         }
     }
 
     /// The error for a file that cannot be read as the source declares it. It fails the job if the source is `bounded`
     /// (reads a fixed set of files). Otherwise the job continues with its other files, and retries this file.
-    pub(super) fn mismatch_error(&self, message: &str, cause: impl Into<BoxError>, bounded: bool) -> ConnectError {
+    pub(super) fn mismatch_error(&self, message: &str, cause: impl Into<BoxError>) -> ConnectError {
         let message = format!("{}: {message}", self.path.display());
-        match bounded {
+        match self.bounded {
             true => ConnectError::fatal(message, cause),
             false => ConnectError::permanent(message, cause),
         }
@@ -150,9 +158,9 @@ impl SourceFile {
     }
 
     /// Handles a file that vanished after `offset` bytes. That is an error only for a `bounded` source.
-    pub(super) fn vanished(&self, offset: u64, bounded: bool) -> Result<(), ConnectError> {
+    pub(super) fn vanished(&self, offset: u64) -> Result<(), ConnectError> {
         let error = self.vanished_error(&format!("{offset} bytes"));
-        if bounded {
+        if self.bounded {
             return Err(error);
         }
         // A log was rotated and removed while the job was not reading it.

@@ -2,7 +2,7 @@
 
 use super::source_file::SourceFile;
 use crate::batch::{RecordBatch, SchemaRef};
-use crate::connect::{ConnectError, OptionError, Progress, ReadResult, Split};
+use crate::connect::{ConnectError, OptionError, Split};
 use crate::format::Columns;
 
 pub(super) fn columns(_: &Columns) -> Result<Columns, OptionError> {
@@ -12,23 +12,8 @@ pub(super) fn columns(_: &Columns) -> Result<Columns, OptionError> {
     ))
 }
 
-#[derive(Debug)]
-pub(super) enum ParquetRows {}
-
-impl ParquetRows {
-    pub(super) fn open(_: SourceFile, _: &Columns, _: bool, _: Option<&[u8]>) -> Result<ParquetRows, ConnectError> {
-        Err(ConnectError::permanent_msg(UNSUPPORTED))
-    }
-}
-
-impl Split for ParquetRows {
-    fn read(&mut self, _: usize, _: &mut ReadResult) -> Result<Progress, ConnectError> {
-        match *self {}
-    }
-
-    fn position(&self) -> Vec<u8> {
-        match *self {}
-    }
+pub(super) fn open(_: SourceFile, _: &Columns, _: Option<&[u8]>) -> Result<Box<dyn Split>, ConnectError> {
+    Err(ConnectError::permanent_msg(UNSUPPORTED))
 }
 
 #[derive(Debug)]

@@ -15,7 +15,9 @@ use std::sync::Arc;
 
 use self::numbers::RowNumbers;
 use self::rate_limit::{RateLimiter, Ticker};
-use super::{ConnectError, Discovered, OptionError, Options, Progress, ReadResult, Source, SourceContext, Split};
+use super::{
+    ConnectError, Discovered, OptionError, Options, Progress, ReadResult, Source, SourceContext, SourceFactory, Split,
+};
 use crate::batch::{SchemaRef, batch_with_rows};
 
 /// Generates the columns for a range of row numbers.
@@ -58,17 +60,19 @@ impl Config {
             rate,
         })
     }
+}
 
-    pub(super) fn open(self, context: &SourceContext) -> Generator {
-        Generator {
+impl SourceFactory for Config {
+    fn open(self: Box<Self>, context: &SourceContext) -> Result<Box<dyn Source>, ConnectError> {
+        Ok(Box::new(Generator {
             _ticker: self.rate.map(|_| Ticker::start(context.waker.clone())),
-            config: self,
-        }
+            config: *self,
+        }))
     }
 }
 
 #[derive(Debug)]
-pub(super) struct Generator {
+struct Generator {
     config: Config,
     _ticker: Option<Ticker>,
 }
@@ -119,11 +123,8 @@ impl Split for GeneratorSplit {
         if self.next >= self.end {
             return Ok(Progress::End);
         }
-        let due = self
-            .rate_limiter
-            .as_ref()
-            .map_or(u64::MAX, RateLimiter::due)
-            .min(self.end);
+        let due = self.rate_limiter.as_ref().map_or(u64::MAX, RateLimiter::due);
+        let due = due.min(self.end);
         let count = due.saturating_sub(self.next).min(rows_max as u64);
         if count == 0 {
             return Ok(Progress::Waiting);
@@ -135,10 +136,12 @@ impl Split for GeneratorSplit {
         result.bytes += batch.get_array_memory_size() as u64;
         result.batches.push(batch);
         self.next += count;
-        Ok(if due > self.next {
+        Ok(if self.next < due {
             Progress::More
+        } else if self.next < self.end {
+            Progress::Waiting
         } else {
-            self.idle_progress()
+            Progress::End
         })
     }
 
@@ -154,15 +157,6 @@ impl Split for GeneratorSplit {
 
     fn position(&self) -> Vec<u8> {
         self.next.to_le_bytes().to_vec()
-    }
-}
-
-impl GeneratorSplit {
-    fn idle_progress(&self) -> Progress {
-        match self.next >= self.end {
-            true => Progress::End,
-            false => Progress::Waiting,
-        }
     }
 }
 

@@ -143,14 +143,16 @@ pub(super) struct Accept {
 }
 
 impl HttpClient {
-    /// Sends a request once. Configured headers replace those of the request. `what` describes a failure.
+    /// Sends a request once. Configured headers replace those of the request. `describe_failure` builds the error message.
     pub(super) async fn send(
         &self,
         request: Request<Bytes>,
         accept: Accept,
-        what: impl Fn() -> String,
+        describe_failure: impl Fn() -> String,
     ) -> Result<Response<Vec<u8>>, Failure> {
-        let session = self.session().map_err(|error| ConnectError::permanent(what(), error))?;
+        let session = self
+            .session()
+            .map_err(|error| ConnectError::permanent(describe_failure(), error))?;
         let timeout = self.config.timeout;
         let exchange = tokio::time::timeout(timeout, session.exchange(request, accept.body_bytes_max));
         let timed_out = |_| RequestError::Transient(format!("the request timed out after {} ms", timeout.as_millis()));
@@ -158,9 +160,9 @@ impl HttpClient {
             Ok(response) if response.status().is_success() || accept.statuses.contains(&response.status()) => {
                 return Ok(response);
             }
-            Ok(response) => status_failure(&response, what()),
-            Err(error @ RequestError::Transient(_)) => ConnectError::retriable(what(), error).into(),
-            Err(error) => ConnectError::permanent(what(), error).into(),
+            Ok(response) => status_failure(&response, describe_failure()),
+            Err(error @ RequestError::Transient(_)) => ConnectError::retriable(describe_failure(), error).into(),
+            Err(error) => ConnectError::permanent(describe_failure(), error).into(),
         };
         self.session.lock().take_if(|current| Arc::ptr_eq(current, &session));
         Err(failure)
@@ -198,15 +200,15 @@ impl Session {
     }
 }
 
-fn status_failure<T>(response: &Response<T>, what: String) -> Failure {
+fn status_failure<T>(response: &Response<T>, message: String) -> Failure {
     let status = response.status();
     let cause = format!("the server responded with {status}");
     let is_transient =
         status.is_server_error() || [StatusCode::REQUEST_TIMEOUT, StatusCode::TOO_MANY_REQUESTS].contains(&status);
     Failure {
         error: match is_transient {
-            true => ConnectError::retriable(what, cause),
-            false => ConnectError::permanent(what, cause),
+            true => ConnectError::retriable(message, cause),
+            false => ConnectError::permanent(message, cause),
         },
         retry_after: retry_after(response),
     }

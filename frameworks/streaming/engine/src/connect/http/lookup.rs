@@ -55,10 +55,7 @@ impl LookupConfig {
             url.append_missing(&columns.keys);
         }
         let expected = format!("a number of requests from 1 to {CONCURRENCY_MAX}");
-        let concurrency = options.parsed("concurrency", &expected)?.unwrap_or(16);
-        if !(1..=CONCURRENCY_MAX).contains(&concurrency) {
-            return Err(OptionError::new("concurrency", expected));
-        }
+        let concurrency = options.in_range("concurrency", 1..=CONCURRENCY_MAX, &expected)?;
         options.choice("format", &[("json", ())])?;
         // Requests and responses share the option `timestamps`.
         let timestamps = options.clone().text("timestamps");
@@ -66,7 +63,7 @@ impl LookupConfig {
         let body = Encoding::parse(&columns.keys, &mut key_options.clone())?;
         Ok(LookupConfig {
             client: ClientConfig::parse(&url.base, options)?,
-            concurrency,
+            concurrency: concurrency.unwrap_or(16),
             messages: Messages {
                 url,
                 timestamps: Timestamps::parse(&mut key_options)?,
@@ -109,11 +106,11 @@ impl Backend for HttpBackend {
                 statuses: KEY_STATUSES,
                 body_bytes_max: self.messages.decoding.record_bytes_max(),
             };
-            let what = || {
+            let describe_failure = || {
                 let key = row_text(keys, 0..keys.num_columns(), 0);
                 format!("failed to look up {key} at {}", origin(&self.messages.url.base))
             };
-            let response = self.client.send(request, accept, what).await?;
+            let response = self.client.send(request, accept, describe_failure).await?;
             Ok(self.messages.decode(keys, &response))
         })
     }

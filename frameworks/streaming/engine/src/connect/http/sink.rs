@@ -15,7 +15,7 @@ use crate::batch::{RecordBatch, SchemaRef};
 use crate::connect::network::Background;
 use crate::connect::outbox::{Outbox, OutboxReceiver, outbox};
 use crate::connect::retry::retry;
-use crate::connect::{ConnectError, OptionError, Options, Sink, SinkContext};
+use crate::connect::{ConnectError, OptionError, Options, Sink, SinkContext, SinkFactory};
 use crate::format::{Encoder, Encoding, Records};
 use crate::job_id;
 
@@ -41,8 +41,10 @@ impl SinkConfig {
             url,
         })
     }
+}
 
-    pub(in crate::connect) fn open(self, context: &SinkContext) -> Result<HttpSink, ConnectError> {
+impl SinkFactory for SinkConfig {
+    fn open(self: Box<Self>, context: &SinkContext) -> Result<Box<dyn Sink>, ConnectError> {
         let (outbox, outgoing) = outbox();
         let mut headers = HeaderMap::new();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static(self.encoding.media_type()));
@@ -55,29 +57,24 @@ impl SinkConfig {
             ("proffer-restored-epoch", context.restored.to_string()),
         ] {
             // Sink names may contain characters that are invalid in a header.
-            let value: String = value
-                .chars()
-                .map(|c| if matches!(c, ' '..='~') { c } else { '_' })
-                .collect();
+            let value = value.replace(|c| !matches!(c, ' '..='~'), "_");
             if let Ok(value) = HeaderValue::from_str(&value) {
                 headers.insert(HeaderName::from_static(name), value);
             }
         }
-        let encoder = self.encoding.encoder();
-        let header = self.encoding.has_header();
         let sender = RequestSender {
             url: self.url,
             headers,
             client: self.client.open()?,
         };
-        Ok(HttpSink {
-            encoder,
-            header,
+        Ok(Box::new(HttpSink {
+            encoder: self.encoding.encoder(),
+            header: self.encoding.header_line(),
             outbox,
             epoch: context.restored.saturating_add(1),
             batch_number: 0,
             _background: Background::start("http", sender.run(outgoing))?,
-        })
+        }))
     }
 }
 
@@ -92,10 +89,10 @@ fn without_user_info(url: String) -> String {
 
 /// Encodes batches, and queues them for the background thread.
 #[derive(Debug)]
-pub(in crate::connect) struct HttpSink {
+struct HttpSink {
     encoder: Box<dyn Encoder>,
-    /// True if each body starts with a header line.
-    header: bool,
+    /// The header line that starts each body, or empty.
+    header: Vec<u8>,
     outbox: Outbox<QueuedRequest>,
     epoch: u64,
     batch_number: u64,
@@ -113,15 +110,12 @@ impl Sink for HttpSink {
     fn write(&mut self, batch: &RecordBatch) -> Result<(), ConnectError> {
         self.outbox.push(|| {
             let mut records = Records::default();
-            if self.header {
-                self.encoder.header(&mut records);
-            }
             self.encoder.encode(batch, &mut records);
             self.batch_number += 1;
             QueuedRequest {
                 epoch: self.epoch,
                 batch_number: self.batch_number,
-                body: records.bytes().to_vec().into(),
+                body: [&self.header, records.bytes()].concat().into(),
             }
         })
     }
@@ -146,9 +140,9 @@ struct RequestSender {
 
 impl RequestSender {
     async fn run(self, mut outgoing: OutboxReceiver<QueuedRequest>) {
-        let what = || format!("failed to post to {}", origin(&self.url));
+        let describe_failure = || format!("failed to post to {}", origin(&self.url));
         while let Some(queued) = outgoing.next().await {
-            let post = || self.client.send(self.request(&queued), ACCEPT, what);
+            let post = || self.client.send(self.request(&queued), ACCEPT, describe_failure);
             let on_error = |error: ConnectError| {
                 let cause = error.source().map(with_causes).unwrap_or_default();
                 outgoing.record_error(error.to_string(), &cause);

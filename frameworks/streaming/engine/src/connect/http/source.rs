@@ -14,22 +14,21 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
 use hyper::body::{Body, Incoming};
-use hyper::header::{ALLOW, CONTENT_ENCODING, HeaderName, RETRY_AFTER};
+use hyper::header::{ALLOW, CONTENT_ENCODING, HeaderName, HeaderValue, RETRY_AFTER};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::timeout;
 
-use crate::connect::network::{Address, Background, Listener};
+use crate::connect::network::{Address, Background, LastError, Listener};
 use crate::connect::{
-    ConnectError, Discovered, OptionError, Options, Progress, ReadResult, Rejected, Source, SourceContext, Split, Waker,
+    ConnectError, Discovered, OptionError, Options, Progress, ReadResult, Source, SourceContext, SourceFactory, Split,
+    Waker,
 };
 use crate::format::{ArrayLines, Columns, Decoding, LinePosition, LineReader};
 
-const SPLIT: &str = "http";
 const CONNECTIONS_MAX: usize = 1_024;
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 /// The timeout for receiving a request.
@@ -50,18 +49,14 @@ pub(in crate::connect) struct SourceConfig {
 
 impl SourceConfig {
     pub(in crate::connect) fn parse(columns: &Columns, options: &mut Options) -> Result<SourceConfig, OptionError> {
-        let address = options.required("address", "tcp://HOST:PORT or unix:///PATH")?;
+        let address = Address::from_options(options)?;
         let expected = "a number of bytes from 1 to 1073741824";
-        let mut bytes = |key, default| {
-            let bytes = options.parsed(key, expected)?.unwrap_or(default);
-            let fits = (1..=1 << 30).contains(&bytes);
-            fits.then_some(bytes).ok_or_else(|| OptionError::new(key, expected))
-        };
-        let body_bytes_max = bytes("body_bytes_max", 16 << 20)?;
-        let queue_bytes_max = bytes("queue_bytes_max", 64 << 20)?.max(body_bytes_max);
+        let mut bytes = |key| options.in_range::<usize>(key, 1..=1 << 30, expected);
+        let body_bytes_max = bytes("body_bytes_max")?.unwrap_or(16 << 20);
+        let queue_bytes_max = bytes("queue_bytes_max")?.unwrap_or(64 << 20).max(body_bytes_max);
         let wait_ms = options.parsed("wait_ms", "a number of milliseconds")?;
         Ok(SourceConfig {
-            address: Address::parse("address", &address)?,
+            address,
             ack_on_commit: options
                 .choice("answer", &[("read", false), ("committed", true)])?
                 .unwrap_or(false),
@@ -71,39 +66,36 @@ impl SourceConfig {
             decoding: Decoding::parse_lines(columns, options)?,
         })
     }
+}
 
-    pub(in crate::connect) fn open(self, context: &SourceContext) -> HttpSource {
-        HttpSource {
-            config: self,
-            waker: context.waker.clone(),
-        }
+impl SourceFactory for SourceConfig {
+    fn open(self: Box<Self>, context: &SourceContext) -> Result<Box<dyn Source>, ConnectError> {
+        let (config, waker) = (*self, context.waker.clone());
+        Ok(Box::new(HttpSource { config, waker }))
     }
 }
 
 /// The HTTP source. It has a single split (unit of input), so only one worker listens.
 #[derive(Debug)]
-pub(in crate::connect) struct HttpSource {
+struct HttpSource {
     config: SourceConfig,
     waker: Waker,
 }
 
 impl Source for HttpSource {
     fn discover(&mut self) -> Result<Discovered, ConnectError> {
-        Ok(Discovered {
-            splits: vec![SPLIT.to_owned()],
-            complete: true,
-        })
+        Ok(Discovered::single("http"))
     }
 
     fn open(&mut self, _split: &str, _position: Option<&[u8]>) -> Result<Box<dyn Split>, ConnectError> {
         let (requests, received) = mpsc::unbounded_channel();
-        let listen_error = Arc::default();
+        let listen_error = LastError::default();
         let server = Arc::new(Server {
             capacity: Arc::new(Semaphore::new(self.config.queue_bytes_max.div_ceil(KIB))),
             config: self.config.clone(),
             requests,
             waker: self.waker.clone(),
-            listen_error: Arc::clone(&listen_error),
+            listen_error: listen_error.clone(),
         });
         Ok(Box::new(RequestSplit {
             config: self.config.clone(),
@@ -125,15 +117,13 @@ struct ReceivedRequest {
     capacity: OwnedSemaphorePermit,
 }
 
-type ListenError = Arc<Mutex<Option<io::Error>>>;
-
 /// The HTTP server, which runs on a background thread.
 struct Server {
     config: SourceConfig,
     requests: mpsc::UnboundedSender<ReceivedRequest>,
     capacity: Arc<Semaphore>,
     waker: Waker,
-    listen_error: ListenError,
+    listen_error: LastError,
 }
 
 type HttpResponse = Response<Full<Bytes>>;
@@ -146,9 +136,7 @@ fn respond(status: StatusCode, text: &str) -> HttpResponse {
 
 fn respond_with_header(status: StatusCode, text: &str, header: HeaderName, value: &'static str) -> HttpResponse {
     let mut response = respond(status, text);
-    response
-        .headers_mut()
-        .insert(header, hyper::header::HeaderValue::from_static(value));
+    response.headers_mut().insert(header, HeaderValue::from_static(value));
     response
 }
 
@@ -157,19 +145,17 @@ impl Server {
         loop {
             let error = match self.config.address.listen().await {
                 Ok(listener) => {
-                    self.set_listen_error(None);
+                    self.listen_error.clear();
+                    self.waker.wake();
                     self.accept(&listener).await
                 }
                 Err(error) => error,
             };
-            self.set_listen_error(Some(error));
+            let message = format!("failed to listen on {}", self.config.address);
+            self.listen_error.set(message, &error);
+            self.waker.wake();
             tokio::time::sleep(RETRY_BACKOFF).await;
         }
-    }
-
-    fn set_listen_error(&self, listen_error: Option<io::Error>) {
-        *self.listen_error.lock() = listen_error;
-        self.waker.wake();
     }
 
     /// Serves connections until `accept` fails.
@@ -238,19 +224,12 @@ impl Server {
             Ok(Err(error)) if error.is::<LengthLimitError>() => return too_large(),
             Ok(Err(error)) => return respond(StatusCode::BAD_REQUEST, &format!("{error}\n")),
             Err(_) => {
-                return respond(
-                    StatusCode::REQUEST_TIMEOUT,
-                    "timed out while receiving the request body\n",
-                );
+                let text = "timed out while receiving the request body\n";
+                return respond(StatusCode::REQUEST_TIMEOUT, text);
             }
         };
-        let (done, acknowledged) = oneshot::channel();
-        let posted = ReceivedRequest {
-            body,
-            ack: done,
-            capacity,
-        };
-        let sent = self.requests.send(posted).is_ok();
+        let (ack, acknowledged) = oneshot::channel();
+        let sent = self.requests.send(ReceivedRequest { body, ack, capacity }).is_ok();
         self.waker.wake();
         match sent && acknowledged.await.is_ok() {
             true => respond(StatusCode::OK, ""),
@@ -274,7 +253,7 @@ struct OpenRequest {
 struct RequestSplit {
     config: SourceConfig,
     received: mpsc::UnboundedReceiver<ReceivedRequest>,
-    listen_error: ListenError,
+    listen_error: LastError,
     current: Option<OpenRequest>,
     read: u64,
     /// The requests that wait for a commit, with their numbers.
@@ -334,16 +313,7 @@ impl Split for RequestSplit {
     fn read(&mut self, rows_max: usize, result: &mut ReadResult) -> Result<Progress, ConnectError> {
         let before = (result.batches.len(), result.rejected.len());
         let Some(mut current) = self.next(result) else {
-            return match &*self.listen_error.lock() {
-                None => Ok(Progress::Waiting),
-                Some(error) => {
-                    let error = io::Error::new(error.kind(), error.to_string());
-                    Err(ConnectError::retriable(
-                        format!("failed to listen on {}", self.config.address),
-                        error,
-                    ))
-                }
-            };
+            return self.listen_error.check().map(|()| Progress::Waiting);
         };
         let number = self.read + 1;
         let location = |position| format!("request {number}:{position}");
@@ -352,11 +322,11 @@ impl Split for RequestSplit {
             .read(rows_max, location, result)
             .unwrap_or_else(|decode_error| {
                 // Without a valid header, the whole request is rejected.
-                result.rejected.push(Rejected::new(
+                result.reject(
                     &decode_error,
                     location(LinePosition::BEGINNING),
                     current.reader.lines.partial(),
-                ));
+                );
                 false
             });
         current.has_records |= before != (result.batches.len(), result.rejected.len());
@@ -376,10 +346,8 @@ impl Split for RequestSplit {
         let Ok(read) = position.try_into().map(u64::from_le_bytes) else {
             return;
         };
-        while self.unacknowledged.front().is_some_and(|(number, _)| *number <= read) {
-            if let Some((_, ack)) = self.unacknowledged.pop_front() {
-                let _ = ack.send(());
-            }
+        while let Some((_, ack)) = self.unacknowledged.pop_front_if(|(number, _)| *number <= read) {
+            let _ = ack.send(());
         }
     }
 }

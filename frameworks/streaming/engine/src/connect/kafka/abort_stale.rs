@@ -112,12 +112,7 @@ async fn probe(kafka: &Kafka, transactions: &Transactions, committed: &[Prepared
     let workers = workers.unwrap_or(0).max(transactions.workers);
     for attempt in first_attempt..transactions.attempt {
         for first in (0..).step_by(PROBE_BATCH_SIZE) {
-            let name = |worker, slot| TransactionalId {
-                prefix: transactions.prefix.clone(),
-                attempt,
-                worker,
-                slot,
-            };
+            let name = |worker, slot| transactions.id(attempt, worker, slot);
             let mut pending: Vec<TransactionalId> = (first..first + PROBE_BATCH_SIZE)
                 .map(|worker| name(worker, 0))
                 .collect();

@@ -209,6 +209,11 @@ pub(super) fn is_unknown_topic(error: &KrafkaError) -> bool {
     }
 }
 
+/// Takes the option `lost`. Returns true if the job continues after Kafka has lost data.
+pub(super) fn skip_lost(options: &mut Options) -> Result<bool, OptionError> {
+    Ok(options.choice("lost", &[("fail", false), ("skip", true)])? == Some(true))
+}
+
 /// Parses a positive number of milliseconds.
 pub(super) fn duration(key: &'static str, options: &mut Options) -> Result<Option<Duration>, OptionError> {
     let ms = options.parsed(key, "a positive number of milliseconds")?;

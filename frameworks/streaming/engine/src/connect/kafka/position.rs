@@ -1,4 +1,4 @@
-//! The stored position of a Kafka partition.
+//! The read position in a Kafka partition, and its encoding in snapshots.
 
 use crate::connect::ConnectError;
 use crate::state::codec::Reader;

@@ -83,23 +83,14 @@ impl SerializerConfig {
 }
 
 fn parse_key(schema: &SchemaRef, options: &mut Options) -> Result<Key<Encoding>, OptionError> {
-    let Some(names) = options.text("key") else {
+    let Some(indices) = options.columns("key", schema)? else {
         return Ok(Key::None);
     };
-    let expected = || {
-        let names: Vec<_> = schema.fields().iter().map(|field| &**field.name()).collect();
-        OptionError::new(
-            "key",
-            format!("comma-separated column names out of {}", names.join(", ")),
-        )
-    };
-    let index = |name: &str| schema.index_of(name.trim()).map_err(|_| expected());
-    let indices = names.split(',').map(index).collect::<Result<Vec<_>, _>>()?;
     let format = options.choice("key_format", &["json", "avro", "protobuf"].map(|name| (name, name)))?;
     if let ([index], None) = (&indices[..], format) {
         return Ok(Key::Text(*index));
     }
-    let schema = Arc::new(schema.project(&indices).map_err(|_| expected())?);
+    let schema = Arc::new(schema.project(&indices).expect("the indices are within the schema"));
     let mut options = Options::new(format.map(|name| ("format".to_owned(), name.to_owned())));
     Ok(Key::Record(indices, Encoding::parse(&schema, &mut options)?))
 }

@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 
 use krafka::Compression;
 
-use super::cluster::{Cluster, duration};
+use super::cluster::{Cluster, duration, skip_lost};
 use super::serializer::{Serializer, SerializerConfig};
 use super::transactions::{PreparedTransaction, Transactions};
 use super::writer::{Settings, WriterHandle};
 use crate::batch::{RecordBatch, SchemaRef};
-use crate::connect::{ConnectError, OptionError, Options, Sink, SinkContext};
+use crate::connect::{ConnectError, OptionError, Options, Sink, SinkContext, SinkFactory};
 use crate::{changes, job_id};
 
 /// The default of the brokers' `transaction.max.timeout.ms`.
@@ -52,16 +52,16 @@ impl SinkConfig {
             exactly_once: options.choice("guarantee", &guarantees)?.unwrap_or(true),
             prefix: options.text("transactional_id").unwrap_or_else(|| "proffer".to_owned()),
             timeout: duration("transaction_timeout_ms", options)?.unwrap_or(TRANSACTION_TIMEOUT),
-            skip_lost: options
-                .choice("lost", &[("fail", false), ("skip", true)])?
-                .unwrap_or(false),
+            skip_lost: skip_lost(options)?,
             serializer: SerializerConfig::parse(schema, &topic, options)?,
             topic,
         })
     }
+}
 
+impl SinkFactory for SinkConfig {
     /// Opens the sink, and blocks until it is connected.
-    pub(in crate::connect) fn open(self, context: &SinkContext) -> Result<KafkaSink, ConnectError> {
+    fn open(self: Box<Self>, context: &SinkContext) -> Result<Box<dyn Sink>, ConnectError> {
         let prefix = format!("{}.{}.{}", self.prefix, context.job, context.sink);
         let transactions = Transactions {
             prefix,
@@ -78,20 +78,20 @@ impl SinkConfig {
             transactions: self.exactly_once.then_some(transactions),
             compression: self.compression,
         };
-        Ok(KafkaSink {
+        Ok(Box::new(KafkaSink {
             serializer: self.serializer.open()?,
             writer: WriterHandle::start(settings)?,
             timeout: self.exactly_once.then_some(self.timeout),
             open_since: None,
             prepared_since: VecDeque::new(),
             restored: Some(Vec::new()),
-        })
+        }))
     }
 }
 
 /// Encodes rows, and passes them to the producer thread.
 #[derive(Debug)]
-pub(in crate::connect) struct KafkaSink {
+struct KafkaSink {
     writer: WriterHandle,
     /// The transaction timeout, or `None` without transactions.
     timeout: Option<Duration>,
@@ -142,16 +142,12 @@ impl Sink for KafkaSink {
         let prepared: PreparedTransaction = serde_json::from_slice(handle).map_err(|error| {
             ConnectError::permanent("the snapshot contains an invalid Kafka transaction handle", error)
         })?;
-        let timeout = if self.restored.is_some() {
-            RESTORE_TIMEOUT
-        } else {
-            COMMIT_POLL_TIMEOUT
-        };
+        let timeout = self.restored.as_ref().map_or(COMMIT_POLL_TIMEOUT, |_| RESTORE_TIMEOUT);
         self.writer.commit(&prepared, timeout)?;
         self.prepared_since.retain(|(pending, _)| *pending != prepared);
-        self.restored
-            .iter_mut()
-            .for_each(|restored| restored.push(prepared.clone()));
+        if let Some(restored) = &mut self.restored {
+            restored.push(prepared);
+        }
         Ok(())
     }
 

@@ -9,13 +9,13 @@ use krafka::ConsumerRecord;
 use parking_lot::Mutex;
 use regex::Regex;
 
-use super::cluster::{Cluster, duration};
+use super::cluster::{Cluster, duration, skip_lost};
 use super::metadata_columns::ColumnLayout;
 use super::position::Position;
 use super::reader::{QueueHandle, QueuePoll, ReaderHandle, Settings, Start, Topics, parse_split};
 use super::schema_registry::{Registry, SchemaLookups};
 use crate::connect::{
-    ConnectError, Discovered, OptionError, Options, Progress, ReadResult, Rejected, Source, SourceContext, Split,
+    ConnectError, Discovered, OptionError, Options, Progress, ReadResult, Source, SourceContext, SourceFactory, Split,
 };
 use crate::format::{Batcher, Columns, DecodeError, Decoding};
 
@@ -35,10 +35,7 @@ impl SourceConfig {
     pub(in crate::connect) fn parse(columns: &Columns, options: &mut Options) -> Result<SourceConfig, OptionError> {
         let (layout, values) = ColumnLayout::new(columns, options.is("format", "debezium"))?;
         let expected = "a number of bytes, at least 65536";
-        let buffer_bytes = options.parsed("buffer_bytes", expected)?.unwrap_or(BUFFER_BYTES);
-        if buffer_bytes < 1 << 16 {
-            return Err(OptionError::new("buffer_bytes", expected));
-        }
+        let buffer_bytes = options.in_range("buffer_bytes", 65_536.., expected)?;
         let isolation = [("read_committed", true), ("read_uncommitted", false)];
         let settings = Settings {
             cluster: Cluster::parse(options)?,
@@ -47,10 +44,8 @@ impl SourceConfig {
             bounded: options.choice("end", &[("latest", true)])?.unwrap_or(false),
             committed_only: options.choice("isolation", &isolation)?.unwrap_or(true),
             discovery_interval: duration("look_ms", options)?.unwrap_or(DISCOVERY_INTERVAL),
-            buffer_bytes,
-            skip_lost: options
-                .choice("lost", &[("fail", false), ("skip", true)])?
-                .unwrap_or(false),
+            buffer_bytes: buffer_bytes.unwrap_or(BUFFER_BYTES),
+            skip_lost: skip_lost(options)?,
             group: options.text("group"),
             uses_timestamps: layout.uses_timestamps(),
         };
@@ -72,20 +67,22 @@ impl SourceConfig {
             registry,
         })
     }
+}
 
+impl SourceFactory for SourceConfig {
     /// Opens the source, and blocks until it is connected.
-    pub(in crate::connect) fn open(mut self, context: &SourceContext) -> Result<KafkaSource, ConnectError> {
+    fn open(mut self: Box<Self>, context: &SourceContext) -> Result<Box<dyn Source>, ConnectError> {
         let loaded = self.decoding.load_schema();
         self.decoding = loaded.map_err(|error| ConnectError::permanent("failed to load the schema", error))?;
         let lookups = |(registry, rejects_unknown)| Arc::new(Mutex::new(SchemaLookups::new(registry, rejects_unknown)));
         let reader = ReaderHandle::start(self.settings.clone(), context.waker.clone())?;
-        Ok(KafkaSource {
+        Ok(Box::new(KafkaSource {
             initial_splits: reader.splits(),
             reader,
             schemas: self.registry.take().map(lookups),
-            config: self,
+            config: *self,
             restored_splits: None,
-        })
+        }))
     }
 }
 
@@ -107,14 +104,11 @@ fn topics(options: &mut Options) -> Result<Topics, OptionError> {
 }
 
 fn start(options: &mut Options) -> Result<Start, OptionError> {
-    let Some(text) = options.text("start") else {
-        return Ok(Start::Earliest);
+    let text = match options.text("start").as_deref() {
+        None | Some("earliest") => return Ok(Start::Earliest),
+        Some("latest") => return Ok(Start::Latest),
+        Some(time) => time.to_owned(),
     };
-    match text.as_str() {
-        "earliest" => return Ok(Start::Earliest),
-        "latest" => return Ok(Start::Latest),
-        _ => {}
-    }
     let time = || arrow_cast::parse::string_to_timestamp_nanos(&text).map(|nanos| nanos.div_euclid(1_000_000));
     match text.parse().or_else(|_| time()) {
         Ok(time) if time >= 0 => Ok(Start::At(time)),
@@ -127,7 +121,7 @@ fn start(options: &mut Options) -> Result<Start, OptionError> {
 
 /// Discovers and opens the partitions of a source.
 #[derive(Debug)]
-pub(in crate::connect) struct KafkaSource {
+struct KafkaSource {
     config: SourceConfig,
     reader: ReaderHandle,
     schemas: Option<Arc<Mutex<SchemaLookups>>>,
@@ -140,14 +134,9 @@ pub(in crate::connect) struct KafkaSource {
 impl Source for KafkaSource {
     fn begun(&mut self, splits: &[&str]) {
         let topics = &self.config.settings.topics;
-        let is_subscribed = |split: &&&str| parse_split(split).is_some_and(|(topic, _)| topics.contains(topic));
-        self.restored_splits = Some(
-            splits
-                .iter()
-                .filter(is_subscribed)
-                .map(|split| (**split).to_owned())
-                .collect(),
-        );
+        let is_subscribed = |split: &&str| parse_split(split).is_some_and(|(topic, _)| topics.contains(topic));
+        let subscribed = splits.iter().copied().filter(is_subscribed);
+        self.restored_splits = Some(subscribed.map(str::to_owned).collect());
     }
 
     fn discover(&mut self) -> Result<Discovered, ConnectError> {
@@ -345,9 +334,7 @@ impl KafkaSplit {
                 let decode_error = checked
                     .err()
                     .unwrap_or_else(|| DecodeError::new("the record has no value"));
-                decoded
-                    .rejected
-                    .push(Rejected::new(&decode_error, location(), value.unwrap_or_default()));
+                decoded.reject(&decode_error, location(), value.unwrap_or_default());
             }
         }
         row_counts(&self.batcher, decoded) != before

@@ -71,6 +71,17 @@ pub(super) struct Transactions {
     pub(super) reuses_id: bool,
 }
 
+impl Transactions {
+    pub(super) fn id(&self, attempt: u64, worker: usize, slot: usize) -> TransactionalId {
+        TransactionalId {
+            prefix: self.prefix.clone(),
+            attempt,
+            worker,
+            slot,
+        }
+    }
+}
+
 /// The components of a transactional id.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) struct TransactionalId {

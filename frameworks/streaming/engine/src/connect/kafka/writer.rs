@@ -316,10 +316,9 @@ impl Writer {
                 let aborted =
                     abort_stale::abort_earlier_runs(&writer.kafka, transactions, &writer.settings.topic).await;
                 // Do not warn about a server that cannot list transactions.
-                aborted
-                    .err()
-                    .filter(KrafkaError::is_retriable)
-                    .inspect(warn_abort_failed);
+                if let Some(error) = aborted.err().filter(KrafkaError::is_retriable) {
+                    warn_abort_failed(&error);
+                }
             }
             writer.acquire_slot().await?;
         } else {
@@ -373,12 +372,7 @@ impl Writer {
         let transactions = transactions.ok_or_else(|| {
             ConnectError::permanent_msg("internal error: an at-least-once sink tried to begin a transaction")
         })?;
-        let name = TransactionalId {
-            prefix: transactions.prefix.clone(),
-            attempt: transactions.attempt,
-            worker: transactions.worker,
-            slot: index,
-        };
+        let name = transactions.id(transactions.attempt, transactions.worker, index);
         let builder = self.builder().transaction_timeout(transactions.timeout);
         let producer = builder.build_transactional(name.id()).await;
         let producer = producer.map_err(|error| self.init_error(error))?;
@@ -515,15 +509,10 @@ impl Writer {
             slot.commit_in_flight |= commit_in_flight;
         }
         let id = prepared.name.id();
+        let skip_lost = matches!(self.settings.transactions, Some(Transactions { skip_lost: true, .. }));
         match committed.map_err(|error| classify_error(format!("failed to commit Kafka transaction {id}"), error))? {
             CommitOutcome::Committed => {}
-            CommitOutcome::Aborted(why)
-                if self
-                    .settings
-                    .transactions
-                    .as_ref()
-                    .is_some_and(|settings| settings.skip_lost) =>
-            {
+            CommitOutcome::Aborted(why) if skip_lost => {
                 tracing::warn!(
                     transaction = id,
                     why,

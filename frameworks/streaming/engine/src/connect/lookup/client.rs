@@ -84,14 +84,14 @@ impl KeyQueue {
         if self.rest.is_none() {
             self.rest = Some(self.receiver.recv().await?);
         }
-        let (mut parts, mut room) = (Vec::new(), keys_max);
-        while room > 0
+        let (mut parts, mut remaining) = (Vec::new(), keys_max);
+        while remaining > 0
             && let Some(batch) = self.rest.take().or_else(|| self.receiver.try_recv().ok())
         {
-            let taken = room.min(batch.num_rows());
+            let taken = remaining.min(batch.num_rows());
             parts.push(batch.slice(0, taken));
             self.rest = (taken < batch.num_rows()).then(|| batch.slice(taken, batch.num_rows() - taken));
-            room -= taken;
+            remaining -= taken;
         }
         Some(concat_batches(parts[0].schema_ref(), &parts).expect("all keys have one schema"))
     }

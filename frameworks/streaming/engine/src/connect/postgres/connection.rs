@@ -228,28 +228,28 @@ pub(super) fn quote(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
 }
 
-/// Classifies an error of the client. `what` is the failed operation.
-pub(super) fn classify(what: impl Into<String>, error: tokio_postgres::Error) -> ConnectError {
+/// Classifies an error of the client. `operation` says what failed.
+pub(super) fn classify(operation: impl Into<String>, error: tokio_postgres::Error) -> ConnectError {
     if let Some(error) = error.as_db_error() {
-        return classify_code(what, error.code().code(), describe(error));
+        return classify_code(operation, error.code().code(), describe(error));
     }
     let is_io = std::error::Error::source(&error).is_some_and(|cause| cause.is::<io::Error>());
     if is_io || error.is_closed() {
-        ConnectError::retriable(what, error)
+        ConnectError::retriable(operation, error)
     } else {
-        ConnectError::permanent(what, error)
+        ConnectError::permanent(operation, error)
     }
 }
 
 /// Classifies an error of the server by its SQLSTATE.
-pub(super) fn classify_code(what: impl Into<String>, code: &str, message: String) -> ConnectError {
+pub(super) fn classify_code(operation: impl Into<String>, code: &str, message: String) -> ConnectError {
     // Connection failures, deadlocks and serialization failures, lack of resources, shutdowns and cancellations, and
     // I/O errors. Then a standby before its promotion, an object in use, and a lock timeout.
     let is_retriable = ["08", "40", "53", "57", "58", "25006", "55006", "55P03"];
     if is_retriable.iter().any(|prefix| code.starts_with(prefix)) {
-        ConnectError::retriable(what, message)
+        ConnectError::retriable(operation, message)
     } else {
-        ConnectError::permanent(what, message)
+        ConnectError::permanent(operation, message)
     }
 }
 

@@ -11,18 +11,19 @@ use std::time::Duration;
 use futures_util::TryStreamExt as _;
 use futures_util::future::BoxFuture;
 use tokio::sync::Mutex;
-use tokio_postgres::types::{FromSql, Type};
+use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Row, Statement};
 
 use super::catalog::Table;
 use super::connection::{Database, TableName, classify, quote};
 use super::decode::ColumnDecoder;
 use super::encode::{ArrayParameter, array_type, wire_type};
+use super::raw::Raw;
 use crate::batch::{ROWS_MAX, RecordBatch, row_text};
 use crate::connect::lookup::{Backend, BackendConfig, Found, Limits, LookupColumns};
 use crate::connect::network::parse_timeout;
 use crate::connect::retry::Failure;
-use crate::connect::{BoxError, ConnectError, OptionError, Options};
+use crate::connect::{ConnectError, OptionError, Options};
 use crate::encoding::patterns::Patterns;
 use crate::encoding::rows::BatchBuilder;
 use crate::format::BATCH_BYTES_MAX;
@@ -229,8 +230,8 @@ impl Session {
             return Err(DecodeError::too_long(ROW_BYTES_MAX));
         }
         for (column, decoder) in self.decoders.iter_mut().enumerate() {
-            let value: Option<Binary<'_>> = row.get(column + 1);
-            decoder.append(&mut self.builder, column, value.map(|Binary(bytes)| bytes))?;
+            let value: Option<Raw<'_>> = row.get(column + 1);
+            decoder.append(&mut self.builder, column, value.map(|Raw(bytes)| bytes))?;
         }
         self.builder.end()
     }
@@ -248,18 +249,5 @@ fn check_unique(keys: &RecordBatch, found: &Found) -> Result<(), String> {
             "the primary key {} has more than one row",
             row_text(keys, 0..keys.num_columns(), *position)
         )),
-    }
-}
-
-/// A value of any type, in the binary format.
-struct Binary<'a>(&'a [u8]);
-
-impl<'a> FromSql<'a> for Binary<'a> {
-    fn from_sql(_: &Type, bytes: &'a [u8]) -> Result<Self, BoxError> {
-        Ok(Binary(bytes))
-    }
-
-    fn accepts(_: &Type) -> bool {
-        true
     }
 }

@@ -1,4 +1,4 @@
-//! The PostgreSQL connector.
+//! The `postgres` connector: a change data capture source, an exactly-once sink, and lookup tables.
 
 mod catalog;
 mod connection;
@@ -6,6 +6,7 @@ mod decode;
 mod encode;
 pub(super) mod lookup;
 mod numeric;
+mod raw;
 mod replication;
 mod sink;
 

@@ -12,7 +12,7 @@ use tokio::io::AsyncWriteExt;
 use crate::batch::{RecordBatch, SchemaRef};
 use crate::connect::network::{Address, Background, Stream};
 use crate::connect::outbox::{Outbox, OutboxReceiver, outbox};
-use crate::connect::{ConnectError, OptionError, Options, Sink};
+use crate::connect::{ConnectError, OptionError, Options, Sink, SinkContext, SinkFactory};
 use crate::format::{Encoder, Encoding, Records};
 
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
@@ -26,36 +26,32 @@ pub(in crate::connect) struct SinkConfig {
 
 impl SinkConfig {
     pub(in crate::connect) fn parse(schema: &SchemaRef, options: &mut Options) -> Result<SinkConfig, OptionError> {
-        let address = options.required("address", "tcp://HOST:PORT or unix:///PATH")?;
         Ok(SinkConfig {
-            address: Address::parse("address", &address)?,
+            address: Address::from_options(options)?,
             encoding: Encoding::parse_lines(schema, options)?,
         })
     }
+}
 
-    pub(in crate::connect) fn open(self) -> Result<SocketSink, ConnectError> {
+impl SinkFactory for SinkConfig {
+    fn open(self: Box<Self>, _: &SinkContext) -> Result<Box<dyn Sink>, ConnectError> {
         let (outbox, outgoing) = outbox();
-        let mut encoder = self.encoding.encoder();
-        let mut header = Records::default();
-        if self.encoding.has_header() {
-            encoder.header(&mut header);
-        }
         let sender = Sender {
             address: self.address,
-            header: header.bytes().to_vec(),
+            header: self.encoding.header_line(),
             stream: None,
         };
-        Ok(SocketSink {
-            encoder,
+        Ok(Box::new(SocketSink {
+            encoder: self.encoding.encoder(),
             outbox,
             _background: Background::start("socket", sender.run(outgoing))?,
-        })
+        }))
     }
 }
 
 /// Encodes batches, and queues them for the background thread.
 #[derive(Debug)]
-pub(in crate::connect) struct SocketSink {
+struct SocketSink {
     encoder: Box<dyn Encoder>,
     outbox: Outbox<Records>,
     _background: Background,

@@ -8,15 +8,15 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use proffer_units::backoff::Backoff;
 use tokio::io::AsyncReadExt;
 use tokio::sync::{Semaphore, mpsc};
 
 use crate::batch::ROWS_MAX;
-use crate::connect::network::{Address, Background, Stream};
+use crate::connect::network::{Address, Background, LastError, Stream};
 use crate::connect::{
-    ConnectError, Discovered, OptionError, Options, Progress, ReadResult, Rejected, Source, SourceContext, Split, Waker,
+    ConnectError, Discovered, OptionError, Options, Progress, ReadResult, Source, SourceContext, SourceFactory, Split,
+    Waker,
 };
 use crate::format::{Columns, Decoding, LineReader};
 
@@ -27,7 +27,6 @@ const BYTES_PER_READ: u64 = 1 << 20;
 const CONNECTIONS_MAX: usize = 256;
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(2);
-const SPLIT: &str = "socket";
 
 #[derive(Debug, Clone)]
 pub(in crate::connect) struct SourceConfig {
@@ -40,36 +39,32 @@ pub(in crate::connect) struct SourceConfig {
 
 impl SourceConfig {
     pub(in crate::connect) fn parse(columns: &Columns, options: &mut Options) -> Result<SourceConfig, OptionError> {
-        let address = options.required("address", "tcp://HOST:PORT or unix:///PATH")?;
         Ok(SourceConfig {
-            address: Address::parse("address", &address)?,
+            address: Address::from_options(options)?,
             listen: options.flag("listen", false)?,
             bounded: options.flag("bounded", false)?,
             decoding: Decoding::parse_lines(columns, options)?,
         })
     }
+}
 
-    pub(in crate::connect) fn open(self, context: &SourceContext) -> SocketSource {
-        SocketSource {
-            config: self,
-            waker: context.waker.clone(),
-        }
+impl SourceFactory for SourceConfig {
+    fn open(self: Box<Self>, context: &SourceContext) -> Result<Box<dyn Source>, ConnectError> {
+        let (config, waker) = (*self, context.waker.clone());
+        Ok(Box::new(SocketSource { config, waker }))
     }
 }
 
 /// The socket source. It has a single split (unit of input), so only one worker listens or connects.
 #[derive(Debug)]
-pub(in crate::connect) struct SocketSource {
+struct SocketSource {
     config: SourceConfig,
     waker: Waker,
 }
 
 impl Source for SocketSource {
     fn discover(&mut self) -> Result<Discovered, ConnectError> {
-        Ok(Discovered {
-            splits: vec![SPLIT.to_owned()],
-            complete: true,
-        })
+        Ok(Discovered::single("socket"))
     }
 
     fn open(&mut self, _split: &str, _position: Option<&[u8]>) -> Result<Box<dyn Split>, ConnectError> {
@@ -89,26 +84,6 @@ impl Source for SocketSource {
             buffered_connection: None,
             _background: Background::start("socket", receiver.run())?,
         }))
-    }
-}
-
-/// The last error from listening or connecting.
-#[derive(Debug, Clone, Default)]
-struct LastError(Arc<Mutex<Option<(String, io::Error)>>>);
-
-impl LastError {
-    fn set(&self, last_error: Option<(String, io::Error)>) {
-        *self.0.lock() = last_error;
-    }
-
-    fn check(&self) -> Result<(), ConnectError> {
-        match &*self.0.lock() {
-            Some((message, error)) => Err(ConnectError::retriable(
-                message.clone(),
-                io::Error::new(error.kind(), error.to_string()),
-            )),
-            None => Ok(()),
-        }
     }
 }
 
@@ -140,8 +115,8 @@ impl Receiver {
                 Ok(()) => backoff.reset(),
                 Err(error) => {
                     let verb = if self.config.listen { "listen on" } else { "connect to" };
-                    self.last_error
-                        .set(Some((format!("failed to {verb} {}", self.config.address), error)));
+                    let message = format!("failed to {verb} {}", self.config.address);
+                    self.last_error.set(message, &error);
                     self.waker.wake();
                 }
             }
@@ -151,14 +126,14 @@ impl Receiver {
 
     async fn connect(&self, id: u64) -> io::Result<()> {
         let stream = self.config.address.connect().await?;
-        self.last_error.set(None);
+        self.last_error.clear();
         self.receive(id, self.config.address.to_string(), stream).await;
         Ok(())
     }
 
     async fn listen(&self) -> io::Result<()> {
         let listener = self.config.address.listen().await?;
-        self.last_error.set(None);
+        self.last_error.clear();
         let connection_limit = Arc::new(Semaphore::new(CONNECTIONS_MAX));
         for id in 0.. {
             // At the connection limit, further clients wait in the backlog.
@@ -227,14 +202,12 @@ impl Connections {
             return false;
         };
         let peer = &connection.peer;
-        match connection
-            .reader
-            .read(lines_max, |position| format!("{peer}:{position}"), result)
-        {
+        let location = |position| format!("{peer}:{position}");
+        match connection.reader.read(lines_max, location, result) {
             Ok(more) => more,
             Err(decode_error) => {
                 // Without a valid header, the connection's lines cannot be decoded.
-                result.rejected.push(Rejected::new(&decode_error, peer.clone(), b""));
+                result.reject(&decode_error, peer.clone(), b"");
                 self.open.remove(&id);
                 false
             }

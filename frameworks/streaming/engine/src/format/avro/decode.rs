@@ -105,10 +105,10 @@ fn steps(schema: &Schema, fields: &[Field], columns: &Columns) -> Result<Vec<Ste
         logical: Logical::Convert,
     };
     let mut steps: Vec<_> = fields.iter().map(skipped).collect();
-    let places = columns.places(names.iter().map(|(_, name)| name.as_str()))?;
-    for (column, place) in places.into_iter().enumerate() {
-        let Some(place) = place else { continue };
-        let step = &mut steps[names[place].0];
+    let positions = columns.field_indices(names.iter().map(|(_, name)| name.as_str()))?;
+    for (column, position) in positions.into_iter().enumerate() {
+        let Some(position) = position else { continue };
+        let step = &mut steps[names[position].0];
         step.column = Some(column);
         step.logical = logical(schema, step.type_id, columns.wanted().field(column).data_type());
     }

@@ -40,9 +40,9 @@ impl RecordWriter {
             return Err("it is not a record".to_owned());
         };
         let names: Vec<_> = fields.iter().map(|field| field.name.as_str()).collect();
-        let places = field_of_each_column(columns, &names)?;
-        let source = |(place, field): (usize, &Field)| {
-            if let Some(index) = places.iter().position(|other| *other == place) {
+        let positions = field_of_each_column(columns, &names)?;
+        let source = |(position, field): (usize, &Field)| {
+            if let Some(index) = positions.iter().position(|other| *other == position) {
                 let (type_id, name) = (field.type_id, field.name.clone());
                 return Ok(FieldSource::Column { index, type_id, name });
             }
@@ -84,8 +84,8 @@ impl Schema {
             (Type::Union(branches), _) => write_union(branches, output, |id, output| self.write(id, cell, output))?,
             (Type::Null, Cell::Null) => {}
             (Type::Boolean, Cell::Boolean(value)) => output.push(value.into()),
-            (Type::Int(unit), _) => write_long(i32::try_from(count(cell, *unit)?).ok()?.into(), output),
-            (Type::Long(unit), _) => write_long(count(cell, *unit)?, output),
+            (Type::Int(unit), _) => write_long(i32::try_from(to_integer(cell, *unit)?).ok()?.into(), output),
+            (Type::Long(unit), _) => write_long(to_integer(cell, *unit)?, output),
             (Type::Float, _) => output.extend((exact_double(cell)? as f32).to_le_bytes()),
             (Type::Double, _) => output.extend(exact_double(cell)?.to_le_bytes()),
             (Type::String, Cell::Text(text)) => write_bytes(text.as_bytes(), None, output)?,
@@ -162,8 +162,8 @@ fn write_union(
     })
 }
 
-/// The integer that represents a value.
-fn count(cell: Cell<'_>, unit: Option<Temporal>) -> Option<i64> {
+/// The integer that represents a value: for a date or time, the number of `unit`s.
+fn to_integer(cell: Cell<'_>, unit: Option<Temporal>) -> Option<i64> {
     match (cell, unit) {
         (Cell::Integer(count), _) | (Cell::Timestamp(count), None) => Some(count),
         (Cell::Timestamp(ms), Some(Temporal::Timestamp(per_ms))) => ms.checked_mul(per_ms),

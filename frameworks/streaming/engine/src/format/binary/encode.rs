@@ -69,12 +69,13 @@ pub(in crate::format) fn find_field<'a>(mut names: impl Iterator<Item = &'a str>
 
 /// Returns, for each column, its index among the fields of a schema.
 pub(in crate::format) fn field_of_each_column(columns: &SchemaRef, fields: &[&str]) -> Result<Vec<usize>, String> {
-    let mut places = Vec::new();
+    let mut positions = Vec::new();
     for column in columns.fields() {
-        let place = find_field(fields.iter().copied(), column.name()).filter(|place| !places.contains(place));
-        places.push(place.ok_or_else(|| format!("it has no field for the column {}", column.name()))?);
+        let position =
+            find_field(fields.iter().copied(), column.name()).filter(|position| !positions.contains(position));
+        positions.push(position.ok_or_else(|| format!("it has no field for the column {}", column.name()))?);
     }
-    Ok(places)
+    Ok(positions)
 }
 
 /// Checks that both formats allow a field name.

@@ -1,4 +1,4 @@
-//! The type of a record in either format, and schema files.
+//! The record type of an Avro or Protobuf schema, the loading of schema files, and a limit on the expansion of types.
 
 use std::fs::File;
 use std::io::Read;

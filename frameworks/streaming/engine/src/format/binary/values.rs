@@ -1,4 +1,4 @@
-//! Conversions of numbers.
+//! Number conversions that Avro and Protobuf share. A decimal is handled as its *unscaled value*: 1.25 at scale 2 is 125.
 
 use super::Invalid;
 use crate::calendar::DAY;

@@ -21,15 +21,11 @@ impl MessageReader {
     /// Fails if the message has none of the declared columns.
     pub(in crate::format) fn new(message: &MessageDescriptor, columns: &Columns) -> Result<MessageReader, DecodeError> {
         let fields: Vec<_> = message.fields().collect();
-        let places = columns
-            .places(fields.iter().map(FieldDescriptor::name))?
-            .into_iter()
-            .enumerate();
+        let indices = columns.field_indices(fields.iter().map(FieldDescriptor::name))?;
+        let field = |(index, column): (Option<usize>, usize)| Some((fields[index?].clone(), column));
         Ok(MessageReader {
             message: message.clone(),
-            fields: places
-                .filter_map(|(column, place)| Some((fields[place?].clone(), column)))
-                .collect(),
+            fields: indices.into_iter().zip(0..).filter_map(field).collect(),
         })
     }
 

@@ -23,8 +23,8 @@ impl MessageWriter {
     /// Fails if a column has no field, or a required field has no column.
     pub(in crate::format) fn new(message: &MessageDescriptor, columns: &SchemaRef) -> Result<MessageWriter, String> {
         let all: Vec<_> = message.fields().collect();
-        let places = field_of_each_column(columns, &all.iter().map(FieldDescriptor::name).collect::<Vec<_>>())?;
-        let fields: Vec<_> = places.into_iter().map(|place| all[place].clone()).collect();
+        let positions = field_of_each_column(columns, &all.iter().map(FieldDescriptor::name).collect::<Vec<_>>())?;
+        let fields: Vec<_> = positions.into_iter().map(|position| all[position].clone()).collect();
         if let Some(field) = all.iter().find(|field| field.is_required() && !fields.contains(field)) {
             return Err(format!("the required field {} has no column", field.name()));
         }

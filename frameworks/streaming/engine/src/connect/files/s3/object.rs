@@ -96,7 +96,7 @@ impl ObjectReader {
         })
     }
 
-    /// Fetches a range that contains `offset`, and makes room for it. It replaces the range that it continues.
+    /// Fetches a range that contains `offset`, and evicts others until it fits. It replaces the range that it continues.
     fn load(&self, cache: &mut VecDeque<(u64, Bytes)>, offset: u64) -> io::Result<(u64, Bytes)> {
         let fair_share = CACHE_BYTES_MAX / cache.len().max(1) as u64;
         let previous = cache

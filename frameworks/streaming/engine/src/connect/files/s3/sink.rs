@@ -22,7 +22,7 @@ use super::staging::{CommitHandle, StagedObject, Stager};
 use super::task::{Task, background};
 use crate::batch::{RecordBatch, SchemaRef};
 use crate::connect::network::Background;
-use crate::connect::{ConnectError, OptionError, Options, Sink, SinkContext};
+use crate::connect::{ConnectError, OptionError, Options, Sink, SinkContext, SinkFactory};
 
 /// Readers of a whole bucket skip names with a leading underscore.
 const STAGING_PREFIX_DEFAULT: &str = "_staging";
@@ -75,14 +75,23 @@ impl SinkConfig {
         })
     }
 
-    pub(in super::super) fn open(self, context: &SinkContext) -> Result<Box<dyn Sink>, ConnectError> {
+    fn stager(&self, bucket: &str) -> Result<Stager, ConnectError> {
+        Ok(Stager {
+            client: self.client.client(bucket)?,
+            bucket: bucket.to_owned(),
+        })
+    }
+}
+
+impl SinkFactory for SinkConfig {
+    fn open(self: Box<Self>, context: &SinkContext) -> Result<Box<dyn Sink>, ConnectError> {
         let encoder = self.format.encoder()?;
         Ok(Box::new(S3Sink {
             stager: self.stager(&self.bucket)?,
             names: FileNames::new(context, &format!("-{}", context.attempt), encoder.extension()),
             encoder,
             attempt: context.attempt,
-            config: self,
+            config: *self,
             open_objects: BTreeMap::new(),
             uploading: VecDeque::new(),
             uploading_bytes: 0,
@@ -92,13 +101,6 @@ impl SinkConfig {
             sweeping: None,
             background: background()?,
         }))
-    }
-
-    fn stager(&self, bucket: &str) -> Result<Stager, ConnectError> {
-        Ok(Stager {
-            client: self.client.client(bucket)?,
-            bucket: bucket.to_owned(),
-        })
     }
 }
 

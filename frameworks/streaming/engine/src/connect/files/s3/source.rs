@@ -12,7 +12,7 @@ use super::listing::{KeyFilter, Lister, Listing, OBJECTS_MAX};
 use super::object::ObjectId;
 use super::split::{ObjectSplit, SharedReaders};
 use super::task::background;
-use crate::connect::{ConnectError, Discovered, OptionError, Options, Source, SourceContext, Split};
+use crate::connect::{ConnectError, Discovered, OptionError, Options, Source, SourceContext, SourceFactory, Split};
 
 /// The number of objects that one worker reads at a time.
 const READERS_MAX: usize = 4;
@@ -38,11 +38,7 @@ impl SourceConfig {
     ) -> Result<SourceConfig, OptionError> {
         let (bucket, key) = parse_path(&path)?;
         let expected = "a number of milliseconds, at least 100";
-        let interval_ms = options.parsed("list_interval_ms", expected)?;
-        let interval_ms = interval_ms.unwrap_or(LIST_INTERVAL_MS_DEFAULT);
-        if interval_ms < LIST_INTERVAL_MS_MIN {
-            return Err(OptionError::new("list_interval_ms", expected));
-        }
+        let interval_ms = options.in_range("list_interval_ms", LIST_INTERVAL_MS_MIN.., expected)?;
         Ok(SourceConfig {
             path,
             bucket,
@@ -50,11 +46,13 @@ impl SourceConfig {
             client: ClientConfig::parse(options)?,
             decoder,
             bounded: options.flag("bounded", false)?,
-            list_interval: Duration::from_millis(interval_ms),
+            list_interval: Duration::from_millis(interval_ms.unwrap_or(LIST_INTERVAL_MS_DEFAULT)),
         })
     }
+}
 
-    pub(in super::super) fn open(mut self, context: &SourceContext) -> Result<Box<dyn Source>, ConnectError> {
+impl SourceFactory for SourceConfig {
+    fn open(mut self: Box<Self>, context: &SourceContext) -> Result<Box<dyn Source>, ConnectError> {
         self.decoder.load_schema()?;
         let lister = Arc::new(Lister {
             client: self.client.client(&self.bucket)?,
@@ -131,9 +129,8 @@ impl Source for S3Source {
         }
         let is_empty = listing.splits.is_empty() && !self.has_restored_input;
         self.missing = is_empty.then(|| format!("no object matches {} yet", self.path));
-        if let Some(what) = self.missing.clone().filter(|_| self.shared.bounded) {
-            self.missing = None;
-            return Err(ConnectError::Again { what, source: None });
+        if let Some(message) = self.missing.take_if(|_| self.shared.bounded) {
+            return Err(ConnectError::retriable_msg(message));
         }
         self.listed_at = listing.started_at;
         let unlisted = self.restored_splits.iter();

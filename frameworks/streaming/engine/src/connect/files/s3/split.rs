@@ -17,7 +17,7 @@ use super::object::{ObjectId, ObjectReader};
 use super::task::{Failure, FailureKind, Retries};
 use crate::batch::{ROWS_MAX, RecordBatch};
 use crate::connect::network::Background;
-use crate::connect::{ConnectError, Progress, ReadResult, Rejected, Split, Waker};
+use crate::connect::{ConnectError, Progress, ReadResult, Split, Waker};
 use crate::format::DecodeError;
 
 /// The number of results that a thread reads ahead.
@@ -71,7 +71,7 @@ fn read_object(object: ObjectReader, position: Vec<u8>, shared: &SharedReaders, 
     };
     let file = SourceFile::object(object.id.url(), Cursor::new(object));
     let start = Some(&position[..]).filter(|position| !position.is_empty());
-    let mut split = match shared.decoder.open(file, true, start) {
+    let mut split = match shared.decoder.open(file, start) {
         Ok(split) => split,
         Err(error) => {
             send(ReadResult::default(), position, Err(error));
@@ -208,7 +208,7 @@ impl Split for ObjectSplit {
         }
         if self.is_removed() {
             let error = DecodeError::new("the object was removed or replaced before it was read to its end");
-            result.rejected.push(Rejected::new(&error, self.id.url(), b""));
+            result.reject(&error, self.id.url(), b"");
             (self.reader, self.problem, self.ended) = (None, None, true);
         }
         match &self.problem {

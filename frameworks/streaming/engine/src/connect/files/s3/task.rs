@@ -1,6 +1,5 @@
 //! Background requests that are retried until they succeed. The worker polls them, and reports their latest failure.
 
-use std::future::Future;
 use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
@@ -46,10 +45,7 @@ impl Failure {
     }
 
     pub(super) fn to_error(&self) -> ConnectError {
-        ConnectError::Again {
-            what: self.message.clone(),
-            source: None,
-        }
+        ConnectError::retriable_msg(&self.message)
     }
 }
 

@@ -35,20 +35,19 @@ impl Reader {
         if silent.is_empty() {
             return;
         }
-        let partitions: Vec<_> = silent.iter().filter_map(|split| parse_split(split)).collect();
-        let ends = self.connection.consumer.offsets_for_times(&partitions, LATEST).await;
+        let ends = self.connection.offsets(&silent, LATEST).await;
         let mut failed_topics = BTreeSet::new();
-        for ((topic, partition), end) in ends {
+        for (split, end) in ends {
             let state = &mut *self.shared.state();
-            let Some(queue) = state.queues.get_mut(&format!("{topic}/{partition}")) else {
+            let Some(queue) = state.queues.get_mut(&split) else {
                 continue;
             };
             match (end, queue.position) {
                 (Ok(end), Some(position)) if end <= position.next => queue.record_end(position.next, 0),
-                (Ok(_), _) => queue.error = None,
+                (Ok(_), _) => queue.probe_error = None,
                 (Err(error), _) => {
-                    queue.error = Some(error.to_string());
-                    failed_topics.insert(topic);
+                    queue.probe_error = Some(error.to_string());
+                    failed_topics.extend(parse_split(&split).map(|(topic, _)| topic.to_owned()));
                 }
             }
         }

@@ -158,13 +158,18 @@ impl ReaderHandle {
     }
 }
 
+fn split_name(topic: &str, partition: i32) -> String {
+    format!("{topic}/{partition}")
+}
+
+/// The inverse of [`split_name`].
 pub(super) fn parse_split(split: &str) -> Option<(&str, i32)> {
     let (topic, partition) = split.rsplit_once('/')?;
     Some((topic, partition.parse().ok()?))
 }
 
 fn split_of(record: &ConsumerRecord) -> String {
-    format!("{}/{}", record.topic, record.partition)
+    split_name(&record.topic, record.partition)
 }
 
 /// Splits fetched records into runs of one partition. Records are large, so each is moved at most once.
@@ -179,7 +184,7 @@ fn split_by_partition(records: Vec<ConsumerRecord>) -> Vec<Vec<ConsumerRecord>> 
     lengths.into_iter().map(chunk).collect()
 }
 
-async fn read(settings: Settings, shared: Arc<Shared>, started: &mpsc::Sender<Result<(), ConnectError>>) {
+async fn read(settings: Settings, shared: Arc<Shared>, started: &mpsc::Sender<client_thread::Started>) {
     let mut reader = match Reader::connect(settings, shared).await {
         Ok(reader) => reader,
         Err(error) => return drop(started.send(Err(error))),
@@ -233,6 +238,14 @@ impl Connection {
 
     async fn close(self) {
         let _ = tokio::time::timeout(BACKOFF, self.consumer.close()).await;
+    }
+
+    /// Looks up the first offset at or after `time` in each split. `time` may be [`EARLIEST`] or [`LATEST`].
+    async fn offsets(&self, splits: &[String], time: i64) -> Vec<(String, krafka::Result<i64>)> {
+        let partitions: Vec<_> = splits.iter().filter_map(|split| parse_split(split)).collect();
+        let offsets = self.consumer.offsets_for_times(&partitions, time).await.into_iter();
+        let by_split = offsets.map(|((topic, partition), offset)| (split_name(&topic, partition), offset));
+        by_split.collect()
     }
 
     /// Returns true if `position` belongs to the topic that currently has this name.
@@ -308,20 +321,18 @@ impl Reader {
             return;
         }
         let fetch_start = Instant::now();
-        let polled = self
-            .connection
-            .consumer
-            .poll(if any_full { FETCH_WAIT_WHEN_FULL } else { FETCH_WAIT })
-            .await;
+        let wait = if any_full { FETCH_WAIT_WHEN_FULL } else { FETCH_WAIT };
+        let polled = self.connection.consumer.poll(wait).await;
         let fetch_time = fetch_start.elapsed();
         let recreated = self.find_recreated().await;
-        let is_current =
-            |topic: &str, partition| recreated.is_empty() || !recreated.contains(&format!("{topic}/{partition}"));
         match polled {
             Ok(records) => self.deliver(records, &recreated).await,
-            Err(KrafkaError::NoOffset { mut partitions }) => {
-                partitions.retain(|(topic, partition)| is_current(topic, *partition));
-                self.handle_out_of_range(partitions).await;
+            Err(KrafkaError::NoOffset { partitions }) => {
+                let splits = partitions
+                    .iter()
+                    .map(|(topic, partition)| split_name(topic, *partition));
+                self.handle_out_of_range(splits.filter(|split| !recreated.contains(split)).collect())
+                    .await;
             }
             Err(error) => {
                 self.shared.state().fetch_error =
@@ -377,11 +388,9 @@ impl Reader {
             {
                 match described {
                     Ok(described) => {
-                        let names = described
-                            .partitions
-                            .iter()
-                            .map(|part| format!("{topic}/{}", part.partition));
-                        topic_ids.extend(names.map(|name| (name, described.topic_id)));
+                        for part in &described.partitions {
+                            topic_ids.insert(split_name(&topic, part.partition), described.topic_id);
+                        }
                     }
                     Err(error) if is_unknown_topic(&error) => missing.push(topic),
                     Err(error) => return Err(classify_error(format!("failed to describe Kafka topic {topic}"), error)),
@@ -419,32 +428,27 @@ impl Reader {
     }
 
     async fn open(&mut self, open_requests: Vec<OpenRequest>) {
-        let mut lookups: BTreeMap<i64, Vec<(&str, i32)>> = BTreeMap::new();
-        let mut add_lookup = |time: i64, split| lookups.entry(time).or_default().extend(parse_split(split));
-        for OpenRequest {
-            split,
-            position,
-            start,
-            end,
-        } in &open_requests
-        {
-            match (position, start) {
+        let mut lookups: BTreeMap<i64, Vec<String>> = BTreeMap::new();
+        for request in &open_requests {
+            let mut add_lookup = |time: i64| lookups.entry(time).or_default().push(request.split.clone());
+            match (request.position, request.start) {
                 (Some(_), _) => {}
-                (None, Start::Earliest) => add_lookup(EARLIEST, split),
-                (None, Start::Latest) => add_lookup(LATEST, split),
+                (None, Start::Earliest) => add_lookup(EARLIEST),
+                (None, Start::Latest) => add_lookup(LATEST),
                 (None, Start::At(time)) => {
-                    add_lookup(*time, split);
-                    add_lookup(LATEST, split);
+                    add_lookup(time);
+                    add_lookup(LATEST);
                 }
             }
-            if self.settings.bounded && end.or(position.and_then(|position| position.end)).is_none() {
-                add_lookup(LATEST, split);
+            let end = request.end.or(request.position.and_then(|position| position.end));
+            if self.settings.bounded && end.is_none() {
+                add_lookup(LATEST);
             }
         }
         let mut offsets = BTreeMap::new();
-        for (time, partitions) in lookups {
-            for ((topic, partition), offset) in self.connection.consumer.offsets_for_times(&partitions, time).await {
-                offsets.insert((time, format!("{topic}/{partition}")), offset);
+        for (time, splits) in lookups {
+            for (split, offset) in self.connection.offsets(&splits, time).await {
+                offsets.insert((time, split), offset);
             }
         }
         let mut unreachable = BTreeSet::new();
@@ -473,11 +477,9 @@ impl Reader {
         if drained.is_empty() {
             return;
         }
-        let partitions: Vec<_> = drained.iter().filter_map(|split| parse_split(split)).collect();
-        let ends = self.connection.consumer.offsets_for_times(&partitions, LATEST).await;
+        let ends = self.connection.offsets(&drained, LATEST).await;
         let state = &mut *self.shared.state();
-        for ((topic, partition), end) in ends {
-            let split = format!("{topic}/{partition}");
+        for (split, end) in ends {
             let position = state.queues.get_mut(&split).and_then(|queue| queue.position.as_mut());
             match (position, end) {
                 (Some(position), Ok(end)) => position.end = Some(position.end.unwrap_or(end).min(end)),
@@ -593,12 +595,8 @@ impl Reader {
             let queue_capacity = (self.settings.buffer_bytes / state.queues.len().max(1)).max(1);
             for (split, queue) in &mut state.queues {
                 let Some(position) = queue.position else { continue };
-                let is_full = queue.bytes
-                    >= if queue.paused {
-                        queue_capacity / 2
-                    } else {
-                        queue_capacity
-                    };
+                // A paused partition resumes only when its queue is half empty.
+                let is_full = queue.bytes >= queue_capacity / if queue.paused { 2 } else { 1 };
                 let idle = queue.topic_error.is_some() || queue.fetch_error.is_some() || position.is_at_end();
                 any_full |= is_full;
                 any_active |= !idle;
@@ -613,11 +611,8 @@ impl Reader {
             let Some((topic, partition)) = parse_split(&split) else {
                 continue;
             };
-            if !self
-                .assigned
-                .get(topic)
-                .is_some_and(|assigned| assigned.contains(&partition))
-            {
+            let assigned = self.assigned.get(topic);
+            if !assigned.is_some_and(|assigned| assigned.contains(&partition)) {
                 continue;
             }
             match paused {
@@ -657,7 +652,7 @@ impl Reader {
             }
         }
         for (TopicPartition { topic, partition, .. }, progress) in partitions {
-            let split = format!("{topic}/{partition}");
+            let split = split_name(&topic, partition);
             let Some(queue) = state.queues.get_mut(&split).filter(|_| !recreated.contains(&split)) else {
                 continue;
             };
@@ -685,7 +680,8 @@ impl Reader {
             let (topic, partition) = (&*chunk[0].topic, chunk[0].partition);
             let rewound = self.connection.consumer.seek(topic, partition, chunk[0].offset).await;
             fetch_error = Some(FetchError::Retriable(format!(
-                "failed to look up the append times of records in {topic}/{partition}: {}",
+                "failed to look up the append times of records in {}: {}",
+                split_of(&chunk[0]),
                 rewound.err().unwrap_or(error)
             )));
             tokio::time::sleep(BACKOFF).await;
@@ -698,7 +694,7 @@ impl Reader {
         let mut records: Vec<&mut ConsumerRecord> = chunk.iter_mut().filter(is_appended).collect();
         let Some(first) = records.first() else { return Ok(()) };
         let partition = TopicPartition::new(&*first.topic, first.partition);
-        let split = format!("{}/{}", partition.topic, partition.partition);
+        let split = split_of(first);
         let offset_times: Vec<(i64, i64)> = records.iter().map(|record| (record.offset, record.timestamp)).collect();
         let mut last_append = self.append_times.remove(&split);
         let times = lookup_append_times(&mut last_append, &offset_times, async |timestamp| {
@@ -716,15 +712,13 @@ impl Reader {
     /// The offset and timestamp of a partition's first record at or after a time.
     async fn find_by_time(&self, partition: &TopicPartition, timestamp: i64) -> krafka::Result<Option<(i64, i64)>> {
         // Check first that there is one, because `list_offsets` would otherwise keep retrying.
-        let split = [(&*partition.topic, partition.partition)];
-        let offset = self
-            .connection
-            .consumer
-            .offsets_for_times(&split, timestamp)
-            .await
-            .into_values()
-            .next();
-        if offset.transpose()?.is_none_or(|offset| offset < 0) {
+        let split = split_name(&partition.topic, partition.partition);
+        let offset = self.connection.offsets(&[split], timestamp).await.pop();
+        if offset
+            .map(|(_, offset)| offset)
+            .transpose()?
+            .is_none_or(|offset| offset < 0)
+        {
             return Ok(None);
         }
         let wanted = [(partition.clone(), OffsetSpec::Timestamp(timestamp))];
@@ -738,13 +732,8 @@ impl Reader {
     }
 
     /// Handles partitions whose next offset is out of the brokers' range.
-    async fn handle_out_of_range(&mut self, partitions: Vec<(String, i32)>) {
-        let lookups: Vec<_> = partitions
-            .iter()
-            .map(|(topic, partition)| (&**topic, *partition))
-            .collect();
-        for ((topic, partition), first) in self.connection.consumer.offsets_for_times(&lookups, EARLIEST).await {
-            let split = format!("{topic}/{partition}");
+    async fn handle_out_of_range(&mut self, splits: Vec<String>) {
+        for (split, first) in self.connection.offsets(&splits, EARLIEST).await {
             let state = &mut *self.shared.state();
             // Without a response, the next fetch fails the same way, and this is retried.
             let (Some(queue), Ok(first)) = (state.queues.get_mut(&split), first) else {

@@ -33,10 +33,7 @@ pub(super) enum FetchError {
 impl FetchError {
     fn error(&self) -> ConnectError {
         match self {
-            FetchError::Retriable(message) => ConnectError::Again {
-                what: message.clone(),
-                source: None,
-            },
+            FetchError::Retriable(message) => ConnectError::retriable_msg(message),
             FetchError::Permanent(message) => ConnectError::permanent_msg(message),
         }
     }
@@ -68,7 +65,8 @@ pub(super) struct Queue {
     pub(super) paused: bool,
     /// The time of the last successful fetch or probe, or the time when fetching began.
     pub(super) responded_at: Option<Instant>,
-    pub(super) error: Option<String>,
+    /// The error of the last probe, if it failed.
+    pub(super) probe_error: Option<String>,
 }
 
 impl Queue {
@@ -76,7 +74,7 @@ impl Queue {
     pub(super) fn record_end(&mut self, next: i64, lag: u64) {
         self.first_end.get_or_insert(next.saturating_add_unsigned(lag));
         self.end_reported_at = (lag == 0).then(Instant::now);
-        (self.responded_at, self.error) = (Some(Instant::now()), None);
+        (self.responded_at, self.probe_error) = (Some(Instant::now()), None);
     }
 
     /// Returns true if the partition is being fetched, and has had no response for `limit`.
@@ -85,7 +83,7 @@ impl Queue {
     }
 
     fn silence_error(&self, split: &str, brokers: &str) -> Option<FetchError> {
-        let (limit, reason) = match &self.error {
+        let (limit, reason) = match &self.probe_error {
             Some(error) => (SILENCE_AFTER_ERROR_MAX, &**error),
             None => (
                 SILENCE_MAX,
@@ -174,13 +172,13 @@ impl QueueHandle {
             return Ok(QueuePoll::Records(chunk));
         }
         let silence_error = queue.silence_error(&self.split, &self.shared.brokers);
-        let fetch_error = queue
-            .topic_error
-            .as_ref()
-            .or(queue.fetch_error.as_ref())
-            .or(silence_error.as_ref())
-            .or(state.fetch_error.as_ref());
-        match fetch_error {
+        let errors = [
+            &queue.topic_error,
+            &queue.fetch_error,
+            &silence_error,
+            &state.fetch_error,
+        ];
+        match errors.into_iter().flatten().next() {
             Some(fetch_error) if !queue.position.is_some_and(|position| position.is_at_end()) => {
                 Err(fetch_error.error())
             }

@@ -15,11 +15,11 @@ use tokio_postgres::types::{ToSql, Type};
 use super::follow::Transaction;
 use super::pgoutput::{OldTuple, RelationColumn, Value};
 use super::position::Load;
-use super::raw::{self, Raw};
 use super::session::Session;
 use super::table::SourceTable;
 use crate::batch::{DataType, Field};
 use crate::connect::ConnectError;
+use crate::connect::postgres::raw::{self, Raw};
 use crate::format::toast_placeholder::PLACEHOLDER;
 
 /// A transaction is streamed once its commit is in the WAL, but other sessions see it only when its lock is released.

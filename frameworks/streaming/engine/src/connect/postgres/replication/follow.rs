@@ -1,4 +1,5 @@
-//! The replication stream: transactions, chunk boundaries, and the status updates that confirm LSNs.
+//! The reader of the logical replication stream. It applies transactions, decides when the buffered rows are sent to the
+//! worker as a *chunk*, and confirms committed positions (LSNs) to the server.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};

@@ -1,4 +1,5 @@
-//! The initial load of a table.
+//! The initial load of the PostgreSQL source: copies the existing rows of a table, in key order, from a database snapshot
+//! that is consistent with the replication slot.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -10,11 +11,11 @@ use tokio_postgres::types::Type;
 use super::config::Replication;
 use super::output::Status;
 use super::position::{Load, Lsn};
-use super::raw::{self, Raw};
 use super::session::Session;
 use super::slot::Slot;
 use super::walsender::{ExportedSnapshot, Walsender};
 use crate::connect::ConnectError;
+use crate::connect::postgres::raw::{self, Raw};
 
 /// The delay after which a pending creation of a slot is reported.
 const SLOT_REPORT_DELAY: Duration = Duration::from_secs(5);
@@ -83,8 +84,8 @@ impl Session<'_> {
         if let Ok(result) = timeout(SLOT_REPORT_DELAY, &mut created).await {
             return result;
         }
-        let what = format!("creating a replication slot in {}", self.config.database);
-        let waiting = ConnectError::retriable(what, "waiting for the server's open transactions to finish");
+        let message = format!("creating a replication slot in {}", self.config.database);
+        let waiting = ConnectError::retriable(message, "waiting for the server's open transactions to finish");
         self.output.report(&waiting).await;
         created.await
     }

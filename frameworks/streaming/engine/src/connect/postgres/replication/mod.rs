@@ -18,7 +18,6 @@ mod load;
 mod output;
 mod pgoutput;
 mod position;
-mod raw;
 mod rows;
 mod session;
 mod slot;

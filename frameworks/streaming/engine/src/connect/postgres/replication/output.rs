@@ -1,4 +1,5 @@
-//! The channel from the background task to the split.
+//! The channel from the background task of the PostgreSQL source to its worker. It carries errors, and *chunks*: batches
+//! of rows with the read position after them.
 
 use proffer_errors::with_causes;
 use tokio::sync::mpsc;
@@ -91,10 +92,9 @@ impl Output {
 
 impl Failure {
     pub(super) fn to_error(&self) -> ConnectError {
-        let what = self.message.clone();
         match self.is_retriable {
-            true => ConnectError::Again { what, source: None },
-            false => ConnectError::permanent_msg(what),
+            true => ConnectError::retriable_msg(&self.message),
+            false => ConnectError::permanent_msg(&self.message),
         }
     }
 }

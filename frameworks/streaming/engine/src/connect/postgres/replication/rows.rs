@@ -1,4 +1,5 @@
-//! The rows of the next chunk.
+//! The row buffer of the PostgreSQL source. It decodes rows into the next *chunk*, the batch that the background task
+//! sends to the worker together with its position.
 
 use std::sync::Arc;
 
@@ -9,7 +10,7 @@ use super::position::Lsn;
 use super::table::SourceTable;
 use crate::batch::{DataType, Field, ROWS_MAX, Schema, row_text};
 use crate::connect::postgres::decode::ColumnDecoder;
-use crate::connect::{ConnectError, ReadResult, Rejected};
+use crate::connect::{ConnectError, ReadResult};
 use crate::encoding::patterns::Patterns;
 use crate::encoding::rows::BatchBuilder;
 use crate::format::{BATCH_BYTES_MAX, DecodeError};
@@ -33,19 +34,19 @@ pub(super) struct Rows {
 impl Rows {
     /// `types` are those of [`SourceTable::columns`].
     pub(super) fn new(config: &SourceConfig, types: Vec<Type>) -> Result<Rows, ConnectError> {
-        let refused = |reason: String| ConnectError::permanent(config.read_failure(), reason);
+        let unsupported = |reason: String| ConnectError::permanent(config.read_failure(), reason);
         let decoders = types
             .iter()
             .zip(config.fields())
             .map(|(source, field)| ColumnDecoder::new(source, field));
-        let decoders: Vec<_> = decoders.collect::<Result<_, _>>().map_err(refused)?;
+        let decoders: Vec<_> = decoders.collect::<Result<_, _>>().map_err(unsupported)?;
         let deletes = config.schema.fields().get(decoders.len());
         let deletes = deletes.map(|field| ColumnDecoder::new(&Type::BOOL, field));
         let builder = BatchBuilder::new(&config.schema, &Patterns::default());
         Ok(Rows {
-            builder: builder.map_err(|error| refused(error.to_string()))?,
+            builder: builder.map_err(|error| unsupported(error.to_string()))?,
             decoders,
-            deletes: deletes.transpose().map_err(refused)?,
+            deletes: deletes.transpose().map_err(unsupported)?,
             types,
             result: ReadResult::default(),
         })
@@ -61,15 +62,13 @@ impl Rows {
             false => self.append(values, 0..self.decoders.len(), false),
         };
         let Err(error) = appended else { return };
-        let mut place = format!("table {} at {}", table.name, self.text(table, values, &table.key));
+        let mut location = format!("table {} at {}", table.name, self.text(table, values, &table.key));
         if lsn != Lsn::NONE {
-            place = format!("{place}, LSN {lsn}");
+            location = format!("{location}, LSN {lsn}");
         }
         let shown: Vec<usize> = (0..values.len()).filter(|_| !is_too_long).collect();
         let record = self.text(table, values, &shown);
-        self.result
-            .rejected
-            .push(Rejected::new(&error, place, record.as_bytes()));
+        self.result.reject(&error, location, record.as_bytes());
         self.delete(table, values);
     }
 

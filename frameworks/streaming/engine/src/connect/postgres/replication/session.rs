@@ -1,4 +1,5 @@
-//! The background task. Each session connects to the database, and resumes at the position of the last chunk.
+//! The background task of the PostgreSQL source. Each *session* connects to the database, and resumes after the last
+//! *chunk*, a batch of rows that was sent to the worker.
 
 use std::sync::Arc;
 use std::time::Duration;

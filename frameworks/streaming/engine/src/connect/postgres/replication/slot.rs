@@ -65,7 +65,7 @@ pub(super) async fn flushed_lsn(client: &Client) -> Result<Lsn, ConnectError> {
     ))
 }
 
-/// The way out for a job whose rows can no longer be kept equal to the table.
+/// The advice for a job whose rows can no longer be kept equal to the table.
 pub(super) fn reload_advice(slot: &str) -> String {
     format!("to load the table again, drop slot {slot} if it exists, and start the job without its state")
 }

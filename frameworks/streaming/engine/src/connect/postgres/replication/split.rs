@@ -1,4 +1,5 @@
-//! The worker's side of the source: its only split, which takes the chunks of the background task.
+//! The worker's side of the PostgreSQL source. Its only split (unit of input) receives *chunks*, batches of rows with
+//! their read position, from the background task.
 
 use std::sync::Arc;
 
@@ -10,9 +11,9 @@ use super::output::{Event, Failure, Output, Status};
 use super::position::{Lsn, Position};
 use super::session::{self, Control};
 use crate::connect::network::Background;
-use crate::connect::{ConnectError, Discovered, Progress, ReadResult, Source, SourceContext, Split, Waker};
-
-const SPLIT: &str = "table";
+use crate::connect::{
+    ConnectError, Discovered, Progress, ReadResult, Source, SourceContext, SourceFactory, Split, Waker,
+};
 
 #[derive(Debug)]
 struct TableSource {
@@ -30,15 +31,15 @@ struct TableSplit {
     _task: Background,
 }
 
-impl SourceConfig {
-    pub(in crate::connect) fn open(self, context: &SourceContext) -> Result<Box<dyn Source>, ConnectError> {
+impl SourceFactory for SourceConfig {
+    fn open(self: Box<Self>, context: &SourceContext) -> Result<Box<dyn Source>, ConnectError> {
         if self.replication.is_some() && !self.can_delete() {
             return Err(ConnectError::permanent_msg(
                 "the changes of a PostgreSQL table require CREATE TABLE with a PRIMARY KEY, and no other NOT NULL column",
             ));
         }
         Ok(Box::new(TableSource {
-            config: Arc::new(self),
+            config: Arc::from(self),
             waker: context.waker.clone(),
         }))
     }
@@ -46,10 +47,7 @@ impl SourceConfig {
 
 impl Source for TableSource {
     fn discover(&mut self) -> Result<Discovered, ConnectError> {
-        Ok(Discovered {
-            splits: vec![SPLIT.to_owned()],
-            complete: true,
-        })
+        Ok(Discovered::single("table"))
     }
 
     fn describe(&self, _: &str) -> String {

@@ -56,7 +56,7 @@ impl SourceTable {
     /// Reads and checks the table. Its definition lacks the publication until [`SourceTable::read_publication`].
     pub(super) async fn read(client: &Client, config: &SourceConfig) -> Result<SourceTable, ConnectError> {
         let failed = |error| classify(config.read_failure(), error);
-        let refused = |reason: String| Err(ConnectError::permanent(config.read_failure(), reason));
+        let unsupported = |reason: String| Err(ConnectError::permanent(config.read_failure(), reason));
         let table = Table::read(client, &config.database, &config.table).await?;
         let resolve = |name: &String| table.column(name).map(|column| column.name.clone());
         let columns = config.fields().map(|field| resolve(field.name()));
@@ -73,21 +73,21 @@ impl SourceTable {
         let mut attributes = attributes.map_err(failed)?;
         attributes.retain(|row| columns.contains(&row.get(3)));
         let (Some(class), Some(index)) = (attributes.first(), index.first()) else {
-            return refused("it has no primary key".to_owned());
+            return unsupported("it has no primary key".to_owned());
         };
         let (file, is_partitioned, lacks_identity): (u32, bool, bool) = (class.get(0), class.get(1), class.get(2));
         if config.replication.is_some() {
             if is_partitioned {
-                return refused(PARTITIONED.to_owned());
+                return unsupported(PARTITIONED.to_owned());
             } else if lacks_identity {
-                return refused("it has REPLICA IDENTITY NOTHING; set it to DEFAULT or FULL".to_owned());
+                return unsupported("it has REPLICA IDENTITY NOTHING; set it to DEFAULT or FULL".to_owned());
             } else if !index.get::<_, bool>(1) {
-                return refused("its primary key is DEFERRABLE, so two rows can have the same key".to_owned());
+                return unsupported("its primary key is DEFERRABLE, so two rows can have the same key".to_owned());
             } else if declared_key != key_names.iter().cloned().collect() {
-                return refused(format!("declare its key as PRIMARY KEY ({})", key_names.join(", ")));
+                return unsupported(format!("declare its key as PRIMARY KEY ({})", key_names.join(", ")));
             } else if let Some(generated) = attributes.iter().find(|row| row.get(4)) {
                 let name: &str = generated.get(3);
-                return refused(format!("column {name} is generated, so its changes are not replicated"));
+                return unsupported(format!("column {name} is generated, so its changes are not replicated"));
             }
         }
         let definition = Definition {
@@ -108,7 +108,7 @@ impl SourceTable {
 
     /// Checks the publication, and adds it to the definition if it exists.
     pub(super) async fn read_publication(&mut self, client: &Client, name: &str) -> Result<(), ConnectError> {
-        let what = || format!("failed to use publication {} for table {}", quote(name), self.name);
+        let message = || format!("failed to use publication {} for table {}", quote(name), self.name);
         let parameters: [(&(dyn tokio_postgres::types::ToSql + Sync), Type); 4] = [
             (&name, Type::TEXT),
             (&self.definition.table, Type::OID),
@@ -116,7 +116,7 @@ impl SourceTable {
             (&self.name.name, Type::TEXT),
         ];
         let found = client.query_typed_opt(PUBLICATION, &parameters).await;
-        let Some(row) = found.map_err(|error| classify(what(), error))? else {
+        let Some(row) = found.map_err(|error| classify(message(), error))? else {
             return Ok(());
         };
         let reason = match (row.get(3), row.get(4)) {
@@ -127,7 +127,7 @@ impl SourceTable {
             (_, false) => "it does not include the table",
             (false, _) => "it must publish insert, update, delete and truncate, without a row filter",
         };
-        Err(ConnectError::permanent(what(), reason))
+        Err(ConnectError::permanent(message(), reason))
     }
 
     pub(super) async fn create_publication(&mut self, client: &Client, name: &str) -> Result<(), ConnectError> {

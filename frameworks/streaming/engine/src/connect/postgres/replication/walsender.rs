@@ -33,13 +33,12 @@ pub(super) struct Walsender {
 pub(super) struct Incoming {
     stream: ReadHalf<Box<dyn Stream>>,
     buffer: BytesMut,
-    /// The start of error messages.
-    what: String,
+    error_prefix: String,
 }
 
 pub(super) struct Outgoing {
     stream: WriteHalf<Box<dyn Stream>>,
-    what: String,
+    error_prefix: String,
 }
 
 /// A database snapshot that sees exactly the transactions that commit before `lsn`. It can be imported until the next
@@ -52,22 +51,22 @@ pub(super) struct ExportedSnapshot {
 
 impl Walsender {
     pub(super) async fn connect(database: &Database) -> Result<Walsender, ConnectError> {
-        let what = format!("replication from {database} failed");
+        let error_prefix = format!("replication from {database} failed");
         let password = database.password()?;
         let (reader, writer) = tokio::io::split(database.stream().await?);
         let mut walsender = Walsender {
             incoming: Incoming {
                 stream: reader,
                 buffer: BytesMut::new(),
-                what: what.clone(),
+                error_prefix: error_prefix.clone(),
             },
             outgoing: Outgoing {
                 stream: writer,
-                what: what.clone(),
+                error_prefix: error_prefix.clone(),
             },
         };
         let started = timeout(CONNECT_TIMEOUT, walsender.start_up(database, password)).await;
-        started.map_err(|error| ConnectError::retriable(what, error))??;
+        started.map_err(|error| ConnectError::retriable(error_prefix, error))??;
         Ok(walsender)
     }
 
@@ -87,8 +86,8 @@ impl Walsender {
         outgoing
             .send(|bytes| frontend::startup_message(parameters, bytes))
             .await?;
-        let what = incoming.what.clone();
-        let missing = || ConnectError::permanent(&what, "the server requires a password");
+        let error_prefix = incoming.error_prefix.clone();
+        let missing = || ConnectError::permanent(&error_prefix, "the server requires a password");
         let password = || password.as_deref().map(str::as_bytes).ok_or_else(missing);
         loop {
             let response = match incoming.message().await? {
@@ -199,9 +198,10 @@ impl Incoming {
     pub(super) async fn copy_data(&mut self) -> Result<Bytes, ConnectError> {
         match self.message().await? {
             Message::CopyData(body) => Ok(body.into_bytes()),
-            Message::CopyDone | Message::CommandComplete(_) => {
-                Err(ConnectError::retriable(&self.what, "the server is shutting down"))
-            }
+            Message::CopyDone | Message::CommandComplete(_) => Err(ConnectError::retriable(
+                &self.error_prefix,
+                "the server is shutting down",
+            )),
             _ => Err(self.unexpected()),
         }
     }
@@ -245,9 +245,12 @@ impl Incoming {
         match self.stream.read_buf(&mut self.buffer).await {
             Ok(1..) => Ok(()),
             Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => {
-                Err(ConnectError::retriable(&self.what, error))
+                Err(ConnectError::retriable(&self.error_prefix, error))
             }
-            _ => Err(ConnectError::retriable(&self.what, "the server closed the connection")),
+            _ => Err(ConnectError::retriable(
+                &self.error_prefix,
+                "the server closed the connection",
+            )),
         }
     }
 
@@ -257,19 +260,19 @@ impl Incoming {
             found.map(|field| String::from_utf8_lossy(field.value_bytes()).replace(char::is_control, " "))
         };
         let parts: Vec<String> = [b'M', b'D', b'H'].into_iter().filter_map(field).collect();
-        classify_code(&self.what, &field(b'C').unwrap_or_default(), parts.join(": "))
+        classify_code(&self.error_prefix, &field(b'C').unwrap_or_default(), parts.join(": "))
     }
 
     pub(super) fn unexpected(&self) -> ConnectError {
-        ConnectError::permanent(&self.what, "the server sent an unexpected message")
+        ConnectError::permanent(&self.error_prefix, "the server sent an unexpected message")
     }
 
     pub(super) fn timed_out(&self) -> ConnectError {
-        ConnectError::retriable(&self.what, "the server does not answer")
+        ConnectError::retriable(&self.error_prefix, "the server does not answer")
     }
 
     fn invalid(&self, error: io::Error) -> ConnectError {
-        ConnectError::permanent(&self.what, error)
+        ConnectError::permanent(&self.error_prefix, error)
     }
 }
 
@@ -293,8 +296,8 @@ impl Outgoing {
 
     async fn send(&mut self, write: impl FnOnce(&mut BytesMut) -> io::Result<()>) -> Result<(), ConnectError> {
         let mut bytes = BytesMut::new();
-        write(&mut bytes).map_err(|error| ConnectError::permanent(&self.what, error))?;
-        let failed = |error: io::Error| ConnectError::retriable(&self.what, error);
+        write(&mut bytes).map_err(|error| ConnectError::permanent(&self.error_prefix, error))?;
+        let failed = |error: io::Error| ConnectError::retriable(&self.error_prefix, error);
         self.stream.write_all(&bytes).await.map_err(failed)?;
         self.stream.flush().await.map_err(failed)
     }

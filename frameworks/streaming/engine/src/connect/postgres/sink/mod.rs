@@ -25,7 +25,7 @@ use super::encode::wire_type;
 use crate::batch::{RecordBatch, SchemaRef, type_name};
 use crate::capabilities::{OPERATION_OPTION, PARALLEL_OPTION};
 use crate::connect::network::Background;
-use crate::connect::{ConnectError, OptionError, Options, Sink, SinkContext};
+use crate::connect::{ConnectError, OptionError, Options, Sink, SinkContext, SinkFactory};
 
 const COMMIT_TABLE: &str = "proffer_commits";
 /// Above this size of uncommitted rows, the sink accepts no more until its earlier epochs are committed.
@@ -76,9 +76,11 @@ impl SinkConfig {
             target,
         })
     }
+}
 
+impl SinkFactory for SinkConfig {
     /// Does no I/O. The first transaction connects.
-    pub(in crate::connect) fn open(self, context: &SinkContext) -> Result<PostgresSink, ConnectError> {
+    fn open(self: Box<Self>, context: &SinkContext) -> Result<Box<dyn Sink>, ConnectError> {
         let id = uuid::Uuid::new_v4().to_string();
         let writer = Writer {
             database: self.database.clone(),
@@ -86,7 +88,7 @@ impl SinkConfig {
             id: id.clone(),
         };
         let (requests, receiver) = mpsc::unbounded_channel();
-        Ok(PostgresSink {
+        Ok(Box::new(PostgresSink {
             buffer: EpochBuffer::new(&self.schema, self.types, self.target.key.clone()),
             database: self.database,
             target: self.target,
@@ -97,7 +99,7 @@ impl SinkConfig {
             running: None,
             retry_at: None,
             _thread: Background::start("postgres-sink", writer.run(receiver))?,
-        })
+        }))
     }
 }
 
@@ -144,7 +146,7 @@ fn wire_types(schema: &SchemaRef) -> Result<Vec<Type>, OptionError> {
 }
 
 #[derive(Debug)]
-pub(in crate::connect) struct PostgresSink {
+struct PostgresSink {
     database: Database,
     target: Target,
     buffer: EpochBuffer,
@@ -190,9 +192,9 @@ impl PostgresSink {
             Err(TryRecvError::Empty) if now < running.report_at => return Err(ConnectError::Busy),
             Err(TryRecvError::Empty) => {
                 running.report_at = now + SLOW_TRANSACTION;
-                let what = format!("waiting for {}", self.database);
+                let message = format!("waiting for {}", self.database);
                 return Err(ConnectError::retriable(
-                    what,
+                    message,
                     "the transaction is slow, or blocked by a lock",
                 ));
             }

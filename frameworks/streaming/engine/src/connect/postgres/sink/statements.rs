@@ -1,5 +1,6 @@
-//! The SQL that applies a handle. Rows are copied into temporary tables, and one statement each deletes and merges
-//! them. The text contains only quoted names from the server's catalog, never a value.
+//! The SQL that applies a commit handle, which holds the rows between two snapshots. Rows are copied into temporary
+//! tables. Then one statement deletes keys, and one merges rows. The text contains only quoted names from the server's
+//! catalog, never a value.
 
 use tokio_postgres::types::Type;
 

@@ -128,16 +128,16 @@ impl Writer {
     }
 
     fn write_error(&self, target: &Target, error: tokio_postgres::Error) -> ConnectError {
-        let what = format!("failed to write to table {} in {}", target.table, self.database);
+        let message = format!("failed to write to table {} in {}", target.table, self.database);
         if error.code() != Some(&SqlState::INVALID_COLUMN_REFERENCE) {
-            return classify(what, error);
+            return classify(message, error);
         }
         let key: Vec<&str> = target.key.iter().map(|index| &*target.columns[*index].0).collect();
         let cause = format!(
             "it has no primary key or unique constraint on exactly ({})",
             key.join(", ")
         );
-        ConnectError::permanent(what, cause)
+        ConnectError::permanent(message, cause)
     }
 }
 
