@@ -2,7 +2,7 @@
 //! modules.
 //!
 //! A resource is either an amount, or consists of *units* that are assigned to one container at a time. The sources are
-//! scanned at startup, periodically, and for each launch that requests units.
+//! scanned at startup, periodically, and for each launch that requests a device.
 
 mod assignments;
 mod devices;
@@ -125,8 +125,11 @@ impl Inventory {
         container: &ContainerId,
         requested: &BTreeMap<String, u64>,
     ) -> Result<(Vec<DeviceUnit>, ContainerEdits), String> {
-        // A driver may have created nodes or rewritten its specification since the last refresh.
-        let found = self.scan(&mut Vec::new());
+        let found = match requested.keys().any(|resource| self.is_device(resource)) {
+            // A driver may have created nodes or rewritten its specification since the last refresh.
+            true => self.scan(&mut Vec::new()),
+            false => self.found(),
+        };
         let assigned = self.assignments.set(container, requested, &found.units)?;
         let mut edits = ContainerEdits::default();
         let mut applied: Vec<&Arc<ContainerEdits>> = Vec::new();
@@ -216,5 +219,31 @@ impl Inventory {
                 found.providers.insert(resource.clone(), module.name.clone());
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_request_for_a_device_rescans() {
+        let dir = tempfile::tempdir().unwrap();
+        let inventory = Inventory::open(&Policy::default(), dir.path(), false).unwrap();
+        let found = Arc::new(Found {
+            units: vec![Unit::new("cores", vec!["0".into()], ContainerEdits::default())],
+            providers: BTreeMap::from([("cores".into(), "cpuset".into())]),
+            ..Found::default()
+        });
+        *inventory.found.lock() = Arc::clone(&found);
+        let assign = |container: &str, resource: &str| {
+            inventory.assign(&ContainerId(container.into()), &BTreeMap::from([(resource.into(), 1)]))
+        };
+
+        assert_eq!(assign("first", "cores").unwrap().0.len(), 1);
+        assert!(Arc::ptr_eq(&found, &inventory.found()));
+
+        assert!(assign("second", "gpus").is_err());
+        assert!(!Arc::ptr_eq(&found, &inventory.found()));
     }
 }
