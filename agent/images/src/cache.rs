@@ -24,6 +24,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
+use proffer_files::atomic::write_atomically;
 use serde::{Deserialize, Serialize};
 
 use crate::checksum::Checksum;
@@ -316,7 +317,8 @@ impl ImageCache {
             None => {
                 let text = serde_json::to_vec(&record)?;
                 let image = self.assemble(&state, record).ok_or(io::ErrorKind::NotFound)?;
-                replace_file(&image.record_file, &text)?;
+                // Not synced: after a power failure the file may be empty, which readers treat as absent.
+                write_atomically(&image.record_file, text)?;
                 state.images.insert(digest, Arc::clone(&image));
                 image
             }
@@ -445,7 +447,7 @@ impl ImageCache {
     }
 
     fn write_names(&self, state: &State) -> io::Result<()> {
-        replace_file(&self.directory.join("names.json"), &serde_json::to_vec(&state.names)?)
+        write_atomically(&self.directory.join("names.json"), serde_json::to_vec(&state.names)?)
     }
 }
 
@@ -474,11 +476,4 @@ fn short_name(mut number: u64) -> String {
             return name;
         }
     }
-}
-
-/// Replaces a file atomically, without a sync. After a power failure it may be empty, which readers treat as absent.
-fn replace_file(path: &Path, text: &[u8]) -> io::Result<()> {
-    let temporary = path.with_extension("new");
-    fs::write(&temporary, text)?;
-    fs::rename(temporary, path)
 }

@@ -51,15 +51,6 @@ impl Name {
     pub(crate) fn digest(&self) -> Option<Checksum> {
         self.digest
     }
-
-    /// Pins the reference to a digest.
-    #[must_use]
-    pub fn at(&self, digest: Checksum) -> Name {
-        Name {
-            digest: Some(digest),
-            ..self.clone()
-        }
-    }
 }
 
 impl fmt::Display for Name {

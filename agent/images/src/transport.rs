@@ -17,6 +17,7 @@ use rustls::ClientConfig;
 const REDIRECTS_MAX: usize = 10;
 /// The options with which users add a CA certificate. TLS error messages quote this text.
 const CA_SETTINGS: &str = "--fetch-ca-file, or for a registry in `ca` of --registries";
+
 #[derive(Debug, Clone)]
 pub struct Settings {
     /// CA certificates that replace the system bundle.

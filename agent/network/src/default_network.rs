@@ -25,7 +25,8 @@ use crate::namespace::Namespace;
 use crate::nat_table::{self, Forwards, Table};
 use crate::netlink::Socket;
 use crate::ports::{HostPort, PortMapping};
-use crate::subnet::{AddressPool, Subnet};
+use crate::settings::Settings;
+use crate::subnet::AddressPool;
 use crate::{conntrack, faults, links};
 
 /// The name of the default network.
@@ -36,7 +37,11 @@ pub(crate) const ATTEMPTS_MAX: u32 = 1000;
 
 #[derive(Debug)]
 pub(crate) struct DefaultNetwork {
-    config: DefaultNetworkConfig,
+    config: Settings,
+    resolver: Resolver,
+    /// A marker file that exists while IP forwarding is on only because this agent enabled it. The nftables table
+    /// records the same fact, but is lost when somebody flushes the rules.
+    forwarding_marker: PathBuf,
     state: Mutex<State>,
     /// The last check of whether the host supports this network. Lock it before `state`.
     inspection: Mutex<Inspection>,
@@ -81,27 +86,8 @@ struct Sockets {
     conntrack: Socket,
 }
 
-/// The settings that are fixed at agent start.
-#[derive(Clone, Debug)]
-pub(crate) struct DefaultNetworkConfig {
-    pub(crate) table: String,
-    pub(crate) subnet: Subnet,
-    pub(crate) resolver: Resolver,
-    pub(crate) agent: Option<SocketAddrV4>,
-    pub(crate) dns_forwarder: Option<SocketAddrV4>,
-    pub(crate) task_address: Option<Ipv4Addr>,
-    pub(crate) mtu: Option<u16>,
-    /// True if the host should forward all packets when the agent enables IP forwarding, and not only the packets of
-    /// containers.
-    pub(crate) forwards_for_others: bool,
-    pub(crate) enforces_firewall_check: bool,
-    /// A marker file that exists while IP forwarding is on only because this agent enabled it. The nftables table
-    /// records the same fact, but is lost when somebody flushes the rules.
-    pub(crate) forwarding_marker: PathBuf,
-}
-
 impl DefaultNetwork {
-    pub(crate) fn new(config: DefaultNetworkConfig) -> Self {
+    pub(crate) fn new(config: Settings, resolver: Resolver) -> Self {
         let start = config.table.bytes().fold(0u32, |sum, byte| {
             sum.wrapping_mul(16_777_619).wrapping_add(u32::from(byte))
         });
@@ -116,7 +102,9 @@ impl DefaultNetwork {
                 exempt: HashMap::new(),
                 has_reported_drops: false,
             }),
+            forwarding_marker: config.runtime.with_extension("forwarding"),
             config,
+            resolver,
             inspection: Mutex::default(),
             sockets: OnceLock::new(),
         }
@@ -149,14 +137,14 @@ impl DefaultNetwork {
         self.state.lock().addresses.release(address);
     }
 
-    /// Connects a container and forwards its host ports. Returns `None` if another agent on this host uses the address.
+    /// Connects a container and forwards its host ports. Returns false if another agent on this host uses the address.
     pub(crate) fn connect(
         &self,
         namespace: &Namespace,
         interface: &str,
         address: Ipv4Addr,
         ports: &[PortMapping],
-    ) -> Result<Option<()>, Error> {
+    ) -> Result<bool, Error> {
         let sockets = self.sockets().map_err(system("open netlink sockets"))?;
         self.prepare(sockets).map_err(system("set up the nftables table"))?;
         let connected = links::connect(
@@ -168,7 +156,7 @@ impl DefaultNetwork {
             self.mtu(),
         );
         let Some(link) = connected.map_err(system(format!("connect {address}")))? else {
-            return Ok(None);
+            return Ok(false);
         };
         self.state.lock().links.insert(address, link);
         faults::LINKED.pass();
@@ -177,15 +165,13 @@ impl DefaultNetwork {
                 .map_err(system(format!("route {address} to {neighbour}")))?;
         }
         self.forward_ports(address, ports)?;
-        Ok(Some(()))
+        Ok(true)
     }
 
     /// Adopts the existing link of a recovered container.
     pub(crate) fn adopt_link(&self, address: Ipv4Addr) {
-        if let Some(link) = self
-            .sockets()
-            .ok()
-            .and_then(|sockets| Link::find(&sockets.links, address))
+        if let Ok(sockets) = self.sockets()
+            && let Some(link) = Link::find(&sockets.links, address)
         {
             self.state.lock().links.insert(address, link);
         }

@@ -21,6 +21,7 @@ mod networks;
 mod ports;
 mod record;
 mod routes;
+mod settings;
 mod sock_diag;
 mod subnet;
 
@@ -28,8 +29,9 @@ pub use default_network::DEFAULT;
 pub use dns::{FILES, Resolver};
 pub use error::Error;
 pub use links::HOST_ADDRESS;
-pub use networks::{Availability, Joined, Network, NetworkRequest, Networks, Origin, Request, Settings};
+pub use networks::{Availability, Joined, Network, NetworkRequest, Networks, Origin, Request};
 pub use ports::{PortMapping, Protocol};
+pub use settings::Settings;
 pub use sock_diag::socket_cgroup;
 pub use subnet::Subnet;
 

@@ -254,7 +254,7 @@ impl Table {
 
     /// Creates or replaces the table, with these forwards.
     pub(crate) fn create(&self, socket: &Socket, forwards: &Forwards) -> io::Result<()> {
-        let table = |kind| message(kind, CREATE).with_text(TABLE, &self.name);
+        let table = |kind| self.message(kind, CREATE);
         // Deleting fails for a missing table, so create it first.
         let mut batch = vec![table(NEW_TABLE), table(DELETE_TABLE), table(NEW_TABLE), self.map()];
         if self.containers_only {
@@ -263,8 +263,7 @@ impl Table {
         }
         for chain in self.chains() {
             batch.push(
-                message(NEW_CHAIN, CREATE)
-                    .with_text(TABLE, &self.name)
+                self.message(NEW_CHAIN, CREATE)
                     .with_text(3, chain.name)
                     .with_nested(4, |hook| {
                         hook.with(1, &chain.hook.to_be_bytes())
@@ -274,8 +273,7 @@ impl Table {
             );
             for (description, rule) in &chain.rules {
                 batch.push(
-                    message(NEW_RULE, CREATE | APPEND)
-                        .with_text(TABLE, &self.name)
+                    self.message(NEW_RULE, CREATE | APPEND)
                         .with_text(RULE_CHAIN, chain.name)
                         .with_nested(RULE_EXPRESSIONS, |message| {
                             rule.iter().fold(message, |message, expression| expression.put(message))
@@ -297,7 +295,7 @@ impl Table {
     }
 
     pub(crate) fn remove(&self, socket: &Socket) -> io::Result<()> {
-        let table = |kind| message(kind, CREATE).with_text(TABLE, &self.name);
+        let table = |kind| self.message(kind, CREATE);
         transact(socket, vec![table(NEW_TABLE), table(DELETE_TABLE)])
     }
 
@@ -317,11 +315,7 @@ impl Table {
 
     /// Replaces the set of CNI addresses for which the host forwards packets.
     pub(crate) fn exempt(&self, socket: &Socket, addresses: &[Ipv4Addr]) -> io::Result<()> {
-        let set = |kind, flags| {
-            message(kind, flags)
-                .with_text(TABLE, &self.name)
-                .with_text(SET_NAME, CNI)
-        };
+        let set = |kind, flags| self.message(kind, flags).with_text(SET_NAME, CNI);
         let element = |list: Message, address: &Ipv4Addr| {
             list.with_nested(ELEMENT, |element| {
                 element.with_nested(ELEMENT_KEY, |data| data.with(VALUE, &address.octets()))
@@ -341,7 +335,7 @@ impl Table {
     }
 
     fn rules(&self, socket: &Socket) -> io::Result<Vec<KernelRule>> {
-        let rules = match socket.list(&message(GET_RULE, 0).with_text(TABLE, &self.name)) {
+        let rules = match socket.list(&self.message(GET_RULE, 0)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
             rules => rules?,
         };
@@ -365,9 +359,7 @@ impl Table {
 
     /// Reads the forwards from the kernel. Returns `None` if the table is missing.
     pub(crate) fn forwards(&self, socket: &Socket) -> io::Result<Option<Forwards>> {
-        let request = message(GET_ELEMENTS, 0)
-            .with_text(TABLE, &self.name)
-            .with_text(SET_NAME, PORTS);
+        let request = self.message(GET_ELEMENTS, 0).with_text(SET_NAME, PORTS);
         let parts = match socket.list(&request) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             parts => parts?,
@@ -400,17 +392,18 @@ impl Table {
         self.set(PORTS, &numbers)
     }
 
+    /// Starts a message about this table.
+    fn message(&self, kind: u16, flags: u16) -> Message {
+        message(kind, flags).with_text(TABLE, &self.name)
+    }
+
     fn set(&self, name: &str, numbers: &[(u16, u32)]) -> Message {
-        let set = message(NEW_SET, CREATE)
-            .with_text(TABLE, &self.name)
-            .with_text(SET_NAME, name);
+        let set = self.message(NEW_SET, CREATE).with_text(SET_NAME, name);
         expression::with_numbers(set, numbers)
     }
 
     fn elements(&self, kind: u16, flags: u16, forwards: &[(&HostPort, &SocketAddrV4)]) -> Message {
-        let message = message(kind, flags)
-            .with_text(TABLE, &self.name)
-            .with_text(SET_NAME, PORTS);
+        let message = self.message(kind, flags).with_text(SET_NAME, PORTS);
         message.with_nested(SET_ELEMENTS, |list| {
             forwards.iter().fold(list, |list, (port, to)| {
                 let key = pair([port.protocol.number(), 0, 0, 0], port.port);

@@ -146,18 +146,13 @@ impl Socket {
     }
 
     fn receive<'a>(&self, buffer: &'a mut [u8]) -> io::Result<&'a [u8]> {
-        loop {
-            match recv(&self.file, &mut *buffer, RecvFlags::empty()) {
-                Ok((length, _)) => return Ok(&buffer[..length]),
-                Err(Errno::INTR) => {}
-                Err(Errno::AGAIN) => {
-                    return Err(io::Error::new(
-                        io::ErrorKind::TimedOut,
-                        "timed out waiting for a netlink response",
-                    ));
-                }
-                Err(errno) => return Err(errno.into()),
-            }
+        match rustix::io::retry_on_intr(|| recv(&self.file, &mut *buffer, RecvFlags::empty())) {
+            Ok((length, _)) => Ok(&buffer[..length]),
+            Err(Errno::AGAIN) => Err(io::Error::new(
+                io::ErrorKind::TimedOut,
+                "timed out waiting for a netlink response",
+            )),
+            Err(errno) => Err(errno.into()),
         }
     }
 }

@@ -8,7 +8,7 @@ mod disconnect;
 
 use std::collections::HashMap;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -19,14 +19,14 @@ use serde_json::{Map, Value, json};
 
 use self::disconnect::DisconnectBatch;
 use crate::cni::{self, AttachTarget, Chain, CniResult, Configuration, DnsConfig};
-use crate::default_network::{ConntrackState, DEFAULT, DefaultNetwork, DefaultNetworkConfig};
+use crate::default_network::{ConntrackState, DEFAULT, DefaultNetwork};
 use crate::dns::{self, Resolver};
 use crate::error::{Error, system};
 use crate::faults;
 use crate::namespace::{self, Namespace, NamespacePool};
 use crate::ports::PortMapping;
 use crate::record::{Attachment, Plugins, Record, Records};
-use crate::subnet::Subnet;
+use crate::settings::Settings;
 
 /// How long to wait for CNI plugins to disconnect a terminated container, when another container needs its host ports
 /// or the agent shuts down.
@@ -35,64 +35,6 @@ const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const MARATHON_NETWORK: &str = "mesos-bridge";
 /// The file in a container's runtime directory on which its namespace is bind-mounted, to keep it alive.
 const NAMESPACE_FILE: &str = "net";
-
-#[derive(Clone, Debug)]
-pub struct Settings {
-    /// The directory of the records. It must survive a reboot.
-    pub records: PathBuf,
-    /// The directory for the files of running containers. It need not survive a reboot.
-    pub runtime: PathBuf,
-    /// The name of the nftables table. It begins with `proffer`, and is unique among the agents of this host.
-    pub table: String,
-    /// The addresses of the default network.
-    pub subnet: Subnet,
-    /// The DNS servers for containers. If empty, the host's are used.
-    pub dns_servers: Vec<SocketAddrV4>,
-    /// The DNS search domains. If empty, the host's are used.
-    pub search: Vec<String>,
-    /// The agent's listening address. 0.0.0.0 means all addresses of the host.
-    pub agent: Option<SocketAddrV4>,
-    /// The agent's DNS forwarder, which containers in the default network then can reach.
-    pub dns_forwarder: Option<SocketAddrV4>,
-    /// The only address of the host, besides [`HOST_ADDRESS`](crate::HOST_ADDRESS), whose ports are forwarded to
-    /// containers. If it is a loopback address, containers can reach its /24, where the other agents of a local cluster
-    /// are.
-    pub task_address: Option<Ipv4Addr>,
-    /// The MTU in the default network. `None` uses that of the host's default route.
-    pub mtu: Option<u16>,
-    /// True if the host should forward all packets when the agent enables IP forwarding, and not only the packets of
-    /// containers.
-    pub forwards_for_others: bool,
-    /// True if a firewall that drops container traffic makes the default network unavailable. If false, the agent only
-    /// logs a warning.
-    pub enforces_firewall_check: bool,
-    /// The directory of CNI configuration files.
-    pub cni_configurations: PathBuf,
-    /// The directories of CNI plugins.
-    pub cni_plugins: Vec<PathBuf>,
-}
-
-impl Default for Settings {
-    /// Returns the settings for the default network, without directories or CNI plugins.
-    fn default() -> Self {
-        Settings {
-            records: PathBuf::new(),
-            runtime: PathBuf::new(),
-            table: "proffer".into(),
-            subnet: Subnet::new(Ipv4Addr::new(10, 77, 0, 0), 16).expect("10.77.0.0/16 is a subnet"),
-            dns_servers: Vec::new(),
-            search: Vec::new(),
-            agent: None,
-            dns_forwarder: None,
-            task_address: None,
-            mtu: None,
-            forwards_for_others: false,
-            enforces_firewall_check: true,
-            cni_configurations: PathBuf::new(),
-            cni_plugins: Vec::new(),
-        }
-    }
-}
 
 /// The network requirements of a container.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -184,26 +126,26 @@ struct ContainerEntry {
     is_batched: bool,
 }
 
+impl ContainerEntry {
+    fn new(record: Record, is_ready: bool) -> Self {
+        ContainerEntry {
+            record,
+            namespace: None,
+            is_ready,
+            is_disconnecting: false,
+            is_batched: false,
+        }
+    }
+}
+
 impl Networks {
     /// Creates the handle. Changes nothing on the host.
     pub fn new(settings: Settings) -> Self {
         let resolver = Resolver::new(settings.dns_servers.clone(), settings.search.clone());
-        let config = DefaultNetworkConfig {
-            table: settings.table.clone(),
-            subnet: settings.subnet,
-            resolver: resolver.clone(),
-            agent: settings.agent,
-            dns_forwarder: settings.dns_forwarder,
-            task_address: settings.task_address,
-            mtu: settings.mtu,
-            forwards_for_others: settings.forwards_for_others,
-            enforces_firewall_check: settings.enforces_firewall_check,
-            forwarding_marker: settings.runtime.with_extension("forwarding"),
-        };
         Networks(Arc::new(Inner {
+            default: DefaultNetwork::new(settings.clone(), resolver.clone()),
             resolver,
             records: Records(settings.records.clone()),
-            default: DefaultNetwork::new(config),
             namespace_pool: NamespacePool::default(),
             batch: DisconnectBatch::default(),
             containers: Mutex::default(),
@@ -311,13 +253,7 @@ impl Networks {
             if is_running && cni_attachments.clone().next().is_some() {
                 inner.default.exempt(&container, cni_attachments.flat_map(ipv4))?;
             }
-            let entry = ContainerEntry {
-                record,
-                namespace: None,
-                is_ready: true,
-                is_disconnecting: false,
-                is_batched: false,
-            };
+            let entry = ContainerEntry::new(record, true);
             match is_running {
                 true => running.push((container.clone(), inner.network(&entry))),
                 false => terminated.push(container.clone()),
@@ -377,12 +313,11 @@ impl Networks {
         let deadline = Instant::now() + DISCONNECT_TIMEOUT;
         let mut containers = self.0.containers.lock();
         while !containers.is_empty() {
-            let remaining = deadline.saturating_duration_since(Instant::now());
-            if remaining.is_zero() {
+            if Instant::now() >= deadline {
                 // The next agent on this host finishes the cleanup.
                 return Ok(());
             }
-            self.0.changed.wait_for(&mut containers, remaining);
+            self.0.changed.wait_until(&mut containers, deadline);
         }
         drop(containers);
         self.0.default.tear_down()?;
@@ -433,19 +368,13 @@ impl Inner {
             }
             self.changed.wait(&mut containers);
         }
-        let entry = ContainerEntry {
-            record: Record {
-                container: container.to_owned(),
-                hostname: request.hostname.clone(),
-                is_pinned: false,
-                networks: Vec::new(),
-            },
-            namespace: None,
-            is_ready: false,
-            is_disconnecting: false,
-            is_batched: false,
+        let record = Record {
+            container: container.to_owned(),
+            hostname: request.hostname.clone(),
+            is_pinned: false,
+            networks: Vec::new(),
         };
-        containers.insert(container.to_owned(), entry);
+        containers.insert(container.to_owned(), ContainerEntry::new(record, false));
         Ok(None)
     }
 
@@ -514,13 +443,12 @@ impl Inner {
         let deadline = Instant::now() + DISCONNECT_TIMEOUT;
         let mut containers = self.containers.lock();
         while let Some(entry) = containers.values().find(|entry| is_taken(entry)) {
-            let remaining = deadline.saturating_duration_since(Instant::now());
-            if remaining.is_zero() {
+            if Instant::now() >= deadline {
                 let name = entry.record.networks.first().map_or(DEFAULT, |network| &network.name);
                 let problem = "timed out waiting for the plugins to release a host port of a terminated container";
                 return Err(Error::failed(name, problem));
             }
-            self.changed.wait_for(&mut containers, remaining);
+            self.changed.wait_until(&mut containers, deadline);
         }
         Ok(())
     }
@@ -606,45 +534,33 @@ impl Inner {
         requested: &NetworkRequest,
         namespace: &Namespace,
     ) -> Result<(), Error> {
-        let mut others = Vec::new();
-        let connected = (0..crate::default_network::ATTEMPTS_MAX).find_map(|_| {
-            let taken = self.default.take().or_else(|_| {
-                self.run_batch();
-                self.default.take()
-            });
-            let address = match taken {
-                Ok(address) => address,
-                Err(error) => return Some(Err(error)),
-            };
-            let attachment = Attachment {
-                name: requested.name.clone(),
-                interface: interface.to_owned(),
-                ports: requested.ports.clone(),
-                addresses: vec![IpAddr::from(address).into()],
-                plugins: None,
-            };
-            if let Err(error) = self.record_attachment(container, attachment) {
-                return Some(Err(error));
-            }
-            match self.default.connect(namespace, interface, address, &requested.ports) {
-                Ok(None) => {
-                    others.push(address);
-                    self.containers
-                        .lock()
-                        .get_mut(container)
-                        .and_then(|entry| entry.record.networks.pop());
-                    None
+        let mut occupied = Vec::new();
+        let mut connect = || {
+            for _ in 0..crate::default_network::ATTEMPTS_MAX {
+                let address = self.default.take().or_else(|_| {
+                    self.run_batch();
+                    self.default.take()
+                })?;
+                let attachment = Attachment {
+                    name: requested.name.clone(),
+                    interface: interface.to_owned(),
+                    ports: requested.ports.clone(),
+                    addresses: vec![IpAddr::from(address).into()],
+                    plugins: None,
+                };
+                self.record_attachment(container, attachment)?;
+                if self.default.connect(namespace, interface, address, &requested.ports)? {
+                    return Ok(());
                 }
-                result => Some(result.map(drop)),
+                occupied.push(address);
+                self.pop_attachment(container);
             }
-        });
-        others.into_iter().for_each(|address| self.default.release(address));
-        connected.unwrap_or_else(|| {
-            Err(Error::failed(
-                DEFAULT,
-                "failed to allocate an address: all candidates are in use by other agents on this host",
-            ))
-        })
+            let problem = "failed to allocate an address: all candidates are in use by other agents on this host";
+            Err(Error::failed(DEFAULT, problem))
+        };
+        let connected = connect();
+        occupied.into_iter().for_each(|address| self.default.release(address));
+        connected
     }
 
     fn connect_cni(
@@ -672,22 +588,17 @@ impl Inner {
         self.record_attachment(target.container, attachment.clone())?;
         let result = chain.add(target, &runtime, &requested.arguments).map_err(failed)?;
         let outcome = CniResult::read(&result);
-        attachment.addresses = outcome.addresses.into_iter().map(Into::into).collect();
+        attachment.addresses = outcome.addresses.iter().copied().map(Into::into).collect();
         if let Some(plugins) = &mut attachment.plugins {
             plugins.result = Some(result);
         }
-        self.containers
-            .lock()
-            .get_mut(target.container)
-            .and_then(|entry| entry.record.networks.pop());
+        self.pop_attachment(target.container);
         self.record_attachment(target.container, attachment.clone())?;
-        let is_assigned = |requested: &IpAddr| {
-            attachment
-                .addresses
-                .iter()
-                .any(|assigned| assigned.address == *requested)
-        };
-        if let Some(missing) = requested.addresses.iter().find(|requested| !is_assigned(requested)) {
+        if let Some(missing) = requested
+            .addresses
+            .iter()
+            .find(|address| !outcome.addresses.contains(address))
+        {
             return Err(Error::Rejected {
                 network: requested.name.clone(),
                 problem: format!(
@@ -699,6 +610,13 @@ impl Inner {
         let exempted = self.default.exempt(target.container, ipv4(&attachment));
         exempted.map_err(system(format!("allow forwarding for {}", target.container)))?;
         Ok(outcome.dns_config)
+    }
+
+    /// Removes the last attachment from a container's record, in memory only.
+    fn pop_attachment(&self, container: &str) {
+        if let Some(entry) = self.containers.lock().get_mut(container) {
+            entry.record.networks.pop();
+        }
     }
 
     /// Adds an attachment to a container's record, and writes it to disk.

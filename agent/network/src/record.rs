@@ -1,11 +1,11 @@
 //! On-disk records of the networks of containers. An attachment, which is one network of one container, is recorded
 //! before it is set up, with everything needed to undo it.
 
-use std::fs::File;
-use std::io::{self, Write};
+use std::io;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
+use proffer_files::atomic;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -78,23 +78,13 @@ impl Records {
     /// Replaces a record atomically. It is synced if it has CNI attachments, whose effects can survive a reboot.
     pub(crate) fn write(&self, record: &Record) -> io::Result<()> {
         let path = self.path(&record.container);
-        let new = path.with_extension("new");
-        let needs_sync = record.networks.iter().any(|network| network.plugins.is_some());
-        let mut file = match File::create(&new) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                crate::create_private(&self.0)?;
-                File::create(&new)?
-            }
-            file => file?,
-        };
-        file.write_all(&serde_json::to_vec(record)?)?;
-        if needs_sync {
-            file.sync_data()?;
+        let bytes = serde_json::to_vec(record)?;
+        if !self.0.exists() {
+            crate::create_private(&self.0)?;
         }
-        std::fs::rename(&new, &path)?;
-        match needs_sync {
-            true => File::open(&self.0)?.sync_all(),
-            false => Ok(()),
+        match record.networks.iter().any(|network| network.plugins.is_some()) {
+            true => atomic::write_durably(&path, bytes),
+            false => atomic::write_atomically(&path, bytes),
         }
     }
 

@@ -20,7 +20,7 @@ use rustix::fs::{FileType, Timespec, Timestamps};
 
 use self::directory::LayerDirectory;
 pub(crate) use self::pending::PendingLayer;
-use crate::tar::{Entry, Kind, Reader};
+use crate::tar::{Entry, Kind, Reader, with_entry_name};
 
 const WHITEOUT_PREFIX: &[u8] = b".wh.";
 const OPAQUE_MARKER: &[u8] = b".wh..wh..opq";
@@ -329,9 +329,4 @@ fn normalize_path(name: &[u8]) -> io::Result<PathBuf> {
         }
     }
     Ok(path)
-}
-
-fn with_entry_name(name: &[u8], error: &io::Error) -> io::Error {
-    let excerpt: String = String::from_utf8_lossy(name).chars().take(200).collect();
-    io::Error::new(error.kind(), format!("entry `{}`: {error}", excerpt.escape_debug()))
 }

@@ -107,7 +107,7 @@ impl Pull {
 
     async fn try_unpack(&self, blob: &Blob) -> Result<UnpackedLayer, LayerError> {
         let failed = |error: &dyn std::fmt::Display| LayerError::Failed(format!("failed to unpack the layer: {error}"));
-        let (send, receive) = mpsc::channel(CHANNEL_CAPACITY);
+        let (send, chunks) = mpsc::channel(CHANNEL_CAPACITY);
         let job = UnpackJob {
             staging: StagingDirectory(self.cache.create_staging_directory().map_err(|error| failed(&error))?),
             diff_id: blob.diff_id,
@@ -118,7 +118,8 @@ impl Pull {
         };
         let (received, unpacked) = match &blob.from {
             BlobSource::Registry { digest, urls } => {
-                let unpacking = tokio::task::spawn_blocking(move || job.unpack(Ok(ChannelReader::new(receive))));
+                let part = Bytes::new();
+                let unpacking = tokio::task::spawn_blocking(move || job.unpack(Ok(ChannelReader { chunks, part })));
                 tokio::join!(self.download(blob.bytes, digest, urls, send), unpacking)
             }
             BlobSource::File(part) => {
@@ -326,22 +327,12 @@ struct ChannelReader {
     part: Bytes,
 }
 
-impl ChannelReader {
-    fn new(chunks: mpsc::Receiver<Bytes>) -> Self {
-        ChannelReader {
-            chunks,
-            part: Bytes::new(),
-        }
-    }
-}
-
 impl BufRead for ChannelReader {
     fn fill_buf(&mut self) -> io::Result<&[u8]> {
-        while self.part.is_empty() {
-            match self.chunks.blocking_recv() {
-                Some(part) => self.part = part,
-                None => break,
-            }
+        while self.part.is_empty()
+            && let Some(part) = self.chunks.blocking_recv()
+        {
+            self.part = part;
         }
         Ok(&self.part)
     }

@@ -33,8 +33,8 @@ const UNPACKED_SIZE_FACTOR: u64 = 3;
 /// An image, and the digest or file version that its name resolved to.
 pub(crate) type VersionedImage = (Arc<Image>, String);
 
-#[derive(Debug)]
 /// The state of one attempt to pull an image.
+#[derive(Debug)]
 pub(crate) struct Pull {
     pub(crate) cache: Arc<ImageCache>,
     pub(crate) ids: Option<IdRange>,
@@ -112,7 +112,7 @@ impl Pull {
                 digest: parse_digest(layer)?,
                 urls: layer.urls.clone(),
             };
-            Ok((from, layer.size, *diff_id))
+            Ok((layer.size, from, *diff_id))
         };
         let blobs = manifest
             .layers
@@ -138,8 +138,7 @@ impl Pull {
         let (config, diff_ids) = read_config(&found.config, found.layers.len()).map_err(failed)?;
         let parts = found.layers.into_iter().zip(&diff_ids);
         let blobs = parts.map(|(file_range, diff_id)| (file_range.bytes, BlobSource::File(file_range), *diff_id));
-        let blobs = blobs.map(|(bytes, from, diff_id)| (from, bytes, diff_id)).collect();
-        let layers = self.layers(&name_layers(blobs)).await.map_err(failed)?;
+        let layers = self.layers(&name_layers(blobs.collect())).await.map_err(failed)?;
         self.store_image(record(found.digest, config, &layers), version)
     }
 
@@ -333,9 +332,9 @@ fn read_config(bytes: &[u8], layers: usize) -> Result<(Config, Vec<Checksum>), S
 }
 
 /// Names each layer by its digest and by its chain id (image-spec, `config.md`, "Layer ChainID").
-fn name_layers(blobs: Vec<(BlobSource, u64, Checksum)>) -> Vec<Blob> {
+fn name_layers(blobs: Vec<(u64, BlobSource, Checksum)>) -> Vec<Blob> {
     let mut chain: Option<Checksum> = None;
-    let name = |(from, bytes, diff_id): (BlobSource, u64, Checksum)| {
+    let name = |(bytes, from, diff_id): (u64, BlobSource, Checksum)| {
         let chain_id = match chain {
             None => diff_id,
             Some(parent) => checksum::of(format!("{parent} {diff_id}").as_bytes()),

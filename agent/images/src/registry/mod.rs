@@ -175,7 +175,7 @@ impl Registry {
                 Err(problem) => return Err(problem),
             }
             let reply = self.request_manifest(Method::GET, tag).await?;
-            Ok(self.read_document(reply).await?.digest)
+            Ok(read_document(reply).await?.digest)
         };
         let resolved = tokio::time::timeout(TAG_CHECK_TIMEOUT, self.retry(Some(TAG_CHECK_RETRY_TIME), attempt)).await;
         resolved
@@ -183,20 +183,14 @@ impl Registry {
     }
 
     pub(crate) async fn manifest(&self, reference: &str) -> Result<RegistryDocument, RegistryError> {
-        let attempt = async || {
-            self.read_document(self.request_manifest(Method::GET, reference).await?)
-                .await
-        };
+        let attempt = async || read_document(self.request_manifest(Method::GET, reference).await?).await;
         self.retry(None, attempt).await
     }
 
     /// Downloads a small blob into memory.
     pub(crate) async fn document(&self, digest: &Checksum) -> Result<RegistryDocument, RegistryError> {
         let (path, headers) = (format!("blobs/{digest}"), HeaderMap::new());
-        let attempt = async || {
-            self.read_document(self.request(Method::GET, &path, &headers).await?)
-                .await
-        };
+        let attempt = async || read_document(self.request(Method::GET, &path, &headers).await?).await;
         self.retry(None, attempt).await
     }
 
@@ -294,53 +288,46 @@ impl Registry {
                 (StatusCode::UNAUTHORIZED, Some(challenge)) if !has_logged_in => {
                     has_logged_in = true;
                     // Drain the body, so that the connection can be reused.
-                    self.error_detail(reply).await;
+                    error_detail(reply).await;
                     authorization = Some(self.authorize(challenge).await?);
                     self.authorization.lock().clone_from(&authorization);
                 }
                 (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, _) => {
                     return Err(denied(authorization.and_then(|used| used.login).as_ref()));
                 }
-                (StatusCode::NOT_FOUND, _) => return Err(RegistryError::Missing(self.error_detail(reply).await.code)),
+                (StatusCode::NOT_FOUND, _) => return Err(RegistryError::Missing(error_detail(reply).await.code)),
                 (status, _) => {
-                    let text = format!("returned {status} {}", self.error_detail(reply).await.message);
+                    let text = format!("returned {status} {}", error_detail(reply).await.message);
                     return Err(RegistryError::Rejected(text.trim_end().to_owned()));
                 }
             }
         }
     }
 
-    async fn read_document(&self, reply: Download) -> Result<RegistryDocument, RegistryError> {
-        let bytes = reply.read_to_end(manifest::BYTES_MAX).await?;
-        let digest = checksum::of(&bytes);
-        Ok(RegistryDocument { bytes, digest })
-    }
-
     /// Switches to plain HTTP for a registry on loopback, which needs no setting for that.
     fn fall_back_to_http(&self) -> bool {
         let mut base = self.base.lock();
-        let plain = base.strip_prefix("https://").filter(|rest| is_local(rest));
-        match plain.map(|rest| format!("http://{rest}")) {
-            Some(plain) => {
-                *base = plain;
-                true
-            }
-            None => false,
-        }
+        let Some(rest) = base.strip_prefix("https://").filter(|rest| is_local(rest)) else {
+            return false;
+        };
+        *base = format!("http://{rest}");
+        true
     }
+}
 
-    async fn error_detail(&self, reply: Download) -> ErrorDetail {
-        let bytes = reply.read_to_end(SHORT_BODY_BYTES_MAX).await;
-        let body: ErrorBody = serde_json::from_slice(&bytes.unwrap_or_default()).unwrap_or_default();
-        let mut detail = body.errors.into_iter().next().unwrap_or_default();
-        detail.message = detail
-            .message
-            .chars()
-            .filter(|letter| !letter.is_control())
-            .take(200)
-            .collect();
-        detail
-    }
+async fn read_document(reply: Download) -> Result<RegistryDocument, RegistryError> {
+    let bytes = reply.read_to_end(manifest::BYTES_MAX).await?;
+    let digest = checksum::of(&bytes);
+    Ok(RegistryDocument { bytes, digest })
+}
+
+async fn error_detail(reply: Download) -> ErrorDetail {
+    let bytes = reply.read_to_end(SHORT_BODY_BYTES_MAX).await;
+    let body: ErrorBody = serde_json::from_slice(&bytes.unwrap_or_default()).unwrap_or_default();
+    let mut detail = body.errors.into_iter().next().unwrap_or_default();
+    let printable = detail.message.chars().filter(|letter| !letter.is_control());
+    detail.message = printable.take(200).collect();
+    detail
 }
 
 /// Checks the response of a server that the registry redirected to, such as a blob store. Such a server never gets

@@ -274,6 +274,12 @@ impl Extensions {
     }
 }
 
+/// Adds the name of an archive's entry to an error.
+pub fn with_entry_name(name: &[u8], error: &io::Error) -> io::Error {
+    let excerpt: String = String::from_utf8_lossy(name).chars().take(200).collect();
+    io::Error::new(error.kind(), format!("entry `{}`: {error}", excerpt.escape_debug()))
+}
+
 pub(crate) fn truncated() -> io::Error {
     io::Error::new(io::ErrorKind::UnexpectedEof, "the archive is truncated")
 }

@@ -57,13 +57,16 @@ impl Sparse {
                 io::Error::other("a sparse file in the archive has overlapping or out-of-range segments")
             })?;
         }
-        match self.parts.len() as u64 > SEGMENTS_MAX {
-            true => Err(io::Error::other(format!(
-                "a sparse file in the archive has more than {SEGMENTS_MAX} segments"
-            ))),
-            false => Ok(()),
-        }
+        check_count(self.parts.len() as u64)
     }
+}
+
+fn check_count(segments: u64) -> io::Result<()> {
+    if segments > SEGMENTS_MAX {
+        let problem = format!("a sparse file in the archive has more than {SEGMENTS_MAX} segments");
+        return Err(io::Error::other(problem));
+    }
+    Ok(())
 }
 
 /// The sparse fields of a pax header.
@@ -105,11 +108,7 @@ impl PaxFields {
         if self.is_map_in_content {
             let before = content.remaining;
             let count = read_number_line(content)?;
-            if count > SEGMENTS_MAX {
-                return Err(io::Error::other(format!(
-                    "a sparse file in the archive has more than {SEGMENTS_MAX} segments"
-                )));
-            }
+            check_count(count)?;
             for _ in 0..count {
                 let part = (read_number_line(content)?, read_number_line(content)?);
                 self.sparse.parts.push(part);

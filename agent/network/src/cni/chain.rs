@@ -2,7 +2,6 @@
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use serde_json::{Map, Value, json};
 
@@ -30,8 +29,6 @@ pub(crate) struct Chain<'a> {
     path: OsString,
     /// The negotiated CNI version.
     pub(crate) version: String,
-    /// Overrides the plugin timeout in tests.
-    pub(crate) timeout: Option<Duration>,
 }
 
 impl<'a> Chain<'a> {
@@ -51,7 +48,6 @@ impl<'a> Chain<'a> {
             programs,
             path,
             version: String::new(),
-            timeout: None,
         };
         chain.version = match version {
             Some(version) => version.to_owned(),
@@ -69,7 +65,7 @@ impl<'a> Chain<'a> {
                 continue;
             }
             let environment = [("CNI_COMMAND", "VERSION".into())];
-            let response = plugin::run(program, &environment, &request, self.timeout);
+            let response = plugin::run(program, &environment, &request);
             let versions = response.map_or_else(|_| version::oldest(), |response| version::read(&response));
             supported.push(((*plugin_type).to_owned(), versions));
         }
@@ -163,7 +159,7 @@ impl<'a> Chain<'a> {
             ("CNI_PATH", self.path.clone()),
             (plugin::MARKER, target.records.into()),
         ];
-        let response = plugin::run(program, &environment, &Value::Object(input), self.timeout);
+        let response = plugin::run(program, &environment, &Value::Object(input));
         faults::PLUGIN_FINISHED.pass();
         response.map_err(|problem| format!("{plugin_type}: {problem}"))
     }

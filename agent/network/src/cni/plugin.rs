@@ -31,12 +31,11 @@ pub(super) fn run(
     program: &Path,
     environment: &[(&str, OsString)],
     input: &Value,
-    timeout: Option<Duration>,
 ) -> Result<Map<String, Value>, String> {
     let mut command = proffer_plugins::command(program);
     command.envs(environment.iter().map(|(name, value)| (name, value)));
     let started = || faults::PLUGIN_STARTED.pass();
-    proffer_plugins::call(command, input, timeout.unwrap_or(TIMEOUT), started)
+    proffer_plugins::call(command, input, TIMEOUT, started)
 }
 
 /// Kills the plugins that outlived the previous agent. They could connect a container while this agent disconnects it.

@@ -36,13 +36,7 @@ impl CniResult {
         // Version 0.2 and before.
         let legacy = ["ip4", "ip6"].map(|family| result[family]["ip"].clone());
         let dns = &result["dns"];
-        let strings = |value: &Value| {
-            list(value)
-                .iter()
-                .filter_map(Value::as_str)
-                .map(str::to_owned)
-                .collect::<Vec<_>>()
-        };
+        let strings = |value: &Value| Vec::from_iter(list(value).iter().filter_map(Value::as_str).map(str::to_owned));
         let mut search = strings(&dns["search"]);
         search.extend(dns["domain"].as_str().filter(|_| search.is_empty()).map(str::to_owned));
         CniResult {

@@ -90,7 +90,7 @@ impl DefaultNetwork {
                 "{subnet} overlaps the route {route} on {link}; start the agent with another --container-subnet"
             )));
         }
-        let name_servers = self.config.resolver.container_config(true).servers;
+        let name_servers = self.resolver.container_config(true).servers;
         if name_servers.is_empty() {
             inspection.warning = Some("the host has no IPv4 DNS server; set one with --container-dns".to_owned());
         }
@@ -115,11 +115,7 @@ impl DefaultNetwork {
             false => (Protocol::Tcp, agent, true),
         });
         let dns_endpoint = match name_server {
-            Some(IpAddr::V4(HOST_ADDRESS)) => self
-                .config
-                .resolver
-                .primary()
-                .map(|server| (Protocol::Udp, server, true)),
+            Some(IpAddr::V4(HOST_ADDRESS)) => self.resolver.primary().map(|server| (Protocol::Udp, server, true)),
             Some(IpAddr::V4(server)) => Some((Protocol::Udp, SocketAddrV4::new(*server, DNS_PORT), false)),
             _ => None,
         };

@@ -18,7 +18,7 @@ impl DefaultNetwork {
         let mut state = self.state.lock();
         // The marker file says that this agent enabled IP forwarding. It may be left from before a reboot, so it is
         // trusted only if a container is still running.
-        let is_marked = !state.links.is_empty() && self.config.forwarding_marker.exists();
+        let is_marked = !state.links.is_empty() && self.forwarding_marker.exists();
         let has_containers = !state.links.is_empty() || !state.forwards.is_empty();
         let table_exists = || matches!(self.table(false).forwards(&sockets.nftables), Ok(Some(_)));
         match has_containers || table_exists() {
@@ -72,8 +72,8 @@ impl DefaultNetwork {
         Table {
             name: self.config.table.clone(),
             subnet: self.config.subnet,
-            dns_server: self.config.resolver.primary(),
-            is_dns_explicit: self.config.resolver.is_explicit(),
+            dns_server: self.resolver.primary(),
+            is_dns_explicit: self.resolver.is_explicit(),
             agent: self.config.agent.filter(|agent| !agent.ip().is_unspecified()),
             dns_forwarder: self.config.dns_forwarder,
             task_address: self.config.task_address,
@@ -144,7 +144,7 @@ impl DefaultNetwork {
     }
 
     pub(super) fn mark_forwarding(&self, is_ours: bool) -> io::Result<()> {
-        let marker = &self.config.forwarding_marker;
+        let marker = &self.forwarding_marker;
         match (is_ours, marker.exists()) {
             (true, false) => std::fs::write(marker, ""),
             (false, true) => std::fs::remove_file(marker),

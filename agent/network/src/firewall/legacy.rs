@@ -35,21 +35,17 @@ fn parse(text: &str) -> Table<'static> {
         match &words(line)[..] {
             [name, policy, ..] if name.starts_with(':') => {
                 let name = name[1..].to_owned();
-                let hooks = [
-                    ("FORWARD", Hook::Forward),
-                    ("INPUT", Hook::Input),
-                    ("OUTPUT", Hook::Output),
-                ];
-                base_chains.extend(
-                    hooks
-                        .iter()
-                        .find(|(chain_name, _)| *chain_name == name)
-                        .map(|(_, hook)| BaseChain {
-                            name: name.clone(),
-                            hook: *hook,
-                            accepts_by_policy: policy != "DROP",
-                        }),
-                );
+                let hook = match name.as_str() {
+                    "FORWARD" => Some(Hook::Forward),
+                    "INPUT" => Some(Hook::Input),
+                    "OUTPUT" => Some(Hook::Output),
+                    _ => None,
+                };
+                base_chains.extend(hook.map(|hook| BaseChain {
+                    name: name.clone(),
+                    hook,
+                    accepts_by_policy: policy != "DROP",
+                }));
                 chains.insert(name, Vec::new());
             }
             [append, chain, rest @ ..] if append == "-A" => {

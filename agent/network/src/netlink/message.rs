@@ -33,7 +33,11 @@ impl Message {
     }
 
     pub(crate) fn with(mut self, kind: u16, value: &[u8]) -> Self {
-        self.put(kind, value);
+        let length = u16::try_from(value.len() + 4).expect("netlink attributes are smaller than 64 KiB");
+        self.bytes.extend(length.to_ne_bytes());
+        self.bytes.extend(kind.to_ne_bytes());
+        self.bytes.extend(value);
+        self.bytes.resize(self.bytes.len().next_multiple_of(4), 0);
         self
     }
 
@@ -42,22 +46,13 @@ impl Message {
         self.with(kind, &[text.as_bytes(), b"\0"].concat())
     }
 
-    pub(crate) fn with_nested(mut self, kind: u16, fill: impl FnOnce(Message) -> Message) -> Self {
+    pub(crate) fn with_nested(self, kind: u16, fill: impl FnOnce(Message) -> Message) -> Self {
         let start = self.bytes.len();
-        self.put(kind | NESTED, &[]);
-        let mut message = fill(self);
+        let mut message = fill(self.with(kind | NESTED, &[]));
         let length = message.bytes.len() - start;
         let length = u16::try_from(length).expect("netlink attributes are smaller than 64 KiB");
         message.bytes[start..start + 2].copy_from_slice(&length.to_ne_bytes());
         message
-    }
-
-    fn put(&mut self, kind: u16, value: &[u8]) {
-        let length = u16::try_from(value.len() + 4).expect("netlink attributes are smaller than 64 KiB");
-        self.bytes.extend(length.to_ne_bytes());
-        self.bytes.extend(kind.to_ne_bytes());
-        self.bytes.extend(value);
-        self.bytes.resize(self.bytes.len().next_multiple_of(4), 0);
     }
 
     /// Appends raw bytes, such as the fixed part of an attribute.
