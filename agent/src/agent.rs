@@ -4,7 +4,6 @@
 //! The *core* is the agent's state machine, and the *driver* is the event loop that runs it. The *link* is the
 //! connection to the master. Each container has a *supervisor* process, which outlives the agent.
 
-use std::collections::HashSet;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::unix::fs::PermissionsExt;
@@ -22,6 +21,7 @@ use proffer_units::unix_time;
 use tokio::net::UnixListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Semaphore, mpsc};
+use tokio::task::JoinSet;
 
 use crate::api::executor_api;
 use crate::api::mesos_paths;
@@ -136,7 +136,10 @@ pub fn main_with(args: Args) -> ExitCode {
     });
     match result {
         Ok(()) => ExitCode::SUCCESS,
-        Err(error) => report_failure(&error),
+        Err(error) => {
+            tracing::error!("{}", with_causes(&error));
+            ExitCode::FAILURE
+        }
     }
 }
 
@@ -225,18 +228,14 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
     });
     let (mut core, mut initial_effects) = recover(&config, address.port(), saved, &containerizer, &networks).await?;
     let discovered = discovery::offered(&config, &containerizer);
-    let input = Input::Discovered(discovered.clone());
-    core.step(Clock::start().now(), input, &mut initial_effects);
+    let clock = Clock::start();
+    core.step(clock.now(), Input::Discovered(discovered.clone()), &mut initial_effects);
     capacity::check(&core).map_err(Error::Resources)?;
     let images_in_use = images
         .recover(&core.live_containers())
         .map_err(system_error("recover the images in use"))?;
     for (container, digest) in images_in_use {
-        core.step(
-            Clock::start().now(),
-            Input::Prepared(container, digest),
-            &mut initial_effects,
-        );
+        core.step(clock.now(), Input::Prepared(container, digest), &mut initial_effects);
     }
     let cpu_count = std::thread::available_parallelism().map_or(2, usize::from);
     let fetch_cache = layout.fetch_cache();
@@ -271,7 +270,6 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
         cancellations: Mutex::default(),
         pod_lock: Mutex::default(),
     });
-    let shutdown_launcher = Arc::clone(&launcher);
     let (events, inbox) = mpsc::channel(EVENTS_MAX);
     let driver = Driver::new(core, Arc::clone(&launcher), checkpoint, events.clone(), Clock::start());
 
@@ -306,11 +304,12 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
     }
     tracing::info!(%address, "listening");
     let mut link = tokio::spawn(link::run(config.masters.clone(), identity, cluster, events.clone()));
-    let disk_monitor = tokio::spawn(housekeeping::watch_disks(Arc::clone(&launcher), events.clone()));
-    let network_monitor = tokio::spawn(network::run(Arc::clone(&launcher), events.clone()));
-    let device_monitor = tokio::spawn(discovery::run(Arc::clone(&launcher), events.clone(), discovered));
-    let garbage_collector = tokio::spawn(housekeeping::collect_garbage(launcher, events.clone()));
-    let stop_forwarder = tokio::spawn(async move {
+    let mut background = JoinSet::new();
+    background.spawn(housekeeping::watch_disks(Arc::clone(&launcher), events.clone()));
+    background.spawn(network::run(Arc::clone(&launcher), events.clone()));
+    background.spawn(discovery::run(Arc::clone(&launcher), events.clone(), discovered));
+    background.spawn(housekeeping::collect_garbage(Arc::clone(&launcher), events.clone()));
+    background.spawn(async move {
         while let Some(stop_mode) = stop.recv().await {
             let event = match stop_mode {
                 Stop::KeepTasks => Event::Stop,
@@ -320,25 +319,17 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
         }
     });
     let outcome = driver.run(inbox, commits, initial_effects).await;
-    shutdown_launcher.cancel_all();
+    launcher.cancel_all();
     if let Ok(Some(_departure)) = &outcome {
         // The link exits once its last messages are sent and the master has closed the stream.
         let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, &mut link).await;
-        shutdown_launcher.persistent.release_mounts(&shutdown_launcher.layout);
-        if let Err(error) = shutdown_launcher.networks.tear_down() {
+        launcher.persistent.release_mounts(&launcher.layout);
+        if let Err(error) = launcher.networks.tear_down() {
             tracing::warn!(%error, "failed to remove the rules of the default network");
         }
     }
-    for task in [
-        stop_forwarder,
-        disk_monitor,
-        network_monitor,
-        device_monitor,
-        garbage_collector,
-        link,
-    ] {
-        task.abort();
-    }
+    background.abort_all();
+    link.abort();
     server.abort();
     socket_server.iter().for_each(tokio::task::JoinHandle::abort);
     tracing::info!("stopped");
@@ -396,9 +387,6 @@ async fn recover(
     let mut effects = Vec::new();
     let (mut core, alive) = Core::recover(settings, Box::new(RandomIds), saved, &mut effects);
     let found = containerizer.recover(&alive).await?;
-    let found_ids: HashSet<ContainerId> = found.iter().map(|(id, _)| id.clone()).collect();
-    let missing = alive.iter().filter(|id| !found_ids.contains(id)).cloned();
-    let missing = missing.map(|id| (id, Recovered::Unknown)).collect::<Vec<_>>();
     let id_if_running =
         |(id, found): &(ContainerId, Recovered)| matches!(found, Recovered::Running { .. }).then(|| id.clone());
     let running: Vec<ContainerId> = found.iter().filter_map(id_if_running).collect();
@@ -412,7 +400,7 @@ async fn recover(
         let joined = Input::Joined(ContainerId(container), networks::infos(&network));
         core.step(clock.now(), joined, &mut effects);
     }
-    for (container, recovered) in found.into_iter().chain(missing) {
+    for (container, recovered) in found {
         core.step(clock.now(), Input::Recovered(container, recovered), &mut effects);
     }
     if config.disk_is_detected {
@@ -467,9 +455,4 @@ fn warn_of_inaccessible_directories(layout: &Layout) {
 fn system_error(action: impl Into<String>) -> impl FnOnce(io::Error) -> Error {
     let action = action.into();
     move |source| Error::System { action, source }
-}
-
-fn report_failure(error: &dyn std::error::Error) -> ExitCode {
-    tracing::error!("{}", with_causes(error));
-    ExitCode::FAILURE
 }

@@ -6,6 +6,7 @@
 //! launch starts at once, but waits for its batch at a *gate* (a oneshot channel) just before the program is executed.
 //! If the batch never reaches the disk, recovery removes what the launch created.
 
+mod executor_streams;
 mod full_disk;
 
 use std::collections::{HashMap, VecDeque};
@@ -30,6 +31,7 @@ use crate::monitor::usage::{Sandbox, UsageSampler};
 use crate::monitor::{checks, commands};
 use crate::spec::{ContainerId, Exit};
 use crate::storage::checkpoint::{Checkpoint, Durability, journal};
+use executor_streams::ExecutorStreams;
 use full_disk::FullDisk;
 
 /// The maximum number of events per batch.
@@ -44,7 +46,7 @@ const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
 struct Executors {
     last_request_id: u64,
     pending_replies: HashMap<u64, oneshot::Sender<Result<(), Rejection>>>,
-    streams: HashMap<u64, mpsc::Sender<v1::executor::Event>>,
+    streams: ExecutorStreams,
     resizes_started: u64,
     resizes_completed: u64,
     /// Events for executors, each with the number of container resizes that must complete before it is sent. An
@@ -92,16 +94,15 @@ impl Driver {
         let (layout, mut sandboxes) = (&launcher.layout, HashMap::new());
         let tasks = core.tasks().filter(|(_, task)| task.is_alive() && !task.is_delegated());
         for (name, task) in tasks {
-            launcher
-                .persistent
-                .recover(layout, &task.container, &core.volumes_of(&task.info));
+            let volumes = core.volumes_of(&task.info.resources);
+            launcher.persistent.recover(layout, &task.container, &volumes);
             if let Ok(path) = launcher::sandbox_path(layout, &name.framework, &task.info, &task.container) {
                 sandboxes.insert(task.container.clone(), Sandbox::new(path, &task.info.resources));
             }
         }
         for (name, executor) in core.executors() {
             if !executor.is_pod() {
-                let volumes = core.volumes_of_executor(&executor.info);
+                let volumes = core.volumes_of(&executor.info.resources);
                 launcher.persistent.recover(layout, &executor.container, &volumes);
             }
             if let Ok(path) = layout.sandbox(&name.framework, &name.executor, executor.container.as_str()) {
@@ -190,22 +191,20 @@ impl Driver {
     fn handle_event(&mut self, event: Event) {
         match event {
             Event::Input(input) => {
-                if let Input::Disconnected(session) = &input
-                    && self.stream.as_ref().is_some_and(|stream| stream.session == *session)
-                {
-                    self.stream = None;
-                }
-                if let Input::Message(_, message) = &input
-                    && matches!(message.body, Some(Body::Acknowledge(_)))
-                {
-                    faults::ACKNOWLEDGED.pass();
-                }
                 if let Input::Launched(container, result) = &input {
                     self.launcher.launches.record_result(container, result.is_ok());
                 }
-                // Before the master learns that the volumes are free, so that the next launch can resize them.
-                if let Input::Exited(container, _) | Input::Launched(container, Err(_)) = &input {
-                    self.launcher.persistent.release(container);
+                match &input {
+                    Input::Disconnected(session) => self.close(*session),
+                    Input::ExecutorDisconnected(stream) => self.executors.streams.close(*stream),
+                    Input::Message(_, message) if matches!(message.body, Some(Body::Acknowledge(_))) => {
+                        faults::ACKNOWLEDGED.pass();
+                    }
+                    // Before the master learns that the volumes are free, so that the next launch can resize them.
+                    Input::Exited(container, _) | Input::Launched(container, Err(_)) => {
+                        self.launcher.persistent.release(container);
+                    }
+                    _ => {}
                 }
                 // Repeated at every ping, because a message may be dropped.
                 let reports_disk = matches!(&input, Input::Message(_, message)
@@ -239,15 +238,8 @@ impl Driver {
             Event::Resized => {
                 self.executors.resizes_completed += 1;
                 let completed = self.executors.resizes_completed;
-                while self
-                    .executors
-                    .deferred
-                    .front()
-                    .is_some_and(|(after, _)| *after <= completed)
-                {
-                    if let Some((_, effect)) = self.executors.deferred.pop_front() {
-                        self.notify_executor(effect);
-                    }
+                while let Some((_, effect)) = self.executors.deferred.pop_front_if(|(after, _)| *after <= completed) {
+                    self.notify_executor(effect);
                 }
             }
             Event::Inspect(query) => query(&self.core),
@@ -336,10 +328,7 @@ impl Driver {
 
     /// Executes the effects that waited for this ticket or an earlier one.
     fn release(&mut self, ticket: u64) {
-        while self.waiting.front().is_some_and(|(waits_for, _)| *waits_for <= ticket) {
-            let Some((_, effects)) = self.waiting.pop_front() else {
-                break;
-            };
+        while let Some((_, effects)) = self.waiting.pop_front_if(|(waits_for, _)| *waits_for <= ticket) {
             effects.into_iter().for_each(|effect| self.execute(effect));
         }
     }
@@ -380,7 +369,7 @@ impl Driver {
             Effect::ApplyVolumes(desired) => self.volume_changes.push(desired),
             Effect::Respond(request, result) => {
                 if result.is_err() {
-                    self.executors.streams.remove(&request);
+                    self.executors.streams.close(request);
                 }
                 if let Some(reply) = self.executors.pending_replies.remove(&request) {
                     let _ = reply.send(result);
@@ -394,28 +383,21 @@ impl Driver {
                 }
             }
             Effect::Send(session, message) => self.send(session, message),
-            Effect::Close(session) => {
-                if self.stream.as_ref().is_some_and(|stream| stream.session == session) {
-                    self.stream = None;
-                }
-            }
+            Effect::Close(session) => self.close(session),
             Effect::Stop => (self.stopped, self.has_left_cluster) = (true, true),
         }
     }
 
+    /// Closes the stream to the master, if it belongs to this session.
+    fn close(&mut self, session: u64) {
+        self.stream.take_if(|stream| stream.session == session);
+    }
+
     /// Sends an event to an executor, or closes its stream.
     fn notify_executor(&mut self, effect: Effect) {
-        let streams = &mut self.executors.streams;
         match effect {
-            Effect::SendToExecutor(stream, event) => {
-                if let Some(events) = streams.get(&stream)
-                    && events.try_send(*event).is_err()
-                {
-                    // It disconnected or reads too slowly. It gets the missed events when it resubscribes.
-                    streams.remove(&stream);
-                }
-            }
-            Effect::CloseExecutor(stream) => drop(streams.remove(&stream)),
+            Effect::SendToExecutor(stream, event) => self.executors.streams.send(stream, *event),
+            Effect::CloseExecutor(stream) => self.executors.streams.close(stream),
             _ => {}
         }
     }
@@ -488,10 +470,9 @@ impl Driver {
         let number = self.executors.last_request_id;
         self.executors.pending_replies.insert(number, reply);
         let stream = events.map(|events| {
-            let (watched, inbox) = (events.clone(), self.events.clone());
-            self.executors.streams.insert(number, events);
+            let (closed, inbox) = (self.executors.streams.open(number, events), self.events.clone());
             tokio::spawn(async move {
-                watched.closed().await;
+                closed.await;
                 let _ = inbox.send(Event::Input(Input::ExecutorDisconnected(number))).await;
             });
             number

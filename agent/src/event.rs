@@ -28,6 +28,19 @@ pub(crate) enum Event {
     Stop,
 }
 
+impl Event {
+    /// Returns the event that runs a query on the core, and the channel for the query's result.
+    pub(crate) fn inspect<T: Send + 'static>(
+        query: impl FnOnce(&Core) -> T + Send + 'static,
+    ) -> (Self, oneshot::Receiver<T>) {
+        let (reply, response) = oneshot::channel();
+        (
+            Event::Inspect(Box::new(move |core| drop(reply.send(query(core))))),
+            response,
+        )
+    }
+}
+
 /// The driver's end of the stream to the master. Dropping it closes the stream.
 #[derive(Debug)]
 pub(crate) struct Stream {

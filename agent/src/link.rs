@@ -5,13 +5,14 @@
 //! seconds.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::time::Duration;
 
 use proffer_http::leader_search::{LeaderSearch, MasterFailure, SearchPolicy};
 use proffer_http::tls::HANDSHAKE_TIMEOUT;
 use proffer_proto::api::agent_link_client::AgentLinkClient;
 use proffer_proto::limits::LINK_MESSAGE_BYTES_MAX;
-use proffer_proto::link::{AgentMessage, MasterMessage, Ping, master_message};
+use proffer_proto::link::{AgentMessage, Ping, master_message};
 use proffer_proto::metadata::{CLUSTER, RETRIES_UPDATES};
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
@@ -97,7 +98,7 @@ async fn connect(search: &LeaderSearch, identity: &mut Identity) -> Result<Chann
         .keep_alive_while_idle(true);
     identity.join(&endpoint).await.map_err(|error| match error {
         JoinError::Unreachable(reason) => Disconnect::unreachable(reason),
-        JoinError::Status(status) => Disconnect::from_status(&status),
+        JoinError::Status(status) => status.into(),
     })?;
     let timeout = timeout + HANDSHAKE_TIMEOUT;
     match tokio::time::timeout(timeout, identity.connect(&endpoint, search.is_leader_only())).await {
@@ -123,12 +124,12 @@ async fn attach(
         outbound,
         open,
     };
-    if events.send(Event::Connected(stream)).await.is_err() {
-        return Disconnect::unreachable("the agent is stopping");
+    if let Err(disconnect) = forward(events, Event::Connected(stream)).await {
+        return disconnect;
     }
     let mut registered = false;
     let disconnect = tokio::select! {
-        disconnect = receive(channel, outbound_receiver, (session, identity), cluster, events, &mut registered) => disconnect,
+        Err(disconnect) = receive(channel, outbound_receiver, (session, identity), cluster, events, &mut registered) => disconnect,
         _ = closed => Disconnect::unreachable("the agent closed the stream"),
     };
     let _ = events.send(Event::Input(Input::Disconnected(session))).await;
@@ -149,7 +150,7 @@ async fn receive(
     cluster: &mut Option<String>,
     events: &mpsc::Sender<Event>,
     registered: &mut bool,
-) -> Disconnect {
+) -> Result<Infallible, Disconnect> {
     let mut client = AgentLinkClient::new(channel.clone())
         .max_decoding_message_size(LINK_MESSAGE_BYTES_MAX)
         .max_encoding_message_size(LINK_MESSAGE_BYTES_MAX);
@@ -159,29 +160,20 @@ async fn receive(
     }
     let mut timeout = REGISTER_TIMEOUT;
     let attached = proffer_http::timeout(timeout, client.attach(request)).await;
-    let response = match attached {
-        Ok(Ok(response)) => response,
-        Ok(Err(status)) => return Disconnect::from_status(&status),
-        Err(_) => return Disconnect::unreachable("the master did not respond"),
-    };
+    let response = attached.map_err(|_| Disconnect::unreachable("the master did not respond"))??;
     let master_cluster = response.metadata().get(CLUSTER);
     let master_cluster = master_cluster
         .and_then(|master_cluster| master_cluster.to_str().ok())
         .map(str::to_owned);
     if response.metadata().contains_key(RETRIES_UPDATES) {
-        let input = Event::Input(Input::MasterRetriesUpdates(session));
-        if events.send(input).await.is_err() {
-            return Disconnect::unreachable("the agent is stopping");
-        }
+        forward(events, Event::Input(Input::MasterRetriesUpdates(session))).await?;
     }
     let mut messages = response.into_inner();
     loop {
-        let message: MasterMessage = match proffer_http::timeout(timeout, messages.message()).await {
-            Ok(Ok(Some(message))) => message,
-            Ok(Ok(None)) => return Disconnect::unreachable("the master closed the stream"),
-            Ok(Err(status)) => return Disconnect::from_status(&status),
-            Err(_) => return Disconnect::unreachable(format!("received no message from the master for {timeout:?}")),
-        };
+        let message = proffer_http::timeout(timeout, messages.message()).await;
+        let message = message
+            .map_err(|_| Disconnect::unreachable(format!("received no message from the master for {timeout:?}")))??;
+        let message = message.ok_or_else(|| Disconnect::unreachable("the master closed the stream"))?;
         match message.body {
             // Apply the policy before the next message, which may launch a task that needs its protection.
             Some(master_message::Body::Access(policy)) => {
@@ -201,18 +193,18 @@ async fn receive(
             *registered = true;
             if let Some(master_cluster) = master_cluster.clone() {
                 *cluster = Some(master_cluster.clone());
-                if events.send(Event::Input(Input::Cluster(master_cluster))).await.is_err() {
-                    return Disconnect::unreachable("the agent is stopping");
-                }
+                forward(events, Event::Input(Input::Cluster(master_cluster))).await?;
             }
             let interval = Duration::try_from_secs_f64(registration.ping_interval_seconds).unwrap_or(REGISTER_TIMEOUT);
             timeout = (interval * 3).clamp(Duration::from_secs(1), Duration::from_secs(3600));
         }
-        let input = Event::Input(Input::Message(session, message));
-        if events.send(input).await.is_err() {
-            return Disconnect::unreachable("the agent is stopping");
-        }
+        forward(events, Event::Input(Input::Message(session, message))).await?;
     }
+}
+
+async fn forward(events: &mpsc::Sender<Event>, event: Event) -> Result<(), Disconnect> {
+    let sent = events.send(event).await;
+    sent.map_err(|_| Disconnect::unreachable("the agent is stopping"))
 }
 
 impl Disconnect {
@@ -222,10 +214,12 @@ impl Disconnect {
             reason: reason.into(),
         }
     }
+}
 
-    fn from_status(status: &tonic::Status) -> Self {
+impl From<tonic::Status> for Disconnect {
+    fn from(status: tonic::Status) -> Self {
         Disconnect {
-            failure: MasterFailure::from_status(status),
+            failure: MasterFailure::from_status(&status),
             reason: format!("{}: {}", status.code(), status.message()),
         }
     }

@@ -37,27 +37,27 @@ pub(crate) fn start(args: &Args) {
     let subscriber = tracing_subscriber::fmt()
         .with_env_filter(EnvFilter::new(&args.log_level))
         .with_writer(io::stderr);
-    // A program that embeds the agent may have set up logging already.
-    let reload: Option<Reload> = match args.log_format {
+    let (started, reload): (_, Reload) = match args.log_format {
         LogFormat::Text => {
             let subscriber = subscriber.with_ansi(rustix::termios::isatty(io::stderr()));
             let subscriber = subscriber.with_filter_reloading();
             let handle = subscriber.reload_handle();
-            let started = subscriber.try_init();
-            started
-                .ok()
-                .map(|()| Box::new(move |filter| handle.reload(filter).is_ok()) as Reload)
+            (
+                subscriber.try_init(),
+                Box::new(move |filter| handle.reload(filter).is_ok()),
+            )
         }
         LogFormat::Json => {
             let subscriber = subscriber.json().with_filter_reloading();
             let handle = subscriber.reload_handle();
-            let started = subscriber.try_init();
-            started
-                .ok()
-                .map(|()| Box::new(move |filter| handle.reload(filter).is_ok()) as Reload)
+            (
+                subscriber.try_init(),
+                Box::new(move |filter| handle.reload(filter).is_ok()),
+            )
         }
     };
-    if let Some(reload) = reload {
+    // A program that embeds the agent may have set up logging already.
+    if started.is_ok() {
         let _result = LOG.set(Log {
             configured: args.log_level.clone(),
             reload,

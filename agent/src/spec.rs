@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use proffer_images::{IdRange, WritableLayer};
-use proffer_proto::v1::capability_info::Capability;
+use proffer_proto::v1::{self, capability_info::Capability};
 use serde::{Deserialize, Serialize};
 
 pub use refused_binds::RefusedBinds;
@@ -54,12 +54,12 @@ impl ContainerId {
         id.is_valid().then_some(id)
     }
 
-    pub fn to_wire(&self) -> proffer_proto::v1::ContainerId {
+    pub fn to_wire(&self) -> v1::ContainerId {
         let (pod, leaf) = match self.0.rsplit_once('.') {
             Some((pod, leaf)) => (Some(pod), leaf),
             None => (None, self.as_str()),
         };
-        proffer_proto::v1::ContainerId {
+        v1::ContainerId {
             value: leaf.to_owned(),
             parent: pod.map(|pod| Box::new(pod.into())),
         }
@@ -77,7 +77,7 @@ impl fmt::Display for ContainerId {
 }
 
 /// The credentials of a container's processes.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct User {
     pub uid: u32,
     pub gid: u32,
@@ -89,7 +89,7 @@ pub struct User {
 const REVOCABLE_WEIGHT_DIVISOR: u64 = 100;
 
 /// The upper limit of a resource.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Limit {
     #[default]
     Requested,
@@ -99,12 +99,11 @@ pub enum Limit {
     Unlimited,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Resources {
     /// The requested CPUs, in thousandths. They set the CPU weight, and also the quota if `cpus_limit` is `Requested`.
     pub cpus_thousandths: u64,
     /// The part of `cpus_thousandths` that is revocable. It adds almost no weight, so it gets only idle CPU time.
-    #[serde(default)]
     pub cpus_revocable_thousandths: u64,
     /// The quota, in thousandths of a CPU.
     pub cpus_limit: Limit,
@@ -114,15 +113,12 @@ pub struct Resources {
     pub memory_limit: Limit,
     /// The limit on processes and threads; `None` for the agent's default.
     pub pids_max: Option<u64>,
-    #[serde(default)]
     pub disk_bytes: Option<u64>,
     /// The ports that may be bound, both ends included.
     pub ports: Vec<RangeInclusive<u16>>,
     /// The number of devices, or units of a module, to assign, by resource name.
-    #[serde(default)]
     pub devices: BTreeMap<String, u64>,
     /// The other scalar resources, in thousandths. Only isolator modules enforce them.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub custom_thousandths: BTreeMap<String, u64>,
 }
 
@@ -134,7 +130,7 @@ impl Resources {
     }
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ContainerInput {
     /// `/dev/null`.
     #[default]
@@ -145,14 +141,14 @@ pub enum ContainerInput {
 }
 
 /// The size of a terminal, in characters.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WindowSize {
     pub rows: u16,
     pub columns: u16,
 }
 
 /// The complete description of a container to launch.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ContainerSpec {
     pub id: ContainerId,
     /// The program and its arguments; a shell command is `["/bin/sh", "-c", value]`. A program without a `/` is
@@ -169,28 +165,20 @@ pub struct ContainerSpec {
     /// Its requests and limits. In a pod, the pod limits the total and owns the ports.
     pub resources: Resources,
     /// Its requested deviations from the default confinement.
-    #[serde(default)]
     pub confinement: Confinement,
     pub input: ContainerInput,
     /// True if its output is subject to backpressure from a reader's acknowledgements.
-    #[serde(default)]
     pub attached: bool,
     /// The directory that it shares with the other tasks of its pod; none outside a pod.
-    #[serde(default)]
     pub shared: Option<PathBuf>,
-    #[serde(default)]
     pub volumes: Vec<Volume>,
     /// Its hostname, if it differs from the host's.
-    #[serde(default)]
     pub hostname: Option<String>,
     /// The network that it joins; `None` for the host network.
-    #[serde(default)]
     pub network: Option<JoinedNetwork>,
     /// The file that replaces the `resolv.conf` of its network or of the host. It has that name, too.
-    #[serde(default)]
     pub resolv_conf: Option<PathBuf>,
     /// The image to use as its root file system.
-    #[serde(default)]
     pub image: Option<ImageRoot>,
 }
 
@@ -274,14 +262,14 @@ impl ContainerSpec {
 }
 
 /// An existing network namespace for a container to join.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinedNetwork {
     pub namespace: PathBuf,
     /// Files to mount over their namesakes in `/etc`.
     pub files: Vec<PathBuf>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Volume {
     pub source: VolumeSource,
     /// The mount point, without `.` or `..`: a path in the sandbox, which is created, or an existing absolute path.
@@ -289,7 +277,7 @@ pub struct Volume {
     pub read_only: bool,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum VolumeSource {
     /// A host path under a directory that the operator allows.
     Host { allowed: PathBuf, path: PathBuf },
@@ -307,8 +295,7 @@ pub enum VolumeSource {
 }
 
 /// Bytes that `Debug` redacts.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(transparent)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct SecretBytes(Vec<u8>);
 
 impl SecretBytes {
@@ -328,7 +315,7 @@ impl fmt::Debug for SecretBytes {
 }
 
 /// The privileges and resource limits that a container requests.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Confinement {
     /// The limits that override the agent's own.
     pub rlimits: Vec<ResourceLimit>,
@@ -341,7 +328,7 @@ pub struct Confinement {
 }
 
 /// A `setrlimit(2)` limit; `u64::MAX` means unlimited.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ResourceLimit {
     /// `RLIMIT_*`.
     pub resource: u32,
@@ -390,6 +377,15 @@ pub struct Policy {
 /// The resource names that cannot belong to devices or modules.
 pub(crate) const BUILT_IN_RESOURCES: [&str; 4] = ["cpus", "mem", "disk", "ports"];
 pub(crate) const GPUS: &str = "gpus";
+
+pub(crate) fn scalar_resource(name: &str, value: f64) -> v1::Resource {
+    v1::Resource {
+        name: name.to_owned(),
+        r#type: v1::value::Type::Scalar.into(),
+        scalar: Some(v1::value::Scalar { value }),
+        ..v1::Resource::default()
+    }
+}
 
 /// The places in which the agent looks for devices and isolator modules.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -472,7 +468,7 @@ fn capability_name(number: i32) -> String {
 pub(crate) const CAPABILITY_ENUM_BASE: i32 = 1000;
 
 /// A container whose program has been executed.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Launched {
     /// The main process, in the agent's pid namespace.
     pub pid: u32,
@@ -480,7 +476,7 @@ pub struct Launched {
 }
 
 /// An out-of-memory kill inside a container's own limit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Oom {
     /// The hard limit at the time of the kill.
     pub limit_bytes: u64,
@@ -488,7 +484,7 @@ pub struct Oom {
     pub used_bytes: u64,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Exit {
     /// The exit code of the main process, if it exited normally.
     pub code: Option<i32>,
@@ -497,7 +493,6 @@ pub struct Exit {
     /// Set if the container was killed for reaching its memory limit.
     pub oom: Option<Oom>,
     /// True if the OOM killer hit this container because the host or the pod ran out of memory.
-    #[serde(default)]
     pub is_oom_outside: bool,
     /// The peak memory usage, if the kernel reports it.
     pub memory_peak_bytes: Option<u64>,
@@ -507,7 +502,6 @@ pub struct Exit {
     pub output_bytes: Option<u64>,
     /// Output that could not be stored, if any.
     pub output_lost_bytes: Option<u64>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refused_binds: Option<RefusedBinds>,
     /// True if the supervisor died before it reported the exit, which killed the container. `code` and `signal` are
     /// then unset.
@@ -547,7 +541,7 @@ pub enum Recovered {
 }
 
 /// A container's resource usage. A field is `None` if the host does not account it.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Usage {
     /// CPU time in user mode, microseconds.
     pub cpu_user_usec: Option<u64>,
@@ -591,7 +585,7 @@ pub struct Usage {
 }
 
 /// Pressure stall information (PSI): the time that processes waited for a resource.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Pressure {
     /// The share of the last ten seconds in which some processes stalled.
     pub some_percent: f64,
@@ -604,7 +598,7 @@ pub struct Pressure {
 }
 
 /// A report on how one isolator is enforced on this host.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EnforcementNote {
     pub isolator: &'static str,
     /// The mechanism, or what is missing, for the operator.
@@ -619,6 +613,13 @@ impl EnforcementNote {
             isolator,
             text: text.into(),
             enforced: true,
+        }
+    }
+
+    pub(crate) fn unenforced(isolator: &'static str, text: impl Into<String>) -> Self {
+        Self {
+            enforced: false,
+            ..Self::enforced(isolator, text)
         }
     }
 }

@@ -27,7 +27,7 @@ use axum::routing::{get, post, put};
 use proffer_http::Refusal;
 use proffer_http::guard::{self, Hosts, is_grpc};
 use proffer_proto::api::agent_operator_server::AgentOperatorServer;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 use tonic::Status;
 
 use authorization::CallerPermissions;
@@ -154,6 +154,11 @@ async fn not_found(uri: Uri, headers: HeaderMap) -> Response {
     (StatusCode::NOT_FOUND, text).into_response()
 }
 
+/// Returns the error for a required field that is not set.
+fn missing(field: &str) -> Status {
+    Status::invalid_argument(format!("{field}: must be set"))
+}
+
 fn rejection_response(rejection: Refusal) -> Response {
     (rejection.status, rejection.text).into_response()
 }
@@ -179,8 +184,7 @@ fn http_status(code: tonic::Code) -> StatusCode {
 impl Api {
     /// Runs a function on the core, between two steps.
     async fn inspect<T: Send + 'static>(&self, query: impl FnOnce(&Core) -> T + Send + 'static) -> Result<T, Status> {
-        let (reply, response) = oneshot::channel();
-        let event = Event::Inspect(Box::new(move |core| drop(reply.send(query(core)))));
+        let (event, response) = Event::inspect(query);
         let stopping = || Status::unavailable("the agent is stopping");
         self.events.send(event).await.map_err(|_| stopping())?;
         response.await.map_err(|_| stopping())

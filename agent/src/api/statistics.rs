@@ -62,15 +62,12 @@ pub(crate) fn from_usage(
 fn io_statistics(usage: &Usage) -> Option<blkio::Statistics> {
     let values = |read: Option<u64>, written: Option<u64>| {
         let operations = [(Operation::Read, read), (Operation::Write, written)];
-        let value = |(operation, value): (Operation, Option<u64>)| blkio::Value {
-            op: value.map(|_| operation.into()),
+        let present = operations.into_iter().filter(|(_, value)| value.is_some());
+        let values = present.map(|(operation, value)| blkio::Value {
+            op: Some(operation.into()),
             value,
-        };
-        operations
-            .map(value)
-            .into_iter()
-            .filter(|value| value.value.is_some())
-            .collect()
+        });
+        values.collect()
     };
     usage.io_read_bytes?;
     let total = blkio::throttling::Statistics {

@@ -94,12 +94,7 @@ impl Access {
         self.set_master_time(access.now_ms);
         let removed: Arc<[String]> = std::mem::take(&mut access.removed).into();
         access.now_ms = 0;
-        let changed = {
-            let mut policy = self.0.policy.lock();
-            let changed = policy.access != access;
-            policy.access = access.clone();
-            changed
-        };
+        let changed = std::mem::replace(&mut self.0.policy.lock().access, access.clone()) != access;
         if !removed.is_empty() {
             // Fails only if there is no subscriber.
             let _ = self.0.removed.send(removed);

@@ -7,6 +7,7 @@ use std::time::Duration;
 use proffer_proto::v1;
 
 use super::{Error, syntax};
+use crate::spec::scalar_resource;
 use crate::storage::checkpoint::layout::Layout;
 use crate::storage::disk::du;
 
@@ -24,18 +25,18 @@ pub(super) fn add_missing(resources: &mut Vec<v1::Resource>, work_dir: &Path) ->
     if missing(resources, "cpus") {
         let cpus = std::thread::available_parallelism()
             .map_err(|error| Error::new("resources", format!("failed to detect cpus ({error}): specify them")))?;
-        resources.push(syntax::scalar("cpus", cpus.get() as f64));
+        resources.push(scalar_resource("cpus", cpus.get() as f64));
     }
     if missing(resources, "mem") {
         let total = memory_mebibytes()
             .ok_or_else(|| Error::new("resources", "failed to detect mem from /proc/meminfo: specify it"))?;
-        resources.push(syntax::scalar("mem", subtract_reserve(total, 1024) as f64));
+        resources.push(scalar_resource("mem", subtract_reserve(total, 1024) as f64));
     }
     let is_disk_missing = missing(resources, "disk");
     if is_disk_missing {
         let disk = disk_mebibytes(&Layout::new(work_dir))
             .map_err(|error| Error::new("resources", format!("failed to detect disk ({error}): specify it")))?;
-        resources.push(syntax::scalar("disk", disk as f64));
+        resources.push(scalar_resource("disk", disk as f64));
     }
     if missing(resources, "ports") {
         resources.push(syntax::range("ports", PORTS.0, PORTS.1));

@@ -112,7 +112,7 @@ pub(super) fn flags(policy: &Policy) -> [(&'static str, String); 4] {
         ("devices", devices.join(",")),
         ("cdi-spec-dirs", super::paths(&discovery.cdi_dirs)),
         ("module-dir", super::paths(discovery.module_dir.as_slice())),
-        ("module-timeout", discovery.module_timeout.as_secs_f64().to_string()),
+        ("module-timeout", super::seconds(discovery.module_timeout)),
     ]
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use proffer_images::transport::{self, Proxies};
 
-use super::{Error, at_least};
+use super::{Error, at_least, check_exists, paths, seconds};
 use crate::storage::fetcher;
 
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(200);
@@ -77,11 +77,7 @@ fn proxies() -> Result<Proxies, Error> {
 
 impl Fetch {
     pub(super) fn resolve(args: FetchArgs) -> Result<Self, Error> {
-        if let Some(path) = &args.fetch_ca_file
-            && let Err(error) = std::fs::metadata(path)
-        {
-            return Err(Error::new("fetch-ca-file", format!("{}: {error}", path.display())));
-        }
+        check_exists("fetch-ca-file", args.fetch_ca_file.as_deref())?;
         Ok(Fetch {
             cache_bytes: args.fetch_cache_bytes,
             bytes_max: at_least("fetch-bytes-max", args.fetch_bytes_max, 1)?,
@@ -98,12 +94,11 @@ impl Fetch {
 
     pub(super) fn flags(&self) -> Vec<(&'static str, String)> {
         let transport::Settings { ca_file, stall, .. } = &self.connection;
-        let ca_file = ca_file.as_ref().map(|path| path.display().to_string());
         vec![
             ("fetch-cache-bytes", self.cache_bytes.to_string()),
             ("fetch-bytes-max", self.bytes_max.to_string()),
-            ("fetch-stall-timeout", stall.as_secs_f64().to_string()),
-            ("fetch-ca-file", ca_file.unwrap_or_default()),
+            ("fetch-stall-timeout", seconds(*stall)),
+            ("fetch-ca-file", paths(ca_file.as_slice())),
             ("fetch-parallel", self.parallel.to_string()),
         ]
     }

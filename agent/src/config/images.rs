@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use proffer_images::{IdRange, Settings};
 
-use super::{Error, at_least};
+use super::{Error, at_least, check_exists, paths, seconds};
 
 /// The flags for pulling and storing images.
 #[derive(Debug, Clone, clap::Args)]
@@ -142,58 +142,34 @@ fn overlapping_accounts(file: &str, ids: IdRange) -> impl Iterator<Item = &str> 
     })
 }
 
-/// The validated settings.
-#[derive(Debug, Clone)]
-pub struct Images {
-    args: ImageArgs,
-}
-
-impl Images {
-    pub(super) fn resolve(args: ImageArgs) -> Result<Self, Error> {
-        at_least("image-bytes-max", args.image_bytes_max, 1)?;
-        let files = [
-            ("image-dir", &args.image_dir),
-            ("registries", &args.registries),
-            ("docker-config", &args.docker_config),
-        ];
-        for (flag, path) in files {
-            if let Some(path) = path
-                && let Err(error) = std::fs::metadata(path)
-            {
-                return Err(Error::new(flag, format!("{}: {error}", path.display())));
-            }
-        }
-        Ok(Images { args })
+impl ImageArgs {
+    pub(super) fn validate(self) -> Result<Self, Error> {
+        at_least("image-bytes-max", self.image_bytes_max, 1)?;
+        check_exists("image-dir", self.image_dir.as_deref())?;
+        check_exists("registries", self.registries.as_deref())?;
+        check_exists("docker-config", self.docker_config.as_deref())?;
+        Ok(self)
     }
 
     pub(super) fn flags(&self) -> Vec<(&'static str, String)> {
-        let args = &self.args;
-        let path = |path: &Option<PathBuf>| {
-            path.as_ref()
-                .map_or_else(String::new, |path| path.display().to_string())
-        };
-        let uids = match args.image_uids {
+        let uids = match self.image_uids {
             Uids::Auto => "auto".into(),
             Uids::Range(ids) => format!("{}:{}", ids.first, ids.count),
             Uids::None => "none".into(),
         };
         vec![
-            ("image-dir", path(&args.image_dir)),
-            ("registries", path(&args.registries)),
-            ("docker-config", path(&args.docker_config)),
-            ("image-bytes-max", args.image_bytes_max.to_string()),
-            (
-                "image-retry-timeout",
-                args.image_retry_timeout.as_secs_f64().to_string(),
-            ),
+            ("image-dir", paths(self.image_dir.as_slice())),
+            ("registries", paths(self.registries.as_slice())),
+            ("docker-config", paths(self.docker_config.as_slice())),
+            ("image-bytes-max", self.image_bytes_max.to_string()),
+            ("image-retry-timeout", seconds(self.image_retry_timeout)),
             ("image-uids", uids),
         ]
     }
 
     /// Builds the settings of the image store in `directory`. It shares the fetcher's connection settings.
     pub(crate) fn settings(&self, directory: &Path, fetch: &super::Fetch, boot_id: &str) -> Settings {
-        let args = &self.args;
-        let ids = args.image_uids.resolve(directory);
+        let ids = self.image_uids.resolve(directory);
         if let Some(ids) = ids {
             tracing::info!(first = ids.first, count = ids.count, "host ids of the users of images");
             warn_about_overlaps(ids);
@@ -201,11 +177,11 @@ impl Images {
         Settings {
             directory: store(directory, ids),
             ids,
-            bytes_max: args.image_bytes_max,
-            retry_timeout: args.image_retry_timeout,
-            local: args.image_dir.clone(),
-            registries: args.registries.clone(),
-            docker_config: args.docker_config.clone(),
+            bytes_max: self.image_bytes_max,
+            retry_timeout: self.image_retry_timeout,
+            local: self.image_dir.clone(),
+            registries: self.registries.clone(),
+            docker_config: self.docker_config.clone(),
             transport: fetch.connection.clone(),
             boot_id: boot_id.to_owned(),
         }

@@ -32,7 +32,7 @@ use crate::storage::disk::{BACK_ENDS, Choice};
 pub use devices::DiscoveryArgs;
 pub(crate) use devices::check_offered;
 pub use fetch::{Fetch, FetchArgs};
-pub use images::{ImageArgs, Images, Uids};
+pub use images::{ImageArgs, Uids};
 pub use network::NetworkArgs;
 
 /// The name of the disk isolator in `--isolation`. Unlike the other isolators, it is not part of the containerizer.
@@ -144,11 +144,11 @@ pub struct Args {
     /// Run without root, for development: all tasks run as the agent's user, and some limits are not enforced
     ///
     /// The agent uses user namespaces and a delegated cgroup if the host has them, and logs what it cannot enforce.
-    #[arg(long, env = "PROFFER_AGENT_ROOTLESS", value_name = "BOOL", value_parser = bool_parser(), action = ArgAction::Set,
+    #[arg(long, env = "PROFFER_AGENT_ROOTLESS", value_name = "BOOL", value_parser = BoolishValueParser::new(), action = ArgAction::Set,
         num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value = "false")]
     pub rootless: bool,
     /// Let tasks run as root
-    #[arg(long, env = "PROFFER_AGENT_ALLOW_ROOT_TASKS", value_name = "BOOL", value_parser = bool_parser(), action = ArgAction::Set,
+    #[arg(long, env = "PROFFER_AGENT_ALLOW_ROOT_TASKS", value_name = "BOOL", value_parser = BoolishValueParser::new(), action = ArgAction::Set,
         num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value = "false")]
     pub allow_root_tasks: bool,
     /// Linux capabilities that tasks may request, such as `NET_RAW,SYS_PTRACE`
@@ -161,19 +161,19 @@ pub struct Args {
     )]
     pub allow_capabilities: Vec<String>,
     /// Let tasks disable the seccomp filter
-    #[arg(long, env = "PROFFER_AGENT_ALLOW_UNCONFINED_TASKS", value_name = "BOOL", value_parser = bool_parser(), action = ArgAction::Set,
+    #[arg(long, env = "PROFFER_AGENT_ALLOW_UNCONFINED_TASKS", value_name = "BOOL", value_parser = BoolishValueParser::new(), action = ArgAction::Set,
         num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value = "false")]
     pub allow_unconfined_tasks: bool,
     /// Run tasks that request a privileged Docker container without privileges, instead of rejecting them
     ///
     /// Their Docker parameters `group-add`, and `volume` for the Docker socket, are ignored too.
-    #[arg(long, env = "PROFFER_AGENT_DROP_PRIVILEGED", value_name = "BOOL", value_parser = bool_parser(), action = ArgAction::Set,
+    #[arg(long, env = "PROFFER_AGENT_DROP_PRIVILEGED", value_name = "BOOL", value_parser = BoolishValueParser::new(), action = ArgAction::Set,
         num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value = "false")]
     pub drop_privileged: bool,
     /// Accept credentials for the masters, and exchange them there for scoped tokens
     ///
     /// Mesos tools need it for exec and attach. The agent's machine learns the credentials that callers send.
-    #[arg(long, env = "PROFFER_AGENT_EXCHANGE_CREDENTIALS", value_name = "BOOL", value_parser = bool_parser(), action = ArgAction::Set,
+    #[arg(long, env = "PROFFER_AGENT_EXCHANGE_CREDENTIALS", value_name = "BOOL", value_parser = BoolishValueParser::new(), action = ArgAction::Set,
         num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value = "false")]
     pub exchange_credentials: bool,
     /// Host directories that tasks may write to, if file permissions allow it
@@ -195,7 +195,7 @@ pub struct Args {
     /// Let tasks read each other's sandboxes, if file permissions allow it
     ///
     /// Use it only if all teams trust each other: by default their tasks run as the same user.
-    #[arg(long, env = "PROFFER_AGENT_SHARED_SANDBOXES", value_name = "BOOL", value_parser = bool_parser(), action = ArgAction::Set,
+    #[arg(long, env = "PROFFER_AGENT_SHARED_SANDBOXES", value_name = "BOOL", value_parser = BoolishValueParser::new(), action = ArgAction::Set,
         num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value = "false")]
     pub shared_sandboxes: bool,
     /// Devices to assign to one task at a time, such as `fpgas=/dev/fpga0`
@@ -326,7 +326,7 @@ pub struct Args {
     /// process recovers them
     ///
     /// SIGUSR1 always kills all tasks.
-    #[arg(long, env = "PROFFER_AGENT_STOP_TASKS_ON_EXIT", value_name = "BOOL", value_parser = bool_parser(), action = ArgAction::Set,
+    #[arg(long, env = "PROFFER_AGENT_STOP_TASKS_ON_EXIT", value_name = "BOOL", value_parser = BoolishValueParser::new(), action = ArgAction::Set,
         num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value = "false")]
     pub stop_tasks_on_exit: bool,
     /// Additional host names under which browsers and tools reach this agent
@@ -423,7 +423,7 @@ pub struct Config {
     /// See [`Args::max_log_bytes`] and [`Args::log_files`].
     pub logs: LogLimits,
     pub fetch: Fetch,
-    pub images: Images,
+    pub images: ImageArgs,
     pub network: NetworkArgs,
     pub pids_max: u64,
     pub stop_tasks_on_exit: bool,
@@ -572,7 +572,7 @@ impl Config {
             gc_headroom: args.gc_headroom,
             logs: log_limits(args.max_log_bytes, args.log_files)?,
             fetch: Fetch::resolve(args.fetch)?,
-            images: Images::resolve(args.images)?,
+            images: args.images.validate()?,
             network: args.network,
             pids_max: args.pids_max,
             stop_tasks_on_exit: args.stop_tasks_on_exit,
@@ -616,17 +616,14 @@ impl Config {
             ("shared-sandboxes", self.policy.hidden_sandboxes.is_none().to_string()),
             ("io-max", self.policy.io_max.len().to_string()),
             ("default-user", self.default_user.clone().unwrap_or_default()),
-            ("kill-grace", self.kill_grace.as_secs_f64().to_string()),
-            (
-                "executor-registration-timeout",
-                self.executors.registration.as_secs_f64().to_string(),
-            ),
+            ("kill-grace", seconds(self.kill_grace)),
+            ("executor-registration-timeout", seconds(self.executors.registration)),
             (
                 "executor-reregistration-timeout",
-                self.executors.reregistration.as_secs_f64().to_string(),
+                seconds(self.executors.reregistration),
             ),
-            ("recovery-timeout", self.executors.recovery.as_secs_f64().to_string()),
-            ("gc-delay", self.gc_delay.as_secs_f64().to_string()),
+            ("recovery-timeout", seconds(self.executors.recovery)),
+            ("gc-delay", seconds(self.gc_delay)),
             ("gc-headroom", self.gc_headroom.to_string()),
             ("max-log-bytes", self.logs.bytes_max.to_string()),
             ("log-files", self.logs.files.to_string()),
@@ -653,11 +650,6 @@ fn default_hostname(listen: IpAddr) -> String {
 /// Wraps a parser as a clap validator that keeps the original text.
 fn validated_by<T: 'static>(parse: fn(&str) -> Result<T, Error>) -> impl Fn(&str) -> Result<String, String> + Clone {
     move |text| parse(text).map(|_| text.to_owned()).map_err(|error| error.problem)
-}
-
-/// Accepts `true` and `false`, `yes` and `no`, `on` and `off`, `1` and `0`.
-fn bool_parser() -> BoolishValueParser {
-    BoolishValueParser::new()
 }
 
 fn host_port(text: &str) -> Result<String, String> {
@@ -697,13 +689,8 @@ fn isolators(mut names: Vec<String>, disk: Choice) -> (Vec<String>, Choice) {
     if names.is_empty() {
         return (ISOLATORS.iter().map(|name| (*name).to_owned()).collect(), disk);
     }
-    let disk = if names.iter().any(|name| name == DISK) {
-        disk
-    } else {
-        Choice::None
-    };
-    names.retain(|name| name != DISK);
-    (names, disk)
+    let has_disk = names.extract_if(.., |name| name == DISK).count() > 0;
+    (names, if has_disk { disk } else { Choice::None })
 }
 
 fn capabilities(names: &[String]) -> Result<u64, Error> {
@@ -717,17 +704,10 @@ fn capability(name: &str) -> Result<u64, Error> {
         return Ok(0);
     }
     let normalized = name.trim_start_matches("CAP_").to_ascii_uppercase();
-    let number = match Capability::from_str_name(&normalized) {
-        Some(capability) => u32::try_from(i32::from(capability) - CAPABILITY_ENUM_BASE).ok(),
-        None => None,
-    };
-    let unknown = || {
-        Error::new(
-            "allow-capabilities",
-            "names of Linux capabilities, such as NET_RAW, are accepted",
-        )
-    };
-    Ok(1 << number.ok_or_else(unknown)?)
+    let capability = Capability::from_str_name(&normalized);
+    let number = capability.and_then(|capability| u32::try_from(i32::from(capability) - CAPABILITY_ENUM_BASE).ok());
+    let problem = "names of Linux capabilities, such as NET_RAW, are accepted";
+    Ok(1 << number.ok_or_else(|| Error::new("allow-capabilities", problem))?)
 }
 
 fn existing_paths(flag: &'static str, paths: Vec<PathBuf>) -> Result<Vec<PathBuf>, Error> {
@@ -770,6 +750,16 @@ fn check_visible_to_tasks(work_dir: &Path, writable: &[PathBuf]) -> Result<(), E
         }
     }
     Ok(())
+}
+
+fn check_exists(flag: &'static str, path: Option<&Path>) -> Result<(), Error> {
+    let Some(path) = path else { return Ok(()) };
+    let found = path.metadata().map(drop);
+    found.map_err(|error| Error::new(flag, format!("{}: {error}", path.display())))
+}
+
+fn seconds(duration: Duration) -> String {
+    duration.as_secs_f64().to_string()
 }
 
 fn paths(paths: &[PathBuf]) -> String {

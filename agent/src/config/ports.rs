@@ -14,9 +14,7 @@ const RESERVED: &str = "/proc/sys/net/ipv4/ip_local_reserved_ports";
 
 /// Checks the offered ports against the kernel's settings. Unreadable settings are ignored.
 pub(super) fn check(resources: &[v1::Resource]) -> Result<(), Error> {
-    let Ok(ephemeral) = std::fs::read_to_string(EPHEMERAL) else {
-        return Ok(());
-    };
+    let ephemeral = std::fs::read_to_string(EPHEMERAL).unwrap_or_default();
     let Some(ephemeral) = parse_range(&ephemeral) else {
         return Ok(());
     };
@@ -49,13 +47,11 @@ fn first_conflict(
     ephemeral: &RangeInclusive<u64>,
     reserved: &[RangeInclusive<u64>],
 ) -> Option<u64> {
-    let overlap = offered.iter().flat_map(|ports| {
+    let mut overlap = offered.iter().flat_map(|ports| {
         // The cap at 65535 bounds the iteration even if a range is invalid.
         *ports.start().max(ephemeral.start())..=*ports.end().min(ephemeral.end()).min(&65_535)
     });
-    overlap
-        .into_iter()
-        .find(|port| !reserved.iter().any(|ports| ports.contains(port)))
+    overlap.find(|port| !reserved.iter().any(|ports| ports.contains(port)))
 }
 
 fn parse_range(text: &str) -> Option<RangeInclusive<u64>> {

@@ -8,6 +8,7 @@ use proffer_proto::v1;
 use proffer_proto::v1::value::{Range, Ranges, Scalar, Set, Text, Type};
 
 use super::Error;
+use crate::spec::scalar_resource;
 
 /// Parses resources, including static reservations such as `disk(role):10240`.
 pub(super) fn resources(text: &str) -> Result<Vec<v1::Resource>, Error> {
@@ -48,7 +49,7 @@ pub(super) fn resources(text: &str) -> Result<Vec<v1::Resource>, Error> {
                     ranges: Some(Ranges::default()),
                     ..range(&name, 0, 0)
                 },
-                _ => scalar(&name, 0.0),
+                _ => scalar_resource(&name, 0.0),
             });
         }
     }
@@ -136,15 +137,6 @@ fn attribute(part: &str) -> Result<v1::Attribute, Error> {
         None => attribute.scalar = Some(Scalar { value: 0.0 }),
     }
     Ok(attribute)
-}
-
-pub(super) fn scalar(name: &str, value: f64) -> v1::Resource {
-    v1::Resource {
-        name: name.to_owned(),
-        r#type: Type::Scalar.into(),
-        scalar: Some(Scalar { value }),
-        ..Default::default()
-    }
 }
 
 /// A resource of one range.

@@ -3,7 +3,8 @@
 use std::io;
 use std::os::fd::OwnedFd;
 
-use rustix::io::Errno;
+use rustix::io::{Errno, retry_on_intr};
+use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
 /// The agent's end of a pipe or a terminal.
@@ -23,25 +24,18 @@ impl Channel {
 
     /// Reads some bytes, or returns 0 at EOF. A terminal signals EOF by `EIO`.
     pub(crate) async fn read(&self, buffer: &mut [u8]) -> io::Result<usize> {
-        loop {
-            let mut ready = self.0.readable().await?;
-            match ready.try_io(|descriptor| Ok(rustix::io::read(descriptor.get_ref(), &mut *buffer)?)) {
-                Ok(Err(error)) if error.raw_os_error() == Some(Errno::IO.raw_os_error()) => return Ok(0),
-                Ok(Err(error)) if error.kind() == io::ErrorKind::Interrupted => {}
-                Ok(result) => return result,
-                Err(_would_block) => {}
-            }
-        }
+        let read = |descriptor: &OwnedFd| match retry_on_intr(|| rustix::io::read(descriptor, &mut *buffer)) {
+            Err(Errno::IO) => Ok(0),
+            result => Ok(result?),
+        };
+        self.0.async_io(Interest::READABLE, read).await
     }
 
     pub(crate) async fn write_all(&self, mut bytes: &[u8]) -> io::Result<()> {
         while !bytes.is_empty() {
-            let mut ready = self.0.writable().await?;
-            match ready.try_io(|descriptor| Ok(rustix::io::write(descriptor.get_ref(), bytes)?)) {
-                Ok(Err(error)) if error.kind() == io::ErrorKind::Interrupted => {}
-                Ok(result) => bytes = &bytes[result?..],
-                Err(_would_block) => {}
-            }
+            let write = |descriptor: &OwnedFd| Ok(retry_on_intr(|| rustix::io::write(descriptor, bytes))?);
+            let written = self.0.async_io(Interest::WRITABLE, write).await?;
+            bytes = &bytes[written..];
         }
         Ok(())
     }

@@ -4,7 +4,7 @@
 pub(crate) mod protocol;
 
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 
 use self::protocol::{Command, Description};
 use crate::spec::Discovery;
+use crate::storage::file_modes;
 
 /// The variable that marks the processes of one agent's modules and hooks, so that its successor can kill them.
 pub(crate) const MARKER: &str = "PROFFER_MODULES";
@@ -98,10 +99,7 @@ impl Modules {
         check_owner(directory)?;
         check_owner(&program)?;
         let runtime_dir = self.runtime_dir.join(name);
-        let created = std::fs::DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(&runtime_dir);
+        let created = file_modes::create_private(&runtime_dir);
         created.map_err(|error| format!("failed to create {}: {error}", runtime_dir.display()))?;
         request["version"] = json!(protocol::VERSION);
         request["config"] = read_config(&config_file(directory, name))?;

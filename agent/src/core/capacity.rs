@@ -25,13 +25,8 @@ pub struct InsufficientResources {
 /// # Errors
 /// Fails if the running tasks and executors use more than the configured resources.
 pub fn check(core: &Core) -> Result<(), InsufficientResources> {
-    let tasks = core.tasks.values().filter(|task| task.is_alive());
-    let tasks = tasks.map(|task| &task.info.resources);
-    let executors = core.executors.values().map(|executor| &executor.info.resources);
     let mut used = Resources::default();
-    tasks
-        .chain(executors)
-        .for_each(|resources| used += &normalize(resources));
+    in_use(core).for_each(|resources| used += &normalize(resources));
     let total = normalize(&core.settings.agent.resources);
     match total.contains(&used) {
         true => Ok(()),
@@ -41,12 +36,10 @@ pub fn check(core: &Core) -> Result<(), InsufficientResources> {
 
 /// Raises an auto-detected `disk` to the amount that tasks and persistent volumes use, if it is lower.
 pub fn raise_disk(core: &mut Core) {
-    let tasks = core.tasks.values().filter(|task| task.is_alive());
-    let tasks = tasks.map(|task| &task.info.resources);
-    let executors = core.executors.values().map(|executor| &executor.info.resources);
-    let sandbox_disk = tasks.chain(executors).flatten();
     // Volumes are counted below, including unused ones.
-    let sandbox_disk = sandbox_disk.filter(|resource| resource.name == "disk" && resource.disk.is_none());
+    let sandbox_disk = in_use(core)
+        .flatten()
+        .filter(|resource| resource.name == "disk" && resource.disk.is_none());
     let sandbox_disk: f64 = sandbox_disk
         .filter_map(|resource| Some(resource.scalar.as_ref()?.value))
         .sum();
@@ -65,6 +58,13 @@ pub fn raise_disk(core: &mut Core) {
         );
         disk.value = used;
     }
+}
+
+/// Returns the resources of each live task and executor.
+fn in_use(core: &Core) -> impl Iterator<Item = &Vec<v1::Resource>> {
+    let tasks = core.tasks.values().filter(|task| task.is_alive());
+    let executors = core.executors.values().map(|executor| &executor.info.resources);
+    tasks.map(|task| &task.info.resources).chain(executors)
 }
 
 /// Reduces resources to comparable amounts: drops revocable resources, removes reservations and allocations, and turns

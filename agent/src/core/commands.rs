@@ -9,7 +9,7 @@ use proffer_proto::lifecycle::{COMMAND_BYTES_MAX, EXECUTOR_ID, REQUEST_ID_BYTES_
 use proffer_proto::link::{ExecutorMessage, FrameworkMessage, agent_message};
 use proffer_proto::v1;
 
-use super::{Core, Effect, Phase, Session, Task, TaskName, send, volumes};
+use super::{Core, Effect, Task, TaskName, volumes};
 use crate::spec::ContainerId;
 use crate::storage::checkpoint::record::{CommandOutcome, Lifecycle, RecordBody, RequestedCommand, TaskLifecycle};
 
@@ -125,7 +125,7 @@ fn validate(task: &Task, id: &str, command: &str) -> Option<String> {
         Some(format!("command: must have 1 to {COMMAND_BYTES_MAX} bytes, and no NUL"))
     } else if task.is_delegated() {
         Some("a task of a custom executor has no container of its own".into())
-    } else if !matches!(task.phase, Phase::Running { .. }) {
+    } else if !task.is_running() {
         Some("the task is not running".into())
     } else if running.count() >= RUNNING_MAX {
         Some(format!("{RUNNING_MAX} commands already run in the task"))
@@ -203,13 +203,10 @@ fn reply_ran(core: &Core, name: &TaskName, id: String, outcome: CommandOutcome, 
 }
 
 fn reply(core: &Core, framework: &str, reply: &Reply, effects: &mut Vec<Effect>) {
-    let Session::Registered(session) = core.session else {
-        return;
-    };
     let message = ExecutorMessage {
         framework_id: framework.into(),
         executor_id: EXECUTOR_ID.into(),
         data: reply.encode(),
     };
-    effects.push(send(session, agent_message::Body::ExecutorMessage(message)));
+    core.send_if_registered(agent_message::Body::ExecutorMessage(message), effects);
 }

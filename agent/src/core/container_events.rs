@@ -13,7 +13,7 @@ use super::{
     Core, Effect, FailureKind, LaunchFailure, Phase, TaskName, Timestamp, cause_status, checks, stop, terminate,
     volumes,
 };
-use crate::spec::{ContainerId, Exit, Oom, output_labels};
+use crate::spec::{ContainerId, Exit, Oom, output_labels, scalar_resource};
 use crate::storage::checkpoint::record::Cause;
 
 pub(super) fn launched(
@@ -54,10 +54,10 @@ pub(super) fn launched(
 }
 
 /// Reports the progress of an image pull as `TASK_STARTING`.
-pub(super) fn preparing(core: &mut Core, now: Timestamp, name: &TaskName, draft: String, effects: &mut Vec<Effect>) {
+pub(super) fn preparing(core: &mut Core, now: Timestamp, name: &TaskName, text: String, effects: &mut Vec<Effect>) {
     let is_waiting = |task: &super::Task| task.phase == Phase::Launching { cancelled: None };
     if core.tasks.get(name).is_some_and(is_waiting) {
-        let mut draft = StatusDraft::new(v1::TaskState::TaskStarting).with_message(draft);
+        let mut draft = StatusDraft::new(v1::TaskState::TaskStarting).with_message(text);
         draft.source = v1::task_status::Source::Agent;
         status_updates::push(core, now, name, draft, effects);
     }
@@ -134,12 +134,8 @@ pub(super) fn finish(
 
 pub(super) fn cancelled_status(cause: Cause) -> StatusDraft {
     let (state, reason, message) = cause_status(cause);
-    let reason = match cause {
-        Cause::Killed => Reason::TaskKilledDuringLaunch,
-        _ => reason.unwrap_or(Reason::TaskKilledDuringLaunch),
-    };
     StatusDraft::new(state)
-        .by_agent(reason)
+        .by_agent(reason.unwrap_or(Reason::TaskKilledDuringLaunch))
         .with_message(format!("{message} before it ran"))
 }
 
@@ -189,14 +185,7 @@ fn oom_status(oom: Oom, exit: &Exit) -> StatusDraft {
     let mut draft = StatusDraft::new(v1::TaskState::TaskFailed)
         .by_agent(Reason::ContainerLimitationMemory)
         .with_message(message);
-    let used = v1::Resource {
-        name: "mem".into(),
-        r#type: v1::value::Type::Scalar.into(),
-        scalar: Some(v1::value::Scalar {
-            value: (mebibytes(oom.used_bytes) * 1000.0).round() / 1000.0,
-        }),
-        ..v1::Resource::default()
-    };
+    let used = scalar_resource("mem", (mebibytes(oom.used_bytes) * 1000.0).round() / 1000.0);
     draft.limitation = Some(v1::TaskResourceLimitation { resources: vec![used] });
     draft
 }

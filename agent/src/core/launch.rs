@@ -9,7 +9,6 @@ use super::task::Task;
 use super::{Core, Effect, LaunchRequest, Owner, Phase, TaskName, Timestamp, checks, executors, stop, volumes};
 use crate::container::images;
 use crate::container::networks;
-use crate::spec::ContainerId;
 use crate::storage::checkpoint::layout as paths;
 use crate::storage::checkpoint::record::{Launch, RecordBody};
 use crate::storage::fetcher::Artifact;
@@ -55,7 +54,7 @@ fn launch_task(
         ..Launch::default()
     };
     let mut accepted = Task::new(&record);
-    let mounts = volumes::mounts(core, &record.task);
+    let mounts = volumes::mounts(core, &record.task.resources);
     let problem = validate_task(&name, &record.task).or_else(|| mounts.as_ref().err().cloned());
     let rejection = match (core.leaving, problem) {
         (true, _) => Some(agent_leaving_status()),
@@ -78,7 +77,7 @@ fn launch_task(
         accepted.phase = Phase::Terminated;
     }
     core.containers
-        .insert(ContainerId(request.container.0.clone()), Owner::Task(name.clone()));
+        .insert(request.container.clone(), Owner::Task(name.clone()));
     core.tasks.insert(name.clone(), accepted);
     match rejection {
         Some(draft) => status_updates::push(core, now, &name, draft, effects),
@@ -102,10 +101,8 @@ pub(super) fn validate_ids(name: &TaskName) -> Option<String> {
 
 /// Returns the validation error of a task, if any. Unsupported requests are rejected, never ignored.
 pub(super) fn validate_task(name: &TaskName, task: &v1::TaskInfo) -> Option<String> {
-    if let Some(message) = validate_ids(name) {
-        return Some(message);
-    }
-    if let Some(problem) = checks::validate(task).or_else(|| stop::validate(task)) {
+    let problem = validate_ids(name).or_else(|| checks::validate(task));
+    if let Some(problem) = problem.or_else(|| stop::validate(task)) {
         return Some(problem);
     }
     if task.max_completion_time.is_some_and(|time| time.nanoseconds < 0) {
@@ -146,17 +143,10 @@ pub(super) fn validate_command(command: &v1::CommandInfo, container: Option<&v1:
             return Some(format!("command.environment: `{name}`{problem}"));
         }
     }
-    for uri in &command.uris {
-        if let Err(problem) = Artifact::parse(uri) {
-            return Some(problem);
-        }
-    }
-    None
+    command.uris.iter().find_map(|uri| Artifact::parse(uri).err())
 }
 
 pub(super) fn validate_container(container: &v1::ContainerInfo) -> Option<String> {
-    if let Err(problem) = images::request(container) {
-        return Some(problem);
-    }
-    networks::hostname(container).err()
+    let problem = images::request(container).err();
+    problem.or_else(|| networks::hostname(container).err())
 }

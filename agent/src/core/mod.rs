@@ -43,6 +43,7 @@ mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fmt;
+use std::time::Duration;
 
 use proffer_proto::lifecycle;
 use proffer_proto::link::{AgentMessage, MasterMessage, agent_message, master_message};
@@ -67,7 +68,7 @@ pub struct Timestamp(pub u64);
 impl Timestamp {
     /// Adds a duration, saturating.
     #[must_use]
-    pub fn after(self, duration: std::time::Duration) -> Self {
+    pub fn after(self, duration: Duration) -> Self {
         Self(
             self.0
                 .saturating_add(u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)),
@@ -88,7 +89,7 @@ pub struct Settings {
     pub address: std::net::IpAddr,
     pub boot_id: String,
     /// The grace period of a task without a kill policy.
-    pub kill_grace: std::time::Duration,
+    pub kill_grace: Duration,
     pub executors: Timeouts,
 }
 
@@ -142,7 +143,7 @@ pub enum Input {
     Executor(ExecutorCall),
     /// An executor's event stream was closed.
     ExecutorDisconnected(u64),
-    /// The time that [`Core::wake`] returned has come.
+    /// The time that [`Core::next_wakeup`] returned has come.
     Tick,
     /// Kill all tasks and leave the cluster.
     Leave,
@@ -308,6 +309,12 @@ enum Session {
     Registered(u64),
 }
 
+impl Session {
+    fn is(self, number: u64) -> bool {
+        self == Session::Registering(number) || self == Session::Registered(number)
+    }
+}
+
 impl Core {
     /// Applies one input, and appends the resulting effects in execution order.
     pub fn step(&mut self, now: Timestamp, input: Input, effects: &mut Vec<Effect>) {
@@ -324,9 +331,9 @@ impl Core {
                 Some(Owner::Executor(name)) => executors::launched(self, now, &name, result, effects),
                 None => {}
             },
-            Input::Preparing(container, draft) => {
+            Input::Preparing(container, text) => {
                 if let Some(Owner::Task(name)) = self.containers.get(&container).cloned() {
-                    container_events::preparing(self, now, &name, draft, effects);
+                    container_events::preparing(self, now, &name, text, effects);
                 }
             }
             Input::Prepared(container, image) => {
@@ -351,7 +358,8 @@ impl Core {
             Input::Discovered(amounts) => register::discovered(self, &amounts, effects),
             Input::Joined(container, infos) => self.joined(container, infos),
             Input::DiskExceeded(container) => match self.containers.get(&container).cloned() {
-                Some(Owner::Task(name)) => terminate::disk_exceeded(self, now, &name, effects),
+                // Without a grace period, in which the task could write more.
+                Some(Owner::Task(name)) => terminate::terminate(self, now, &name, Cause::Disk, Duration::ZERO, effects),
                 Some(Owner::Executor(name)) => executors::disk_exceeded(self, now, &name, effects),
                 None => {}
             },
@@ -449,15 +457,9 @@ impl Core {
         self.tasks.iter()
     }
 
-    /// Returns the persistent volumes that a task mounts.
-    pub(crate) fn volumes_of(&self, task: &v1::TaskInfo) -> Vec<record::Volume> {
-        let mounts = volumes::mounts(self, task).unwrap_or_default();
-        mounts.into_iter().map(|mount| mount.volume).collect()
-    }
-
-    /// Returns the persistent volumes that an executor mounts.
-    pub(crate) fn volumes_of_executor(&self, executor: &v1::ExecutorInfo) -> Vec<record::Volume> {
-        let mounts = volumes::mounts_for_resources(self, &executor.resources).unwrap_or_default();
+    /// Returns the persistent volumes among the resources of a task or an executor.
+    pub(crate) fn volumes_of(&self, resources: &[v1::Resource]) -> Vec<record::Volume> {
+        let mounts = volumes::mounts(self, resources).unwrap_or_default();
         mounts.into_iter().map(|mount| mount.volume).collect()
     }
 
@@ -479,12 +481,23 @@ impl Core {
         self.executors.iter()
     }
 
+    fn send_if_registered(&self, body: agent_message::Body, effects: &mut Vec<Effect>) {
+        if let Session::Registered(session) = self.session {
+            effects.push(send(session, body));
+        }
+    }
+
+    fn has_capability(&self, framework: &str, kind: v1::framework_info::capability::Type) -> bool {
+        let mut capabilities = self
+            .frameworks
+            .get(framework)
+            .into_iter()
+            .flat_map(|info| &info.capabilities);
+        capabilities.any(|capability| capability.r#type() == kind)
+    }
+
     fn message(&mut self, now: Timestamp, session: u64, message: MasterMessage, effects: &mut Vec<Effect>) {
-        let current = match self.session {
-            Session::None => return,
-            Session::Registering(current) | Session::Registered(current) => current,
-        };
-        if session != current {
+        if !self.session.is(session) {
             return;
         }
         use master_message::Body;
@@ -518,12 +531,9 @@ impl Core {
     }
 
     fn tick(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
-        while let Some((at, _)) = self.timers.first()
-            && *at <= now
+        while self.timers.first().is_some_and(|(at, _)| *at <= now)
+            && let Some((_, owner)) = self.timers.pop_first()
         {
-            let Some((_, owner)) = self.timers.pop_first() else {
-                break;
-            };
             match owner {
                 Owner::Task(name) => {
                     if let Some(task) = self.tasks.get_mut(&name) {

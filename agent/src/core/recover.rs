@@ -14,7 +14,7 @@ use super::executors::{self, Executor};
 use super::status_updates::{self, StatusDraft};
 use super::task::{Kill, SentToExecutor, Task, Termination};
 use super::{
-    Core, Effect, ExecutorName, IdGenerator, Owner, Phase, Session, Settings, TaskName, Timestamp, checks, commands,
+    Core, Effect, IdGenerator, Owner, Phase, Session, Settings, TaskName, Timestamp, checks, commands,
     container_events, stop,
 };
 use crate::spec::{ContainerId, Recovered};
@@ -32,32 +32,24 @@ impl Core {
     ) -> (Self, Vec<ContainerId>) {
         let rebooted = saved.boot.as_ref().is_some_and(|boot| *boot != settings.boot_id);
         if saved.boot.as_ref() != Some(&settings.boot_id) {
-            effects.push(Effect::Checkpoint(
-                RecordBody::Boot(Boot {
-                    id: settings.boot_id.clone(),
-                })
-                .into(),
-            ));
+            let id = settings.boot_id.clone();
+            effects.push(Effect::Checkpoint(RecordBody::Boot(Boot { id }).into()));
         }
         let mut checks = checks::Checks::default();
-        for (name, task) in &saved.tasks {
-            checks.restore(name, &task.launch, task.checked.clone());
+        let (mut tasks, mut executors, mut containers) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        for (name, saved) in saved.tasks {
+            checks.restore(&name, &saved.launch, saved.checked.clone());
+            let task = restore(saved);
+            if !task.is_delegated() {
+                containers.insert(task.container.clone(), Owner::Task(name.clone()));
+            }
+            tasks.insert(name, task);
         }
-        let tasks: BTreeMap<TaskName, Task> = saved
-            .tasks
-            .into_iter()
-            .map(|(name, task)| (name, restore(task)))
-            .collect();
-        let executors: BTreeMap<ExecutorName, Executor> = saved
-            .executors
-            .into_iter()
-            .map(|(name, executor)| (name, Executor::restore(executor)))
-            .collect();
-        let task_containers = tasks.iter().filter(|(_, task)| !task.is_delegated());
-        let task_containers = task_containers.map(|(name, task)| (task.container.clone(), Owner::Task(name.clone())));
-        let executor_containers = executors.iter();
-        let executor_containers =
-            executor_containers.map(|(name, executor)| (executor.container.clone(), Owner::Executor(name.clone())));
+        for (name, saved) in saved.executors {
+            let executor = Executor::restore(saved);
+            containers.insert(executor.container.clone(), Owner::Executor(name.clone()));
+            executors.insert(name, executor);
+        }
         let mut core = Self {
             settings,
             ids,
@@ -66,7 +58,7 @@ impl Core {
             session: Session::None,
             master_retries_updates: false,
             frameworks: saved.frameworks,
-            containers: task_containers.chain(executor_containers).collect(),
+            containers,
             networks: BTreeMap::new(),
             tasks,
             executors,
@@ -153,9 +145,7 @@ fn restore(saved: SavedTask) -> Task {
             }),
         }
     } else {
-        let termination = saved
-            .termination
-            .map(|(at, cause)| Termination::new(0, cause, Some(Timestamp(at))));
+        let termination = saved.termination.map(Termination::restore);
         Phase::Recovering { termination }
     };
     task
@@ -164,13 +154,8 @@ fn restore(saved: SavedTask) -> Task {
 pub(super) fn lost_status(core: &Core, name: &TaskName, termination: Option<Termination>) -> StatusDraft {
     let ran = core.tasks.get(name).is_some_and(|task| !task.is_starting());
     if let (Some(termination), false) = (termination, ran) {
-        let (state, reason, message) = super::cause_status(termination.cause);
-        let reason = reason.unwrap_or(Reason::TaskKilledDuringLaunch);
-        return StatusDraft::new(state)
-            .by_agent(reason)
-            .with_message(format!("{message} before it ran"));
+        return container_events::cancelled_status(termination.cause);
     }
-    let is_aware = is_partition_aware(core, &name.framework);
     // `TASK_RUNNING` is not synced, so after a reboot a task that looks unstarted may have run.
     let (state, detail) = match ran || core.rebooted {
         true => (v1::TaskState::TaskGone, "its container no longer exists"),
@@ -180,16 +165,15 @@ pub(super) fn lost_status(core: &Core, name: &TaskName, termination: Option<Term
         true => format!("the agent's machine was rebooted: {detail}"),
         false => format!("the agent was restarted: {detail}"),
     };
-    let state = if is_aware { state } else { v1::TaskState::TaskLost };
-    StatusDraft::new(state)
+    StatusDraft::new(state_or_lost(core, &name.framework, state))
         .by_agent(Reason::AgentRestarted)
         .with_message(message)
 }
 
-/// Returns true if the framework has the `PARTITION_AWARE` capability.
-pub(super) fn is_partition_aware(core: &Core, framework: &str) -> bool {
-    core.frameworks.get(framework).is_some_and(|framework| {
-        let mut capabilities = framework.capabilities.iter();
-        capabilities.any(|capability| capability.r#type() == Capability::PartitionAware)
-    })
+/// Returns `state`, or `TASK_LOST` if the framework lacks the `PARTITION_AWARE` capability.
+pub(super) fn state_or_lost(core: &Core, framework: &str, state: v1::TaskState) -> v1::TaskState {
+    match core.has_capability(framework, Capability::PartitionAware) {
+        true => state,
+        false => v1::TaskState::TaskLost,
+    }
 }

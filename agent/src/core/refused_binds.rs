@@ -3,7 +3,7 @@
 use proffer_proto::v1;
 
 use super::status_updates::{self, StatusDraft};
-use super::{Core, Effect, Owner, Phase, Timestamp};
+use super::{Core, Effect, Owner, Timestamp};
 use crate::spec::{ContainerId, RefusedBinds};
 
 /// Handles the refused binds of a running container. The tasks of a custom executor get no update, because their
@@ -19,8 +19,7 @@ pub(super) fn report(
     let Some(Owner::Task(name)) = core.containers.get(container).cloned() else {
         return;
     };
-    let task = core.tasks.get(&name);
-    let task = task.filter(|task| matches!(task.phase, Phase::Running { .. }));
+    let task = core.tasks.get(&name).filter(|task| task.is_running());
     if let Some(refused) = task.and_then(|task| task.refused_binds.as_ref()) {
         let draft = StatusDraft::new(v1::TaskState::TaskRunning).with_message(refused.to_string());
         status_updates::push(core, now, &name, draft, effects);

@@ -13,6 +13,7 @@ use proffer_proto::v1;
 use proffer_proto::v1::agent_info::{Capability, capability};
 
 use super::{Core, Effect, Session, Timestamp, send, status_updates, terminate};
+use crate::spec::scalar_resource;
 use crate::storage::checkpoint::record::RecordBody;
 
 const PROTOCOL: u32 = 1;
@@ -70,12 +71,9 @@ pub(super) fn connected(core: &mut Core, now: Timestamp, session: u64, effects: 
 }
 
 pub(super) fn disconnected(core: &mut Core, now: Timestamp, session: u64, effects: &mut Vec<Effect>) {
-    match core.session {
-        Session::Registering(current) | Session::Registered(current) if current == session => {
-            core.session = Session::None;
-            status_updates::remove_all_muted(core, now, effects);
-        }
-        _ => {}
+    if core.session.is(session) {
+        core.session = Session::None;
+        status_updates::remove_all_muted(core, now, effects);
     }
 }
 
@@ -100,12 +98,7 @@ pub(super) fn discovered(core: &mut Core, amounts: &BTreeMap<String, f64>, effec
     if matches!(core.session, Session::Registering(_)) {
         return;
     }
-    let resource = |(name, amount): (&String, &f64)| v1::Resource {
-        name: name.clone(),
-        r#type: v1::value::Type::Scalar.into(),
-        scalar: Some(v1::value::Scalar { value: *amount }),
-        ..v1::Resource::default()
-    };
+    let resource = |(name, amount): (&String, &f64)| scalar_resource(name, *amount);
     let mut total = core.settings.agent.resources.clone();
     total.retain(|resource| !amounts.contains_key(&resource.name));
     total.extend(amounts.iter().filter(|(_, amount)| **amount > 0.0).map(resource));
@@ -113,9 +106,7 @@ pub(super) fn discovered(core: &mut Core, amounts: &BTreeMap<String, f64>, effec
         return;
     }
     core.settings.agent.resources.clone_from(&total);
-    if let Session::Registered(session) = core.session {
-        effects.push(send(session, agent_message::Body::Resources(link::Resources { total })));
-    }
+    core.send_if_registered(agent_message::Body::Resources(link::Resources { total }), effects);
 }
 
 /// Handles the master's acceptance of the registration.

@@ -159,12 +159,10 @@ pub(super) fn push_status(
 /// Removes a muted task whose container is gone. A registered master still accounts for its resources, so it gets one
 /// update that needs no acknowledgement. During registration, the task is kept for [`remove_all_muted`].
 pub(super) fn remove_muted(core: &mut Core, now: Timestamp, name: &TaskName, effects: &mut Vec<Effect>) {
-    let session = match core.session {
-        Session::Registering(_) => return,
-        Session::Registered(session) => Some(session),
-        Session::None => None,
-    };
-    if let (Some(session), Some(task)) = (session, core.tasks.get(name)) {
+    if matches!(core.session, Session::Registering(_)) {
+        return;
+    }
+    if let (Session::Registered(session), Some(task)) = (core.session, core.tasks.get(name)) {
         let draft = StatusDraft::new(v1::TaskState::TaskKilled)
             .by_agent(v1::task_status::Reason::FrameworkRemoved)
             .with_message("framework removed");

@@ -110,6 +110,11 @@ impl Termination {
     pub(super) fn new(pid: u32, cause: Cause, kill_at: Option<Timestamp>) -> Self {
         Self { pid, cause, kill_at }
     }
+
+    /// Restores a termination from the journal. The pid is unknown until the container is recovered.
+    pub(super) fn restore((kill_at, cause): (u64, Cause)) -> Self {
+        Self::new(0, cause, Some(Timestamp(kill_at)))
+    }
 }
 
 /// Converts a duration of the v1 API. A negative one becomes zero.
@@ -147,6 +152,11 @@ impl Task {
         }
     }
 
+    /// Returns true if its program runs and is not being terminated.
+    pub(super) fn is_running(&self) -> bool {
+        matches!(self.phase, Phase::Running { .. })
+    }
+
     /// Returns true if `TASK_RUNNING` has not been reported yet.
     pub(super) fn is_starting(&self) -> bool {
         matches!(self.latest, v1::TaskState::TaskStaging | v1::TaskState::TaskStarting)
@@ -155,6 +165,14 @@ impl Task {
     /// Returns true if a custom executor runs it. `container` is then the executor's.
     pub fn is_delegated(&self) -> bool {
         self.executor.is_some() && self.container.pod().is_none()
+    }
+
+    /// Returns the kill that was forwarded to its custom executor, if any.
+    pub(super) fn pending_kill(&self) -> Option<Kill> {
+        match self.phase {
+            Phase::Delegated { killed, .. } => killed,
+            _ => None,
+        }
     }
 
     /// Returns true if its container may still have processes.

@@ -12,7 +12,7 @@ use proffer_proto::v1::framework_info::capability::Type as Capability;
 use super::executors::{self, Membership};
 use super::status_updates::{self, StatusDraft};
 use super::task::Termination;
-use super::{Core, Effect, Phase, Session, TaskName, Timestamp, cause_status, send, stop, to_duration};
+use super::{Core, Effect, Phase, TaskName, Timestamp, cause_status, stop, to_duration};
 use crate::storage::checkpoint::record::{self, Cause, RecordBody};
 
 /// Handles a kill request from the master, which comes from the framework, an operator, or the draining of this agent.
@@ -71,9 +71,7 @@ pub(super) fn leave(core: &mut Core, now: Timestamp, effects: &mut Vec<Effect>) 
     core.leaving = true;
     let names: Vec<TaskName> = core.tasks.keys().cloned().collect();
     for name in names {
-        let policy = core.tasks.get(&name).and_then(|task| task.info.kill_policy);
-        let grace = grace(policy, core.settings.kill_grace);
-        terminate(core, now, &name, Cause::AgentLeaving, grace, effects);
+        by_policy(core, now, &name, Cause::AgentLeaving, effects);
     }
     executors::shut_down_all(core, now, None, Cause::AgentLeaving, effects);
     leave_if_idle(core, effects);
@@ -84,9 +82,7 @@ pub(super) fn leave_if_idle(core: &mut Core, effects: &mut Vec<Effect>) {
     if !core.leaving || !core.executors.is_empty() || core.tasks.values().any(super::Task::is_alive) {
         return;
     }
-    if let Session::Registered(session) = core.session {
-        effects.push(send(session, agent_message::Body::Unregister(Unregister {})));
-    }
+    core.send_if_registered(agent_message::Body::Unregister(Unregister {}), effects);
     effects.push(Effect::Stop);
 }
 
@@ -101,23 +97,17 @@ pub(super) fn expire(core: &mut Core, now: Timestamp, name: &TaskName, effects: 
             effects.push(Effect::Destroy(task.container.clone()));
         }
         Phase::Running { .. } | Phase::Launching { cancelled: None } if overdue => {
-            let grace = grace(task.info.kill_policy, core.settings.kill_grace);
-            terminate(core, now, name, Cause::CompletionTime, grace, effects);
+            by_policy(core, now, name, Cause::CompletionTime, effects);
         }
         _ => {}
     }
 }
 
-/// Kills a task whose health check has reached its failure limit.
-pub(super) fn unhealthy(core: &mut Core, now: Timestamp, name: &TaskName, effects: &mut Vec<Effect>) {
+/// Terminates a task with the grace period of its kill policy.
+pub(super) fn by_policy(core: &mut Core, now: Timestamp, name: &TaskName, cause: Cause, effects: &mut Vec<Effect>) {
     let policy = core.tasks.get(name).and_then(|task| task.info.kill_policy);
     let grace = grace(policy, core.settings.kill_grace);
-    terminate(core, now, name, Cause::Unhealthy, grace, effects);
-}
-
-/// Kills a task that exceeded its disk limit, without a grace period in which it could write more.
-pub(super) fn disk_exceeded(core: &mut Core, now: Timestamp, name: &TaskName, effects: &mut Vec<Effect>) {
-    terminate(core, now, name, Cause::Disk, Duration::ZERO, effects);
+    terminate(core, now, name, cause, grace, effects);
 }
 
 fn mute(core: &mut Core, now: Timestamp, name: &TaskName, cause: Cause, effects: &mut Vec<Effect>) {
@@ -130,8 +120,7 @@ fn mute(core: &mut Core, now: Timestamp, name: &TaskName, cause: Cause, effects:
         return;
     }
     effects.push(Effect::Checkpoint(RecordBody::Muted(name.clone()).into()));
-    let grace = grace(task.info.kill_policy, core.settings.kill_grace);
-    terminate(core, now, name, cause, grace, effects);
+    by_policy(core, now, name, cause, effects);
 }
 
 /// Terminates a task gracefully, and by force after `grace`. A second request can shorten the grace period but not
@@ -180,14 +169,7 @@ pub(super) fn terminate(
 
 /// Sends `TASK_KILLING` if the framework has that capability.
 fn report_killing(core: &mut Core, now: Timestamp, name: &TaskName, cause: Cause, effects: &mut Vec<Effect>) {
-    let Some(framework) = core.frameworks.get(&name.framework) else {
-        return;
-    };
-    if framework
-        .capabilities
-        .iter()
-        .any(|capability| capability.r#type() == Capability::TaskKillingState)
-    {
+    if core.has_capability(&name.framework, Capability::TaskKillingState) {
         let (_, reason, message) = cause_status(cause);
         let mut draft = StatusDraft::new(v1::TaskState::TaskKilling).with_message(message);
         draft.reason = reason;

@@ -16,7 +16,7 @@ use proffer_proto::lifecycle::{GROWS_VOLUME_LABEL, Reply};
 use proffer_proto::link::{self, LayoutApplied, agent_message};
 use proffer_proto::v1;
 
-use super::{Core, Effect, Session, TaskName, send};
+use super::{Core, Effect, TaskName};
 use crate::storage::checkpoint::record::{RecordBody, Volume, VolumeFailure, Volumes};
 
 /// The number of recent volume failures that are kept and reported to the master.
@@ -180,9 +180,7 @@ pub(super) fn handle_applied(core: &mut Core, result: VolumesApplied, effects: &
         version: result.desired.version,
         failures: failures.collect(),
     };
-    if let Session::Registered(session) = core.session {
-        effects.push(send(session, agent_message::Body::LayoutApplied(applied)));
-    }
+    core.send_if_registered(agent_message::Body::LayoutApplied(applied), effects);
 }
 
 /// Returns the size of a task's volume as of the last applied layout, and why the volume lacks that size, if it does.
@@ -198,7 +196,7 @@ fn applied_size<'a>(core: &'a Core, volume: &Volume) -> Option<(u64, Option<&'a 
 
 /// Returns the reply to a scheduler's query for the size of a task's volume.
 pub(super) fn size_reply(core: &Core, name: TaskName, volume_id: String) -> Option<Reply> {
-    let volumes = core.volumes_of(&core.tasks.get(&name)?.info);
+    let volumes = core.volumes_of(&core.tasks.get(&name)?.info.resources);
     let (bytes, pending) = applied_size(core, volumes.iter().find(|volume| volume.id == volume_id)?)?;
     Some(Reply::VolumeSize {
         task_id: name.task,
@@ -212,18 +210,13 @@ pub(super) fn size_reply(core: &Core, name: TaskName, volume_id: String) -> Opti
 pub(super) fn recheck_pending(core: &Core, name: &TaskName, effects: &mut Vec<Effect>) {
     let Some(task) = core.tasks.get(name) else { return };
     let is_pending = |volume: &Volume| matches!(applied_size(core, volume), Some((_, Some(_))));
-    if core.volumes_of(&task.info).iter().any(is_pending) {
+    if core.volumes_of(&task.info.resources).iter().any(is_pending) {
         effects.extend(core.volumes.clone().map(Effect::ApplyVolumes));
     }
 }
 
-/// Returns the persistent volume mounts of a task, or a validation error.
-pub(super) fn mounts(core: &Core, task: &v1::TaskInfo) -> Result<Vec<VolumeMount>, String> {
-    mounts_for_resources(core, &task.resources)
-}
-
 /// Returns the persistent volume mounts among `resources`, or a validation error.
-pub(super) fn mounts_for_resources(core: &Core, resources: &[v1::Resource]) -> Result<Vec<VolumeMount>, String> {
+pub(super) fn mounts(core: &Core, resources: &[v1::Resource]) -> Result<Vec<VolumeMount>, String> {
     let mut mounts: Vec<VolumeMount> = Vec::new();
     for (index, resource) in resources.iter().enumerate() {
         if parse_growth(resource).is_some() {

@@ -35,7 +35,7 @@ use crate::spec::{ContainerId, ContainerSpec, Resources, User};
 use crate::storage::checkpoint::layout::Layout;
 use crate::storage::disk::{Disk, Limit};
 use crate::storage::fetcher::Fetcher;
-use crate::storage::sandbox::{self, Parent, files};
+use crate::storage::sandbox::{self, Parent};
 
 pub(crate) use container_spec::{Endpoint, SpecRequest, sandbox_path};
 pub(crate) use metrics::LaunchMetrics;
@@ -145,16 +145,6 @@ impl Launcher {
         for cancel in self.cancellations.lock().values() {
             cancel.send_replace(true);
         }
-    }
-
-    /// Runs `read` on a sandbox file, given by its virtual path, after mounting the sandbox if necessary.
-    pub(crate) fn with_sandbox_mounted<T>(
-        &self,
-        path: &str,
-        read: impl FnOnce(&Layout) -> Result<T, files::Error>,
-    ) -> Result<T, files::Error> {
-        files::mount_for_reading(&self.layout, &self.disk, path)?;
-        read(&self.layout)
     }
 
     fn run_and_report(&self, mut launch: Launch, gate: oneshot::Receiver<()>) {

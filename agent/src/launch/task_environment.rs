@@ -75,11 +75,9 @@ pub(crate) fn variables(
     if id.pod().is_some() {
         variables.push(("MESOS_CONTAINER_IP".into(), host.address.to_string()));
     }
-    variables.extend(
-        host.executor_variables
-            .iter()
-            .map(|(name, value)| ((*name).to_owned(), value.clone())),
-    );
+    for (name, value) in host.executor_variables {
+        variables.push(((*name).to_owned(), value.clone()));
+    }
     let numbers: Vec<String> = ports
         .iter()
         .cloned()
@@ -90,12 +88,9 @@ pub(crate) fn variables(
     if let Some(first) = numbers.first() {
         variables.push(("PORT".into(), first.clone()));
         variables.push(("PORTS".into(), numbers.join(",")));
-        variables.extend(
-            numbers
-                .iter()
-                .enumerate()
-                .map(|(index, port)| (format!("PORT{index}"), port.clone())),
-        );
+        for (index, port) in numbers.iter().enumerate() {
+            variables.push((format!("PORT{index}"), port.clone()));
+        }
     }
     if let Some(image) = host.image {
         add_image(&mut variables, image);

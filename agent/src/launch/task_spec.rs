@@ -91,15 +91,16 @@ fn resources(task: &v1::TaskInfo, devices: &[String]) -> Result<Resources, Strin
 /// resources name no role and the framework has several.
 #[allow(deprecated, reason = "frameworks without MULTI_ROLE have their role there")]
 pub(crate) fn role<'a>(resources: &'a [v1::Resource], framework: &'a v1::FrameworkInfo) -> &'a str {
-    let allocated = resources
-        .iter()
-        .filter_map(|resource| resource.allocation_info.as_ref());
-    let mut allocated = allocated.filter_map(|allocation| allocation.role.as_deref());
-    allocated.next().unwrap_or(match framework.roles.as_slice() {
+    allocation_role(resources).unwrap_or(match framework.roles.as_slice() {
         [] => framework.role(),
         [role] => role,
         _ => "",
     })
+}
+
+pub(crate) fn allocation_role<'a>(resources: impl IntoIterator<Item = &'a v1::Resource>) -> Option<&'a str> {
+    let mut resources = resources.into_iter();
+    resources.find_map(|resource| resource.allocation_info.as_ref()?.role.as_deref())
 }
 
 /// Sums the resources of an executor and its tasks. If any of them has no limit on a resource, neither has the sum.
@@ -192,26 +193,20 @@ fn with_limits(mut resources: Resources, limits: &BTreeMap<String, v1::value::Sc
 }
 
 /// Returns a task's sandbox limit, if it requests `disk`. Persistent volumes are excluded.
-pub(crate) fn disk_bytes(resources: &[v1::Resource]) -> Result<Option<u64>, String> {
-    let share = resources
-        .iter()
-        .filter(|resource| resource.name == "disk" && resource.disk.is_none());
-    let mut total: Option<u64> = None;
-    for resource in share {
-        let bytes = bytes("disk", resource.scalar.as_ref().map_or(0.0, |scalar| scalar.value))?;
-        total = Some(total.unwrap_or(0).saturating_add(bytes));
+pub(crate) fn disk_bytes<'a>(resources: impl IntoIterator<Item = &'a v1::Resource>) -> Result<Option<u64>, String> {
+    let mut total = 0_u64;
+    for resource in resources {
+        if resource.name == "disk" && resource.disk.is_none() {
+            let mebibytes = resource.scalar.as_ref().map_or(0.0, |scalar| scalar.value);
+            total = total.saturating_add(bytes("disk", mebibytes)?);
+        }
     }
-    Ok(total.filter(|bytes| *bytes > 0))
+    Ok((total > 0).then_some(total))
 }
 
 /// Returns an executor's sandbox limit, if it or one of its tasks requests `disk`.
 pub(crate) fn executor_disk_bytes(shares: &[ResourceShare]) -> Result<Option<u64>, String> {
-    let mut total: Option<u64> = None;
-    for part in shares {
-        if let Some(bytes) = disk_bytes(&part.resources)? {
-            total = Some(total.unwrap_or(0).saturating_add(bytes));
-        }
-    }
+    let total = disk_bytes(shares.iter().flat_map(|share| &share.resources))?;
     Ok(total.map(|bytes| bytes.max(EXECUTOR_DISK_BYTES_MIN)))
 }
 

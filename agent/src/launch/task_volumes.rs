@@ -96,7 +96,7 @@ fn source(volume: &v1::Volume, policy: &Policy, in_pod: bool) -> Result<VolumeSo
         // As in Mesos, a relative `host_path` is in the sandbox.
         return match path.starts_with('/') {
             true => host("host_path", path, policy),
-            false => sandbox("host_path", path),
+            false => sandbox_relative("host_path", path).map(|path| VolumeSource::Sandbox { path }),
         };
     };
     if volume.host_path.is_some() {
@@ -115,16 +115,13 @@ fn source(volume: &v1::Volume, policy: &Policy, in_pod: bool) -> Result<VolumeSo
         }
         Type::SandboxPath => {
             let details = source.sandbox_path.as_ref().ok_or_else(|| missing("sandbox_path"))?;
-            let relative = sandbox("source.sandbox_path.path", &details.path)?;
-            match relative {
-                VolumeSource::Sandbox { path } if details.r#type() == sandbox_path::Type::Parent && in_pod => {
-                    Ok(VolumeSource::Pod { path })
-                }
-                _ if details.r#type() == sandbox_path::Type::Parent => {
-                    let text = "source.sandbox_path.type: PARENT is only for tasks of a group; use SELF";
-                    Err(invalid(text.into()))
-                }
-                relative => Ok(relative),
+            let path = sandbox_relative("source.sandbox_path.path", &details.path)?;
+            match details.r#type() {
+                sandbox_path::Type::Parent if in_pod => Ok(VolumeSource::Pod { path }),
+                sandbox_path::Type::Parent => Err(invalid(
+                    "source.sandbox_path.type: PARENT is only for tasks of a group; use SELF".into(),
+                )),
+                _ => Ok(VolumeSource::Sandbox { path }),
             }
         }
         Type::Secret => {
@@ -175,17 +172,16 @@ fn docker(volume: &DockerVolume, policy: &Policy) -> Result<VolumeSource, Launch
     })
 }
 
-fn sandbox(field: &str, path: &str) -> Result<VolumeSource, LaunchFailure> {
+fn sandbox_relative(field: &str, path: &str) -> Result<PathBuf, LaunchFailure> {
     let relative = Path::new(path);
     if path.is_empty() || path.contains('\0') || relative.is_absolute() || !has_no_parent_dir(relative) {
         let problem = "must be a path in the sandbox, without `..`";
         return Err(invalid(format!("{field}: `{}` {problem}", path.escape_debug())));
     }
-    let path = relative
+    Ok(relative
         .components()
         .filter(|part| *part != Component::CurDir)
-        .collect();
-    Ok(VolumeSource::Sandbox { path })
+        .collect())
 }
 
 fn host(field: &str, path: &str, policy: &Policy) -> Result<VolumeSource, LaunchFailure> {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use proffer_images::Reclaim;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 
 use crate::core::{Core, Input};
 use crate::event::Event;
@@ -38,15 +38,13 @@ impl SandboxCollector {
     /// higher it is, the lower the age limit. Returns the number removed, or `None` if the agent is stopping. Blocks.
     fn remove(&self, used: f64, is_enough: &dyn Fn() -> bool) -> Option<u64> {
         let _guard = self.removal_lock.lock();
-        let (reply, response) = oneshot::channel();
-        let query = Event::Inspect(Box::new(move |core: &Core| {
+        let (query, response) = Event::inspect(|core| {
             let tasks = core
                 .tasks()
                 .map(|(_, task)| task.container.pod().unwrap_or_else(|| task.container.clone()));
             let executors = core.executors().map(|(_, executor)| executor.container.clone());
-            let live: HashSet<String> = tasks.chain(executors).map(|container| container.0).collect();
-            let _ = reply.send(live);
-        }));
+            HashSet::from_iter(tasks.chain(executors).map(|container| container.0))
+        });
         self.events.upgrade()?.blocking_send(query).ok()?;
         let live = response.blocking_recv().ok()?;
         let launcher = self.launcher.upgrade()?;
@@ -128,10 +126,8 @@ pub(crate) async fn watch_disks(launcher: Arc<Launcher>, events: mpsc::Sender<Ev
     let mut last_usage = HashMap::new();
     loop {
         tokio::time::sleep(interval).await;
-        let (reply, response) = oneshot::channel();
-        let query_launcher = Arc::clone(&launcher);
-        let query = move |core: &Core| drop(reply.send(limited_directories(core, &query_launcher.layout)));
-        let query = Event::Inspect(Box::new(query));
+        let layout = launcher.layout.clone();
+        let (query, response) = Event::inspect(move |core| limited_directories(core, &layout));
         if events.send(query).await.is_err() {
             return;
         }
@@ -146,11 +142,8 @@ pub(crate) async fn watch_disks(launcher: Arc<Launcher>, events: mpsc::Sender<Ev
                     continue;
                 };
                 // An executor whose limit shrank when a task finished may keep the data that it had.
-                if used
-                    > limited
-                        .bytes
-                        .max(previous.get(&limited.directory).copied().unwrap_or(0))
-                {
+                let previous = previous.get(&limited.directory).copied().unwrap_or(0);
+                if used > limited.bytes.max(previous) {
                     exceeded.push((limited.container, used));
                 } else {
                     last_usage.insert(limited.directory, used);
@@ -191,10 +184,13 @@ fn limited_directories(core: &Core, layout: &Layout) -> Vec<LimitedDirectory> {
         let sandbox = sandbox_path(layout, &name.framework, &task.info, &task.container).ok();
         let bytes = task_spec::disk_bytes(&task.info.resources).ok().flatten();
         let sandbox = sandbox.zip(bytes).map(|(path, bytes)| limited(false, path, bytes));
-        let volumes = core.volumes_of(&task.info).into_iter().filter_map(move |volume| {
-            let path = layout.volume(&volume.role, &volume.id, volume.admission, volume.created_version);
-            Some(limited(true, path.ok()?, volume.bytes))
-        });
+        let volumes = core
+            .volumes_of(&task.info.resources)
+            .into_iter()
+            .filter_map(move |volume| {
+                let path = layout.volume(&volume.role, &volume.id, volume.admission, volume.created_version);
+                Some(limited(true, path.ok()?, volume.bytes))
+            });
         sandbox.into_iter().chain(volumes).collect::<Vec<_>>()
     });
     let executors = core.executors().filter_map(|(name, executor)| {

@@ -16,6 +16,7 @@ use serde::Serialize;
 
 use crate::container::cgroups::pressure;
 use crate::launch::launcher::Launcher;
+use crate::launch::task_spec::allocation_role;
 use crate::spec::ContainerId;
 
 pub(crate) use history::History;
@@ -32,11 +33,6 @@ impl Sandbox {
         let role = allocation_role(resources).unwrap_or_default().to_owned();
         Self { path, role }
     }
-}
-
-pub(crate) fn allocation_role<'a>(resources: impl IntoIterator<Item = &'a v1::Resource>) -> Option<&'a str> {
-    let mut resources = resources.into_iter();
-    resources.find_map(|resource| resource.allocation_info.as_ref()?.role.as_deref())
 }
 
 /// Samples usage on a background thread. Each poll returns the sample that the previous poll started.

@@ -2,10 +2,8 @@
 
 use std::fmt;
 
-use serde::{Deserialize, Serialize};
-
 /// The refused binds of a container, or of all containers of its pod.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RefusedBinds {
     pub attempts: u32,
     /// The first few distinct ports, in the order of the attempts. Not empty.

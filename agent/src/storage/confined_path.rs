@@ -103,22 +103,10 @@ impl ConfinedDirectory {
                 target.display()
             )));
         }
-        self.create_parents(path)?;
-        let (parent, name) = self.parent(path)?;
-        match rustix::fs::symlinkat(target, &parent, name) {
-            Err(Errno::EXIST) => {
-                rustix::fs::unlinkat(&parent, name, AtFlags::empty())?;
-                rustix::fs::symlinkat(target, &parent, name)?;
-            }
-            result => result?,
-        }
-        Ok(rustix::fs::chownat(
-            &parent,
-            name,
-            Some(self.uid),
-            Some(self.gid),
-            AtFlags::SYMLINK_NOFOLLOW,
-        )?)
+        self.link(path, |parent, name| {
+            rustix::fs::symlinkat(target, parent, name)?;
+            rustix::fs::chownat(parent, name, Some(self.uid), Some(self.gid), AtFlags::SYMLINK_NOFOLLOW)
+        })
     }
 
     /// Creates a hard link to a file within the directory.
@@ -132,24 +120,25 @@ impl ConfinedDirectory {
                 target.display()
             )));
         }
+        let from = format!("/proc/self/fd/{}", file.as_raw_fd());
+        self.link(path, |parent, name| {
+            rustix::fs::linkat(CWD, &from, parent, name, AtFlags::SYMLINK_FOLLOW)
+        })
+    }
+
+    /// Creates the parents of `path`, and calls `create` with its directory and name. An existing file is replaced.
+    fn link(&self, path: &Path, create: impl Fn(&OwnedFd, &OsStr) -> rustix::io::Result<()>) -> io::Result<()> {
         self.create_parents(path)?;
         let (parent, name) = self.parent(path)?;
-        let from = format!("/proc/self/fd/{}", file.as_raw_fd());
-        let link = || rustix::fs::linkat(CWD, &from, &parent, name, AtFlags::SYMLINK_FOLLOW);
-        match link() {
-            Err(Errno::EXIST) => {
-                rustix::fs::unlinkat(&parent, name, AtFlags::empty())?;
-                Ok(link()?)
-            }
-            result => Ok(result?),
+        match create(&parent, name) {
+            Err(Errno::EXIST) => rustix::fs::unlinkat(&parent, name, AtFlags::empty())?,
+            result => return Ok(result?),
         }
+        Ok(create(&parent, name)?)
     }
 
     fn create_parents(&self, path: &Path) -> io::Result<()> {
-        match path.parent() {
-            Some(parent) if !parent.as_os_str().is_empty() => self.directory(parent),
-            _ => Ok(()),
-        }
+        path.parent().map_or(Ok(()), |parent| self.directory(parent))
     }
 
     fn parent<'a>(&self, path: &'a Path) -> io::Result<(OwnedFd, &'a OsStr)> {

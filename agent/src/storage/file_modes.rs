@@ -3,7 +3,7 @@
 
 use std::collections::HashSet;
 use std::io;
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
 use proffer_files::modes::{self, PRIVATE_DIRECTORY, PRIVATE_FILE, PUBLIC_DIRECTORY};
@@ -21,6 +21,12 @@ const RUNTIME_SUBDIRS: [&str; 4] = ["containers", "devices", "networks", "secret
 /// This also applies to image files and child processes.
 pub(crate) fn set_umask() {
     rustix::process::umask(Mode::from_raw_mode(0o022));
+}
+
+/// Creates a directory, with its missing parents, that only the agent can enter.
+pub(crate) fn create_private(directory: &Path) -> io::Result<()> {
+    let mut builder = std::fs::DirBuilder::new();
+    builder.recursive(true).mode(PRIVATE_DIRECTORY).create(directory)
 }
 
 /// Resets the modes of existing files and directories at startup, because an older agent version may have left them too
@@ -42,14 +48,11 @@ pub(crate) fn repair_modes(layout: &Layout, runtime: &Path, running: &HashSet<Co
         log_failure(&file, modes::set(&file, PRIVATE_FILE));
     }
     let pods: HashSet<ContainerId> = running.iter().filter_map(ContainerId::pod).collect();
-    let (sandboxes, parent_mode) = (
-        layout.sandboxes(),
-        if hide_sandboxes {
-            TRAVERSE_ONLY
-        } else {
-            PUBLIC_DIRECTORY
-        },
-    );
+    let sandboxes = layout.sandboxes();
+    let parent_mode = match hide_sandboxes {
+        true => TRAVERSE_ONLY,
+        false => PUBLIC_DIRECTORY,
+    };
     log_failure(&sandboxes, modes::set(&sandboxes, parent_mode));
     for framework in subdirectories(&sandboxes) {
         log_failure(&framework, modes::set(&framework, parent_mode));

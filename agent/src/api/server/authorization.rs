@@ -71,6 +71,13 @@ enum CallTarget {
     },
 }
 
+impl CallTarget {
+    fn executor(framework: &str, executor: &str) -> Self {
+        let (framework, executor) = (framework.to_owned(), executor.to_owned());
+        CallTarget::Executor { framework, executor }
+    }
+}
+
 impl CallerPermissions {
     /// Authenticates a request by its credential and its origin.
     pub(super) async fn authenticate(
@@ -87,11 +94,7 @@ impl CallerPermissions {
         let credential = authorization.and_then(|authorization| authorization.to_str().ok()?.split_once(' '));
         let credential = credential.map(|(_, credential)| credential.trim());
         match credential.filter(|credential| credential.starts_with(CREDENTIAL_PREFIX)) {
-            Some(token) if is_scoped_token(token) => {
-                let token = api.access.verify_token(token);
-                let token = token.map_err(|error| Status::unauthenticated(error.to_string()))?;
-                return Ok(CallerPermissions::ScopedToken(Arc::new(token)));
-            }
+            Some(token) if is_scoped_token(token) => return Self::verify(api, token),
             Some(token) if api.access.is_metrics_token(token) => return Ok(CallerPermissions::MetricsOnly),
             Some(token) => match &api.exchange {
                 Some(exchange) => {
@@ -115,6 +118,12 @@ impl CallerPermissions {
         }
     }
 
+    fn verify(api: &Api, scoped_token: &str) -> Result<Self, Status> {
+        let token = api.access.verify_token(scoped_token);
+        let token = token.map_err(|error| Status::unauthenticated(error.to_string()))?;
+        Ok(CallerPermissions::ScopedToken(Arc::new(token)))
+    }
+
     /// Returns the permissions that the middleware attached to the request.
     pub(super) fn from_extensions(extensions: &axum::http::Extensions) -> Result<Self, Status> {
         let found = extensions.get::<CallerPermissions>().cloned();
@@ -132,10 +141,7 @@ impl CallerPermissions {
 
     /// Returns true if the request has only the one permission that it needs.
     pub(super) fn is_scoped(&self) -> bool {
-        matches!(
-            self,
-            CallerPermissions::ScopedToken(_) | CallerPermissions::Principal(_)
-        )
+        self.caller().is_some()
     }
 
     fn check_path(&self, uri: &Uri) -> Result<(), Status> {
@@ -209,10 +215,8 @@ fn target_of_uri(uri: &Uri) -> CallTarget {
 }
 
 fn sandbox(path: &str) -> CallTarget {
-    owner_of(path).map_or(CallTarget::Agent, |(framework, executor)| CallTarget::Executor {
-        framework: framework.to_owned(),
-        executor: executor.to_owned(),
-    })
+    let owner = owner_of(path).map(|(framework, executor)| CallTarget::executor(framework, executor));
+    owner.unwrap_or(CallTarget::Agent)
 }
 
 impl Api {
@@ -251,11 +255,7 @@ impl Api {
             framework_id,
             executor_id,
         };
-        let token = self
-            .access
-            .verify_token(&exchange.scoped_token(principal, request).await?);
-        let token = token.map_err(|error| Status::unauthenticated(error.to_string()))?;
-        Ok(CallerPermissions::ScopedToken(Arc::new(token)))
+        CallerPermissions::verify(self, &exchange.scoped_token(principal, request).await?)
     }
 
     pub(super) async fn authorize(&self, permissions: &CallerPermissions, call: &Call) -> Result<(), Status> {
@@ -309,19 +309,14 @@ impl Api {
         let container = self.pod_task_container(id).unwrap_or(container);
         let found = self.inspect(move |core| {
             if let Some((name, ..)) = core.executor_of(&container) {
-                return Some((name.framework.clone(), name.executor.clone()));
+                return Some(CallTarget::executor(&name.framework, &name.executor));
             }
             let (name, task) = core.tasks().find(|(_, task)| task.container == container)?;
-            let executor = task.executor.clone().unwrap_or_else(|| name.task.clone());
-            Some((name.framework.clone(), executor))
+            let executor = task.executor.as_ref().unwrap_or(&name.task);
+            Some(CallTarget::executor(&name.framework, executor))
         });
         // Only a token for the whole agent covers an unknown container.
-        Ok(found
-            .await?
-            .map_or(CallTarget::Agent, |(framework, executor)| CallTarget::Executor {
-                framework,
-                executor,
-            }))
+        Ok(found.await?.unwrap_or(CallTarget::Agent))
     }
 }
 
@@ -329,11 +324,7 @@ impl CallerPermissions {
     fn check_right(&self, right: Option<Right>) -> Result<(), Status> {
         match self {
             CallerPermissions::ScopedToken(token) => {
-                let token_scope = CallTarget::Executor {
-                    framework: token.framework.clone(),
-                    executor: token.executor.clone(),
-                };
-                self.check(right, &token_scope)
+                self.check(right, &CallTarget::executor(&token.framework, &token.executor))
             }
             _ => self.check(right, &CallTarget::Agent),
         }

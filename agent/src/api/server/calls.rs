@@ -13,7 +13,7 @@ use proffer_proto::{redact, secrets, v1};
 use tonic::Status;
 
 use super::authorization::CallerPermissions;
-use super::{Api, blocking, error_response, health, rejection_response, streams};
+use super::{Api, blocking, error_response, health, missing, rejection_response, streams};
 use crate::api::sessions::TerminalEof;
 use crate::core::{Core, Executor};
 use crate::logging;
@@ -60,7 +60,7 @@ pub(super) async fn handle_http(State(api): State<Api>, request: Request) -> Res
     let (api, headers) = (&api, &head.headers);
     let permissions = &CallerPermissions::from_extensions(&head.extensions).map_err(error_response)?;
     if streams::is_streaming_request(headers) {
-        return Ok(streams::handle_http_input(api, permissions, headers, body).await);
+        return streams::handle_http_input(api, permissions, headers, body).await;
     }
     let request_encoding = Encoding::from_content_type(headers).map_err(rejection_response)?;
     let body = proffer_http::body::read(body, BODY_BYTES_MAX)
@@ -73,7 +73,7 @@ pub(super) async fn handle_http(State(api): State<Api>, request: Request) -> Res
     let authorized = api.authorize(permissions, &call).await;
     authorized.map_err(error_response)?;
     if streams::has_streaming_response(&call) {
-        return Ok(streams::handle_http_output(api, headers, call).await);
+        return streams::handle_http_output(api, headers, call).await;
     }
     // Without `Accept`, the response uses the request's encoding.
     let response_encoding = match headers.contains_key(header::ACCEPT) {
@@ -115,26 +115,20 @@ impl Api {
             }
             Type::GetFlags => reply.get_flags = Some(self.flags()),
             Type::GetAgent => {
-                let agent_info = Some(self.inspect(Core::agent_info).await?);
-                reply.get_agent = Some(response::GetAgent {
-                    agent_info,
-                    ..Default::default()
-                });
+                let agent_info = self.inspect(Core::agent_info).await?;
+                reply.get_agent.get_or_insert_default().agent_info = Some(agent_info);
             }
             Type::GetTasks => reply.get_tasks = Some(self.inspect(tasks).await?),
             Type::GetFrameworks => reply.get_frameworks = Some(self.inspect(frameworks).await?),
             Type::GetExecutors => reply.get_executors = Some(self.inspect(executors).await?),
             Type::GetOperations => reply.get_operations = Some(response::GetOperations::default()),
             Type::GetState => {
-                let query = |core: &Core| (tasks(core), frameworks(core), executors(core));
-                let (tasks, frameworks, executors) = self.inspect(query).await?;
-                let get_executors = Some(executors);
-                let state = response::GetState {
-                    get_tasks: Some(tasks),
-                    get_executors,
-                    get_frameworks: Some(frameworks),
+                let state = |core: &Core| response::GetState {
+                    get_tasks: Some(tasks(core)),
+                    get_executors: Some(executors(core)),
+                    get_frameworks: Some(frameworks(core)),
                 };
-                reply.get_state = Some(state);
+                reply.get_state = Some(self.inspect(state).await?);
             }
             Type::GetContainers => reply.get_containers = Some(permissions.filter(self.list_containers().await?)),
             Type::GetMetrics => {
@@ -189,35 +183,23 @@ impl Api {
     }
 
     async fn list_files(&self, call: Call) -> Result<response::ListFiles, Status> {
-        let call = call
-            .list_files
-            .ok_or_else(|| Status::invalid_argument("list_files: must be set"))?;
-        let launcher = self.launcher.clone();
-        let listing =
-            blocking(move || launcher.with_sandbox_mounted(&call.path, |layout| files::list(layout, &call.path)))
-                .await?;
-        Ok(response::ListFiles {
-            file_infos: listing.map_err(super::files::status)?,
-        })
+        let call = call.list_files.ok_or_else(|| missing("list_files"))?;
+        let file_infos = self.with_sandbox(call.path, files::list).await?;
+        Ok(response::ListFiles { file_infos })
     }
 
     async fn read_file(&self, call: Call) -> Result<response::ReadFile, Status> {
-        let call = call
-            .read_file
-            .ok_or_else(|| Status::invalid_argument("read_file: must be set"))?;
-        let launcher = self.launcher.clone();
-        let read = blocking(move || {
-            launcher.with_sandbox_mounted(&call.path, |layout| {
-                files::read(layout, &call.path, call.offset, call.length)
-            })
+        let call = call.read_file.ok_or_else(|| missing("read_file"))?;
+        let read = self.with_sandbox(call.path, move |layout, path| {
+            files::read(layout, path, call.offset, call.length)
         });
-        let files::FileChunk { size, kept_from, data } = read.await?.map_err(super::files::status)?;
+        let files::FileChunk { size, kept_from, data } = read.await?;
         Ok(response::ReadFile { size, data, kept_from })
     }
 }
 
 fn set_logging_level(request: Option<SetLoggingLevel>) -> Result<(), Status> {
-    let request = request.ok_or_else(|| Status::invalid_argument("set_logging_level: must be set"))?;
+    let request = request.ok_or_else(|| missing("set_logging_level"))?;
     if request.level > logging::LEVEL_MAX {
         let text = format!(
             "set_logging_level.level: {} is not between 0 (the configured level) and {} (everything)",

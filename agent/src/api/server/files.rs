@@ -156,20 +156,17 @@ pub(super) async fn follow(State(api): State<Api>, Query(parameters): Query<Quer
 
 /// Records that the reader of an attached task has received `stdout` or `stderr` up to the offset, and renews its
 /// lease.
-pub(super) async fn acknowledge(State(api): State<Api>, Query(parameters): Query<QueryParameters>) -> Response {
+pub(super) async fn acknowledge(State(api): State<Api>, Query(parameters): Query<QueryParameters>) -> Reply {
     let (Some(name @ ("stdout" | "stderr")), Some(offset)) = (files::inner_path(&parameters.path), parameters.offset())
     else {
         let text = "path must name `stdout` or `stderr` of a task, and offset must be 0 or more";
-        return (StatusCode::BAD_REQUEST, text).into_response();
+        return Err((StatusCode::BAD_REQUEST, text).into_response());
     };
-    let container = match with_sandbox(&api, parameters.path.clone(), files::container).await {
-        Ok(container) => container,
-        Err(response) => return response,
-    };
+    let container = with_sandbox(&api, parameters.path.clone(), files::container).await?;
     let containerizer = &api.launcher.containerizer;
     match containerizer.acknowledge_output(&container, name == "stderr", offset, Acknowledgement::LEASE) {
-        Ok(()) => StatusCode::NO_CONTENT.into_response(),
-        Err(error) => error_response(Status::internal(with_causes(&error))),
+        Ok(()) => Ok(StatusCode::NO_CONTENT.into_response()),
+        Err(error) => Err(error_response(Status::internal(with_causes(&error)))),
     }
 }
 
@@ -181,13 +178,8 @@ pub(super) async fn upload(State(api): State<Api>, Query(parameters): Query<Quer
         return Err((StatusCode::BAD_REQUEST, text).into_response());
     }
     let sandbox = with_sandbox(&api, parameters.path, files::sandbox).await?;
-    match api
-        .launcher
-        .fetcher
-        .uploads
-        .put(&sandbox, Chunk { offset, length, data })
-        .await
-    {
+    let uploads = &api.launcher.fetcher.uploads;
+    match uploads.put(&sandbox, Chunk { offset, length, data }).await {
         Some(received) => Ok(Json(json!({ "received": received })).into_response()),
         None => Err((StatusCode::CONFLICT, "the task is not waiting for an upload").into_response()),
     }
@@ -240,11 +232,7 @@ impl FileStream {
             end: (!is_follow).then_some(end),
             container: is_follow.then_some(container),
             has_exited: false,
-            watch: if is_follow {
-                Watch::new().ok().map(Arc::new)
-            } else {
-                None
-            },
+            watch: is_follow.then(Watch::new).and_then(Result::ok).map(Arc::new),
             last_read: None,
         })
     }
@@ -338,14 +326,26 @@ async fn with_sandbox<T: Send + 'static>(
     path: String,
     work: impl FnOnce(&Layout, &str) -> Result<T, files::Error> + Send + 'static,
 ) -> Result<T, Response> {
-    let launcher = Arc::clone(&api.launcher);
-    let result = blocking(move || launcher.with_sandbox_mounted(&path, |layout| work(layout, &path)))
-        .await
-        .and_then(|result| result.map_err(status));
-    result.map_err(error_response)
+    api.with_sandbox(path, work).await.map_err(error_response)
 }
 
-pub(super) fn status(error: files::Error) -> Status {
+impl Api {
+    /// Runs `work` on a virtual path on a blocking thread, after mounting its sandbox if necessary.
+    pub(super) async fn with_sandbox<T: Send + 'static>(
+        &self,
+        path: String,
+        work: impl FnOnce(&Layout, &str) -> Result<T, files::Error> + Send + 'static,
+    ) -> Result<T, Status> {
+        let launcher = Arc::clone(&self.launcher);
+        let result = blocking(move || {
+            files::mount_for_reading(&launcher.layout, &launcher.disk, &path)?;
+            work(&launcher.layout, &path)
+        });
+        result.await?.map_err(status)
+    }
+}
+
+fn status(error: files::Error) -> Status {
     let text = error.to_string();
     match error {
         files::Error::NotFound(_) => Status::not_found(text),

@@ -101,13 +101,11 @@ impl Api {
         let work_dir = self.launcher.layout.work_dir().to_owned();
         let disk_space = blocking(move || gc::disk_space(&work_dir)).await?;
         let mut metrics = core_metrics(&stats);
-        metrics.extend(fetcher_metrics(self.launcher.fetcher.metrics()));
-        metrics.extend(image_metrics(self.launcher.images.metrics()));
-        metrics.extend(
-            disk_space
-                .ok()
-                .map(|disk_space| metric("agent/disk_free_bytes", disk_space.free_bytes as f64)),
-        );
+        let (fetches, images) = (self.launcher.fetcher.metrics(), self.launcher.images.metrics());
+        metrics.extend(download_metrics(fetches, images));
+        if let Ok(disk_space) = disk_space {
+            metrics.push(metric("agent/disk_free_bytes", disk_space.free_bytes as f64));
+        }
         let failures = self.launcher.launches.failures();
         metrics.push(metric("slave/container_launch_errors", failures as f64));
         let started = std::time::Duration::try_from_secs_f64(self.start_time).unwrap_or_default();
@@ -167,7 +165,7 @@ fn core_metrics(stats: &CoreMetrics) -> Vec<v1::Metric> {
     metrics
 }
 
-fn fetcher_metrics(stats: fetcher::FetcherMetrics) -> Vec<v1::Metric> {
+fn download_metrics(stats: fetcher::FetcherMetrics, images: proffer_images::StoreMetrics) -> Vec<v1::Metric> {
     let cache = stats.cache;
     [
         ("containerizer/fetcher/task_fetches_running", stats.running),
@@ -177,19 +175,12 @@ fn fetcher_metrics(stats: fetcher::FetcherMetrics) -> Vec<v1::Metric> {
         ("containerizer/fetcher/cache_entries", cache.entries),
         ("containerizer/fetcher/cache_size_used_bytes", cache.bytes),
         ("containerizer/fetcher/cache_size_total_bytes", cache.bytes_max),
-    ]
-    .map(|(name, value)| metric(name, value as f64))
-    .to_vec()
-}
-
-fn image_metrics(stats: proffer_images::StoreMetrics) -> Vec<v1::Metric> {
-    [
-        ("agent/images", stats.images),
-        ("agent/image_layers", stats.layers),
-        ("agent/image_pulls_running", stats.pulling),
-        ("agent/image_pulls_succeeded", stats.pulled),
-        ("agent/image_pulls_failed", stats.failed),
-        ("agent/image_downloaded_bytes", stats.bytes),
+        ("agent/images", images.images),
+        ("agent/image_layers", images.layers),
+        ("agent/image_pulls_running", images.pulling),
+        ("agent/image_pulls_succeeded", images.pulled),
+        ("agent/image_pulls_failed", images.failed),
+        ("agent/image_downloaded_bytes", images.bytes),
     ]
     .map(|(name, value)| metric(name, value as f64))
     .to_vec()

@@ -5,12 +5,11 @@
 
 use proffer_proto::v1;
 use proffer_proto::v1::agent::call::Type;
-use proffer_proto::v1::agent::{Call, Response, call, response};
+use proffer_proto::v1::agent::{Call, Response, call};
 use tonic::Status;
 
-use super::Api;
+use super::{Api, missing};
 use crate::api::sessions::{self, OutputStream, SessionId, Target};
-use crate::core::Phase;
 use crate::spec::ContainerId;
 
 impl Api {
@@ -78,7 +77,7 @@ impl Api {
                 return Some((true, framework(&name.framework)?.clone(), task_info, Some(shares)));
             }
             let (name, task) = core.tasks().find(|(_, task)| task.container == id)?;
-            let is_running = matches!(task.phase, Phase::Running { .. } | Phase::Terminating(_));
+            let is_running = task.pid().is_some();
             Some((is_running, framework(&name.framework)?.clone(), task.info.clone(), None))
         });
         let (is_running, framework, task, shares) = found
@@ -98,21 +97,14 @@ impl Api {
     }
 
     pub(super) async fn wait_container(&self, call: Call, reply: &mut Response) -> Result<(), Status> {
+        let kind = call.r#type();
         let request = call.wait_nested_container.map(|wait| wait.container_id);
         let request = request.or(call.wait_container.map(|wait| wait.container_id));
         let session = self.sessions.find(&nested(request, "wait_container")?)?;
         let exit_status = session.wait().await.wait_status();
-        reply.wait_nested_container = Some(response::WaitNestedContainer {
-            exit_status,
-            ..Default::default()
-        });
-        reply.wait_container = Some(response::WaitContainer {
-            exit_status,
-            ..Default::default()
-        });
-        match call.r#type {
-            Some(kind) if kind == i32::from(Type::WaitContainer) => reply.wait_nested_container = None,
-            _ => reply.wait_container = None,
+        match kind {
+            Type::WaitContainer => reply.wait_container.get_or_insert_default().exit_status = exit_status,
+            _ => reply.wait_nested_container.get_or_insert_default().exit_status = exit_status,
         }
         Ok(())
     }
@@ -144,8 +136,4 @@ fn nested(id: Option<v1::ContainerId>, field: &str) -> Result<SessionId, Status>
             "container_id.parent: must be set; a task's container can be stopped only through its framework",
         )
     })
-}
-
-fn missing(field: &str) -> Status {
-    Status::invalid_argument(format!("{field}: must be set"))
 }

@@ -19,7 +19,7 @@ use super::files::Sandbox;
 use super::health::numeric_version;
 use super::{Api, Reply, error_response};
 use crate::core::{CAPABILITIES, Core, Task, TaskName};
-use crate::monitor::usage::allocation_role;
+use crate::launch::task_spec::allocation_role;
 
 pub(super) async fn get_state(State(api): State<Api>, Extension(permissions): Extension<CallerPermissions>) -> Reply {
     let snapshot = api.inspect(StateSnapshot::collect).await.map_err(error_response)?;

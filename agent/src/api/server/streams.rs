@@ -4,7 +4,7 @@ use std::pin::Pin;
 
 use axum::body::{Body, Bytes};
 use axum::http::{HeaderMap, StatusCode, header};
-use axum::response::{IntoResponse, Response as HttpResponse};
+use axum::response::IntoResponse;
 use futures_util::{Stream, StreamExt};
 use proffer_http::{Encoding, Refusal};
 use proffer_proto::recordio::{self, Decoder};
@@ -14,7 +14,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use super::authorization::CallerPermissions;
-use super::{Api, error_response, rejection_response};
+use super::{Api, Reply, error_response, missing, rejection_response};
 use crate::api::sessions::{Input, OutputStream, TerminalEof, split_container_id};
 
 const RECORDIO: &str = "application/recordio";
@@ -51,22 +51,16 @@ pub(super) fn has_streaming_response(call: &Call) -> bool {
 
 /// Responds with a RecordIO stream. The header `Message-Accept`, or else `Accept`, selects the encoding of the records.
 /// The default is JSON.
-pub(super) async fn handle_http_output(api: &Api, headers: &HeaderMap, call: Call) -> HttpResponse {
-    let encoding = match encoding_of_messages(headers) {
-        Ok(encoding) => encoding,
-        Err(rejection) => return rejection_response(rejection),
-    };
-    let outbound = match api.stream(call).await {
-        Ok(outbound) => outbound,
-        Err(status) => return error_response(status),
-    };
+pub(super) async fn handle_http_output(api: &Api, headers: &HeaderMap, call: Call) -> Reply {
+    let encoding = encoding_of_messages(headers).map_err(rejection_response)?;
+    let outbound = api.stream(call).await.map_err(error_response)?;
     let frames = ReceiverStream::new(outbound)
         .map(move |message| message.map(|message| recordio::encode(&encoding.encode(&message))));
     let head = [
         (header::CONTENT_TYPE.as_str(), RECORDIO),
         ("message-content-type", encoding.media_type()),
     ];
-    (head, Body::from_stream(frames)).into_response()
+    Ok((head, Body::from_stream(frames)).into_response())
 }
 
 fn encoding_of_messages(headers: &HeaderMap) -> Result<Encoding, Refusal> {
@@ -84,7 +78,7 @@ pub(super) async fn handle_http_input(
     permissions: &CallerPermissions,
     headers: &HeaderMap,
     body: Body,
-) -> HttpResponse {
+) -> Reply {
     let inner_type = headers.get("message-content-type").cloned();
     let inner_type: HeaderMap = inner_type
         .into_iter()
@@ -92,22 +86,17 @@ pub(super) async fn handle_http_input(
         .collect();
     let Ok(encoding) = Encoding::from_content_type(&inner_type) else {
         let text = "Message-Content-Type: application/json or application/x-protobuf is accepted";
-        return (StatusCode::UNSUPPORTED_MEDIA_TYPE, text).into_response();
+        return Err((StatusCode::UNSUPPORTED_MEDIA_TYPE, text).into_response());
     };
-    if let Err(status) = api.authorize(permissions, &input_call()).await {
-        return error_response(status);
-    }
+    let authorized = api.authorize(permissions, &input_call()).await;
+    authorized.map_err(error_response)?;
     let calls = records(body.into_data_stream()).map(move |record| {
         let call = encoding.decode::<Call>(record?);
         call.map_err(|rejection| Status::invalid_argument(rejection.text))
     });
-    match api
-        .forward_input(permissions, Box::pin(calls), TerminalEof::Ignore)
-        .await
-    {
-        Ok(()) => StatusCode::OK.into_response(),
-        Err(status) => error_response(status),
-    }
+    let forwarded = api.forward_input(permissions, Box::pin(calls), TerminalEof::Ignore);
+    forwarded.await.map_err(error_response)?;
+    Ok(StatusCode::OK.into_response())
 }
 
 /// Decodes the RecordIO records of a body.
@@ -151,8 +140,8 @@ impl Api {
                 }
                 (attach_container_input::Type::ProcessIo, Some(input)) => {
                     let message = call.process_io;
-                    let missing = || Status::invalid_argument("attach_container_input.process_io: must be set");
-                    input.forward(message.ok_or_else(missing)?, eof).await?;
+                    let message = message.ok_or_else(|| missing("attach_container_input.process_io"))?;
+                    input.forward(message, eof).await?;
                 }
                 (_, None) => {
                     let text = "attach_container_input.type: must be CONTAINER_ID in the first call";
@@ -169,7 +158,7 @@ impl Api {
 
     async fn attach(&self, permissions: &CallerPermissions, call: AttachContainerInput) -> Result<Input, Status> {
         let id = call.container_id;
-        let id = id.ok_or_else(|| Status::invalid_argument("attach_container_input.container_id: must be set"))?;
+        let id = id.ok_or_else(|| missing("attach_container_input.container_id"))?;
         self.authorize_input(permissions, &id).await?;
         if let Some(container) = self.pod_task_container(&id) {
             return self.inputs.open_input(&self.launcher.containerizer, &container);
@@ -185,6 +174,6 @@ fn attach_input(call: Call) -> Result<AttachContainerInput, Status> {
     if call.r#type() != Type::AttachContainerInput {
         return Err(Status::invalid_argument("type: must be ATTACH_CONTAINER_INPUT"));
     }
-    let missing = || Status::invalid_argument("attach_container_input: must be set");
-    call.attach_container_input.ok_or_else(missing)
+    let input = call.attach_container_input;
+    input.ok_or_else(|| missing("attach_container_input"))
 }

@@ -13,7 +13,6 @@ use tonic::Status;
 
 use crate::core::executors::constant_time_eq;
 
-const TOKEN_LENGTH: usize = 64;
 /// The minimum length of a token that the operator supplies. A shorter one could be guessed.
 const LENGTH_MIN: usize = 16;
 
@@ -43,10 +42,7 @@ impl AgentToken {
     }
 
     fn generate(path: &Path) -> io::Result<Self> {
-        let token: String = [uuid::Uuid::new_v4(), uuid::Uuid::new_v4()]
-            .map(|part| part.simple().to_string())
-            .concat();
-        debug_assert_eq!(token.len(), TOKEN_LENGTH);
+        let token = format!("{}{}", uuid::Uuid::new_v4().simple(), uuid::Uuid::new_v4().simple());
         let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
         writeln!(file, "{token}")?;
         file.sync_all()?;

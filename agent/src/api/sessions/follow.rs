@@ -25,12 +25,7 @@ pub(crate) fn follow(containerizer: Containerizer, container: ContainerId, sandb
         .map(|(kind, name)| FollowedFile::new(kind, name, &sandbox));
     tokio::spawn(async move {
         let exited = containerizer.wait(&container);
-        let disconnected = async {
-            tokio::select! {
-                () = outbound.closed() => {}
-                () = output::send_heartbeats(&outbound) => {}
-            }
-        };
+        let disconnected = output::until_disconnected(&outbound);
         tokio::pin!(exited, disconnected);
         let mut poll_interval = POLL_INTERVALS.0;
         loop {

@@ -50,9 +50,7 @@ impl Reader {
 
     async fn exited(&self) {
         match self {
-            Reader::Session(session) => {
-                let _ = session.wait().await;
-            }
+            Reader::Session(session) => drop(session.wait().await),
             Reader::Task(task) => task.exited().await,
         }
     }

@@ -16,6 +16,7 @@ mod task_input;
 mod wire;
 
 use std::collections::{HashMap, VecDeque};
+use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -134,21 +135,12 @@ impl Sessions {
         let entered = launcher.containerizer.enter(&spec, streams).await;
         let mut program = entered
             .map_err(|error| Status::failed_precondition(format!("failed to {}: {}", error.stage, error.reason)))?;
-        let open_error =
-            |error: std::io::Error| Status::internal(format!("failed to open the program's streams: {error}"));
-        let output = program
-            .output
-            .take()
-            .map(Channel::new)
-            .transpose()
-            .map_err(open_error)?;
-        let errors = program
-            .errors
-            .take()
-            .map(Channel::new)
-            .transpose()
-            .map_err(open_error)?;
-        let input = program.input.take().map(Channel::new).transpose().map_err(open_error)?;
+        let open = |stream: Option<OwnedFd>| {
+            let channel = stream.map(Channel::new).transpose();
+            channel.map_err(|error| Status::internal(format!("failed to open the program's streams: {error}")))
+        };
+        let (output, errors) = (open(program.output.take())?, open(program.errors.take())?);
+        let input = open(program.input.take())?;
         let session = Arc::new(Session {
             program,
             has_terminal: matches!(streams, Streams::Terminal(_)),
@@ -196,10 +188,10 @@ impl Sessions {
     fn record_exit(&self, name: SessionId) {
         let mut table = self.table.lock();
         table.exited.push_back(name);
-        while table.exited.len() > EXITED_MAX {
-            if let Some(oldest) = table.exited.pop_front() {
-                table.sessions.remove(&oldest);
-            }
+        while table.exited.len() > EXITED_MAX
+            && let Some(oldest) = table.exited.pop_front()
+        {
+            table.sessions.remove(&oldest);
         }
     }
 }

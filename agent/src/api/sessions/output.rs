@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use proffer_proto::v1::agent::process_io::data;
-use tokio::sync::mpsc;
+use tokio::time::timeout;
 
 use super::{Sender, Session, wire};
 use crate::container::channel::Channel;
@@ -19,12 +19,6 @@ pub(super) async fn forward_output(
     errors: Option<Channel>,
     outbound: Sender,
 ) {
-    let disconnected = async {
-        tokio::select! {
-            () = outbound.closed() => {}
-            () = send_heartbeats(&outbound) => {}
-        }
-    };
     let forwarded = async {
         let out = forward(output, data::Type::Stdout, &outbound);
         let err = forward(errors, data::Type::Stderr, &outbound);
@@ -35,7 +29,7 @@ pub(super) async fn forward_output(
     tokio::pin!(forwarded);
     tokio::select! {
         () = &mut forwarded => {}
-        () = disconnected => {
+        () = until_disconnected(&outbound) => {
             let _ = session.signal(libc::SIGKILL);
         }
     }
@@ -54,11 +48,8 @@ async fn forward(channel: Option<Channel>, kind: data::Type, outbound: &Sender) 
 }
 
 /// Sends heartbeats until the client disconnects. A heartbeat is skipped if the stream's queue is full.
-pub(super) async fn send_heartbeats(outbound: &Sender) {
-    loop {
-        tokio::time::sleep(HEARTBEAT_INTERVAL).await;
-        if let Err(mpsc::error::TrySendError::Closed(_)) = outbound.try_send(Ok(wire::heartbeat(HEARTBEAT_INTERVAL))) {
-            return;
-        }
+pub(super) async fn until_disconnected(outbound: &Sender) {
+    while timeout(HEARTBEAT_INTERVAL, outbound.closed()).await.is_err() {
+        let _ = outbound.try_send(Ok(wire::heartbeat(HEARTBEAT_INTERVAL)));
     }
 }

@@ -96,12 +96,9 @@ pub(super) fn streams(container: Option<&v1::ContainerInfo>) -> Result<Streams, 
 pub(super) fn data(kind: process_io::data::Type, bytes: &[u8]) -> ProcessIo {
     let mut message = ProcessIo::default();
     message.set_type(process_io::Type::Data);
-    let mut data = process_io::Data {
-        data: Some(bytes.to_vec()),
-        ..Default::default()
-    };
+    let data = message.data.insert(process_io::Data::default());
     data.set_type(kind);
-    message.data = Some(data);
+    data.data = Some(bytes.to_vec());
     message
 }
 
@@ -111,11 +108,8 @@ pub(super) fn heartbeat(interval: Duration) -> ProcessIo {
     let interval = Some(v1::DurationInfo {
         nanoseconds: i64::try_from(interval.as_nanos()).unwrap_or(i64::MAX),
     });
-    let mut control = process_io::Control {
-        heartbeat: Some(process_io::control::Heartbeat { interval }),
-        ..Default::default()
-    };
+    let control = message.control.insert(process_io::Control::default());
     control.set_type(process_io::control::Type::Heartbeat);
-    message.control = Some(control);
+    control.heartbeat = Some(process_io::control::Heartbeat { interval });
     message
 }

@@ -16,25 +16,16 @@ const QUOTA_USEC_MIN: u64 = 1_000;
 
 #[derive(Debug)]
 pub struct Cpu {
-    hierarchy: Arc<Hierarchy>,
+    pub(super) hierarchy: Arc<Hierarchy>,
 }
 
 impl Cpu {
-    pub(super) fn new(hierarchy: Arc<Hierarchy>) -> Self {
-        Cpu { hierarchy }
-    }
-
     /// Changes the CPU limits of a running container or pod (a group of containers under one parent cgroup). cgroup v1
     /// rejects a pod quota that is below the quota of one of its children, even a child that has exited and is not
     /// removed yet. The outcome is then `Partial`.
     pub fn change(&self, container: &ContainerId, resources: &Resources) -> Result<UpdateOutcome, Error> {
         match self.apply(container, resources) {
-            Err(Error::File { source, .. })
-                if self.hierarchy.version == Version::V1
-                    && source.raw_os_error() == Some(Errno::INVAL.raw_os_error()) =>
-            {
-                Ok(UpdateOutcome::Partial)
-            }
+            Err(error) if self.hierarchy.version == Version::V1 && error.is(Errno::INVAL) => Ok(UpdateOutcome::Partial),
             result => result.map(|()| UpdateOutcome::Complete),
         }
     }

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::Access;
 
+use super::mounts::is_available;
 use super::{Mounted, parse_mounts};
 
 /// The cgroup for the processes of a delegated v2 cgroup, which cannot have both processes and controllers.
@@ -49,9 +50,8 @@ fn find(mounted: Mounted, own_cgroups: &str, may_manage: impl Fn(&Path) -> bool)
 
 /// Enables the available controllers for the children of a delegated v2 cgroup, and returns those that are enabled.
 pub(crate) fn enable_controllers(cgroup: &Path) -> Vec<&'static str> {
-    let listed = std::fs::read_to_string(cgroup.join("cgroup.controllers")).unwrap_or_default();
     let mut controllers = CONTROLLERS.to_vec();
-    controllers.retain(|name| listed.split_whitespace().any(|other| other == *name));
+    controllers.retain(|name| is_available(cgroup, name));
     // Only the host's root cgroup lacks this file, and may keep its processes.
     let is_root = !cgroup.join("cgroup.type").exists();
     if controllers.is_empty() || !(is_root || move_processes(cgroup)) {

@@ -3,7 +3,8 @@
 //!
 //! A *pod* is a group of containers whose cgroups are nested in a common parent cgroup.
 
-use std::io::{self, Read, Write};
+use std::fs::File;
+use std::io::{self, Write};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::thread;
@@ -110,31 +111,28 @@ impl Hierarchy {
     }
 
     pub fn write(&self, container: &ContainerId, file: &str, value: &str) -> Result<(), Error> {
-        let write = || -> io::Result<()> {
-            let name = format!("{}/{file}", container.cgroup());
-            let flags = OFlags::WRONLY | OFlags::CLOEXEC;
-            let opened = rustix::fs::openat(&self.directory, name, flags, Mode::empty())?;
-            std::fs::File::from(opened).write_all(value.as_bytes())
-        };
-        write().map_err(|source| self.error(format!("write {value} to"), container, file, source))
+        let written = self.open_file(container, file, OFlags::WRONLY).map(File::from);
+        let written = written
+            .map_err(io::Error::from)
+            .and_then(|mut file| file.write_all(value.as_bytes()));
+        written.map_err(|source| self.error(format!("write {value} to"), container, file, source))
     }
 
     /// Reads a small file.
     pub fn read(&self, container: &ContainerId, file: &str) -> Result<String, Error> {
-        let read = || -> io::Result<String> {
-            let name = format!("{}/{file}", container.cgroup());
-            let opened = rustix::fs::openat(&self.directory, name, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())?;
-            let mut text = String::with_capacity(1024);
-            std::fs::File::from(opened).read_to_string(&mut text)?;
-            Ok(text)
-        };
-        read().map_err(|source| self.error("read".into(), container, file, source))
+        let opened = self.open_file(container, file, OFlags::RDONLY).map(File::from);
+        let text = opened.map_err(io::Error::from).and_then(io::read_to_string);
+        text.map_err(|source| self.error("read".into(), container, file, source))
+    }
+
+    pub(super) fn open_file(&self, container: &ContainerId, file: &str, flags: OFlags) -> rustix::io::Result<OwnedFd> {
+        let name = format!("{}/{file}", container.cgroup());
+        rustix::fs::openat(&self.directory, name, flags | OFlags::CLOEXEC, Mode::empty())
     }
 
     /// Returns true if the container's cgroup has this file.
     pub fn has_file(&self, container: &ContainerId, file: &str) -> bool {
-        let name = format!("{}/{file}", container.cgroup());
-        rustix::fs::accessat(&self.directory, name, rustix::fs::Access::EXISTS, AtFlags::empty()).is_ok()
+        self.root_has(&format!("{}/{file}", container.cgroup()))
     }
 
     /// Returns true if the agent's root cgroup has this file.
@@ -184,7 +182,7 @@ impl Hierarchy {
         self.directory.as_fd()
     }
 
-    fn error(&self, verb: String, container: &ContainerId, file: &str, source: io::Error) -> Error {
+    pub(super) fn error(&self, verb: String, container: &ContainerId, file: &str, source: io::Error) -> Error {
         Error::File {
             verb,
             path: self.path(container, file),
@@ -226,24 +224,18 @@ fn file_error(verb: String, path: &Path) -> impl FnOnce(io::Error) -> Error + us
 fn delegate(cgroup: &Path, controllers: &[&str]) -> Result<(), Error> {
     let file = cgroup.join("cgroup.subtree_control");
     let enabled = std::fs::read_to_string(&file).map_err(file_error("read".into(), &file))?;
+    let is_missing = |name: &&&str| !enabled.split_whitespace().any(|other| other == **name);
     let missing: Vec<_> = controllers
         .iter()
-        .filter(|name| !enabled.split_whitespace().any(|enabled_name| enabled_name == **name))
+        .filter(is_missing)
+        .map(|name| format!("+{name}"))
         .collect();
     if missing.is_empty() {
         return Ok(());
     }
-    let request = missing
-        .iter()
-        .map(|name| format!("+{name}"))
-        .collect::<Vec<_>>()
-        .join(" ");
+    let request = missing.join(" ");
     let mut result = std::fs::write(&file, &request);
-    let busy = |result: &io::Result<()>| {
-        result
-            .as_ref()
-            .is_err_and(|error| error.raw_os_error() == Some(rustix::io::Errno::BUSY.raw_os_error()))
-    };
+    let busy = |result: &io::Result<()>| matches!(result, Err(error) if error.kind() == io::ErrorKind::ResourceBusy);
     if busy(&result) && move_to_leaf(cgroup).unwrap_or(false) {
         result = std::fs::write(&file, &request);
     }

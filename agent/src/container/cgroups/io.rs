@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use proffer_shim::record::number;
 use rustix::io::Errno;
 
 use super::stat_reader::{StatFile, lines};
@@ -12,14 +13,10 @@ use crate::spec::{ContainerId, IoMax, Resources, Usage};
 /// The `io` controller, `blkio` in version 1.
 #[derive(Debug)]
 pub struct Io {
-    hierarchy: Arc<Hierarchy>,
+    pub(super) hierarchy: Arc<Hierarchy>,
 }
 
 impl Io {
-    pub(super) fn new(hierarchy: Arc<Hierarchy>) -> Self {
-        Io { hierarchy }
-    }
-
     /// Applies each disk's rate limits to the container.
     pub fn limit(&self, container: &ContainerId, limits: &[IoMax]) -> Result<(), Error> {
         for limit in limits {
@@ -31,20 +28,14 @@ impl Io {
             ];
             for (v2, v1, rate) in rates {
                 let Some(rate) = rate else { continue };
-                let written = match self.hierarchy.version {
-                    Version::V1 => {
-                        let file = format!("blkio.throttle.{v1}_device");
-                        self.hierarchy
-                            .write(container, &file, &format!("{} {rate}", limit.device))
-                    }
-                    Version::V2 => {
-                        let text = format!("{} {v2}={rate}", limit.device);
-                        self.hierarchy.write(container, "io.max", &text)
-                    }
+                let device = &limit.device;
+                let (file, text) = match self.hierarchy.version {
+                    Version::V1 => (format!("blkio.throttle.{v1}_device"), format!("{device} {rate}")),
+                    Version::V2 => ("io.max".to_owned(), format!("{device} {v2}={rate}")),
                 };
-                match written {
+                match self.hierarchy.write(container, &file, &text) {
                     // The disk was removed after the agent started.
-                    Err(Error::File { source, .. }) if source.raw_os_error() == Some(Errno::NODEV.raw_os_error()) => {}
+                    Err(error) if error.is(Errno::NODEV) => {}
                     written => written?,
                 }
             }
@@ -83,13 +74,17 @@ impl Controller for Io {
     }
 }
 
+/// Returns the number that follows `prefix`, or zero if the text starts differently.
+fn number_after(prefix: &[u8], text: &[u8]) -> u64 {
+    text.strip_prefix(prefix).and_then(number).unwrap_or(0)
+}
+
 /// Sums lines such as `8:0 Read 4096`.
 fn sum_reads_and_writes(text: &[u8]) -> (Option<u64>, Option<u64>) {
     let (mut read, mut written) = (0, 0);
     for (_device, rest) in lines(text) {
-        let number = |name: &[u8]| rest.strip_prefix(name).and_then(proffer_shim::record::number);
-        read += number(b"Read ").unwrap_or(0);
-        written += number(b"Write ").unwrap_or(0);
+        read += number_after(b"Read ", rest);
+        written += number_after(b"Write ", rest);
     }
     (Some(read), Some(written))
 }
@@ -100,10 +95,7 @@ fn parse_io_stat(text: &[u8], usage: &mut Usage) {
     for (_device, rest) in lines(text) {
         for field in rest.split(|byte| *byte == b' ') {
             for (total, name) in totals.iter_mut().zip([&b"rbytes="[..], b"wbytes=", b"rios=", b"wios="]) {
-                *total += field
-                    .strip_prefix(name)
-                    .and_then(proffer_shim::record::number)
-                    .unwrap_or(0);
+                *total += number_after(name, field);
             }
         }
     }

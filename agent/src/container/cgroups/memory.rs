@@ -23,14 +23,10 @@ const MARGIN_BYTES: u64 = 16 << 20;
 
 #[derive(Debug)]
 pub struct Memory {
-    hierarchy: Arc<Hierarchy>,
+    pub(super) hierarchy: Arc<Hierarchy>,
 }
 
 impl Memory {
-    pub(super) fn new(hierarchy: Arc<Hierarchy>) -> Self {
-        Memory { hierarchy }
-    }
-
     /// Returns true if the kernel has swap accounting.
     pub fn limits_swap(&self) -> bool {
         self.hierarchy.root_has(match self.hierarchy.version {
@@ -66,7 +62,7 @@ impl Memory {
             achievable = requested.max(with_margin(read(used)?.unwrap_or(0)));
         }
         match self.set(container, Some(achievable.min(current))) {
-            Err(Error::File { source, .. }) if source.raw_os_error() == Some(Errno::BUSY.raw_os_error()) => {
+            Err(error) if error.is(Errno::BUSY) => {
                 achievable = requested.max(with_margin(read(used)?.unwrap_or(0)));
                 // This fails if usage has grown again; the caller retries.
                 let _ = self.set(container, Some(achievable.min(current)));
@@ -112,10 +108,7 @@ impl Memory {
         // it first fails with `EINVAL`.
         match write(MEMORY) {
             Ok(()) => write(MEMORY_AND_SWAP),
-            Err(Error::File { source, .. }) if source.raw_os_error() == Some(Errno::INVAL.raw_os_error()) => {
-                write(MEMORY_AND_SWAP)?;
-                write(MEMORY)
-            }
+            Err(error) if error.is(Errno::INVAL) => write(MEMORY_AND_SWAP).and_then(|()| write(MEMORY)),
             failure => failure,
         }
     }
@@ -215,7 +208,9 @@ mod tests {
         std::fs::write(files.join("memory.current"), used.to_string()).unwrap();
         std::fs::write(files.join("memory.max"), limit).unwrap();
         let hierarchy = Hierarchy::open(Version::V2, mount.path(), "root", &[]).unwrap();
-        let memory = Memory::new(Arc::new(hierarchy));
+        let memory = Memory {
+            hierarchy: Arc::new(hierarchy),
+        };
         let resources = Resources {
             memory_bytes: 128 * MEBIBYTE,
             memory_limit: requested,

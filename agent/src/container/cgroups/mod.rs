@@ -55,6 +55,12 @@ pub enum Error {
     },
 }
 
+impl Error {
+    fn is(&self, errno: rustix::io::Errno) -> bool {
+        matches!(self, Error::File { source, .. } if source.raw_os_error() == Some(errno.raw_os_error()))
+    }
+}
+
 /// The result of changing a running container's limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UpdateOutcome {

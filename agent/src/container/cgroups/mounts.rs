@@ -17,11 +17,7 @@ pub struct Mounted {
 impl Mounted {
     /// Returns true if the host has the controller in either version.
     pub fn has(&self, controller: &str) -> bool {
-        let file = self.v2.as_ref().map(|mount| mount.join("cgroup.controllers"));
-        let listed = file
-            .and_then(|file| std::fs::read_to_string(file).ok())
-            .unwrap_or_default();
-        self.v1(controller).is_some() || listed.split_whitespace().any(|name| name == controller)
+        self.v1(controller).is_some() || self.v2.as_deref().is_some_and(|mount| is_available(mount, controller))
     }
 
     fn v1(&self, controller: &str) -> Option<&Path> {
@@ -121,10 +117,10 @@ impl Cgroups {
             all.push(opened.clone());
             Ok(Some(opened))
         };
-        let cpu = controller("cpu")?.map(|hierarchy| Arc::new(Cpu::new(hierarchy)));
-        let memory = controller("memory")?.map(|hierarchy| Arc::new(Memory::new(hierarchy)));
-        let pids = controller("pids")?.map(|hierarchy| Arc::new(Pids::new(hierarchy)));
-        let io = controller("io")?.map(|hierarchy| Arc::new(Io::new(hierarchy)));
+        let cpu = controller("cpu")?.map(|hierarchy| Arc::new(Cpu { hierarchy }));
+        let memory = controller("memory")?.map(|hierarchy| Arc::new(Memory { hierarchy }));
+        let pids = controller("pids")?.map(|hierarchy| Arc::new(Pids { hierarchy }));
+        let io = controller("io")?.map(|hierarchy| Arc::new(Io { hierarchy }));
         let mut stat_files = Vec::new();
         if let Some(hierarchy) = &unified {
             stat_files.extend(Unified::stat_files().iter().map(|file| (hierarchy.clone(), *file)));
@@ -139,7 +135,7 @@ impl Cgroups {
             let files = controller.stat_files().iter();
             stat_files.extend(files.map(|file| (controller.hierarchy().clone(), *file)));
         }
-        let unified = unified.map(|hierarchy| Arc::new(Unified::new(hierarchy)));
+        let unified = unified.map(|hierarchy| Arc::new(Unified { hierarchy }));
         Ok(Cgroups {
             cpu,
             memory,
@@ -216,22 +212,19 @@ impl Cgroups {
     }
 }
 
+/// Returns true if a v2 cgroup has the controller.
+pub(super) fn is_available(cgroup: &Path, controller: &str) -> bool {
+    let listed = std::fs::read_to_string(cgroup.join("cgroup.controllers")).unwrap_or_default();
+    listed.split_whitespace().any(|name| name == controller)
+}
+
 fn check_available(mount: &Path, requested: &[&'static str]) -> Result<(), Error> {
-    let file = mount.join("cgroup.controllers");
-    let available = std::fs::read_to_string(&file).unwrap_or_default();
-    for name in requested {
-        if !available.split_whitespace().any(|other| other == *name) {
-            let reason = format!(
-                "the controller is missing in {} and has no version 1 hierarchy",
-                file.display()
-            );
-            return Err(Error::Missing {
-                component: name,
-                reason,
-            });
-        }
-    }
-    Ok(())
+    let Some(&component) = requested.iter().find(|name| !is_available(mount, name)) else {
+        return Ok(());
+    };
+    let mount = mount.display();
+    let reason = format!("the controller is missing in {mount}/cgroup.controllers and has no version 1 hierarchy");
+    Err(Error::Missing { component, reason })
 }
 
 #[cfg(test)]

@@ -11,13 +11,7 @@ use crate::spec::{ContainerId, Resources};
 /// The `pids` controller, which is the same in cgroup v1 and v2.
 #[derive(Debug)]
 pub struct Pids {
-    hierarchy: Arc<Hierarchy>,
-}
-
-impl Pids {
-    pub(super) fn new(hierarchy: Arc<Hierarchy>) -> Self {
-        Pids { hierarchy }
-    }
+    pub(super) hierarchy: Arc<Hierarchy>,
 }
 
 impl Controller for Pids {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use parking_lot::Mutex;
-use rustix::fs::{Mode, OFlags};
+use rustix::fs::OFlags;
 use rustix::io::Errno;
 use rustix::process::{Resource, getrlimit};
 
@@ -51,7 +51,11 @@ impl StatReader {
         let cached = self.open.lock().get(container).cloned();
         let files = match cached {
             Some(files) => files,
-            None => self.cache(container, self.open_files(container)?),
+            None => match self.open_files(container)? {
+                // The cgroups are gone, so nothing would remove a cache entry.
+                files if files.is_empty() => return Ok(()),
+                files => self.cache(container, files),
+            },
         };
         let mut buffer = [0; TEXT_BYTES_MAX];
         for (file, parse) in files.iter() {
@@ -83,22 +87,10 @@ impl StatReader {
     fn open_files(&self, container: &ContainerId) -> Result<Vec<OpenStatFile>, Error> {
         let mut files = Vec::with_capacity(self.stat_files.len());
         for (hierarchy, (name, parse)) in &self.stat_files {
-            let path = format!("{}/{name}", container.cgroup());
-            match rustix::fs::openat(
-                hierarchy.directory(),
-                path,
-                OFlags::RDONLY | OFlags::CLOEXEC,
-                Mode::empty(),
-            ) {
+            match hierarchy.open_file(container, name, OFlags::RDONLY) {
                 Ok(file) => files.push((file, *parse)),
                 Err(Errno::NOENT | Errno::OPNOTSUPP) => {}
-                Err(errno) => {
-                    return Err(Error::File {
-                        verb: "open".into(),
-                        path: hierarchy.path(container, name),
-                        source: errno.into(),
-                    });
-                }
+                Err(errno) => return Err(hierarchy.error("open".into(), container, name, errno.into())),
             }
         }
         Ok(files)

@@ -12,14 +12,10 @@ use crate::spec::{ContainerId, Pressure, Usage};
 
 #[derive(Debug)]
 pub struct Unified {
-    hierarchy: Arc<Hierarchy>,
+    pub(super) hierarchy: Arc<Hierarchy>,
 }
 
 impl Unified {
-    pub(super) fn new(hierarchy: Arc<Hierarchy>) -> Self {
-        Unified { hierarchy }
-    }
-
     pub fn hierarchy(&self) -> &Arc<Hierarchy> {
         &self.hierarchy
     }
@@ -78,24 +74,19 @@ fn processes(text: &[u8]) -> Option<u64> {
 pub(crate) fn pressure(text: &[u8]) -> Option<Pressure> {
     let mut pressure = Pressure::default();
     for (kind, fields) in lines(text) {
-        for field in fields.split(|byte| *byte == b' ') {
-            let percent = field
-                .strip_prefix(b"avg10=")
-                .and_then(|text| std::str::from_utf8(text).ok());
-            let percent = percent.and_then(|text| text.parse().ok());
-            let total = field.strip_prefix(b"total=").and_then(number);
-            match kind {
-                b"some" => {
-                    pressure.some_percent = percent.unwrap_or(pressure.some_percent);
-                    pressure.some_usec = total.unwrap_or(pressure.some_usec);
-                }
-                b"full" => {
-                    pressure.full_percent = percent.unwrap_or(pressure.full_percent);
-                    pressure.full_usec = total.unwrap_or(pressure.full_usec);
-                }
-                _ => {}
-            }
-        }
+        let (percent, usec) = match kind {
+            b"some" => (&mut pressure.some_percent, &mut pressure.some_usec),
+            b"full" => (&mut pressure.full_percent, &mut pressure.full_usec),
+            _ => continue,
+        };
+        let field = |name: &[u8]| {
+            fields
+                .split(|byte| *byte == b' ')
+                .find_map(|field| field.strip_prefix(name))
+        };
+        let average = field(b"avg10=").and_then(|text| std::str::from_utf8(text).ok()?.parse().ok());
+        *percent = average.unwrap_or_default();
+        *usec = field(b"total=").and_then(number).unwrap_or_default();
     }
     (!text.is_empty()).then_some(pressure)
 }

@@ -66,21 +66,19 @@ impl Container {
             task_pid: task.pid,
             reports,
         };
-        Ok(Some(Container {
-            id: id.clone(),
-            processes: Some(processes),
-            exit: OnceCell::new(),
-            updating: Mutex::default(),
-            reported_stop_signal: OnceLock::new(),
-        }))
+        Ok(Some(Self::new(id, Some(processes), None)))
     }
 
     /// Creates the handle of a container that has already exited.
     pub(super) fn exited(id: &ContainerId, exit: Exit) -> Self {
+        Self::new(id, None, Some(exit))
+    }
+
+    fn new(id: &ContainerId, processes: Option<Processes>, exit: Option<Exit>) -> Self {
         Container {
             id: id.clone(),
-            processes: None,
-            exit: OnceCell::new_with(Some(exit)),
+            processes,
+            exit: OnceCell::new_with(exit),
             updating: Mutex::default(),
             reported_stop_signal: OnceLock::new(),
         }
@@ -125,7 +123,7 @@ impl Container {
             return Ok(Some(exit));
         }
         wait_for(&processes.shim).await?;
-        self.reap();
+        reap(&processes.shim);
         Ok(None)
     }
 
@@ -139,47 +137,33 @@ impl Container {
             tv_nsec: 0,
         };
         let mut ready = [PollFd::new(&processes.shim, PollFlags::IN)];
-        let has_exited = loop {
-            match rustix::event::poll(&mut ready, Some(&timeout)) {
-                Err(Errno::INTR) => {}
-                result => break result? > 0,
-            }
-        };
+        let has_exited = rustix::io::retry_on_intr(|| rustix::event::poll(&mut ready, Some(&timeout)))? > 0;
         if has_exited {
-            self.reap();
+            reap(&processes.shim);
         }
         Ok(has_exited)
     }
 
-    /// Reaps the supervisor. After an agent restart it is no longer our child, and this does nothing.
-    fn reap(&self) {
-        if let Some(processes) = &self.processes {
-            reap(&processes.shim);
-        }
-    }
-
     /// Signals the main process's group. The group may then outlive the main process.
     pub(super) fn signal_group(&self, signal: i32) -> io::Result<()> {
-        let Some(Processes {
-            shim,
-            task: Some(task),
-            task_pid,
-            ..
-        }) = &self.processes
-        else {
+        let (Some(supervisor), Some(task)) = (self.supervisor(), self.task()) else {
             return Ok(());
         };
-        allow_group_exit(shim);
-        // The pidfd prevents signalling a reused pid.
-        match proffer_shim::pidfd::signal_group(task.as_fd(), *task_pid, signal) {
-            Err(error) if error.raw_os_error() == Some(Errno::SRCH.raw_os_error()) => Ok(()),
-            result => result,
-        }
+        allow_group_exit(supervisor);
+        signal_group(task, self.task_pid(), signal)
     }
 
     /// Asks the supervisor to kill everything.
     pub(super) fn terminate(&self) -> io::Result<()> {
         self.supervisor().map_or(Ok(()), |shim| signal(shim, Signal::TERM))
+    }
+}
+
+/// Signals the process group of `leader`, whose pidfd prevents signalling a reused pid. Succeeds if it has exited.
+pub(super) fn signal_group(leader: BorrowedFd<'_>, pid: u32, signal: i32) -> io::Result<()> {
+    match proffer_shim::pidfd::signal_group(leader, pid, signal) {
+        Err(error) if error.raw_os_error() == Some(Errno::SRCH.raw_os_error()) => Ok(()),
+        result => result,
     }
 }
 
@@ -189,7 +173,7 @@ pub(super) fn allow_group_exit(supervisor: &OwnedFd) {
     let _ = rustix::process::pidfd_send_signal(supervisor, Signal::USR2);
 }
 
-/// Reaps a process if it is our child.
+/// Reaps a process if it is our child. After an agent restart, the supervisors of older containers are not.
 pub(super) fn reap(process: &OwnedFd) {
     let _ = rustix::process::waitid(
         WaitId::PidFd(process.as_fd()),
@@ -212,18 +196,11 @@ pub(super) async fn read_exit(reports: &File) -> io::Result<Option<record::Exit>
     #[allow(deprecated)]
     let reports = AsyncFd::with_interest(reports.as_fd(), Interest::READABLE)?;
     let mut message = [0; 1024];
-    loop {
-        let mut ready = reports.readable().await?;
-        // A pipe write of this size is atomic.
-        match ready.try_io(|reports| Ok(rustix::io::read(reports.get_ref(), &mut message)?)) {
-            Ok(length) => {
-                return Ok(std::str::from_utf8(&message[..length?])
-                    .ok()
-                    .and_then(record::Exit::parse));
-            }
-            Err(_would_block) => {}
-        }
-    }
+    // A pipe write of this size is atomic.
+    let read = |reports: &BorrowedFd<'_>| Ok(rustix::io::read(reports, &mut message)?);
+    let length = reports.async_io(Interest::READABLE, read).await?;
+    let text = std::str::from_utf8(&message[..length]).ok();
+    Ok(text.and_then(record::Exit::parse))
 }
 
 pub(super) fn open_pidfd(process: Process) -> io::Result<Option<OwnedFd>> {

@@ -11,7 +11,6 @@
 use std::collections::{BTreeMap, HashMap};
 use std::fs;
 use std::io;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -22,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use crate::container::edits::{ContainerEdits, NodeOwner};
 use crate::container::modules::protocol::Command;
 use crate::spec::ContainerId;
+use crate::storage::file_modes;
 
 const RECORD_FILE: &str = "record.json";
 
@@ -92,7 +92,7 @@ impl EditRecords {
     /// Loads the records of a previous agent process.
     pub(super) fn open(runtime_dir: &Path) -> io::Result<Self> {
         let directory = runtime_dir.join("edits");
-        fs::DirBuilder::new().recursive(true).mode(0o700).create(&directory)?;
+        file_modes::create_private(&directory)?;
         let mut records = HashMap::new();
         for entry in fs::read_dir(&directory)? {
             let entry = entry?;

@@ -5,7 +5,6 @@
 //! are tracked in a child cgroup of the container's cgroup. An exec is not recorded in the agent's journal, and is
 //! terminated when the agent exits.
 
-use std::ffi::CString;
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -21,8 +20,10 @@ use rustix::pty::OpenptFlags;
 use tokio::sync::watch;
 
 use super::container::{self, Container};
+use super::network::c_path;
 use super::starter::{read_report, wait_for_child, wait_for_supervisor};
 use super::{Inner, LaunchError, launch};
+use crate::container::cgroups;
 use crate::container::isolators::LaunchPlan;
 use crate::spec::{ContainerId, ContainerSpec, Exit, WindowSize};
 
@@ -80,10 +81,7 @@ impl ExecProcess {
         if signal == libc::SIGTERM {
             container::allow_group_exit(&self.supervisor);
         }
-        match proffer_shim::pidfd::signal_group(main.as_fd(), self.main_pid, signal) {
-            Err(error) if error.raw_os_error() == Some(rustix::io::Errno::SRCH.raw_os_error()) => Ok(()),
-            result => result,
-        }
+        container::signal_group(main.as_fd(), self.main_pid, signal)
     }
 
     /// Resizes the terminal, if there is one.
@@ -173,30 +171,15 @@ pub(super) fn enter_container(
     let multiplexer = inner.rootless.as_ref().map_or("dev/pts/ptmx", |_| "dev/ptmx");
     let pairs = open_streams(target, multiplexer, spec.user.uid, streams)
         .map_err(|error| launch::failed(spec, "open the standard streams", &error))?;
-    let cgroup = create_cgroup(inner, &spec.id)
-        .map_err(|error| launch::isolation_error(spec, "cgroups", crate::container::isolators::Error::from(error)))?;
-    let spawned = spawn_program(inner, spec, target, &launch_plan, pairs, cgroup.as_ref());
-    match spawned {
-        Ok((program, reports, exit_sender)) => {
-            let exit_receiver = ExitWatcher {
-                reports,
-                supervisor: Arc::clone(&program.supervisor),
-                cgroup,
-                exit_sender,
-            };
-            Ok((program, exit_receiver))
+    let cgroup =
+        create_cgroup(inner, &spec.id).map_err(|error| launch::isolation_error(spec, "cgroups", error.into()))?;
+    spawn_program(inner, spec, target, &launch_plan, pairs, cgroup.as_ref()).inspect_err(|_| {
+        if let Some(cgroup) = &cgroup {
+            let _ = inner.kill_remaining(cgroup);
+            let _ = remove_cgroup(inner, cgroup);
         }
-        Err(error) => {
-            if let Some(cgroup) = &cgroup {
-                let _ = inner.kill_remaining(cgroup);
-                let _ = remove_cgroup(inner, cgroup);
-            }
-            Err(error)
-        }
-    }
+    })
 }
-
-type SpawnedProgram = (ExecProcess, File, watch::Sender<Option<Exit>>);
 
 fn spawn_program(
     inner: &Inner,
@@ -205,9 +188,9 @@ fn spawn_program(
     launch_plan: &LaunchPlan,
     pairs: StreamPairs,
     cgroup: Option<&ContainerId>,
-) -> Result<SpawnedProgram, LaunchError> {
+) -> Result<(ExecProcess, ExitWatcher), LaunchError> {
     let failed = |stage: &'static str| move |error: io::Error| launch::failed(spec, stage, &error);
-    let plan = encode(inner, spec, launch_plan, pairs.agent_side.terminal.is_some(), cgroup);
+    let plan = encode(inner, spec, launch_plan, pairs.terminal.is_some(), cgroup);
     let bytes = plan.map_err(failed("write the launch plan"))?;
     let plan = launch::write_plan(&bytes).map_err(failed("write the launch plan"))?;
     let main = target.task().ok_or_else(|| io::Error::from(io::ErrorKind::NotFound));
@@ -233,16 +216,22 @@ fn spawn_program(
     let (supervisor, main) = pidfds;
     let (exit_sender, exit_receiver) = watch::channel(None);
     let program = ExecProcess {
-        input: pairs.agent_side.input,
-        output: pairs.agent_side.output,
-        errors: pairs.agent_side.errors,
-        terminal: pairs.agent_side.terminal,
+        input: pairs.input,
+        output: pairs.output,
+        errors: pairs.errors,
+        terminal: pairs.terminal,
         supervisor: Arc::new(supervisor),
         main,
         main_pid: report.task.pid,
         exit_receiver,
     };
-    Ok((program, reports, exit_sender))
+    let watcher = ExitWatcher {
+        reports,
+        supervisor: Arc::clone(&program.supervisor),
+        cgroup: cgroup.cloned(),
+        exit_sender,
+    };
+    Ok((program, watcher))
 }
 
 /// Reads two reports: the supervisor's identity, then its result. EOF after the first means that the container has
@@ -284,9 +273,7 @@ fn encode(
         Some(_) => {}
     }
     steps.append(&launch_plan.rules);
-    steps.push(&Step::WorkingDirectory(&CString::new(
-        spec.working_directory().as_os_str().as_encoded_bytes(),
-    )?));
+    steps.push(&Step::WorkingDirectory(&c_path(spec.working_directory())?));
     (0..3).for_each(|stream| steps.push(&Step::Stream(stream)));
     if terminal {
         steps.push(&Step::Terminal);
@@ -312,10 +299,7 @@ fn encode(
 }
 
 /// Creates a child of the container's cgroup, so that the container's limits apply.
-fn create_cgroup(
-    inner: &Inner,
-    container: &ContainerId,
-) -> Result<Option<ContainerId>, crate::container::cgroups::Error> {
+fn create_cgroup(inner: &Inner, container: &ContainerId) -> Result<Option<ContainerId>, cgroups::Error> {
     let Some(unified) = &inner.cgroups.unified else {
         return Ok(None);
     };
@@ -333,11 +317,8 @@ fn remove_cgroup(inner: &Inner, cgroup: &ContainerId) -> Result<(), super::Error
 
 /// Both ends of the standard streams.
 struct StreamPairs {
-    agent_side: AgentStreams,
     program_side: [OwnedFd; 3],
-}
-
-struct AgentStreams {
+    // The agent's side, as in `ExecProcess`.
     input: Option<OwnedFd>,
     output: Option<OwnedFd>,
     errors: Option<OwnedFd>,
@@ -350,30 +331,23 @@ fn open_streams(target: &Container, multiplexer: &str, uid: u32, streams: Stream
         Streams::Pipes => {
             let pipe = || pipe_with(PipeFlags::CLOEXEC);
             let ((read, write), (output, stdout_writer), (errors, stderr_writer)) = (pipe()?, pipe()?, pipe()?);
-            let agent_side = AgentStreams {
+            return Ok(StreamPairs {
                 input: Some(write),
                 output: Some(output),
                 errors: Some(errors),
                 terminal: None,
-            };
-            return Ok(StreamPairs {
-                agent_side,
                 program_side: [read, stdout_writer, stderr_writer],
             });
         }
     };
     let (terminal, program) = open_terminal(target, multiplexer, uid)?;
     resize(&terminal, size)?;
-    let agent_side = AgentStreams {
+    Ok(StreamPairs {
+        program_side: [program.try_clone()?, program.try_clone()?, program],
         input: Some(terminal.try_clone()?),
         output: Some(terminal.try_clone()?),
         errors: None,
         terminal: Some(terminal),
-    };
-    let program_side = [program.try_clone()?, program.try_clone()?, program];
-    Ok(StreamPairs {
-        agent_side,
-        program_side,
     })
 }
 

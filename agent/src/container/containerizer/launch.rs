@@ -48,17 +48,18 @@ pub(super) fn launch(
         _ => failed(spec, "create the container's state directory", &error),
     })?;
     let mut plan = LaunchPlan::default();
-    let (container, launched) = start(inner, spec, &mut plan, ready).inspect_err(|_| {
+    let container = start(inner, spec, &mut plan, ready).inspect_err(|_| {
         let _ = inner.cgroups.kill(&spec.id);
         if let Err(error) = inner.remove(&spec.id) {
             tracing::warn!(container_id = %spec.id, %error, "failed to clean up after a failed launch");
         }
     })?;
+    let (pid, shim_pid) = (container.task_pid(), container.supervisor_pid());
     inner.insert(container);
     if plan.pid_namespace {
         inner.starter.prefork();
     }
-    Ok(launched)
+    Ok(Launched { pid, shim_pid })
 }
 
 fn start(
@@ -66,7 +67,7 @@ fn start(
     spec: &ContainerSpec,
     launch_plan: &mut LaunchPlan,
     ready: impl FnOnce() -> bool,
-) -> Result<(Container, Launched), LaunchError> {
+) -> Result<Container, LaunchError> {
     let created = inner.cgroups.create(&spec.id);
     created.map_err(|error| isolation_error(spec, "cgroups", error.into()))?;
     let record = edits::prepare(inner, spec).map_err(|reason| edit_error(spec, reason))?;
@@ -125,24 +126,13 @@ fn start(
     let container = Container::adopt(&spec.id, (report.shim, report.task), Some(pipe))
         .and_then(|container| container.ok_or_else(|| io::Error::from(io::ErrorKind::NotFound)))
         .map_err(|error| failed(spec, "open a pidfd of the supervisor", &error))?;
+    let pid = Some(report.task.pid);
     if let Some(record) = &record
-        && let Err(error) = hooks::run(
-            inner,
-            &spec.id,
-            &record.edits(),
-            HookName::Poststart,
-            Some(report.task.pid),
-        )
+        && let Err(error) = hooks::run(inner, &spec.id, &record.edits(), HookName::Poststart, pid)
     {
         tracing::warn!(container_id = %spec.id, error, "a hook failed");
     }
-    Ok((
-        container,
-        Launched {
-            pid: report.task.pid,
-            shim_pid: report.shim.pid,
-        },
-    ))
+    Ok(container)
 }
 
 /// Adds the nodes and mounts of the edits to the plan, and returns the spec with their variables and groups.
@@ -250,27 +240,23 @@ pub(super) fn check(spec: &ContainerSpec) -> Result<(), (&'static str, String)> 
 
 fn check_isolators(inner: &Inner, spec: &ContainerSpec) -> Result<(), (&'static str, String)> {
     let requested = &spec.confinement;
+    let has_capabilities = requested.effective | requested.bounding != 0;
+    let has_devices = (spec.resources.devices.keys()).any(|name| inner.inventory.is_device(name));
+    // A rootless agent links the volumes that it cannot mount.
+    let mounts_volumes = !spec.volumes.is_empty() && inner.rootless.is_none();
     let needed = [
         ("rlimits", "rlimit_info", !requested.rlimits.is_empty()),
-        (
-            "capabilities",
-            "linux_info",
-            requested.effective | requested.bounding != 0,
-        ),
+        ("capabilities", "linux_info", has_capabilities),
+        ("devices", "devices", has_devices),
+        ("volumes", "container.volumes", !spec.volumes.is_empty()),
+        ("filesystem", "container.volumes", mounts_volumes),
+        ("filesystem", "container.mesos.image", spec.image.is_some()),
+        ("user", "container.mesos.image", spec.image.is_some()),
     ];
-    let has_devices = (spec.resources.devices.keys()).any(|name| inner.inventory.is_device(name));
-    let mut needed = needed
+    match needed
         .into_iter()
-        .chain([("devices", "devices", has_devices)])
-        .chain([("volumes", "container.volumes", !spec.volumes.is_empty())])
-        // A rootless agent links the volumes that it cannot mount.
-        .chain([(
-            "filesystem",
-            "container.volumes",
-            !spec.volumes.is_empty() && inner.rootless.is_none(),
-        )])
-        .chain(["filesystem", "user"].map(|name| (name, "container.mesos.image", spec.image.is_some())));
-    match needed.find(|(name, _, requested)| *requested && is_disabled(inner, name)) {
+        .find(|(name, _, requested)| *requested && is_disabled(inner, name))
+    {
         Some((name, field, _)) => Err((
             field,
             format!("needs the isolator {name}, which this agent does not use"),
@@ -295,9 +281,7 @@ fn encode(inner: &Inner, spec: &ContainerSpec, launch_plan: &LaunchPlan, pauses:
     steps.append(&launch_plan.pivot);
     steps.append(&launch_plan.rules);
     // As root, because the user may lack access to the sandbox's ancestors. The streams are then opened as the user.
-    steps.push(&Step::WorkingDirectory(&CString::new(
-        spec.working_directory().as_os_str().as_encoded_bytes(),
-    )?));
+    steps.push(&Step::WorkingDirectory(&network::c_path(spec.working_directory())?));
     steps.append(&launch_plan.privileges);
     if pauses.contains(&Pause::Unprivileged) {
         steps.push(&Step::Pause);
@@ -380,7 +364,7 @@ pub(super) fn join_cgroups(inner: &Inner, spec: &ContainerSpec, steps: &mut Step
         steps.push(&Step::JoinCgroup(&tasks));
     }
     for tasks in edits::cgroup_files(inner, &spec.id) {
-        steps.push(&Step::JoinCgroup(&CString::new(tasks.as_os_str().as_encoded_bytes())?));
+        steps.push(&Step::JoinCgroup(&network::c_path(&tasks)?));
     }
     Ok(())
 }

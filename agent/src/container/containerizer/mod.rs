@@ -222,9 +222,7 @@ impl Containerizer {
     /// launch. Dropping the future does not cancel it.
     pub async fn launch(&self, spec: &ContainerSpec) -> Result<Launched, LaunchError> {
         let (spec, this) = (spec.clone(), self.clone());
-        tokio::task::spawn_blocking(move || this.launch_blocking(&spec, || true))
-            .await
-            .unwrap_or_else(|panicked| std::panic::resume_unwind(panicked.into_panic()))
+        self.blocking(move |_| this.launch_blocking(&spec, || true)).await
     }
 
     /// The blocking form of [`Self::launch`]. `ready` is called when all is prepared and may wait for the checkpoint.
@@ -237,10 +235,8 @@ impl Containerizer {
     /// and working directory. The program and its descendants are killed when the handle is dropped or the container
     /// exits.
     pub async fn enter(&self, spec: &ContainerSpec, streams: Streams) -> Result<ExecProcess, LaunchError> {
-        let (spec, inner) = (spec.clone(), Arc::clone(&self.inner));
-        let spawned = tokio::task::spawn_blocking(move || exec::enter(&inner, &spec, streams)).await;
-        let (program, exit_watcher) =
-            spawned.unwrap_or_else(|panicked| std::panic::resume_unwind(panicked.into_panic()))?;
+        let spec = spec.clone();
+        let (program, exit_watcher) = self.blocking(move |inner| exec::enter(inner, &spec, streams)).await?;
         tokio::spawn(exit_watcher.watch_exit(Arc::downgrade(&self.inner)));
         Ok(program)
     }
@@ -263,12 +259,8 @@ impl Containerizer {
             if let Some(exit) = reported.map_err(system_error("wait for the supervisor"))? {
                 return Ok(Exit::from(exit));
             }
-            if let Some(exit) = self
-                .inner
-                .records
-                .exit(id)
-                .map_err(system_error("read the container's exit file"))?
-            {
+            let stored = self.inner.records.exit(id);
+            if let Some(exit) = stored.map_err(system_error("read the container's exit file"))? {
                 return Ok(Exit::from(exit));
             }
             tracing::warn!(container_id = %id, "a supervisor was killed, and its container with it");
@@ -297,20 +289,11 @@ impl Containerizer {
     /// Kills all of the container's processes. Succeeds if the container has exited.
     pub fn destroy(&self, id: &ContainerId) -> Result<(), Error> {
         let container = self.inner.container(id)?;
-        if container.exit.initialized() {
+        let unified = self.inner.cgroups.unified.as_ref();
+        if container.exit.initialized() || unified.is_some_and(|unified| unified.kill(id).unwrap_or(false)) {
             return Ok(());
         }
-        let killed = self
-            .inner
-            .cgroups
-            .unified
-            .as_ref()
-            .is_some_and(|unified| unified.kill(id).unwrap_or(false));
-        if killed {
-            Ok(())
-        } else {
-            container.terminate().map_err(system_error("destroy a container"))
-        }
+        container.terminate().map_err(system_error("destroy a container"))
     }
 
     /// Changes a running container's limits, but never below its current usage.
@@ -469,10 +452,7 @@ impl Containerizer {
         self.inner.containers.lock().keys().cloned().collect()
     }
 
-    async fn blocking<T: Send + 'static>(
-        &self,
-        run: impl FnOnce(&Inner) -> Result<T, Error> + Send + 'static,
-    ) -> Result<T, Error> {
+    async fn blocking<T: Send + 'static>(&self, run: impl FnOnce(&Inner) -> T + Send + 'static) -> T {
         let inner = self.inner.clone();
         let task = tokio::task::spawn_blocking(move || run(&inner));
         task.await
@@ -514,15 +494,10 @@ impl Inner {
 
     /// Kills the processes in the container's cgroups, if those exist.
     fn kill_remaining(&self, id: &ContainerId) -> Result<(), Error> {
-        let exists = self
-            .cgroups
-            .hierarchies()
-            .iter()
-            .any(|hierarchy| hierarchy.has_file(id, "cgroup.procs"));
-        if exists {
-            self.cgroups.kill(id).map_err(cgroup_error)
-        } else {
-            Ok(())
+        let mut hierarchies = self.cgroups.hierarchies().iter();
+        match hierarchies.any(|hierarchy| hierarchy.has_file(id, "cgroup.procs")) {
+            true => self.cgroups.kill(id).map_err(cgroup_error),
+            false => Ok(()),
         }
     }
 
@@ -573,11 +548,7 @@ fn enforcement_notes(isolators: &[Box<dyn Isolator>], missing: &[EnforcementNote
             return isolator.note();
         }
         let missing = missing.iter().find(|note| note.isolator == *name).cloned();
-        missing.unwrap_or_else(|| EnforcementNote {
-            isolator: name,
-            text: "switched off by --isolation".into(),
-            enforced: false,
-        })
+        missing.unwrap_or_else(|| EnforcementNote::unenforced(name, "switched off by --isolation"))
     };
     ISOLATORS.iter().map(note).collect()
 }

@@ -68,6 +68,6 @@ fn mount_point(file: &Path) -> PathBuf {
     Path::new("/etc").join(file.file_name().unwrap_or_default())
 }
 
-fn c_path(path: &Path) -> io::Result<CString> {
+pub(super) fn c_path(path: &Path) -> io::Result<CString> {
     Ok(CString::new(path.as_os_str().as_encoded_bytes())?)
 }

@@ -23,7 +23,7 @@ use proffer_shim::record::{EXIT_FILE, Exit, STATE_FILE, State};
 use rustix::fs::{CWD, FileType, Mode};
 
 use crate::spec::ContainerId;
-use crate::storage::file_lock;
+use crate::storage::{file_lock, file_modes};
 
 /// The name prefix of spare directories, which older agents kept for reuse. They are removed at startup. No container
 /// ID starts with a dot.
@@ -42,13 +42,8 @@ pub(super) struct StateFiles {
 impl StateFiles {
     /// Creates and locks the directories. Returns `None` if another process holds the lock.
     pub(super) fn open(runtime_dir: &Path) -> io::Result<Option<Self>> {
-        use std::os::unix::fs::DirBuilderExt;
-        fs::DirBuilder::new().recursive(true).mode(0o700).create(runtime_dir)?;
-        let lock = OpenOptions::new()
-            .create(true)
-            .truncate(false)
-            .write(true)
-            .open(runtime_dir.join("lock"))?;
+        file_modes::create_private(runtime_dir)?;
+        let lock = File::create(runtime_dir.join("lock"))?;
         if !file_lock::exclusive(&lock)? {
             return Ok(None);
         }

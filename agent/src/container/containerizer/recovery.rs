@@ -40,26 +40,26 @@ pub(super) fn recover(inner: &Inner, known: &[ContainerId]) -> Result<Vec<(Conta
 
 fn recover_one(inner: &Inner, id: &ContainerId) -> Result<Recovered, Error> {
     let failed = |error| system_error("read a container's state directory")(error);
-    let recovered = match find(inner, id).map_err(failed)? {
+    let exit = match find(inner, id).map_err(failed)? {
         FoundContainer::Running(container) => {
             let pid = container.task_pid();
             inner.insert(container);
             return Ok(Recovered::Running { pid });
         }
-        FoundContainer::Exited(exit) => Recovered::Exited(Exit {
+        FoundContainer::Exited(exit) => Some(Exit {
             refused_binds: inner.refused_binds(id),
             ..exit
         }),
-        FoundContainer::Unknown => Recovered::Unknown,
+        FoundContainer::Unknown => None,
     };
     // Kills any remaining processes. A container in an unknown state may have some. So may an exited container, if its
     // supervisor was killed and it had no pid namespace.
     inner.kill_remaining(id)?;
-    match &recovered {
-        Recovered::Exited(exit) => inner.insert(Container::exited(id, exit.clone())),
-        _ => inner.remove(id)?,
+    match &exit {
+        Some(exit) => inner.insert(Container::exited(id, exit.clone())),
+        None => inner.remove(id)?,
     }
-    Ok(recovered)
+    Ok(exit.map_or(Recovered::Unknown, Recovered::Exited))
 }
 
 enum FoundContainer {

@@ -63,11 +63,7 @@ impl Host {
                 return Err(Error::Isolation(isolators::Error::Unenforceable { isolator, reason }));
             }
             config.isolation.retain(|name| name != isolator);
-            missing.push(EnforcementNote {
-                isolator,
-                text: reason,
-                enforced: false,
-            });
+            missing.push(EnforcementNote::unenforced(isolator, reason));
         }
         if !self.has_user_namespaces() {
             // Volumes are links, so tasks write to the paths of their sources.

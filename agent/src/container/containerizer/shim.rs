@@ -12,26 +12,15 @@ const BINARY: &[u8] = include_bytes!(env!("PROFFER_SHIM"));
 const NAME_PREFIX: &str = "shim-";
 const NAME: &str = concat!("shim-", env!("PROFFER_SHIM_HASH"));
 
+// The embedded shim and the agent must use the same format for launch plans.
 const _: () = assert!(
-    matches_plan_format(env!("PROFFER_SHIM_FORMAT").as_bytes(), proffer_shim::plan::FORMAT),
+    matches!(
+        u64::from_str_radix(env!("PROFFER_SHIM_FORMAT"), 16),
+        Ok(proffer_shim::plan::FORMAT)
+    ),
     "the embedded shim and the agent were built from different sources, which changed during the build; build \
      again"
 );
-
-/// Returns true if the embedded shim and the agent use the same format for launch plans, the instructions that the
-/// agent sends to a shim. `digits` is the shim's format ID in hexadecimal, and `format` is the agent's.
-const fn matches_plan_format(digits: &[u8], format: u64) -> bool {
-    let (mut index, mut number) = (0, 0);
-    while index < digits.len() {
-        let digit = match digits[index] {
-            digit @ b'0'..=b'9' => digit - b'0',
-            digit => digit - b'a' + 10,
-        };
-        number = number << 4 | digit as u64;
-        index += 1;
-    }
-    number == format
-}
 
 /// Unpacks the shim into the first directory that allows execution, creating it if necessary. Returns `None` if neither
 /// does.

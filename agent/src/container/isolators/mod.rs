@@ -157,52 +157,43 @@ pub trait Isolator: Send + Sync + fmt::Debug {
 
     /// Sets limits on the container's cgroups. Runs for all isolators before any `prepare`, so it may fill `watched`
     /// of the plan.
-    fn limit(&self, container: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), Error> {
-        let _ = (container, plan);
+    fn limit(&self, _container: &ContainerSpec, _plan: &mut LaunchPlan) -> Result<(), Error> {
         Ok(())
     }
 
     /// Adds the steps that set up the container's view of the host, including its sandbox.
-    fn prepare(&self, container: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), Error> {
-        let _ = (container, plan);
+    fn prepare(&self, _container: &ContainerSpec, _plan: &mut LaunchPlan) -> Result<(), Error> {
         Ok(())
     }
 
     /// Adds the steps that drop privileges, to `rules`, `privileges`, `confinement` and `writable` of the plan. Also
     /// called for an exec.
-    fn restrict(&self, container: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), Error> {
-        let _ = (container, plan);
+    fn restrict(&self, _container: &ContainerSpec, _plan: &mut LaunchPlan) -> Result<(), Error> {
         Ok(())
     }
 
     /// Changes the limits of a running container, but never below its current usage.
-    fn update(&self, container: &ContainerId, resources: &Resources) -> Result<UpdateOutcome, Error> {
-        let _ = (container, resources);
+    fn update(&self, _container: &ContainerId, _resources: &Resources) -> Result<UpdateOutcome, Error> {
         Ok(UpdateOutcome::Complete)
     }
 
     /// Replaces the device nodes that a running container may use.
-    fn replace_devices(&self, container: &ContainerId, nodes: &[DeviceNode]) -> Result<(), Error> {
-        let _ = (container, nodes);
+    fn replace_devices(&self, _container: &ContainerId, _nodes: &[DeviceNode]) -> Result<(), Error> {
         Ok(())
     }
 
     /// Adds its statistics to `usage`.
-    fn usage(&self, container: &ContainerId, usage: &mut Usage) -> Result<(), Error> {
-        let _ = (container, usage);
+    fn usage(&self, _container: &ContainerId, _usage: &mut Usage) -> Result<(), Error> {
         Ok(())
     }
 
     /// Returns the binds that it has refused to the container or its pod.
-    fn refused_binds(&self, container: &ContainerId) -> Option<RefusedBinds> {
-        let _ = container;
+    fn refused_binds(&self, _container: &ContainerId) -> Option<RefusedBinds> {
         None
     }
 
     /// Removes its state for a container. The container may be unknown.
-    fn cleanup(&self, container: &ContainerId) {
-        let _ = container;
-    }
+    fn cleanup(&self, _container: &ContainerId) {}
 }
 
 /// Isolators that are skipped with a warning if the host lacks them, unless the operator named them.
@@ -218,11 +209,7 @@ pub(crate) fn open(config: &Config, cgroups: &Arc<Cgroups>) -> Result<OpenedIsol
             Err(Error::Unenforceable { isolator, reason })
                 if !config.policy.explicit_isolators && OPTIONAL.contains(&isolator) =>
             {
-                opened.missing.push(EnforcementNote {
-                    isolator,
-                    text: reason,
-                    enforced: false,
-                });
+                opened.missing.push(EnforcementNote::unenforced(isolator, reason));
             }
             Err(error) => return Err(error),
         }

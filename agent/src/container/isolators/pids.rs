@@ -21,14 +21,9 @@ impl PidsIsolator {
     }
 
     fn apply(&self, container: &ContainerId, resources: &Resources) -> Result<(), Error> {
-        let pids_max = Some(resources.pids_max.unwrap_or(self.default_max));
-        Ok(self.pids.apply(
-            container,
-            &Resources {
-                pids_max,
-                ..resources.clone()
-            },
-        )?)
+        let mut resources = resources.clone();
+        resources.pids_max.get_or_insert(self.default_max);
+        Ok(self.pids.apply(container, &resources)?)
     }
 }
 

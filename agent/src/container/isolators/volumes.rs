@@ -13,7 +13,7 @@ use std::ffi::CString;
 use std::fs::File;
 use std::io;
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, fchown};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 use libc::{RESOLVE_BENEATH, RESOLVE_IN_ROOT, RESOLVE_NO_MAGICLINKS, RESOLVE_NO_SYMLINKS};
@@ -39,8 +39,7 @@ pub(super) struct VolumesIsolator {
 impl VolumesIsolator {
     pub(super) fn new(config: &Config) -> Result<Self, Error> {
         let secrets = config.runtime_dir.join("secrets");
-        let created = std::fs::DirBuilder::new().mode(0o700).recursive(true).create(&secrets);
-        created.map_err(system_error(format!("create {}", secrets.display())))?;
+        file_modes::create_private(&secrets).map_err(system_error(format!("create {}", secrets.display())))?;
         Ok(VolumesIsolator {
             secrets,
             uses_links: config.policy.rootless && config.isolation.iter().all(|name| name != "filesystem"),
@@ -78,10 +77,7 @@ impl VolumesIsolator {
             }
             VolumeSource::Secret { bytes, mode } => {
                 let directory = self.secrets.join(spec.id.as_str());
-                std::fs::DirBuilder::new()
-                    .mode(0o700)
-                    .recursive(true)
-                    .create(&directory)?;
+                file_modes::create_private(&directory)?;
                 let name = PathBuf::from(slot.to_string());
                 let mut file = std::fs::OpenOptions::new()
                     .write(true)
@@ -122,12 +118,8 @@ fn resolve_on_host(allowed: &Path, path: &Path) -> io::Result<PathBuf> {
 fn share_in_pod(shared: &Path, path: &Path) -> io::Result<()> {
     let shared = File::open(shared)?;
     rustix::fs::fchmod(&shared, Mode::RWXU)?;
-    let directory = File::from(confined_path::resolve(
-        &shared,
-        path,
-        OFlags::RDONLY | OFlags::DIRECTORY,
-        Mode::empty(),
-    )?);
+    let flags = OFlags::RDONLY | OFlags::DIRECTORY;
+    let directory = File::from(confined_path::resolve(&shared, path, flags, Mode::empty())?);
     // 0755 is the initial mode. Any other mode was set by a task, and is kept.
     if directory.metadata()?.mode() & 0o7777 == 0o755 {
         rustix::fs::fchmod(&directory, Mode::from_raw_mode(0o777))?;
@@ -230,11 +222,7 @@ impl Isolator for VolumesIsolator {
 
     fn note(&self) -> EnforcementNote {
         if self.uses_links {
-            return EnforcementNote {
-                isolator: "volumes",
-                text: "symbolic links in the sandbox, which cannot be read-only".into(),
-                enforced: false,
-            };
+            return EnforcementNote::unenforced("volumes", "symbolic links in the sandbox, which cannot be read-only");
         }
         EnforcementNote::enforced("volumes", "nodev and nosuid mounts; symlinks cannot escape")
     }

@@ -15,14 +15,11 @@ const PORTS_MAX: usize = 1000;
 /// The maximum length of a DNS label.
 const HOSTNAME_BYTES_MAX: usize = 63;
 
-/// `None` stands for the host network.
-pub(crate) type OptionalRequest = Option<Request>;
-
-/// Returns the network request of a task with these resources.
+/// Returns the network request of a task with these resources; `None` for the host network.
 pub(crate) fn task_request(
     container: Option<&v1::ContainerInfo>,
     resources: &[v1::Resource],
-) -> Result<OptionalRequest, String> {
+) -> Result<Option<Request>, String> {
     group_request(container, &[resources])
 }
 
@@ -30,7 +27,7 @@ pub(crate) fn task_request(
 pub(crate) fn group_request(
     container: Option<&v1::ContainerInfo>,
     resources: &[&[v1::Resource]],
-) -> Result<OptionalRequest, String> {
+) -> Result<Option<Request>, String> {
     let Some(container) = container else { return Ok(None) };
     let Some(mut networks) = networks(container)? else {
         return Ok(None);
@@ -284,7 +281,7 @@ mod tests {
         }
     }
 
-    fn ask(infos: Vec<v1::NetworkInfo>) -> Result<OptionalRequest, String> {
+    fn ask(infos: Vec<v1::NetworkInfo>) -> Result<Option<Request>, String> {
         task_request(Some(&container(infos)), &resources(31000, 31001))
     }
 

@@ -174,11 +174,6 @@ impl CheckDefinition {
     }
 }
 
-/// Returns the status of a check that has no result.
-pub(super) fn empty_status(check: &v1::CheckInfo) -> v1::CheckStatusInfo {
-    to_status(check, ProbeOutcome::Nothing)
-}
-
 /// Converts an outcome to a check status.
 pub(super) fn to_status(check: &v1::CheckInfo, outcome: ProbeOutcome) -> v1::CheckStatusInfo {
     let mut status = v1::CheckStatusInfo {

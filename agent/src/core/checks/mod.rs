@@ -20,9 +20,9 @@ use proffer_proto::v1;
 use proffer_proto::v1::task_status::Reason;
 
 use super::status_updates::{self, StatusDraft};
-use super::{Core, Effect, Phase, TaskName, Timestamp, terminate};
+use super::{Core, Effect, Task, TaskName, Timestamp, terminate};
 use crate::spec::ContainerId;
-use crate::storage::checkpoint::record::{Checked, Launch, RecordBody};
+use crate::storage::checkpoint::record::{Cause, Checked, Launch, RecordBody};
 
 use definition::CheckDefinition;
 pub use definition::Probe;
@@ -199,18 +199,27 @@ impl Checks {
         }
     }
 
-    fn schedule(&mut self, at: Timestamp, name: &TaskName, kind: CheckKind) {
-        self.timers.insert((at, name.clone(), kind));
+    /// Schedules the first run of each of a task's checks: after its initial delay, and no earlier than the fraction
+    /// `jitter` of its interval from now.
+    fn schedule_first(&mut self, now: Timestamp, name: &TaskName, jitter: f64) {
+        let Some(task) = self.tasks.get(name) else { return };
+        for (kind, check) in [(CheckKind::Health, &task.health), (CheckKind::Status, &task.status)] {
+            let Some(Check { definition, .. }) = check else {
+                continue;
+            };
+            let at = now.after(definition.interval.mul_f64(jitter));
+            let at = at.max(task.started_at.after(definition.delay));
+            self.timers.insert((at, name.clone(), kind));
+        }
     }
 }
 
 impl CheckState {
     /// Returns the state before the first check.
     fn initial(info: &v1::TaskInfo) -> Self {
-        CheckState {
-            healthy: None,
-            status: info.check.as_deref().map(definition::empty_status),
-        }
+        let check = info.check.as_deref();
+        let status = check.map(|check| definition::to_status(check, ProbeOutcome::Nothing));
+        CheckState { healthy: None, status }
     }
 }
 
@@ -237,39 +246,15 @@ pub(super) fn validate(info: &v1::TaskInfo) -> Option<String> {
 pub(super) fn start(core: &mut Core, now: Timestamp, name: &TaskName, effects: &mut Vec<Effect>) {
     let Some(task) = core.tasks.get(name) else { return };
     core.checks.add(name, &task.info, now, CheckState::initial(&task.info));
-    let Some(task) = core.checks.tasks.get(name) else {
-        return;
-    };
-    effects.push(checkpoint(name, task));
-    let due: Vec<_> = delays(task).map(|(kind, delay)| (kind, now.after(delay))).collect();
-    for (kind, at) in due {
-        core.checks.schedule(at, name, kind);
-    }
+    effects.extend(core.checks.tasks.get(name).map(|task| checkpoint(name, task)));
+    core.checks.schedule_first(now, name, 0.0);
 }
 
 /// Resumes the checks of a recovered task, with jitter so that not all tasks are checked at once.
 pub(super) fn resume(core: &mut Core, now: Timestamp, name: &TaskName) {
-    let Some(container) = core.tasks.get(name).map(|task| task.container.clone()) else {
-        return;
-    };
-    let jitter = f64::from(crc32c::crc32c(container.as_str().as_bytes())) / f64::from(u32::MAX);
-    let Some(task) = core.checks.tasks.get(name) else {
-        return;
-    };
-    let due: Vec<_> = [(CheckKind::Health, &task.health), (CheckKind::Status, &task.status)]
-        .into_iter()
-        .filter_map(|(kind, check)| {
-            let definition = &check.as_ref()?.definition;
-            Some((
-                kind,
-                now.after(definition.interval.mul_f64(jitter))
-                    .max(task.started_at.after(definition.delay)),
-            ))
-        })
-        .collect();
-    for (kind, at) in due {
-        core.checks.schedule(at, name, kind);
-    }
+    let Some(task) = core.tasks.get(name) else { return };
+    let jitter = f64::from(crc32c::crc32c(task.container.as_str().as_bytes())) / f64::from(u32::MAX);
+    core.checks.schedule_first(now, name, jitter);
 }
 
 pub(super) fn tick(core: &mut Core, now: Timestamp, effects: &mut Vec<Effect>) {
@@ -286,7 +271,7 @@ fn run_check(core: &mut Core, name: &TaskName, kind: CheckKind, effects: &mut Ve
     let (Some(task), Some(framework)) = (core.tasks.get(name), core.frameworks.get(&name.framework)) else {
         return;
     };
-    if !matches!(task.phase, Phase::Running { .. }) {
+    if !task.is_running() {
         return;
     }
     let networks = core.private_networks(&task.container).unwrap_or_default().to_vec();
@@ -314,10 +299,7 @@ pub(super) fn handle_result(
     result: &CheckResult,
     effects: &mut Vec<Effect>,
 ) {
-    let is_running = core
-        .tasks
-        .get(name)
-        .is_some_and(|task| matches!(task.phase, Phase::Running { .. }));
+    let is_running = core.tasks.get(name).is_some_and(Task::is_running);
     let Some(task) = core.checks.tasks.get_mut(name).filter(|_| is_running) else {
         return;
     };
@@ -330,10 +312,7 @@ pub(super) fn handle_result(
     check.has_passed |= passes;
     let next = now.after(check.interval(kind, started_at, now));
     let (grace, failures_max) = (check.definition.grace, check.definition.failures_max);
-    core.checks.schedule(next, name, kind);
-    let Some(task) = core.checks.tasks.get_mut(name) else {
-        return;
-    };
+    core.checks.timers.insert((next, name.clone(), kind));
     let mut kill = false;
     match kind {
         CheckKind::Status => {
@@ -359,7 +338,7 @@ pub(super) fn handle_result(
     }
     report_change(core, now, name, kind, result, effects);
     if kill {
-        terminate::unhealthy(core, now, name, effects);
+        terminate::by_policy(core, now, name, Cause::Unhealthy, effects);
     }
 }
 
@@ -391,18 +370,6 @@ fn report_change(
     }
     draft.data = (!result.output.is_empty()).then(|| result.output.clone().into_bytes());
     status_updates::push(core, now, name, draft, effects);
-}
-
-fn delays(task: &TaskChecks) -> impl Iterator<Item = (CheckKind, Duration)> {
-    let health = task
-        .health
-        .as_ref()
-        .map(|check| (CheckKind::Health, check.definition.delay));
-    let status = task
-        .status
-        .as_ref()
-        .map(|check| (CheckKind::Status, check.definition.delay));
-    health.into_iter().chain(status)
 }
 
 fn checkpoint(name: &TaskName, task: &TaskChecks) -> Effect {

@@ -10,10 +10,9 @@ use proffer_proto::v1::executor::{Call, Event, call, event};
 use proffer_proto::{abridge, v1};
 use prost::Message as _;
 
-use super::super::task::{Kill, SentToExecutor};
+use super::super::task::{SentToExecutor, Task};
 use super::super::{
-    Core, Effect, ExecutorName, Phase as TaskPhase, Session, TaskName, Timestamp, container_events, send,
-    status_updates,
+    Core, Effect, ExecutorName, Phase as TaskPhase, TaskName, Timestamp, container_events, status_updates,
 };
 use super::{Executor, Membership, Phase, task_name, terminate};
 use crate::spec::ContainerId;
@@ -111,14 +110,12 @@ fn dispatch(
         Type::Message => {
             let message = call.message.ok_or_else(|| missing("message"))?;
             effects.push(Effect::Respond(request, Ok(())));
-            if let Session::Registered(session) = core.session {
-                let message = ExecutorMessage {
-                    framework_id: name.framework.into(),
-                    executor_id: name.executor.into(),
-                    data: message.data,
-                };
-                effects.push(send(session, agent_message::Body::ExecutorMessage(message)));
-            }
+            let message = ExecutorMessage {
+                framework_id: name.framework.into(),
+                executor_id: name.executor.into(),
+                data: message.data,
+            };
+            core.send_if_registered(agent_message::Body::ExecutorMessage(message), effects);
         }
         Type::Heartbeat => effects.push(Effect::Respond(request, Ok(()))),
         Type::Unknown => {
@@ -177,13 +174,9 @@ fn handle_subscribe(
         agent_info,
         container_id: Some(executor.container.to_wire()),
     };
-    effects.push(send_event(
-        stream,
-        Event {
-            subscribed: Some(subscribed),
-            ..new_event(event::Type::Subscribed)
-        },
-    ));
+    let mut event = new_event(event::Type::Subscribed);
+    event.subscribed = Some(subscribed);
+    effects.push(send_event(stream, event));
     for update in subscribe.unacknowledged_updates {
         let status = update.status;
         let (task_id, uuid) = (status.task_id.clone(), status.uuid.clone());
@@ -206,7 +199,7 @@ fn handle_subscribe(
     deliver_tasks(core, name, effects);
     resend_kills(core, name, stream, effects);
     if let Some(Phase::Terminating(_)) = core.executors.get(name).map(|executor| executor.phase) {
-        effects.push(send_event(stream, new_event(event::Type::Shutdown)));
+        effects.push(shut_down(stream));
     }
 }
 
@@ -279,15 +272,11 @@ pub(super) fn deliver_tasks(core: &mut Core, name: &ExecutorName, effects: &mut 
             launch_group(stream, group.take(), effects);
         }
         match (&task.group, &mut group) {
-            (None, _) => effects.push(send_event(
-                stream,
-                Event {
-                    launch: Some(event::Launch {
-                        task: task.info.clone(),
-                    }),
-                    ..new_event(event::Type::Launch)
-                },
-            )),
+            (None, _) => {
+                let (mut event, task) = (new_event(event::Type::Launch), task.info.clone());
+                event.launch = Some(event::Launch { task });
+                effects.push(send_event(stream, event));
+            }
             (Some(_), Some((_, tasks))) => tasks.push(task.info.clone()),
             (Some(name), None) => group = Some((name.clone(), vec![task.info.clone()])),
         }
@@ -297,33 +286,23 @@ pub(super) fn deliver_tasks(core: &mut Core, name: &ExecutorName, effects: &mut 
 
 fn launch_group(stream: u64, group: Option<(String, Vec<v1::TaskInfo>)>, effects: &mut Vec<Effect>) {
     if let Some((_, tasks)) = group {
-        effects.push(send_event(
-            stream,
-            Event {
-                launch_group: Some(event::LaunchGroup {
-                    task_group: v1::TaskGroupInfo { tasks },
-                }),
-                ..new_event(event::Type::LaunchGroup)
-            },
-        ));
+        let (mut event, task_group) = (new_event(event::Type::LaunchGroup), v1::TaskGroupInfo { tasks });
+        event.launch_group = Some(event::LaunchGroup { task_group });
+        effects.push(send_event(stream, event));
     }
 }
 
 /// Resends the kills that the executor may have missed.
 fn resend_kills(core: &Core, name: &ExecutorName, stream: u64, effects: &mut Vec<Effect>) {
-    let tasks = core
-        .executors
-        .get(name)
-        .into_iter()
-        .flat_map(|executor| &executor.tasks);
-    for task in tasks {
-        if let Some(TaskPhase::Delegated {
-            killed: Some(Kill { grace, .. }),
-            ..
-        }) = core.tasks.get(&task_name(name, task)).map(|task| task.phase)
-        {
-            effects.push(kill(stream, task, grace));
-        }
+    let Some(executor) = core.executors.get(name) else {
+        return;
+    };
+    for id in &executor.tasks {
+        let task = core.tasks.get(&task_name(name, id));
+        effects.extend(
+            task.and_then(Task::pending_kill)
+                .map(|pending| kill(stream, id, pending.grace)),
+        );
     }
 }
 
@@ -453,7 +432,8 @@ fn fill_in_status(
         executor_pid: reported.executor_pid.or(agent_view.executor_pid),
         ..reported
     };
-    let drained = status.state() == v1::TaskState::TaskKilled && terminate::killed(task) == Some(Cause::Drained);
+    let cause = task.pending_kill().map(|kill| kill.cause);
+    let drained = status.state() == v1::TaskState::TaskKilled && cause == Some(Cause::Drained);
     let drained = drained.then(|| v1::task_status::Reason::AgentDraining.into());
     v1::TaskStatus {
         reason: status.reason.or(drained),
@@ -489,13 +469,9 @@ pub(in crate::core) fn message(core: &Core, message: FrameworkMessage, effects: 
         );
         return;
     };
-    effects.push(send_event(
-        stream,
-        Event {
-            message: Some(event::Message { data: message.data }),
-            ..new_event(event::Type::Message)
-        },
-    ));
+    let mut event = new_event(event::Type::Message);
+    event.message = Some(event::Message { data: message.data });
+    effects.push(send_event(stream, event));
 }
 
 pub(super) fn shut_down(stream: u64) -> Effect {
@@ -504,18 +480,13 @@ pub(super) fn shut_down(stream: u64) -> Effect {
 
 pub(super) fn kill(stream: u64, task: &str, grace: Duration) -> Effect {
     let nanoseconds = i64::try_from(grace.as_nanos()).unwrap_or(i64::MAX);
-    send_event(
-        stream,
-        Event {
-            kill: Some(event::Kill {
-                task_id: task.into(),
-                kill_policy: Some(v1::KillPolicy {
-                    grace_period: Some(v1::DurationInfo { nanoseconds }),
-                }),
-            }),
-            ..new_event(event::Type::Kill)
-        },
-    )
+    let grace_period = Some(v1::DurationInfo { nanoseconds });
+    let mut event = new_event(event::Type::Kill);
+    event.kill = Some(event::Kill {
+        task_id: task.into(),
+        kill_policy: Some(v1::KillPolicy { grace_period }),
+    });
+    send_event(stream, event)
 }
 
 fn acknowledged(task_id: v1::TaskId, uuid: Vec<u8>) -> Event {

@@ -37,16 +37,12 @@ pub(in crate::core) fn launched(
             effects.push(Effect::Watch(container.clone()));
             effects.push(Effect::Destroy(container));
         }
-        (Err(failure), cancelled) => {
-            let mut draft = match cancelled {
+        (Err(mut failure), cancelled) => {
+            failure.message = format!("its executor failed to start: {}", failure.message);
+            let draft = match cancelled {
                 Some(cause) => container_events::cancelled_status(cause),
                 None => container_events::failure_status(failure),
             };
-            if cancelled.is_none() {
-                draft.message = draft
-                    .message
-                    .map(|message| format!("its executor failed to start: {message}"));
-            }
             finish(core, now, name, -1, |_, _| draft.clone(), effects);
         }
     }
@@ -114,7 +110,9 @@ pub(in crate::core) fn exited(
         _ => None,
     };
     let status = exit.code.unwrap_or_else(|| -exit.signal.unwrap_or(1));
-    let draft = |core: &Core, task: &super::TaskName| match cause.or_else(|| terminate::killed(core.tasks.get(task)?)) {
+    let draft = |core: &Core, task: &super::TaskName| match cause
+        .or_else(|| Some(core.tasks.get(task)?.pending_kill()?.cause))
+    {
         Some(cause) => container_events::killed_status(cause, exit),
         None => exit_status(exit),
     };

@@ -40,10 +40,7 @@ pub(in crate::core) fn launch(
     let exists = core.executors.contains_key(&name);
     let (container, pod) = match core.executors.get(&name) {
         Some(executor) => (executor.container.0.clone(), executor.is_pod()),
-        None => {
-            let container = core.ids.container();
-            (container, info.r#type() == v1::executor_info::Type::Default)
-        }
+        None => (core.ids.container(), info.r#type() == v1::executor_info::Type::Default),
     };
     if !exists && rejections.iter().any(Option::is_none) {
         add_executor(core, now, &name, v1::ExecutorInfo::clone(&info), &container, effects);
@@ -114,7 +111,7 @@ fn validate_tasks(
     let problems = tasks.iter().map(|task| {
         let name = task_name(name, &task.task_id.value);
         match pod {
-            true => validate_task(&name, task).or_else(|| volumes::mounts(core, task).err()),
+            true => validate_task(&name, task).or_else(|| volumes::mounts(core, &task.resources).err()),
             false => validate_ids(&name).or_else(|| volumes::reject_on_delegated_task(task)),
         }
     });
@@ -133,13 +130,13 @@ fn validate_tasks(
 
 /// Returns the status of a task that the master sent to an executor that has terminated.
 fn executor_terminated_status(core: &Core, name: &ExecutorName) -> StatusDraft {
-    let state = match recover::is_partition_aware(core, &name.framework) {
-        true => v1::TaskState::TaskDropped,
-        false => v1::TaskState::TaskLost,
-    };
-    StatusDraft::new(state)
-        .by_agent(Reason::ExecutorTerminated)
-        .with_message("its executor has terminated or is shutting down")
+    StatusDraft::new(recover::state_or_lost(
+        core,
+        &name.framework,
+        v1::TaskState::TaskDropped,
+    ))
+    .by_agent(Reason::ExecutorTerminated)
+    .with_message("its executor has terminated or is shutting down")
 }
 
 fn validate_executor(core: &Core, name: &ExecutorName, info: &v1::ExecutorInfo) -> Option<String> {
@@ -150,7 +147,7 @@ fn validate_executor(core: &Core, name: &ExecutorName, info: &v1::ExecutorInfo) 
         .as_ref()
         .and_then(|command| validate_command(command, info.container.as_deref()))
         .or_else(|| info.container.as_deref().and_then(validate_container))
-        .or_else(|| volumes::mounts_for_resources(core, &info.resources).err())
+        .or_else(|| volumes::mounts(core, &info.resources).err())
 }
 
 /// Validates the networks of an executor or pod. Port mappings may use the ports of the first tasks.
@@ -242,7 +239,7 @@ fn start_or_resize(
                     framework: framework.clone(),
                     task: task.info.clone(),
                     executor: Some(launch_info(Start::Task)),
-                    volumes: volumes::mounts(core, &task.info).unwrap_or_default(),
+                    volumes: volumes::mounts(core, &task.info.resources).unwrap_or_default(),
                 })));
             }
         }
@@ -252,7 +249,7 @@ fn start_or_resize(
             framework,
             task: core.synthetic_task(name, executor),
             executor: Some(launch_info(Start::Executor(executor.token.clone()))),
-            volumes: volumes::mounts_for_resources(core, &executor.info.resources).unwrap_or_default(),
+            volumes: volumes::mounts(core, &executor.info.resources).unwrap_or_default(),
         }))),
     }
 }

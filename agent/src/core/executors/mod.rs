@@ -133,9 +133,7 @@ impl Executor {
         let mut executor = Self::new(saved.launch.info, saved.launch.container, saved.launch.token);
         executor.subscribed = true;
         if !executor.is_pod() {
-            let termination = saved
-                .termination
-                .map(|(at, cause)| Termination::new(0, cause, Some(Timestamp(at))));
+            let termination = saved.termination.map(Termination::restore);
             executor.phase = Phase::Recovering { termination };
         }
         executor

@@ -8,7 +8,7 @@ use std::time::Duration;
 use proffer_proto::link::{ExecutorExited, ShutdownExecutor, agent_message};
 
 use super::super::status_updates::{self, StatusDraft};
-use super::super::task::{Kill, SentToExecutor, Task, Termination};
+use super::super::task::{Kill, SentToExecutor, Termination};
 use super::super::{
     Core, Effect, ExecutorName, Owner, Phase as TaskPhase, Session, TaskName, Timestamp, container_events, send,
     terminate as tasks,
@@ -63,9 +63,7 @@ fn shut_down(core: &mut Core, now: Timestamp, name: &ExecutorName, cause: Cause,
         Phase::Pod => {
             let names: Vec<TaskName> = executor.tasks.iter().map(|task| task_name(name, task)).collect();
             for task in names {
-                let policy = core.tasks.get(&task).and_then(|task| task.info.kill_policy);
-                let grace = tasks::grace(policy, core.settings.kill_grace);
-                tasks::terminate(core, now, &task, cause, grace, effects);
+                tasks::by_policy(core, now, &task, cause, effects);
             }
             return;
         }
@@ -248,14 +246,6 @@ pub(in crate::core) fn kill_delegated_task(
     *killed = Some(Kill { grace, cause });
     effects.push(tasks::checkpoint(name, cause, now));
     effects.extend(stream.map(|stream| call::kill(stream, &name.task, grace)));
-}
-
-/// Returns the cause of a pending kill of a custom executor's task.
-pub(super) fn killed(task: &Task) -> Option<Cause> {
-    match task.phase {
-        TaskPhase::Delegated { killed, .. } => killed.map(|kill| kill.cause),
-        _ => None,
-    }
 }
 
 /// Terminates a custom executor's task with a status that the agent generates.

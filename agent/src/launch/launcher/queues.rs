@@ -100,9 +100,9 @@ impl CleanupQueue {
 fn release(launcher: &Launcher, cleanup: &Cleanup, sandbox: Option<PathBuf>) {
     let (Cleanup::Container(container) | Cleanup::Pod(container)) = cleanup;
     launcher.networks.disconnect_soon(container.as_str());
-    let (container, result) = match cleanup {
-        Cleanup::Container(container) => (container, launcher.containerizer.forget_blocking(container)),
-        Cleanup::Pod(pod) => (pod, launcher.containerizer.forget_pod_blocking(pod)),
+    let result = match cleanup {
+        Cleanup::Container(_) => launcher.containerizer.forget_blocking(container),
+        Cleanup::Pod(_) => launcher.containerizer.forget_pod_blocking(container),
     };
     launcher.images.release(container);
     if let Err(error) = result {

@@ -68,10 +68,7 @@ pub(crate) fn run(launcher: &Arc<Launcher>, request: Box<CheckRequest>, events: 
     tokio::spawn(async move {
         let output = Output::default();
         let (outcome, mut message) = run_probe(&launcher, &request, &output).await;
-        let end = (0..=MESSAGE_BYTES_MAX.min(message.len()))
-            .rev()
-            .find(|at| message.is_char_boundary(*at));
-        message.truncate(end.unwrap_or(0));
+        message.truncate(message.floor_char_boundary(MESSAGE_BYTES_MAX));
         let response = CheckResult {
             number: request.number,
             outcome,

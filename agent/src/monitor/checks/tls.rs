@@ -2,7 +2,7 @@
 
 use std::io;
 use std::net::IpAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, LazyLock};
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, ring};
@@ -13,14 +13,14 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 pub(super) async fn handshake(stream: TcpStream, host: IpAddr) -> io::Result<TlsStream<TcpStream>> {
-    static CONFIG: OnceLock<Arc<ClientConfig>> = OnceLock::new();
-    let config = CONFIG.get_or_init(|| Arc::new(client_config(Arc::new(ring::default_provider()))));
-    TlsConnector::from(Arc::clone(config))
+    static CONFIG: LazyLock<Arc<ClientConfig>> = LazyLock::new(|| Arc::new(client_config()));
+    TlsConnector::from(Arc::clone(&CONFIG))
         .connect(ServerName::IpAddress(host.into()), stream)
         .await
 }
 
-fn client_config(provider: Arc<CryptoProvider>) -> ClientConfig {
+fn client_config() -> ClientConfig {
+    let provider = Arc::new(ring::default_provider());
     let verifier = Arc::new(NoVerification(Arc::clone(&provider)));
     ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()

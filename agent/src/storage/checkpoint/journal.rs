@@ -236,11 +236,7 @@ fn reuse_journal((file, offsets, allocated): (File, Offsets, u64)) -> io::Result
 
 /// Atomically replaces the journal with a compacted one. Removes the temporary file on failure.
 fn write_compacted(saved: &SavedState, path: &Path, temporary_path: &Path) -> Result<(File, u64, u64), Error> {
-    let written = write_and_rename(saved, path, temporary_path);
-    if written.is_err() {
-        let _ = std::fs::remove_file(temporary_path);
-    }
-    written
+    write_and_rename(saved, path, temporary_path).inspect_err(|_| drop(std::fs::remove_file(temporary_path)))
 }
 
 fn write_and_rename(saved: &SavedState, path: &Path, temporary_path: &Path) -> Result<(File, u64, u64), Error> {

@@ -158,13 +158,10 @@ impl Checkpoint {
             ticket,
             gates,
         };
-        match self.write_now(batch) {
-            Ok(is_written) => is_written,
-            Err(batch) => {
-                self.enqueue(batch);
-                false
-            }
-        }
+        self.write_now(batch).unwrap_or_else(|batch| {
+            self.enqueue(batch);
+            false
+        })
     }
 
     pub fn flush_at(&self) -> Option<Instant> {
@@ -275,21 +272,18 @@ fn set_topdir_flag(directory: &Path) {
 fn write(shared: &Shared, batches: &mpsc::Receiver<Batch>, completed: &Tickets) {
     while let Ok(first) = batches.recv() {
         let group: Vec<Batch> = std::iter::once(first).chain(batches.try_iter()).collect();
-        let durability = group
-            .iter()
-            .map(|batch| batch.durability)
-            .max()
-            .unwrap_or(Durability::Durable);
-        let (mut records, mut waiting, count) = (Vec::new(), Vec::new(), group.len());
+        let needs_sync = group.iter().any(|batch| batch.durability == Durability::Durable);
+        let (mut records, mut gates, mut tickets, count) = (Vec::new(), Vec::new(), Vec::new(), group.len());
         for batch in group {
             records.extend(batch.records);
             if batch.durability > Durability::Nothing {
-                waiting.push((batch.ticket, batch.gates));
+                tickets.push(batch.ticket);
+                gates.extend(batch.gates);
             }
         }
         let mut result = shared.append(records);
         shared.queued.fetch_sub(count, Ordering::Release);
-        if result.is_ok() && durability == Durability::Durable {
+        if result.is_ok() && needs_sync {
             result = shared.sync();
         }
         if let Err(error) = result {
@@ -297,12 +291,8 @@ fn write(shared: &Shared, batches: &mpsc::Receiver<Batch>, completed: &Tickets) 
             return;
         }
         // Gates go first, because their waiters take longest to get a CPU.
-        let mut tickets = Vec::with_capacity(waiting.len());
-        for (ticket, gates) in waiting {
-            tickets.push(ticket);
-            for gate in gates {
-                let _ = gate.send(());
-            }
+        for gate in gates {
+            let _ = gate.send(());
         }
         for ticket in tickets.into_iter().filter(|ticket| *ticket > 0) {
             if completed.send(Ok(ticket)).is_err() {

@@ -73,6 +73,7 @@ impl SavedState {
                 self.frameworks.insert(id, framework);
             }
             Some(RecordBody::Launch(launch)) => {
+                let name = TaskName::new(&launch.framework, &launch.task.task_id.value);
                 let task = SavedTask {
                     launch,
                     updates: VecDeque::new(),
@@ -81,7 +82,7 @@ impl SavedState {
                     checked: None,
                     lifecycle: Lifecycle::default(),
                 };
-                self.tasks.insert(task.name(), task);
+                self.tasks.insert(name, task);
             }
             Some(RecordBody::Update(update)) => {
                 let task = update.status.task_id.value.clone();
@@ -224,12 +225,6 @@ pub(crate) fn remember_uuid(acknowledged_uuids: &mut Vec<Vec<u8>>, uuid: Vec<u8>
         acknowledged_uuids.remove(0);
     }
     acknowledged_uuids.push(uuid);
-}
-
-impl SavedTask {
-    fn name(&self) -> TaskName {
-        TaskName::new(&self.launch.framework, &self.launch.task.task_id.value)
-    }
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags};
 use rustix::io::Errno;
 
-use super::{BackEnd, Limit, Unusable, create_plain};
+use super::{BackEnd, Limit, Unusable, create_plain, open_directory};
 use crate::storage::confined_path;
 
 pub(super) const NAME: &str = "du";
@@ -67,8 +67,7 @@ pub(crate) fn measure(directory: &Path) -> io::Result<u64> {
 
 /// Like [`measure`], with a timeout. Also returns whether the scan completed.
 pub(crate) fn measure_within(directory: &Path, timeout: Duration) -> io::Result<(u64, bool)> {
-    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let root = rustix::fs::open(directory, flags, Mode::empty())?;
+    let root = open_directory(directory)?;
     let (mut total, mut inodes) = (0, HashSet::new());
     let deadline = Instant::now().checked_add(timeout);
     let is_complete = add_usage(&root, 0, deadline, &mut total, &mut inodes)?;

@@ -1,15 +1,15 @@
 //! Formatting, sizing and cleanup of the ext4 disk images that hold sandboxes and persistent volumes.
 
-use std::fs::{DirBuilder, OpenOptions};
+use std::fs::OpenOptions;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
-use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
 use rustix::fs::{AtFlags, FallocateFlags, Mode, OFlags};
 
 use super::{Unusable, is_mounted};
+use crate::storage::file_modes;
 
 pub(super) const BLOCK_BYTES: u64 = 4096;
 /// The usual bytes-per-inode ratio.
@@ -20,7 +20,7 @@ const INODE_BYTES: u64 = 256;
 /// Creates the directories of images, and checks that the host has the `tools` and loop devices.
 pub(super) fn probe(directories: &[&Path], tools: &[&str]) -> Result<(), Unusable> {
     for directory in directories {
-        let created = DirBuilder::new().mode(0o700).recursive(true).create(directory);
+        let created = file_modes::create_private(directory);
         created.map_err(|error| format!("failed to create {}: {error}", directory.display()))?;
     }
     for name in tools {

@@ -26,7 +26,8 @@ use proffer_images::checksum;
 use self::pool::ImagePool;
 use self::sizing::ImageSize;
 use super::{
-    BackEnd, Limit, Unusable, create_plain, ext4, is_mounted, is_writable, open_directory, unmount, with_parents,
+    BackEnd, Limit, Unusable, create_plain, ext4, is_mounted, is_writable, open_directory, remove_on_error, unmount,
+    with_parents,
 };
 use crate::storage::checkpoint::layout::{NAME_BYTES_MAX, SHARED, TASKS};
 
@@ -134,13 +135,8 @@ impl BackEnd for SandboxImages {
         let prepared = self.pool.take(size)?;
         let image = self.image(sandbox);
         prepared.link_to(&image)?;
-        let created = with_parents(sandbox, || create_plain(sandbox)).and_then(|()| {
-            let attached = prepared.attach(sandbox);
-            if attached.is_err() {
-                let _ = std::fs::remove_dir(sandbox);
-            }
-            attached
-        });
+        let created = with_parents(sandbox, || create_plain(sandbox))
+            .and_then(|()| remove_on_error(sandbox, prepared.attach(sandbox)));
         match &created {
             Ok(()) => self.pool.refill(size, prepared),
             Err(_) => drop(std::fs::remove_file(&image)),
@@ -182,9 +178,7 @@ impl BackEnd for SandboxImages {
     fn mount_for_reading(&self, sandbox: &Path) -> io::Result<()> {
         // The lock prevents a double mount.
         let mut read_mounts = self.read_mounts.lock();
-        if let Some(index) = read_mounts.iter().position(|path| path == sandbox) {
-            read_mounts.remove(index);
-        }
+        read_mounts.retain(|path| path != sandbox);
         if !is_mounted(sandbox)? {
             loop_mount::mount_read_only(&File::open(self.image(sandbox))?, sandbox)?;
         } else if is_writable(sandbox)? {
@@ -192,10 +186,10 @@ impl BackEnd for SandboxImages {
             return Ok(());
         }
         read_mounts.push_back(sandbox.to_owned());
-        while read_mounts.len() > READ_MOUNTS_MAX {
-            if let Some(oldest) = read_mounts.pop_front() {
-                unmount(&oldest)?;
-            }
+        while read_mounts.len() > READ_MOUNTS_MAX
+            && let Some(oldest) = read_mounts.pop_front()
+        {
+            unmount(&oldest)?;
         }
         Ok(())
     }

@@ -62,25 +62,20 @@ trait BackEnd: Send + Sync + fmt::Debug {
     fn used(&self, sandbox: &Path) -> io::Result<Option<u64>>;
 
     /// Called when the sandbox's container has exited.
-    fn container_exited(&self, sandbox: &Path) {
-        let _ = sandbox;
-    }
+    fn container_exited(&self, _sandbox: &Path) {}
 
     /// Reserves host space for the whole limit, if the back end supports that.
-    fn reserve(&self, directory: &Path) -> io::Result<()> {
-        let _ = directory;
+    fn reserve(&self, _directory: &Path) -> io::Result<()> {
         Ok(())
     }
 
     /// Releases a directory's mount and keeps its data.
-    fn release_mounts(&self, sandbox: &Path) -> io::Result<()> {
-        let _ = sandbox;
+    fn release_mounts(&self, _sandbox: &Path) -> io::Result<()> {
         Ok(())
     }
 
     /// Makes the sandbox's files readable.
-    fn mount_for_reading(&self, sandbox: &Path) -> io::Result<()> {
-        let _ = sandbox;
+    fn mount_for_reading(&self, _sandbox: &Path) -> io::Result<()> {
         Ok(())
     }
 
@@ -211,7 +206,7 @@ impl Disk {
 
     /// Returns the name of the back end for new sandboxes.
     pub fn name(&self) -> Option<&'static str> {
-        self.chosen.map(|index| self.back_ends[index].name())
+        self.chosen().map(BackEnd::name)
     }
 
     /// Returns true if the kernel rejects writes beyond a limit.
@@ -224,8 +219,8 @@ impl Disk {
     /// # Errors
     /// The creation failed and was rolled back.
     pub fn create(&self, sandbox: &Path, limit: Option<Limit>) -> io::Result<()> {
-        with_parents(sandbox, || match (self.chosen, limit) {
-            (Some(index), Some(limit)) => self.back_ends[index].create(sandbox, limit),
+        with_parents(sandbox, || match (self.chosen(), limit) {
+            (Some(back_end), Some(limit)) => back_end.create(sandbox, limit),
             _ => create_plain(sandbox),
         })
     }
@@ -259,10 +254,7 @@ impl Disk {
 
     /// Creates a directory atomically, so that a crash cannot leave it without its limit.
     fn create_atomically(&self, directory: &Path, bytes: u64) -> io::Result<()> {
-        if self
-            .chosen
-            .is_some_and(|index| self.back_ends[index].creates_in_place())
-        {
+        if self.chosen().is_some_and(BackEnd::creates_in_place) {
             return self.create(directory, Some(Limit::fixed(bytes)));
         }
         let temporary = directory.with_extension("making");
@@ -320,6 +312,10 @@ impl Disk {
         self.owner_of(directory).is_some()
     }
 
+    fn chosen(&self) -> Option<&dyn BackEnd> {
+        Some(self.back_ends[self.chosen?].as_ref())
+    }
+
     fn owner_of(&self, sandbox: &Path) -> Option<&dyn BackEnd> {
         let found = self.back_ends.iter().find(|back_end| back_end.owns(sandbox));
         found.map(AsRef::as_ref)
@@ -341,6 +337,11 @@ fn with_parents(sandbox: &Path, create: impl Fn() -> io::Result<()>) -> io::Resu
 fn create_plain(sandbox: &Path) -> io::Result<()> {
     use std::os::unix::fs::DirBuilderExt;
     std::fs::DirBuilder::new().mode(0o700).create(sandbox)
+}
+
+/// Removes a new, empty directory if its setup has failed.
+fn remove_on_error(directory: &Path, setup: io::Result<()>) -> io::Result<()> {
+    setup.inspect_err(|_| drop(std::fs::remove_dir(directory)))
 }
 
 fn open_directory(path: &Path) -> io::Result<std::os::fd::OwnedFd> {

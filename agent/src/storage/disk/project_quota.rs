@@ -9,7 +9,7 @@ use std::path::Path;
 
 use proffer_shim::quota;
 
-use super::{BackEnd, Limit, Unusable, create_plain, file_system, open_directory};
+use super::{BackEnd, Limit, Unusable, create_plain, file_system, open_directory, remove_on_error};
 
 /// The agent's range of project IDs.
 const PROJECT_ID_FIRST: u32 = 0x5000_0000;
@@ -74,11 +74,7 @@ impl BackEnd for ProjectQuota {
 
     fn create(&self, sandbox: &Path, limit: Limit) -> io::Result<()> {
         create_plain(sandbox)?;
-        let assigned = assign_project(sandbox, limit.bytes);
-        if assigned.is_err() {
-            let _ = std::fs::remove_dir(sandbox);
-        }
-        assigned
+        remove_on_error(sandbox, assign_project(sandbox, limit.bytes))
     }
 
     fn resize(&self, sandbox: &Path, bytes: u64) -> io::Result<()> {

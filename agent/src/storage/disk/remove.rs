@@ -18,11 +18,8 @@ const DEPTH_MAX: usize = 32;
 pub(crate) fn remove(directory: &Path) -> io::Result<()> {
     let (parent, name) = (directory.parent().unwrap_or(Path::new("/")), directory.file_name());
     let name = CString::new(name.unwrap_or_default().as_encoded_bytes())?;
-    let parent = rustix::fs::open(
-        parent,
-        OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC,
-        Mode::empty(),
-    )?;
+    let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
+    let parent = rustix::fs::open(parent, flags, Mode::empty())?;
     let root = open_subdirectory(&parent, &name)?;
     let mut moved = 0;
     empty(&root, &root, 0, &mut moved)?;
@@ -40,12 +37,8 @@ fn open_subdirectory(parent: impl AsFd, name: &CStr) -> rustix::io::Result<Owned
     if !rustix::process::geteuid().is_root() {
         make_accessible(parent.as_fd(), path);
     }
-    resolve(
-        parent,
-        path,
-        OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW,
-        Mode::empty(),
-    )
+    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW;
+    resolve(parent, path, flags, Mode::empty())
 }
 
 /// Without root, the modes that a task has given its directories apply to the agent too.

@@ -14,10 +14,10 @@
 //! twice. [`shared_mount`] ensures that containers which do not use the volume do not keep its device attached.
 
 use std::fmt::Display;
-use std::fs::{DirBuilder, File, OpenOptions};
+use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -28,7 +28,8 @@ use rustix::thread::{CapabilitySet, capabilities};
 
 use super::ext4::{self, BLOCK_BYTES, run, tool};
 use super::image::loop_mount::{self, MountDurability};
-use super::{BackEnd, Limit, Unusable, create_plain, is_mounted, is_writable, shared_mount, unmount};
+use super::{BackEnd, Limit, Unusable, create_plain, is_mounted, is_writable, remove_on_error, shared_mount, unmount};
+use crate::storage::file_modes;
 
 /// The smallest journal that ext4 allows.
 const JOURNAL_BYTES: u64 = 4 << 20;
@@ -138,17 +139,8 @@ impl BackEnd for VolumeImages {
         }
         shared_mount::ensure(&self.volumes)?;
         create_image(&image, limit.bytes)?;
-        let mounted = create_plain(volume).and_then(|()| {
-            let attached = attach(&image, volume, limit.bytes);
-            if attached.is_err() {
-                let _ = std::fs::remove_dir(volume);
-            }
-            attached
-        });
-        if mounted.is_err() {
-            let _ = self.remove_image(&image);
-        }
-        mounted
+        let mounted = create_plain(volume).and_then(|()| remove_on_error(volume, attach(&image, volume, limit.bytes)));
+        mounted.inspect_err(|_| drop(self.remove_image(&image)))
     }
 
     fn resize(&self, volume: &Path, bytes: u64) -> io::Result<()> {
@@ -223,16 +215,11 @@ impl BackEnd for VolumeImages {
 /// Creates a volume's image atomically.
 fn create_image(image: &Path, bytes: u64) -> io::Result<()> {
     if let Some(parent) = image.parent() {
-        DirBuilder::new().mode(0o700).recursive(true).create(parent)?;
+        file_modes::create_private(parent)?;
     }
     let temporary = temporary_path(image);
-    let options = OpenOptions::new()
-        .read(true)
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .clone();
+    let mut options = OpenOptions::new();
+    options.read(true).write(true).create(true).truncate(true).mode(0o600);
     let create = || {
         let file = options.open(&temporary)?;
         extend_file(&file, length(bytes))?;

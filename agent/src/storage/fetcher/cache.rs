@@ -10,9 +10,9 @@
 //! Content is verified against its checksum on every use, so a damaged or torn file is discarded.
 
 use std::collections::HashMap;
-use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::fs::{self, File, OpenOptions};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
@@ -21,6 +21,7 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use proffer_images::checksum;
 
 use super::download::{Downloaded, Version};
+use crate::storage::file_modes;
 
 const PART_PREFIX: &str = ".part-";
 const METADATA_SUFFIX: &str = ".json";
@@ -95,7 +96,7 @@ impl Drop for Content {
 impl Cache {
     /// Opens the directory, and removes incomplete entries.
     pub(super) fn open(directory: &Path, bytes_max: u64) -> io::Result<Self> {
-        DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+        file_modes::create_private(directory)?;
         let mut state = State::default();
         for entry in fs::read_dir(directory)? {
             let path = entry?.path();
@@ -109,10 +110,8 @@ impl Cache {
         // Removes partial downloads, and files whose metadata is missing or invalid.
         for entry in fs::read_dir(directory)?.flatten() {
             let name = entry.file_name().to_string_lossy().into_owned();
-            if !state
-                .entries
-                .contains_key(name.strip_suffix(METADATA_SUFFIX).unwrap_or(&name))
-            {
+            let key = name.strip_suffix(METADATA_SUFFIX).unwrap_or(&name);
+            if !state.entries.contains_key(key) {
                 let _ = fs::remove_file(entry.path());
             }
         }

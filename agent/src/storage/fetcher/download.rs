@@ -74,14 +74,14 @@ pub(super) async fn download(
             Err(error) => Err(error),
         };
         let error = match outcome {
-            Ok(Some(())) => {
+            Ok(true) => {
                 return Ok(Some(Downloaded {
                     checksum: part.hasher.finish(),
                     bytes: part.bytes,
                     version: part.version,
                 }));
             }
-            Ok(None) => return Ok(None),
+            Ok(false) => return Ok(None),
             Err(Error::Permanent(problem) | Error::NotTls(problem)) => return Err(problem),
             Err(Error::Transient(problem)) => problem,
         };
@@ -108,29 +108,24 @@ fn request_headers(part: &PartialDownload<'_>, cached_version: Option<&Version>)
             set(header::IF_RANGE, Some(validator));
         }
         _ => {
-            set(
-                header::IF_NONE_MATCH,
-                cached_version.and_then(|cached| cached.etag.as_deref()),
-            );
-            set(
-                header::IF_MODIFIED_SINCE,
-                cached_version.and_then(|cached| cached.last_modified.as_deref()),
-            );
+            let cached = cached_version.cloned().unwrap_or_default();
+            set(header::IF_NONE_MATCH, cached.etag.as_deref());
+            set(header::IF_MODIFIED_SINCE, cached.last_modified.as_deref());
         }
     }
     headers
 }
 
-/// Receives the body. Returns `None` on `304 Not Modified`.
+/// Receives the body. Returns false on `304 Not Modified`.
 async fn receive(
     mut download: Download,
     part: &mut PartialDownload<'_>,
     bytes_max: u64,
     progress: &mut Progress,
-) -> Result<Option<()>, Error> {
+) -> Result<bool, Error> {
     let (status, headers) = (download.response.status(), download.response.headers());
     match status {
-        StatusCode::NOT_MODIFIED => return Ok(None),
+        StatusCode::NOT_MODIFIED => return Ok(false),
         StatusCode::PARTIAL_CONTENT if part.bytes > 0 && starts_at(headers, part.bytes) => {}
         StatusCode::PARTIAL_CONTENT | StatusCode::RANGE_NOT_SATISFIABLE => {
             part.restart()?;
@@ -165,7 +160,7 @@ async fn receive(
         part.append(&data)?;
         progress.log_bytes(part.bytes, total);
     }
-    Ok(Some(()))
+    Ok(true)
 }
 
 impl PartialDownload<'_> {

@@ -8,8 +8,8 @@
 //! and so are those of `stderr`.
 
 use std::fs::File;
-use std::io;
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::io::{self, Read, Seek, SeekFrom};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use proffer_proto::v1;
@@ -60,23 +60,26 @@ pub(crate) fn read(layout: &Layout, path: &str, offset: u64, length: Option<u64>
     let file = open_in(&sandbox, Path::new(relative), path)?;
     let metadata = file.metadata().map_err(|error| unreadable(path, error))?;
     let size = metadata.len();
-    let length = length.min(size.saturating_sub(offset));
-    let mut data = vec![0; usize::try_from(length).unwrap_or(0)];
-    let mut filled = 0;
-    while filled < data.len() {
-        match file.read_at(&mut data[filled..], offset + filled as u64) {
-            Ok(0) => break,
-            Ok(count) => filled += count,
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => return Err(unreadable(path, error)),
-        }
-    }
-    data.truncate(filled);
+    let mut data = Vec::new();
+    read_at(
+        &file,
+        offset.min(size),
+        length.min(size.saturating_sub(offset)),
+        &mut data,
+    )
+    .map_err(|error| unreadable(path, error))?;
     Ok(FileChunk {
         size,
         kept_from: None,
         data,
     })
+}
+
+/// Appends up to `length` bytes of a file to `data`.
+pub(super) fn read_at(mut file: &File, offset: u64, length: u64, data: &mut Vec<u8>) -> io::Result<usize> {
+    file.seek(SeekFrom::Start(offset))?;
+    data.reserve(usize::try_from(length).unwrap_or(0));
+    file.take(length).read_to_end(data)
 }
 
 pub(crate) fn list(layout: &Layout, path: &str) -> Result<Vec<v1::FileInfo>, Error> {

@@ -5,12 +5,12 @@
 //! hole in a sparse file.
 
 use std::fs::File;
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use proffer_shim::plan::LOG_START_ATTRIBUTE;
 
-use super::files::FileChunk;
+use super::files::{FileChunk, read_at};
 
 /// The rotated streams.
 pub(super) const NAMES: [&str; 2] = ["stdout", "stderr"];
@@ -61,7 +61,8 @@ pub(super) fn read<E>(
         let at = offset + data.len() as u64;
         if at >= part.start && at < part.end() {
             let take = (requested - data.len() as u64).min(part.end() - at);
-            read_at(&part.file, at - part.start, take, &mut data);
+            // A read error only shortens the result.
+            let _ = read_at(&part.file, at - part.start, take, &mut data);
         }
     }
     Ok(FileChunk {
@@ -133,22 +134,6 @@ fn log_file(file: File) -> LogFile {
         identity: metadata.map(|metadata| (metadata.dev(), metadata.ino())),
         file,
     }
-}
-
-/// Stops silently at a read error.
-fn read_at(file: &File, offset: u64, length: u64, data: &mut Vec<u8>) {
-    let begin = data.len();
-    data.resize(begin + usize::try_from(length).unwrap_or(0), 0);
-    let mut filled = begin;
-    while filled < data.len() {
-        match file.read_at(&mut data[filled..], offset + (filled - begin) as u64) {
-            Ok(0) => break,
-            Ok(count) => filled += count,
-            Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
-            Err(_) => break,
-        }
-    }
-    data.truncate(filled);
 }
 
 #[cfg(test)]

@@ -84,13 +84,8 @@ impl ImagePool {
 
     /// Takes an image, or creates one if none is ready. Pass it to [`ImagePool::refill`] once it is in use.
     pub(super) fn take(&self, size: ImageSize) -> io::Result<PooledImage> {
-        let (ready, template, evicted) = self.shared.take_from_bucket(size);
-        let taken = match ready {
-            Some(ready) => Ok(ready),
-            None => self.shared.prepare(size, template),
-        };
-        drop(evicted);
-        taken
+        let (ready, template, _evicted) = self.shared.take_from_bucket(size);
+        ready.map_or_else(|| self.shared.prepare(size, template), Ok)
     }
 
     /// Schedules the creation of a replacement for the image `used`, and the removal of that image's file name from the

@@ -128,12 +128,3 @@ fn entry_path(name: &[u8]) -> io::Result<PathBuf> {
     }
     Ok(path)
 }
-
-/// Adds the entry's name to an error.
-fn with_entry_name(name: &[u8], error: &io::Error) -> io::Error {
-    let display_name: String = String::from_utf8_lossy(name).chars().take(200).collect();
-    io::Error::new(
-        error.kind(),
-        format!("entry `{}`: {error}", display_name.escape_debug()),
-    )
-}

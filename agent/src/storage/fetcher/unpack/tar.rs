@@ -5,9 +5,9 @@ use std::io::{self, Read};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-use proffer_images::tar::{Entry, Kind, Reader};
+use proffer_images::tar::{Entry, Kind, Reader, with_entry_name};
 
-use super::{Budget, entry_path, with_entry_name};
+use super::{Budget, entry_path};
 use crate::storage::confined_path::ConfinedDirectory;
 
 pub(super) fn unpack(input: impl Read, destination: &ConfinedDirectory, budget: &mut Budget<'_>) -> io::Result<()> {

@@ -7,10 +7,11 @@ use std::io::{self, BufReader, Read};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use flate2::Crc;
 use flate2::read::DeflateDecoder;
+use flate2::{Crc, CrcReader};
+use proffer_images::tar::with_entry_name;
 
-use super::{Budget, entry_path, with_entry_name};
+use super::{Budget, entry_path};
 use crate::storage::confined_path::ConfinedDirectory;
 
 const END: [u8; 4] = *b"PK\x05\x06";
@@ -170,22 +171,19 @@ impl Entry {
     ) -> io::Result<()> {
         const KIND: u32 = 0o170_000;
         let mode = self.mode.unwrap_or(0o644);
-        let mut content = CrcReader {
-            content: content.take(self.bytes.saturating_add(1)),
-            crc: Crc::new(),
-        };
+        let mut content = CrcReader::new(content.take(self.bytes.saturating_add(1)));
         match mode & KIND {
             0 | 0o100_000 => {
                 let mut to = destination.replace(path)?;
                 budget.copy(&mut content, &mut to)?;
-                self.check(&content.crc)?;
+                self.check(content.crc())?;
                 destination.set_owner_and_mode(&to, mode | 0o600)
             }
             0o120_000 if self.bytes <= LINK_BYTES_MAX => {
                 use std::os::unix::ffi::OsStrExt;
                 let mut target = Vec::new();
                 content.read_to_end(&mut target)?;
-                self.check(&content.crc)?;
+                self.check(content.crc())?;
                 destination.symlink(path, Path::new(std::ffi::OsStr::from_bytes(&target)))
             }
             0o040_000 => destination.directory(path),
@@ -200,20 +198,6 @@ impl Entry {
         is_intact
             .then_some(())
             .ok_or_else(|| io::Error::other("the entry is damaged: its CRC or size does not match"))
-    }
-}
-
-/// A reader that computes a CRC.
-struct CrcReader<R> {
-    content: R,
-    crc: Crc,
-}
-
-impl<R: Read> Read for CrcReader<R> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let count = self.content.read(buffer)?;
-        self.crc.update(&buffer[..count]);
-        Ok(count)
     }
 }
 
