@@ -18,10 +18,8 @@ pub enum GroupChange {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum GroupChangeError {
-    /// Only the leader changes the group.
     #[error("this member is not the leader")]
     NotLeader,
-    /// Only one change may be in progress.
     #[error("another change of the group is in progress; try again when it is done")]
     Busy,
     /// The leader would remove itself.
@@ -31,7 +29,6 @@ pub enum GroupChangeError {
     NotMember(u64),
     #[error("member {0} is in the group already")]
     AlreadyMember(u64),
-    /// The member is not a learner.
     #[error("member {0} is already a voter")]
     AlreadyVoter(u64),
     /// The learner lags too far behind to vote.
@@ -52,7 +49,6 @@ pub enum GroupChangeError {
         /// The number of voters after the change.
         voters: usize,
     },
-    /// No voter would remain.
     #[error("member {0} is the last voter")]
     LastVoter(u64),
 }

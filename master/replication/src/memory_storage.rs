@@ -82,10 +82,7 @@ impl MemoryStorage {
         });
         let dropped = covered.min(self.entries.len()) - tail.count();
         if let Some(last) = self.entries.drain(..dropped).next_back() {
-            self.log_start = Position {
-                index: last.index,
-                term: last.term,
-            };
+            self.log_start = Position::of(&last);
         }
         self.entries.shrink_to((2 * self.entries.len()).max(1024));
     }
@@ -108,13 +105,11 @@ impl MemoryStorage {
         self.entries.get(offset as usize)
     }
 
-    #[cfg(feature = "planted-bugs")]
     fn snapshot_includes(&self, to: u64) -> bool {
-        self.serves_any_snapshot || contains_member(self.snapshot.get_metadata().get_conf_state(), to)
-    }
-
-    #[cfg(not(feature = "planted-bugs"))]
-    fn snapshot_includes(&self, to: u64) -> bool {
+        #[cfg(feature = "planted-bugs")]
+        if self.serves_any_snapshot {
+            return true;
+        }
         contains_member(self.snapshot.get_metadata().get_conf_state(), to)
     }
 }

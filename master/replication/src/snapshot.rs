@@ -1,12 +1,21 @@
 //! Log positions, the metadata of snapshots in progress, and the snapshot that a new group starts from.
 
-use raft::eraftpb::{ConfState, Snapshot};
+use raft::eraftpb::{ConfState, Entry, Snapshot};
 
 /// A position in the log: an entry's index and term.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Position {
     pub index: u64,
     pub term: u64,
+}
+
+impl Position {
+    pub fn of(entry: &Entry) -> Self {
+        Position {
+            index: entry.index,
+            term: entry.term,
+        }
+    }
 }
 
 /// The log position and configuration that a snapshot in progress will cover.

@@ -12,7 +12,6 @@ pub enum MessageError {
     WrongRecipient(u64),
     #[error("raft message type {0} is never sent between masters")]
     UnexpectedType(String),
-    /// The message is inconsistent.
     #[error("the raft message is invalid: {0}")]
     Invalid(&'static str),
     #[error("this member was removed from the group")]

@@ -22,7 +22,12 @@ pub(crate) struct Change {
 }
 
 impl Member {
-    pub(crate) fn begin_change(&mut self, number: u64, requested: GroupChange) -> Result<(), GroupChangeError> {
+    /// Starts a membership change. `ChangeDone` with this number follows once the configuration is no longer joint, or
+    /// else `ChangeDropped`.
+    ///
+    /// # Errors
+    /// The change was rejected and has not started.
+    pub fn change_group(&mut self, number: u64, requested: GroupChange) -> Result<(), GroupChangeError> {
         if !self.is_established_leader() {
             return Err(GroupChangeError::NotLeader);
         }

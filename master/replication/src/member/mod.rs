@@ -14,7 +14,6 @@ use raft::{RawNode, SnapshotStatus, StateRole, Storage as _};
 
 use crate::config::Settings;
 use crate::last_contact::LastContact;
-use crate::membership::{GroupChange, GroupChangeError};
 use crate::memory_storage::MemoryStorage;
 use crate::message_validation::{self, Verdict};
 use crate::output::Outcome;
@@ -45,7 +44,6 @@ pub enum Error {
         /// The acknowledged index.
         known: u64,
     },
-    /// The persisted state is inconsistent.
     #[error("the raft state on disk is inconsistent: {problem}")]
     InconsistentState { problem: &'static str },
 }
@@ -221,17 +219,12 @@ impl Member {
         if !self.is_established_leader() || proposals.is_empty() || proposals.iter().any(|(_, data)| data.is_empty()) {
             return false;
         }
-        let (numbers, entries): (Vec<_>, Vec<_>) = proposals
-            .into_iter()
-            .map(|(number, data)| {
-                let data = data.into();
-                let entry = Entry {
-                    data,
-                    ..Entry::default()
-                };
-                (number, entry)
-            })
-            .unzip();
+        let entry = |data: Vec<u8>| Entry {
+            data: data.into(),
+            ..Entry::default()
+        };
+        let proposals = proposals.into_iter().map(|(number, data)| (number, entry(data)));
+        let (numbers, entries): (Vec<_>, Vec<_>) = proposals.unzip();
         let mut message = Message::default();
         message.set_msg_type(MessageType::MsgPropose);
         message.from = self.settings.id;
@@ -260,15 +253,6 @@ impl Member {
             return;
         }
         self.reads.enqueue(read);
-    }
-
-    /// Starts a membership change. `ChangeDone` follows once the configuration is no longer joint, or else
-    /// `ChangeDropped`.
-    ///
-    /// # Errors
-    /// The change was rejected and has not started.
-    pub fn change_group(&mut self, change: u64, requested: GroupChange) -> Result<(), GroupChangeError> {
-        self.begin_change(change, requested)
     }
 
     /// Transfers leadership to a voter that has caught up, by default the one with the longest log. Returns false if
@@ -394,15 +378,15 @@ impl Member {
         status::collect(self)
     }
 
-    #[cfg(feature = "planted-bugs")]
+    /// Returns false, unless a test has planted this bug.
     pub(crate) fn skips_durability_wait(&self) -> bool {
-        self.settings
+        #[cfg(feature = "planted-bugs")]
+        if self
+            .settings
             .has_planted_bug(crate::config::PlantedBug::VoteBeforeDurable)
-    }
-
-    #[cfg(not(feature = "planted-bugs"))]
-    #[allow(clippy::unused_self)]
-    pub(crate) fn skips_durability_wait(&self) -> bool {
+        {
+            return true;
+        }
         false
     }
 

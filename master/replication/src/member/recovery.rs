@@ -18,10 +18,7 @@ pub(crate) fn build_storage(start: Start, settings: &Settings) -> Result<MemoryS
     let snapshot_position = position(&snapshot);
     check_snapshot(&snapshot, &entries, settings.id)?;
     let (log_start, entries) = check_entries(snapshot_position, entries)?;
-    let last = entries.last().map_or(snapshot_position, |entry| Position {
-        index: entry.index,
-        term: entry.term,
-    });
+    let last = entries.last().map_or(snapshot_position, Position::of);
     let commit_index = hard_state.commit.max(committed);
     if commit_index > last.index {
         let last = last.index;
@@ -85,11 +82,7 @@ fn check_entries(snapshot: Position, mut entries: Vec<Entry>) -> Result<(Positio
     if covered.term != snapshot.term {
         return Err(inconsistent("the log entries do not start right after the snapshot"));
     }
-    let log_start = entries.remove(0);
-    let log_start = Position {
-        index: log_start.index,
-        term: log_start.term,
-    };
+    let log_start = Position::of(&entries.remove(0));
     Ok((log_start, entries))
 }
 
