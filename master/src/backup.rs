@@ -40,16 +40,12 @@ pub struct Backup {
 /// A failure to take, read or restore a backup.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The file cannot be read.
     #[error("failed to read backup {}", path.display())]
     Io { path: PathBuf, source: io::Error },
-    /// The file is not a valid backup.
     #[error("{} is not a valid backup: {problem}", path.display())]
     Damaged { path: PathBuf, problem: &'static str },
-    /// The work directory cannot be used.
     #[error(transparent)]
     WorkDirectory(#[from] work_directory::Error),
-    /// The snapshot or the log cannot be decoded.
     #[error("failed to decode the registry in the work directory")]
     Content(#[from] driver::Error),
     /// The work directory is not empty.
@@ -68,13 +64,12 @@ pub fn encode(cluster_id: &str, cluster: &str, version: &str, backup: &RegistryB
 }
 
 fn head(cluster_id: &str, cluster: &str, version: &str, position: Position) -> BackupHead {
-    let now = unix_time::now();
     BackupHead {
         cluster_id: cluster_id.to_owned(),
         cluster: cluster.to_owned(),
         index: position.index,
         term: position.term,
-        taken_ms: i64::try_from(now.as_millis()).unwrap_or(i64::MAX),
+        taken_ms: unix_time::milliseconds(unix_time::now()),
         version: version.to_owned(),
     }
 }
@@ -91,10 +86,7 @@ pub fn from_work_directory(path: &Path, version: &str) -> Result<Vec<u8>, Error>
     let mut position = storage.recovered.snapshot;
     // The last entries may be uncommitted. They are included, because this master would have committed them if elected.
     for entry in &storage.recovered.entries {
-        position = Position {
-            index: entry.index,
-            term: entry.term,
-        };
+        position = Position::of(entry);
         let is_change = entry.get_entry_type() == proffer_replication::eraftpb::EntryType::EntryNormal;
         if is_change && !entry.data.is_empty() {
             let committed = Input::Committed {

@@ -361,14 +361,13 @@ pub enum Bootstrap {
 /// Validated settings.
 #[derive(Debug, Clone)]
 pub struct Config {
-    /// The listen address.
     pub listen: SocketAddr,
     /// The advertised address; the listen address if unset.
     pub advertise: Option<String>,
     /// The directory for durable state.
     pub work_dir: PathBuf,
     /// How to bootstrap if the master has no cluster yet.
-    pub begin: Bootstrap,
+    pub bootstrap: Bootstrap,
     /// A join token, or `@FILE`.
     pub join_token: Option<String>,
     /// The cluster key file; in the work directory if unset.
@@ -383,41 +382,15 @@ pub struct Config {
     pub plaintext: Option<PlainHttp>,
     /// The audit log file; the master's log if unset.
     pub audit_file: Option<PathBuf>,
-    /// The highest registry format to use.
-    pub level: u32,
-    /// The cluster's name.
+    /// The settings of the state machine. The server adds the description of this master.
+    pub core: proffer_master_core::Config,
     pub cluster: String,
     /// The master's fault domain.
     pub domain: Option<DomainInfo>,
-    /// The time after which an unanswered offer is rescinded.
-    pub offer_timeout: Option<Duration>,
-    /// The same timeout for an offer whose resources another framework is waiting for.
-    pub contended_offer_timeout: Option<Duration>,
-    /// How long a gang may hold resources while it waits for more.
-    pub gang_wait_max: Duration,
-    /// The idle time after which reserved and guaranteed resources are offered as revocable.
-    pub idle_after: Duration,
-    /// The grace period before revocable tasks are preempted.
-    pub revocable_grace: Duration,
-    /// The allocation policy.
-    pub allocator: Policy,
-    /// The order in which agents are offered.
-    pub agent_order: AgentOrder,
-    /// How often agents are pinged.
-    pub agent_ping_interval: Duration,
-    /// How many pings an agent may miss.
-    pub agent_ping_misses: u32,
-    /// How long agents have to reregister after an election.
-    pub agent_reregister_timeout: Duration,
-    /// How long frameworks have to resubscribe after an election.
-    pub framework_resubscribe_timeout: Duration,
     /// The number of changes between snapshots.
     pub snapshot_entries: u64,
-    /// The limit on the total size of framework state.
-    pub state_bytes_max: u64,
     /// The log filter.
     pub log_level: String,
-    /// The log format.
     pub log_format: LogFormat,
     /// The file to which the master writes its address once it is serving.
     pub address_file: Option<PathBuf>,
@@ -425,14 +398,13 @@ pub struct Config {
     pub allowed_hosts: Vec<String>,
     /// External links in the web UI.
     pub page_links: PageLinks,
-    /// The mode of the web UI.
     pub pages: Pages,
     /// A reusable administrator login code.
     pub page_code: Option<String>,
     /// The effective settings, for display.
     pub settings: Vec<Effective>,
     /// The queue limits beyond which a stream's slow reader is disconnected.
-    pub stream_bounds: QueueLimits,
+    pub stream_limits: QueueLimits,
 }
 
 /// An invalid setting.
@@ -466,21 +438,12 @@ impl Config {
     /// # Errors
     /// Two settings conflict.
     pub fn from_args(args: Args) -> Result<Self, Error> {
-        Ok(Self {
-            listen: args.listen,
-            advertise: args.advertise,
-            work_dir: args.work_dir,
-            begin: begin(args.peers, args.join)?,
-            join_token: args.join_token,
-            cluster_key_file: args.cluster_key_file,
-            new_key: args.new_key,
-            tls_files: args.tls_cert.zip(args.tls_key),
-            ca_cert: args.ca_cert,
-            plaintext: args.allow_plaintext,
-            audit_file: args.audit_file,
-            level: args.compatibility.unwrap_or(LEVEL),
-            cluster: args.cluster,
-            domain: args.domain,
+        let core = proffer_master_core::Config {
+            ping_interval: args.agent_ping_interval,
+            ping_misses: args.agent_ping_misses,
+            agent_timeout: args.agent_ping_interval.saturating_mul(args.agent_ping_misses),
+            agent_reregister_timeout: args.agent_reregister_timeout,
+            framework_resubscribe_timeout: args.framework_resubscribe_timeout,
             offer_timeout: args.offer_timeout,
             contended_offer_timeout: args.contended_offer_timeout,
             gang_wait_max: args.gang_wait_max,
@@ -488,12 +451,26 @@ impl Config {
             revocable_grace: args.revocable_grace,
             allocator: args.allocator,
             agent_order: args.agent_order,
-            agent_ping_interval: args.agent_ping_interval,
-            agent_ping_misses: args.agent_ping_misses,
-            agent_reregister_timeout: args.agent_reregister_timeout,
-            framework_resubscribe_timeout: args.framework_resubscribe_timeout,
-            snapshot_entries: args.snapshot_entries,
             state_bytes_max: args.state_bytes_max,
+            level: args.compatibility.unwrap_or(LEVEL),
+            ..proffer_master_core::Config::default()
+        };
+        Ok(Self {
+            listen: args.listen,
+            advertise: args.advertise,
+            work_dir: args.work_dir,
+            bootstrap: bootstrap(args.peers, args.join)?,
+            join_token: args.join_token,
+            cluster_key_file: args.cluster_key_file,
+            new_key: args.new_key,
+            tls_files: args.tls_cert.zip(args.tls_key),
+            ca_cert: args.ca_cert,
+            plaintext: args.allow_plaintext,
+            audit_file: args.audit_file,
+            core,
+            cluster: args.cluster,
+            domain: args.domain,
+            snapshot_entries: args.snapshot_entries,
             log_level: args.log_level,
             log_format: args.log_format,
             address_file: args.address_file,
@@ -502,7 +479,7 @@ impl Config {
             pages: args.pages,
             page_code: args.page_code,
             settings: args.origins.settings().to_vec(),
-            stream_bounds: QueueLimits::default(),
+            stream_limits: QueueLimits::default(),
         })
     }
 }
@@ -584,7 +561,7 @@ fn hosts(value: &str) -> Result<Vec<String>, String> {
     hosts.ok_or_else(|| hint.to_owned())
 }
 
-fn begin(peers: Option<Vec<String>>, join: Option<Vec<String>>) -> Result<Bootstrap, Error> {
+fn bootstrap(peers: Option<Vec<String>>, join: Option<Vec<String>>) -> Result<Bootstrap, Error> {
     match (peers, join) {
         (None, None) => Ok(Bootstrap::Alone),
         (Some(peers), None) => Ok(Bootstrap::Peers(peers)),
@@ -632,21 +609,21 @@ mod tests {
     fn the_defaults_are_those_of_masters_in_tests() {
         let config = read(&[]).unwrap();
         assert_eq!(
-            (config.listen.port(), config.offer_timeout),
+            (config.listen.port(), config.core.offer_timeout),
             (5050, Some(Duration::from_secs(300)))
         );
         let durations = [
-            config.gang_wait_max,
-            config.idle_after,
-            config.revocable_grace,
-            config.agent_ping_interval,
-            config.agent_reregister_timeout,
-            config.framework_resubscribe_timeout,
+            config.core.gang_wait_max,
+            config.core.idle_after,
+            config.core.revocable_grace,
+            config.core.ping_interval,
+            config.core.agent_reregister_timeout,
+            config.core.framework_resubscribe_timeout,
         ];
         assert_eq!(durations, [3600, 60, 10, 15, 600, 60].map(Duration::from_secs));
-        assert_eq!(config.contended_offer_timeout, Some(Duration::from_secs(1)));
-        assert_eq!((config.agent_ping_misses, config.snapshot_entries), (5, 100_000));
-        assert_eq!((config.state_bytes_max, config.level), (128 << 20, LEVEL));
+        assert_eq!(config.core.contended_offer_timeout, Some(Duration::from_secs(1)));
+        assert_eq!((config.core.ping_misses, config.snapshot_entries), (5, 100_000));
+        assert_eq!((config.core.state_bytes_max, config.core.level), (128 << 20, LEVEL));
         assert_eq!((&*config.cluster, &*config.log_level), ("proffer", "info"));
         let plaintext = Config {
             listen: config.listen,
@@ -659,7 +636,7 @@ mod tests {
     fn the_allocator_is_chosen_by_name() {
         let config = read(&["--allocator", "priority", "--agent-order", "pack"]).unwrap();
         assert_eq!(
-            (config.allocator, config.agent_order),
+            (config.core.allocator, config.core.agent_order),
             (Policy::Priority, AgentOrder::Pack)
         );
         assert!(refusal("allocator", "fair").contains("drf, priority"));
@@ -676,8 +653,8 @@ mod tests {
         ])
         .unwrap();
         let list = ["[::1]:5050", "a:1", "b:1"].map(str::to_owned);
-        assert_eq!(config.begin, Bootstrap::Peers(list.to_vec()));
-        assert_eq!((config.level, config.state_bytes_max), (1, 2 << 30));
+        assert_eq!(config.bootstrap, Bootstrap::Peers(list.to_vec()));
+        assert_eq!((config.core.level, config.core.state_bytes_max), (1, 2 << 30));
     }
 
     #[test]
@@ -690,15 +667,15 @@ mod tests {
         let config = read(&["--config", path.to_str().unwrap(), "--cluster", "red"]).unwrap();
         assert_eq!((config.listen.port(), config.cluster.as_str()), (6000, "red"));
         assert_eq!(
-            (config.offer_timeout, config.contended_offer_timeout),
+            (config.core.offer_timeout, config.core.contended_offer_timeout),
             (Some(Duration::from_secs(30)), None)
         );
-        assert_eq!(config.begin, Bootstrap::Peers(vec!["a:1".to_owned(), "b:1".to_owned()]));
-        assert_eq!((config.state_bytes_max, config.snapshot_entries), (64 << 20, 7));
         assert_eq!(
-            (config.agent_ping_interval.as_secs(), config.agent_ping_misses),
-            (90, 5)
+            config.bootstrap,
+            Bootstrap::Peers(vec!["a:1".to_owned(), "b:1".to_owned()])
         );
+        assert_eq!((config.core.state_bytes_max, config.snapshot_entries), (64 << 20, 7));
+        assert_eq!((config.core.ping_interval.as_secs(), config.core.ping_misses), (90, 5));
         std::fs::write(&path, "\nlissen = 1\n").unwrap();
         let refused = read(&["--config", path.to_str().unwrap()]).unwrap_err();
         assert!(

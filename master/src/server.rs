@@ -89,7 +89,7 @@ impl Server {
             proffer_http::listen(config.listen).with_context(|| format!("failed to listen on {}", config.listen))?;
         let address = listener.local_addr().context("failed to get the listen address")?;
         let advertise = config.advertise.clone().unwrap_or_else(|| advertised(address));
-        check_bootstrap(&config.begin, &advertise)?;
+        check_bootstrap(&config.bootstrap, &advertise)?;
         let path = config.work_dir.clone();
         let directory = blocking(move || WorkDirectory::open(&path)).await??;
         let (stop_main_task, ended) = watch::channel(false);
@@ -124,14 +124,14 @@ impl Server {
             routers,
             started: unix_time::now().as_secs_f64(),
         };
-        let main_task = startup.begin(directory, ended).await?;
-        let port = transport::ListenerConfig {
+        let main_task = startup.spawn(directory, ended).await?;
+        let listener_config = transport::ListenerConfig {
             routers: current,
             hosts,
             certificates: current_certificates,
             is_leader,
         };
-        let accepting = tokio::spawn(transport::serve(listener, port, accepting_ended));
+        let accepting = tokio::spawn(transport::serve(listener, listener_config, accepting_ended));
         if let Some(path) = &address_file {
             write_atomically(path, &advertise)
                 .and_then(|()| modes::set(path, modes::PUBLIC_FILE))
@@ -187,15 +187,15 @@ impl Server {
 
 impl Startup {
     /// Spawns the main task. If the master need not wait for peers, its driver is running on return.
-    async fn begin(
+    async fn spawn(
         mut self,
         directory: WorkDirectory,
         stop: watch::Receiver<bool>,
     ) -> anyhow::Result<JoinHandle<anyhow::Result<()>>> {
         let mut directory = self.read_key(directory).await?;
-        let method = match (directory.membership(), &self.config.begin) {
-            (Some(Membership::Formed(identity)), begin) => {
-                if *begin != Bootstrap::Alone {
+        let method = match (directory.membership(), &self.config.bootstrap) {
+            (Some(Membership::Formed(identity)), bootstrap) => {
+                if *bootstrap != Bootstrap::Alone {
                     let cluster_id = &identity.cluster_id;
                     tracing::info!(
                         cluster_id,
@@ -234,13 +234,13 @@ impl Startup {
                  them",
                 self.key_file.display()
             );
-            anyhow::ensure!(!requires_authentication_at(self.config.level), problem);
+            anyhow::ensure!(!requires_authentication_at(self.config.core.level), problem);
             tracing::warn!("{problem}. Without it, this group will not use TLS");
         }
         let me = self.member(member);
         let (peer_call_sender, peer_calls) = mpsc::channel(PEER_CALL_QUEUE_LENGTH);
         let (blocker_messages, blockers) = watch::channel(Vec::new());
-        let peers = match &self.config.begin {
+        let peers = match &self.config.bootstrap {
             Bootstrap::Peers(peers) => peers.clone(),
             _ => Vec::new(),
         };
@@ -256,9 +256,9 @@ impl Startup {
                 .send_replace(transport::forming(forming, self.description())),
         );
         tracing::info!(member, "this master has no cluster yet");
-        let bootstrap = async move {
+        let joined = async move {
             let mut founding_config = None;
-            match self.config.begin.clone() {
+            match self.config.bootstrap.clone() {
                 Bootstrap::Join(addresses) => {
                     directory = self
                         .fetch_key(directory, member, &addresses, blocker_messages.clone())
@@ -280,7 +280,7 @@ impl Startup {
         Ok(tokio::spawn(async move {
             let mut stopped = stop.clone();
             let running = tokio::select! {
-                running = bootstrap => running?,
+                running = joined => running?,
                 () = signalled(&mut stopped) => return Ok(()),
             };
             supervise(running, stop).await
@@ -418,7 +418,7 @@ impl Startup {
     /// Creates a single-master cluster.
     async fn create_single_master_cluster(&mut self, mut directory: WorkDirectory) -> anyhow::Result<WorkDirectory> {
         let cluster = self.config.cluster.clone();
-        let level = self.config.level;
+        let level = self.config.core.level;
         let template = Member {
             // The key is generated below, so the level is not capped.
             level,
@@ -448,7 +448,7 @@ impl Startup {
                 name: &self.config.cluster,
                 address: &self.advertise,
                 key: &self.key_file,
-                requires_authentication: requires_authentication_at(self.config.level),
+                requires_authentication: requires_authentication_at(self.config.core.level),
             };
             eprint!("{}", welcome::text(&authority, &new, SystemTime::now()));
         }
@@ -464,7 +464,7 @@ impl Startup {
     ) -> anyhow::Result<driver::Running> {
         let description = self.description();
         let administrator = self.administrator();
-        let limits = self.config.stream_bounds;
+        let limits = self.config.stream_limits;
         let storage = blocking(move || directory.into_storage()).await??;
         let identity = storage.identity.clone();
         let founders = transport::Founders::new(identity.founders.clone(), self.dial.clone());
@@ -478,7 +478,7 @@ impl Startup {
         let (config, address) = (self.config, self.address);
         let plaintext = config.plaintext;
         let codes = LoginCodes::new(config.page_code.as_deref());
-        let other_addresses = match &config.begin {
+        let other_addresses = match &config.bootstrap {
             Bootstrap::Alone => Vec::new(),
             Bootstrap::Peers(others) | Bootstrap::Join(others) => {
                 others.iter().filter(|other| **other != advertise).cloned().collect()
@@ -556,8 +556,8 @@ impl Startup {
     /// Returns the highest level that this master supports. Levels with authentication need a key.
     fn level(&self) -> u32 {
         match self.authority {
-            Some(_) => self.config.level,
-            None => self.config.level.min(AUTHENTICATION_LEVEL - 1),
+            Some(_) => self.config.core.level,
+            None => self.config.core.level.min(AUTHENTICATION_LEVEL - 1),
         }
     }
 
@@ -630,29 +630,15 @@ fn start(
     let core = proffer_master_core::Config {
         version: VERSION.to_owned(),
         master_info: Some(master_info(&storage, config, address, &settings.advertise)),
-        ping_interval: config.agent_ping_interval,
-        ping_misses: config.agent_ping_misses,
-        agent_timeout: config.agent_ping_interval * config.agent_ping_misses,
-        agent_reregister_timeout: config.agent_reregister_timeout,
-        framework_resubscribe_timeout: config.framework_resubscribe_timeout,
-        offer_timeout: config.offer_timeout,
-        contended_offer_timeout: config.contended_offer_timeout,
-        gang_wait_max: config.gang_wait_max,
-        idle_after: config.idle_after,
-        revocable_grace: config.revocable_grace,
-        allocator: config.allocator,
-        agent_order: config.agent_order,
-        state_bytes_max: config.state_bytes_max,
-        level: config.level,
-        ..proffer_master_core::Config::default()
+        ..config.core.clone()
     };
     driver::start(storage, core, settings)
 }
 
 /// Checks that `--peers` includes this master, and that `--join` names another one. The advertised address is not known
 /// earlier.
-fn check_bootstrap(begin: &Bootstrap, advertise: &str) -> Result<(), config::Error> {
-    let peers = match begin {
+fn check_bootstrap(bootstrap: &Bootstrap, advertise: &str) -> Result<(), config::Error> {
+    let peers = match bootstrap {
         Bootstrap::Alone => return Ok(()),
         Bootstrap::Peers(peers) => peers,
         Bootstrap::Join(others) if others.iter().any(|other| other != advertise) => return Ok(()),

@@ -138,7 +138,7 @@ impl<T: QueuedSize + Send + 'static> Outbox<T> {
             drop_in_background(std::mem::take(&mut state.queue));
             state.bytes = 0;
             let message = "the stream was read too slowly and its queued messages were dropped; reconnect";
-            finish(&mut state, End::Failed(Status::resource_exhausted(message)));
+            state.finish(End::Failed(Status::resource_exhausted(message)));
             let callback = state.on_overflow.take();
             drop(state);
             if let Some(callback) = callback {
@@ -158,18 +158,12 @@ impl<T: QueuedSize + Send + 'static> Outbox<T> {
 impl<T> Outbox<T> {
     /// Ends the stream after the queued messages.
     pub fn close(&self) {
-        let mut state = self.0.lock();
-        if state.end.is_none() {
-            finish(&mut state, End::Closed);
-        }
+        self.0.lock().finish(End::Closed);
     }
 
     /// Ends the stream with an error after the queued messages.
     pub fn fail(&self, status: Status) {
-        let mut state = self.0.lock();
-        if state.end.is_none() {
-            finish(&mut state, End::Failed(status));
-        }
+        self.0.lock().finish(End::Failed(status));
     }
 
     /// Calls `callback` once at most `watermark` messages are queued, unless the stream ends first.
@@ -225,14 +219,9 @@ impl<T> Stream for Reader<T> {
             }
             return Poll::Ready(Some(Ok(message)));
         }
-        match state.end.take() {
-            Some(end) => {
-                state.end = Some(End::Closed);
-                match end {
-                    End::Closed => Poll::Ready(None),
-                    End::Failed(status) => Poll::Ready(Some(Err(status))),
-                }
-            }
+        match state.end.as_mut().map(|end| std::mem::replace(end, End::Closed)) {
+            Some(End::Closed) => Poll::Ready(None),
+            Some(End::Failed(status)) => Poll::Ready(Some(Err(status))),
             None => {
                 state.waker = Some(context.waker().clone());
                 Poll::Pending
@@ -269,14 +258,13 @@ fn drop_in_background<T: Send + 'static>(queue: VecDeque<(usize, T)>) {
     }
 }
 
-fn finish<T>(state: &mut State<T>, end: End) {
-    state.end = Some(end);
-    wake(state);
-}
-
-fn wake<T>(state: &mut State<T>) {
-    if let Some(waker) = state.waker.take() {
-        waker.wake();
+impl<T> State<T> {
+    /// Ends the stream, unless it has ended already.
+    fn finish(&mut self, end: End) {
+        self.end.get_or_insert(end);
+        if let Some(waker) = self.waker.take() {
+            waker.wake();
+        }
     }
 }
 

@@ -123,9 +123,9 @@ fn check_resources_conserved(leader: &LeaderState) -> Result<(), String> {
         for offer in leader.offers.values().filter(|offer| offer.framework_role == slot) {
             held.add(&offer.resources);
         }
-        for parked in leader.parked.values() {
-            if parked.owner.is_some_and(|(_, framework_role)| framework_role == slot) {
-                held.add(&parked.resources);
+        for withheld in leader.withheld.values() {
+            if withheld.owner.is_some_and(|(_, framework_role)| framework_role == slot) {
+                held.add(&withheld.resources);
             }
         }
         held.add(&revocable::promised_to(leader, slot));
@@ -283,7 +283,7 @@ fn check_matches_registry(master: &Master, leader: &LeaderState) -> Result<(), S
     Ok(())
 }
 
-/// The leader's layouts match the registry, volumes are unique, and parked resources are listed with their agent.
+/// The leader's layouts match the registry, volumes are unique, and withheld resources are listed with their agent.
 fn check_layouts(master: &Master, leader: &LeaderState) -> Result<(), String> {
     for (_, agent) in leader.agents.iter() {
         let stored = master.registry.agents.get(&agent.id);
@@ -318,9 +318,9 @@ fn check_layouts(master: &Master, leader: &LeaderState) -> Result<(), String> {
     let listed: usize = leader
         .agents
         .iter()
-        .map(|(slot, _)| leader.agent_usage[slot].parked.len())
+        .map(|(slot, _)| leader.agent_usage[slot].withheld.len())
         .sum();
-    if listed != leader.parked.len() {
+    if listed != leader.withheld.len() {
         return Err("resources that are held for a gang are missing from their agent's list".to_owned());
     }
     Ok(())

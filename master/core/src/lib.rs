@@ -25,7 +25,7 @@
 pub mod access {
     pub use crate::calls::authorization::{
         ALL, AuthError, METHODS, Permissions, RequiredPermission, WITHOUT_CREDENTIAL, covers, is_held, method,
-        operator_need, permit, right_name, user_of,
+        operator_permission, permit, right_name, user_of,
     };
 }
 mod allocation;

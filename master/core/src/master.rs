@@ -12,7 +12,7 @@ use proffer_proto::v1::FrameworkId;
 use proffer_proto::v1::scheduler::call::Type as CallType;
 
 use crate::allocation::{self, Allocation, evacuation, gangs, offer_hoarding, offers, quota, revocable};
-use crate::calls::view::{View, ViewContext};
+use crate::calls::view::View;
 use crate::calls::{
     LeaderState, agent_messages, authorization, credential_revocation, framework_state, operator, operator_events,
     pending_calls, publish, request_forwarding, scheduler,
@@ -30,7 +30,7 @@ use crate::state::time::Timestamp;
 use crate::state::timers::Timer;
 use crate::state::{BaseState, Counters};
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Master {
     pub(crate) config: Config,
     pub(crate) registry: Registry,
@@ -51,13 +51,7 @@ impl Master {
     pub fn new(config: Config) -> Self {
         Master {
             config,
-            registry: Registry::default(),
-            history: EventHistory::default(),
-            applied: 0,
-            now: Timestamp::default(),
-            proposed: 0,
-            leadership_checks: 0,
-            leader: None,
+            ..Master::default()
         }
     }
 
@@ -141,13 +135,7 @@ impl Master {
     /// Returns a read-only view of the cluster, or `None` on followers. This is cheap at any size.
     pub fn view(&self) -> Option<View> {
         let leader = self.leader.as_deref()?;
-        let context = ViewContext {
-            config: &self.config,
-            registry: &self.registry,
-            history: &self.history,
-            now: self.now,
-        };
-        Some(View::new(leader, &context))
+        Some(View::new(leader, &self.config, &self.registry, &self.history))
     }
 
     /// Applies one input, and appends its effects in the order in which they must be carried out.

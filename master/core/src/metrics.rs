@@ -29,10 +29,10 @@ pub struct ClusterMetrics {
     /// The time of the measurement.
     pub at: Timestamp,
     /// Agents that do not respond but are not yet unreachable, and since when.
-    pub silent: Vec<(AgentId, Timestamp)>,
+    pub unresponsive: Vec<(AgentId, Timestamp)>,
     pub frameworks: FrameworkCounts,
-    /// The frameworks counted in [`FrameworkCounts::held_back`].
-    pub held_back: Vec<FrameworkId>,
+    /// The frameworks counted in [`FrameworkCounts::throttled`].
+    pub throttled: Vec<FrameworkId>,
     /// Tasks that have not completed, by state.
     pub tasks: BTreeMap<TaskState, u64>,
     /// Tasks whose framework is disconnected.
@@ -84,7 +84,7 @@ pub struct FrameworkCounts {
     /// Not resubscribed since the election.
     pub recovered: u64,
     /// Frameworks whose offers are restricted, because they hoard offers or read their events too slowly.
-    pub held_back: u64,
+    pub throttled: u64,
 }
 
 /// The metrics of one role, excluding its descendants.
@@ -117,7 +117,7 @@ impl PendingMetrics {
         let mut metrics = self.metrics;
         for (_, agent) in self.agents.iter() {
             metrics.agents.add(agent, metrics.at);
-            let silent_since = match &agent.phase {
+            let unresponsive_since = match &agent.phase {
                 Phase::Recovered | Phase::Disconnected => Some(agent.disconnected_since),
                 // The latest ping may still be in flight.
                 Phase::Attached(link) if link.unanswered > 1 => {
@@ -126,8 +126,8 @@ impl PendingMetrics {
                 Phase::Attached(_) | Phase::Unreachable { .. } => None,
             };
             metrics
-                .silent
-                .extend(silent_since.map(|since| (agent.id.clone(), since)));
+                .unresponsive
+                .extend(unresponsive_since.map(|since| (agent.id.clone(), since)));
             metrics.agents.disk_full += u64::from(agent.disk_full);
             if !matches!(agent.phase, Phase::Unreachable { .. }) {
                 add(
@@ -167,8 +167,8 @@ impl Master {
                 framework::Phase::Disconnected { recovered: false } => counts.disconnected += 1,
             }
             if leader.framework_allocations[slot].hoarding.penalized_until().is_some() || leader.is_behind(slot) {
-                counts.held_back += 1;
-                metrics.held_back.push(framework.id.clone());
+                counts.throttled += 1;
+                metrics.throttled.push(framework.id.clone());
             }
             if framework.stream().is_none() {
                 metrics.tasks_unattended += framework.tasks.len() as u64;

@@ -25,7 +25,6 @@ pub enum CredentialError {
     /// The credential was never issued, or was revoked.
     #[error("this credential is not accepted")]
     Unknown,
-    /// The credential has expired.
     #[error("the credential of {name} expired on {on}; an administrator can run \"proffer access renew {name}\"")]
     Expired { name: String, on: String },
 }

@@ -15,7 +15,7 @@ use proffer_units::{format_timestamp, unix_time};
 pub struct Admission {
     /// The response for the joining machine. It may be sent only after the `spend` change, if there is one, is
     /// committed.
-    pub answer: JoinAnswer,
+    pub response: JoinAnswer,
     /// The registry change that records the use of a limited-use token.
     pub spend: Option<SpendToken>,
     pub token: Vec<u8>,
@@ -24,19 +24,16 @@ pub struct Admission {
 /// The reason for rejecting a join request.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JoinError {
-    /// The token is malformed.
     #[error(transparent)]
-    Unreadable(#[from] TokenError),
+    Malformed(#[from] TokenError),
     /// The token is of the wrong kind, or was not issued by this cluster.
     #[error("{0}")]
     Token(JoinRefusal),
     /// The token has expired. The value is its expiry time.
     #[error("this join token expired at {}; create a new one with `proffer access join`", format_time(.0))]
-    Ended(SystemTime),
-    /// The token has reached its use limit, or was revoked.
+    Expired(SystemTime),
     #[error("this join token is used up or revoked; create a new one with `proffer access join`")]
     Spent,
-    /// The public key is invalid.
     #[error("public_key: {0}")]
     PublicKey(#[from] NotAPublicKey),
 }
@@ -52,7 +49,7 @@ pub fn admit(authority: &Authority, request: &JoinRequest, now: SystemTime) -> R
         None => Kind::Master,
     };
     let join_token = JoinToken::check(&token, authority, expected_kind, now).map_err(|error| match error {
-        JoinRefusal::Ended(at) => JoinError::Ended(at),
+        JoinRefusal::Ended(at) => JoinError::Expired(at),
         other => JoinError::Token(other),
     })?;
     let response = match &request.public_key {
@@ -69,7 +66,7 @@ pub fn admit(authority: &Authority, request: &JoinRequest, now: SystemTime) -> R
         ends_ms: join_token.ends.map(milliseconds),
     });
     Ok(Admission {
-        answer: response,
+        response,
         spend,
         token: token.id,
     })
@@ -113,11 +110,11 @@ mod tests {
         };
         let key = MachineKey::generate();
         let agent = admit(&authority, &request(Kind::Agent, None, Some(key.public())), now).unwrap();
-        assert_eq!(agent.answer.certificates.len(), 2);
-        assert_eq!(agent.answer.cluster_key, None);
+        assert_eq!(agent.response.certificates.len(), 2);
+        assert_eq!(agent.response.cluster_key, None);
         assert_eq!(agent.spend.map(|spend| spend.uses_max), Some(1));
         let master = admit(&authority, &request(Kind::Master, None, None), now).unwrap();
-        assert_eq!(master.answer.cluster_key, Some(authority.to_pem()));
+        assert_eq!(master.response.cluster_key, Some(authority.to_pem()));
 
         let refused = |request: &JoinRequest| admit(&authority, request, now).unwrap_err().to_string();
         let wrong_kind = refused(&request(Kind::Agent, None, None));

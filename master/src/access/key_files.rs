@@ -46,9 +46,6 @@ impl KeyFiles {
     }
 
     /// Stages a key for rotation.
-    ///
-    /// # Errors
-    /// The file system failed.
     pub fn stage(&self, next: &Authority) -> Result<(), Error> {
         keys::write(&self.path("next"), next)?;
         faults::KEY_STAGED.pass();
@@ -56,9 +53,6 @@ impl KeyFiles {
     }
 
     /// Commits to using this key from the next start on.
-    ///
-    /// # Errors
-    /// The file system failed.
     pub fn commit(&self, new: &Authority) -> Result<(), Error> {
         keys::write(&self.path("new"), new)?;
         faults::KEY_DECIDED.pass();
@@ -82,9 +76,6 @@ impl KeyFiles {
     }
 
     /// Removes the staged and committed keys once the new key is installed.
-    ///
-    /// # Errors
-    /// The file system failed.
     pub fn finish_rotation(&self) -> Result<(), Error> {
         for path in ["next", "new"].map(|suffix| self.path(suffix)) {
             // The directory of an operator-provided key may be read-only.

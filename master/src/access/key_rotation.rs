@@ -43,16 +43,13 @@ const SLOW_PROBE_AFTER: Duration = Duration::from_secs(120);
 /// A failure to rotate the key.
 #[derive(Debug, thiserror::Error)]
 pub enum RotationError {
-    /// Only the leader can start a rotation.
     #[error("this master is not the leader")]
-    NotLeading,
-    /// Only one rotation can run at a time.
+    NotLeader,
     #[error("a key rotation is already in progress")]
     InProgress,
     /// An external CA has certified the current key.
     #[error("--ca-cert certifies the current key: replace both manually and restart with --new-key")]
     Certified,
-    /// A master cannot take part.
     #[error(
         "the master at {address} cannot accept a new key: {reason}. Rotation needs all masters, so repair or \
      remove it"
@@ -64,7 +61,6 @@ pub enum RotationError {
     /// The agent is unknown, or has already renewed its certificate.
     #[error("no certificate renewal is pending for this agent")]
     NoCertificate,
-    /// The public key is invalid.
     #[error("public_key: {0}")]
     PublicKey(#[from] NotAPublicKey),
     /// A file cannot be written.
@@ -138,7 +134,7 @@ impl Rotation {
         // Only one previous key is kept.
         if let Some(previous) = &self.keys.previous {
             let reencrypted = reencryption::reencrypt_once(previous, &self.keys.current, &self.handle).await;
-            reencrypted.ok_or(RotationError::NotLeading)?;
+            reencrypted.ok_or(RotationError::NotLeader)?;
         }
         let others = self.peer_addresses().await?;
         // A master that leads a rotation itself rejects this, so concurrent rotations cannot overwrite each other's
@@ -217,7 +213,7 @@ impl Rotation {
 
     fn check_leading(&self) -> Result<(), RotationError> {
         let is_leader = self.handle.leader().as_ref() == Some(&self.address);
-        is_leader.then_some(()).ok_or(RotationError::NotLeading)
+        is_leader.then_some(()).ok_or(RotationError::NotLeader)
     }
 
     /// Returns the addresses of the other masters, including learners.
@@ -227,7 +223,7 @@ impl Rotation {
         let masters = response
             .ok()
             .and_then(Result::ok)
-            .ok_or(RotationError::NotLeading)?
+            .ok_or(RotationError::NotLeader)?
             .masters;
         let addresses = masters.into_iter().map(|master| master.address);
         Ok(addresses.filter(|address| *address != self.address).collect())
@@ -291,7 +287,7 @@ impl Rotation {
             .await
             .ok()
             .flatten()
-            .ok_or(RotationError::NotLeading)?;
+            .ok_or(RotationError::NotLeader)?;
         let agents = view.agents().filter_map(|agent| {
             let credential = agent.credential()?.to_owned();
             Some((credential, agent.state() == AgentState::Connected))
@@ -305,7 +301,7 @@ impl Rotation {
         loop {
             let message = Box::new(MasterMessage { body: body.clone() });
             let sent = self.handle.send(Request::BroadcastToAgents(message)).await;
-            sent.map_err(|_| RotationError::NotLeading)?;
+            sent.map_err(|_| RotationError::NotLeader)?;
             sleep(NOTIFY_INTERVAL).await;
             self.check_leading()?;
             let pending_renewals = self.pending_renewals.lock();

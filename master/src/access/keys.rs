@@ -22,7 +22,6 @@ const OWNER_ONLY: u32 = 0o600;
 /// A failure to load or store the cluster key.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The file system failed.
     #[error("failed to {action} {}", path.display())]
     Io {
         action: &'static str,
@@ -39,7 +38,6 @@ pub enum Error {
         path.display()
     )]
     Missing { path: PathBuf },
-    /// The file contains the key of a different cluster.
     #[error("{} is not the key that this cluster used before: copy the file from another master of the cluster, or see \
      --new-key", path.display())]
     Foreign { path: PathBuf },
@@ -93,9 +91,6 @@ pub fn check(path: &Path, found: Option<&Authority>, expected_pin: Option<Pin>) 
 }
 
 /// Reads the key of a new cluster, or generates one if the file does not exist.
-///
-/// # Errors
-/// It cannot be read or written.
 pub fn read_or_generate(path: &Path) -> Result<Arc<Authority>, Error> {
     if let Some(authority) = read(path)? {
         return Ok(authority);
@@ -106,9 +101,6 @@ pub fn read_or_generate(path: &Path) -> Result<Arc<Authority>, Error> {
 }
 
 /// Writes a key durably.
-///
-/// # Errors
-/// The file system failed.
 pub fn write(path: &Path, authority: &Authority) -> Result<(), Error> {
     write_private(path, authority.to_pem()).map_err(io_error("write", path))
 }

@@ -90,7 +90,7 @@ fn value<'a>(authority: &Authority, headers: &'a HeaderMap) -> Option<&'a str> {
     let mut pairs = cookies
         .flat_map(|header| header.split(';'))
         .filter_map(|pair| pair.trim().split_once('='));
-    pairs.find_map(|(access, value)| (access == name).then_some(value))
+    pairs.find_map(|(key, value)| (key == name).then_some(value))
 }
 
 #[cfg(test)]

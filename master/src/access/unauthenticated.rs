@@ -22,11 +22,11 @@ impl UnauthenticatedCallers {
     pub fn note(&self, api: &'static str, address: IpAddr) {
         let now = now_ms();
         let mut callers = self.0.lock();
-        if callers.len() >= CALLERS_MAX && !callers.contains_key(&(api, address)) {
-            let oldest = callers.iter().min_by_key(|(_, last)| **last).map(|(key, _)| *key);
-            if let Some(oldest) = oldest {
-                callers.remove(&oldest);
-            }
+        if callers.len() >= CALLERS_MAX
+            && !callers.contains_key(&(api, address))
+            && let Some((&oldest, _)) = callers.iter().min_by_key(|(_, last)| **last)
+        {
+            callers.remove(&oldest);
         }
         callers.insert((api, address), now);
     }

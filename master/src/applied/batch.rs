@@ -11,7 +11,7 @@ use proffer_proto::compiled::Compiled;
 use proffer_proto::registry::change::Body;
 use proffer_proto::registry::{
     AdmitAgent, Agent, Change, Completed, Framework, Gone, Maintenance, MarkGone, Member, PutFramework, Quota,
-    RaiseLevel, RemoveFramework, SetAccess, SetPrincipals, SpendToken, SpentToken, UpdateAgent, Weight, WriteState,
+    RaiseLevel, RemoveFramework, SetPrincipals, SpendToken, SpentToken, UpdateAgent, Weight, WriteState,
 };
 use proffer_proto::v1;
 
@@ -41,69 +41,44 @@ impl<'a> Batch<'a> {
 
     /// Applies the change of the log entry `index`.
     pub(super) fn apply(&mut self, index: u64, change: &Change) -> Result<(), Error> {
-        match &change.body {
-            Some(Body::AdmitAgent(admit)) => self.admit_agent(admit),
-            Some(Body::UpdateAgent(update)) => self.update_agent(update),
-            Some(Body::MarkUnreachable(mark)) => {
-                self.modify_agent(&mark.agent_id, |agent| agent.unreachable_ms = Some(mark.at_ms))
+        let Some(body) = &change.body else { return Ok(()) };
+        match body {
+            Body::AdmitAgent(admit) => self.admit_agent(admit)?,
+            Body::UpdateAgent(update) => self.update_agent(update)?,
+            Body::MarkUnreachable(mark) => {
+                self.modify_agent(&mark.agent_id, |agent| agent.unreachable_ms = Some(mark.at_ms))?
             }
-            Some(Body::MarkReachable(mark)) => self.modify_agent(&mark.agent_id, |agent| agent.unreachable_ms = None),
-            Some(Body::SetStanding(set)) => {
-                self.modify_agent(&set.agent_id, |agent| agent.standing = Some(set.standing))
+            Body::MarkReachable(mark) => self.modify_agent(&mark.agent_id, |agent| agent.unreachable_ms = None)?,
+            Body::SetStanding(set) => self.modify_agent(&set.agent_id, |agent| agent.standing = Some(set.standing))?,
+            Body::SetLayout(set) => {
+                self.modify_agent(&set.agent_id, |agent| agent.layout = Some(set.layout.clone()))?
             }
-            Some(Body::SetLayout(set)) => {
-                self.modify_agent(&set.agent_id, |agent| agent.layout = Some(set.layout.clone()))
-            }
-            Some(Body::SetMaintenance(set)) => {
-                self.set_maintenance(&set.maintenance);
-                Ok(())
-            }
-            Some(Body::SetQuotas(set)) => {
-                set.quotas.iter().for_each(|quota| self.set_quota(quota));
-                Ok(())
-            }
-            Some(Body::SetWeights(set)) => {
-                set.weights.iter().for_each(|weight| self.set_weight(weight));
-                Ok(())
-            }
-            Some(Body::SetAccess(set)) => {
-                self.set_access(set);
-                Ok(())
-            }
-            Some(Body::SetPrincipals(set)) => {
-                self.set_principals(set);
-                Ok(())
-            }
-            Some(Body::SpendToken(spend)) => self.spend_token(spend),
-            Some(Body::RevokeCredential(revoke)) => {
-                self.revoke(Some(&revoke.credential));
-                Ok(())
-            }
-            Some(Body::MarkGone(mark)) => self.mark_gone(index, mark),
-            Some(Body::RemoveAgent(remove)) => {
-                self.delete(keys::agent(&remove.agent_id));
-                Ok(())
-            }
-            Some(Body::PutFramework(put)) => self.put_framework(put),
-            Some(Body::FrameworkDisconnected(disconnect)) => {
-                self.set_deadline(&disconnect.framework_id, Some(disconnect.deadline_ms))
-            }
-            Some(Body::FrameworkConnected(reconnect)) => self.set_deadline(&reconnect.framework_id, None),
-            Some(Body::RemoveFramework(remove)) => self.remove_framework(index, remove),
-            Some(Body::ForgetCompleted(forget)) => {
+            Body::SetMaintenance(set) => self.set_maintenance(&set.maintenance),
+            Body::SetQuotas(set) => set.quotas.iter().for_each(|quota| self.set_quota(quota)),
+            Body::SetWeights(set) => set.weights.iter().for_each(|weight| self.set_weight(weight)),
+            Body::SetAccess(set) => self.put_if(set.access.closed(), keys::ACCESS.to_vec(), &set.access),
+            Body::SetPrincipals(set) => self.set_principals(set),
+            Body::SpendToken(spend) => self.spend_token(spend)?,
+            Body::RevokeCredential(revoke) => self.revoke(Some(&revoke.credential)),
+            Body::MarkGone(mark) => self.mark_gone(index, mark)?,
+            Body::RemoveAgent(remove) => self.delete(keys::agent(&remove.agent_id)),
+            Body::PutFramework(put) => self.put_framework(put)?,
+            Body::FrameworkDisconnected(change) => self.set_deadline(&change.framework_id, Some(change.deadline_ms))?,
+            Body::FrameworkConnected(change) => self.set_deadline(&change.framework_id, None)?,
+            Body::RemoveFramework(remove) => self.remove_framework(index, remove)?,
+            Body::ForgetCompleted(forget) => {
                 forget
                     .framework_ids
                     .iter()
                     .for_each(|id| self.delete(keys::completed(id)));
                 forget.gone_agent_ids.iter().for_each(|id| self.delete(keys::gone(id)));
-                Ok(())
             }
-            Some(Body::PutMember(put)) => self.put_member(&put.member),
-            Some(Body::RemoveMember(remove)) => self.remove_member(index, remove.id),
-            Some(Body::RaiseLevel(raise)) => self.raise_level(raise),
-            Some(Body::WriteState(write)) => self.write_state(index, write),
-            None => Ok(()),
+            Body::PutMember(put) => self.put_member(&put.member)?,
+            Body::RemoveMember(remove) => self.remove_member(index, remove.id)?,
+            Body::RaiseLevel(raise) => self.raise_level(raise)?,
+            Body::WriteState(write) => self.write_state(index, write)?,
         }
+        Ok(())
     }
 
     fn admit_agent(&mut self, admit: &AdmitAgent) -> Result<(), Error> {
@@ -152,14 +127,6 @@ impl<'a> Batch<'a> {
         }
     }
 
-    fn set_access(&mut self, set: &SetAccess) {
-        if set.access.closed() {
-            self.put(keys::ACCESS.to_vec(), &set.access);
-        } else {
-            self.delete(keys::ACCESS.to_vec());
-        }
-    }
-
     fn set_principals(&mut self, set: &SetPrincipals) {
         set.removed.iter().for_each(|name| self.delete(keys::principal(name)));
         for principal in &set.principals {
@@ -198,29 +165,17 @@ impl<'a> Batch<'a> {
     }
 
     fn set_maintenance(&mut self, maintenance: &Maintenance) {
-        if *maintenance == Maintenance::default() {
-            self.delete(keys::MAINTENANCE.to_vec());
-        } else {
-            self.put(keys::MAINTENANCE.to_vec(), maintenance);
-        }
+        let is_set = *maintenance != Maintenance::default();
+        self.put_if(is_set, keys::MAINTENANCE.to_vec(), maintenance);
     }
 
     fn set_quota(&mut self, quota: &Quota) {
-        let key = keys::quota(&quota.role);
-        if quota.guarantees.is_empty() && quota.limits.is_empty() {
-            self.delete(key);
-        } else {
-            self.put(key, quota);
-        }
+        let is_set = !quota.guarantees.is_empty() || !quota.limits.is_empty();
+        self.put_if(is_set, keys::quota(&quota.role), quota);
     }
 
     fn set_weight(&mut self, weight: &Weight) {
-        let key = keys::weight(&weight.role);
-        if weight.thousandths == WEIGHT_DEFAULT {
-            self.delete(key);
-        } else {
-            self.put(key, weight);
-        }
+        self.put_if(weight.thousandths != WEIGHT_DEFAULT, keys::weight(&weight.role), weight);
     }
 
     fn put_framework(&mut self, put: &PutFramework) -> Result<(), Error> {
@@ -336,6 +291,14 @@ impl<'a> Batch<'a> {
 
     fn put(&mut self, key: Vec<u8>, message: &impl Compiled) {
         self.writes.insert(key, Write::Record(message.encoded()));
+    }
+
+    /// Stores a setting, or deletes its record if it is not set.
+    fn put_if(&mut self, is_set: bool, key: Vec<u8>, message: &impl Compiled) {
+        match is_set {
+            true => self.put(key, message),
+            false => self.delete(key),
+        }
     }
 
     fn put_ordered(&mut self, key: Vec<u8>, order: u64, message: &impl Compiled) {

@@ -93,8 +93,5 @@ pub(super) fn number(key: &[u8]) -> Option<u64> {
 }
 
 fn encode(kind: u8, id: &[u8]) -> Vec<u8> {
-    let mut key = Vec::with_capacity(id.len() + 1);
-    key.push(kind);
-    key.extend_from_slice(id);
-    key
+    [&[kind], id].concat()
 }

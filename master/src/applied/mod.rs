@@ -69,7 +69,6 @@ pub enum Error {
     Sled(#[from] sled::Error),
     #[error("the registry cache's database (sled) panicked")]
     Panicked,
-    /// The files could not be read, removed or created.
     #[error("failed to access the registry cache files")]
     Io(#[from] io::Error),
     /// The cache is missing or inconsistent.
@@ -111,9 +110,6 @@ impl AppliedRegistry {
     }
 
     /// Discards the cache and writes the registry as of `index`.
-    ///
-    /// # Errors
-    /// The disk or sled failed.
     pub fn rebuild(directory: &Path, registry: &Registry, index: u64) -> Result<Self, Error> {
         remove(directory)?;
         catch_panic(|| {
@@ -137,9 +133,6 @@ impl AppliedRegistry {
     }
 
     /// Applies one committed change.
-    ///
-    /// # Errors
-    /// sled failed.
     pub fn apply(&mut self, index: u64, change: &Change) -> Result<(), Error> {
         self.apply_each(std::iter::once((index, change)))
     }
@@ -171,9 +164,6 @@ impl AppliedRegistry {
     }
 
     /// Flushes sled's buffers to disk.
-    ///
-    /// # Errors
-    /// sled failed.
     pub fn flush(&mut self) -> Result<(), Error> {
         catch_panic(|| {
             self.db.flush()?;
@@ -199,7 +189,7 @@ impl AppliedRegistry {
                 continue;
             }
             computed.add(&key, &value);
-            contents.take(&key, &value, &values)?;
+            contents.add(&key, &value, &values)?;
         }
         let summary = stored.ok_or(Error::Unusable("the cache has no summary record"))?;
         computed.applied = summary.applied;
@@ -277,7 +267,7 @@ struct Contents {
 
 impl Contents {
     /// Adds one record. Records arrive in key order.
-    fn take(&mut self, key: &[u8], value: &[u8], values: &ValueStore) -> Result<(), Error> {
+    fn add(&mut self, key: &[u8], value: &[u8], values: &ValueStore) -> Result<(), Error> {
         let bad_key = Error::Unusable("a cache record has an invalid key");
         match key.first() {
             Some(&keys::AGENT) => self.registry.agents.push(decode::<Agent>(value)?),
@@ -346,9 +336,6 @@ impl Contents {
 }
 
 /// Removes the files of an applied registry.
-///
-/// # Errors
-/// They cannot be removed.
 pub fn remove(directory: &Path) -> Result<(), Error> {
     for directory in [directory, &values::directory(directory)] {
         if directory.exists() {
@@ -360,7 +347,7 @@ pub fn remove(directory: &Path) -> Result<(), Error> {
 
 /// Returns the writes for a complete registry.
 fn all_records(registry: &Registry) -> impl Iterator<Item = (Vec<u8>, Write)> {
-    let record = |message: Vec<u8>| Write::Record(message);
+    let record = Write::Record;
     let agents = registry.agents.iter().filter_map(move |agent| {
         let id = agent.info.id.as_ref()?;
         Some((keys::agent(id), record(agent.encoded())))

@@ -8,10 +8,8 @@ use crate::peers::PROTOCOL;
 /// A reason why the group is not formed yet.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum Blocker {
-    /// A peer is unreachable.
     #[error("waiting for the master at {peer}, which is not reachable yet")]
     Missing { peer: String },
-    /// A master has a different peer list.
     #[error("the master at {peer} was started with --peers {}, this one with --peers {}: all masters need \
          the same list", theirs.join(","), ours.join(","))]
     List {
@@ -19,7 +17,6 @@ pub enum Blocker {
         theirs: Vec<String>,
         ours: Vec<String>,
     },
-    /// A master has a different cluster name.
     #[error(
         "the master at {peer} was started with --cluster {theirs}, this one with --cluster {ours}: all \
          masters need the same name"
@@ -45,7 +42,6 @@ pub enum Blocker {
         /// The address that it advertises.
         advertised: String,
     },
-    /// Two masters have the same id.
     #[error(
         "the masters at {peer} and {other} have the same id {member}, so one has a copy of the other's \
          work directory: empty one of the two"
@@ -57,7 +53,6 @@ pub enum Blocker {
         other: String,
         member: u64,
     },
-    /// A master uses a different protocol version.
     #[error(
         "the master at {peer} uses peer protocol version {theirs}, this one version {}: run the same \
          release on both",

@@ -19,7 +19,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// A permanent rejection of the join token.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the master at {address} rejected the join token: {reason}")]
-pub struct Refused {
+pub struct TokenRejected {
     pub address: String,
     pub reason: String,
 }
@@ -34,13 +34,13 @@ pub async fn fetch_key(
     token: String,
     pin: Pin,
     blockers: watch::Sender<Vec<String>>,
-) -> Result<Authority, Refused> {
+) -> Result<Authority, TokenRejected> {
     let mut search = LeaderSearch::new(addresses, SearchPolicy::LOW_LOAD);
     loop {
         let address = search.next_candidate();
         let (delay, problem) = match request_key(&dial, &address, &token, pin).await {
             Ok(authority) => return Ok(authority),
-            Err(FetchError::Refused(reason)) => return Err(Refused { address, reason }),
+            Err(FetchError::Rejected(reason)) => return Err(TokenRejected { address, reason }),
             Err(FetchError::Redirect(leader)) => {
                 let problem =
                     format!("the master at {address} redirects to the leader {leader}, which is not responding yet");
@@ -63,7 +63,7 @@ pub async fn fetch_key(
 }
 
 enum FetchError {
-    Refused(String),
+    Rejected(String),
     Redirect(String),
     Transient(String),
 }
@@ -80,7 +80,7 @@ async fn request_key(dial: &Dial, address: &str, token: &str, pin: Pin) -> Resul
     let response = response.map_err(|status| classify_error(&status))?.into_inner();
     let authority = response.cluster_key.and_then(|key| Authority::from_pem(&key).ok());
     authority.filter(|authority| authority.pin() == pin).ok_or_else(|| {
-        FetchError::Refused("the master's response does not contain the key that the token names".to_owned())
+        FetchError::Rejected("the master's response does not contain the key that the token names".to_owned())
     })
 }
 
@@ -89,7 +89,7 @@ fn classify_error(status: &Status) -> FetchError {
     match (status.code(), leader) {
         (_, Some(leader)) if !leader.is_empty() => FetchError::Redirect(leader.to_owned()),
         (Code::Unauthenticated | Code::InvalidArgument | Code::FailedPrecondition, _) => {
-            FetchError::Refused(status.message().to_owned())
+            FetchError::Rejected(status.message().to_owned())
         }
         _ => FetchError::Transient(reason_of(status)),
     }

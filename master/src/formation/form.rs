@@ -91,13 +91,19 @@ pub async fn form(
             for effect in std::mem::take(&mut effects) {
                 match effect {
                     Effect::Write(founding) => {
-                        directory = write(directory, founding).await?;
+                        let Founding {
+                            cluster_id,
+                            cluster,
+                            members,
+                            ..
+                        } = founding;
+                        directory = write(directory, move |directory| {
+                            directory.found(&cluster_id, &cluster, &members)
+                        })
+                        .await?;
                         formation.step(Input::Written, &mut effects);
                     }
-                    Effect::Answer {
-                        ticket,
-                        refusal: rejection,
-                    } => answer(replies.remove(&ticket), rejection),
+                    Effect::Reply { ticket, rejection } => send_reply(replies.remove(&ticket), rejection),
                     Effect::Report(blocker) if blocker.is_error() => tracing::error!("{blocker}"),
                     Effect::Report(blocker) => tracing::info!("{blocker}"),
                     Effect::Formed { founding, founder } => formed = Some((founding, founder)),
@@ -118,18 +124,19 @@ pub async fn form(
     }
 }
 
-async fn write(mut directory: WorkDirectory, founding: Founding) -> Result<WorkDirectory, work_directory::Error> {
-    let writing = tokio::task::spawn_blocking(move || {
-        directory.found(&founding.cluster_id, &founding.cluster, &founding.members)?;
-        Ok(directory)
-    });
+/// Changes the work directory on a blocking thread.
+pub(super) async fn write(
+    mut directory: WorkDirectory,
+    change: impl FnOnce(&mut WorkDirectory) -> Result<(), work_directory::Error> + Send + 'static,
+) -> Result<WorkDirectory, work_directory::Error> {
+    let writing = tokio::task::spawn_blocking(move || change(&mut directory).map(|()| directory));
     match writing.await {
         Ok(result) => result,
         Err(error) => std::panic::resume_unwind(error.into_panic()),
     }
 }
 
-fn answer(reply: Option<oneshot::Sender<Founded>>, rejection: Option<String>) {
+fn send_reply(reply: Option<oneshot::Sender<Founded>>, rejection: Option<String>) {
     if let Some(rejection) = &rejection {
         tracing::error!(
             refusal = rejection,

@@ -20,7 +20,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// # Errors
 /// The work directory cannot be written.
 pub async fn join(
-    mut directory: WorkDirectory,
+    directory: WorkDirectory,
     me: Introduction,
     addresses: Vec<String>,
     dial: Dial,
@@ -53,14 +53,7 @@ pub async fn join(
         if is_redirect && delay.is_zero() {
             continue;
         }
-        let is_new = blockers.send_if_modified(|current| {
-            let is_new = !current.contains(&problem);
-            if is_new {
-                *current = vec![problem.clone()];
-            }
-            is_new
-        });
-        if is_new {
+        if blockers.send_replace(vec![problem.clone()]) != [problem.clone()] {
             tracing::warn!(problem, "this master has not joined yet; retrying");
         }
         tokio::time::sleep(delay).await;
@@ -74,14 +67,7 @@ pub async fn join(
         "joined as a non-voting learner; once it has caught up, promote it with `proffer masters add {}`",
         me.address
     );
-    let writing = tokio::task::spawn_blocking(move || {
-        directory.join(&cluster_id, &cluster)?;
-        Ok(directory)
-    });
-    match writing.await {
-        Ok(result) => result,
-        Err(error) => std::panic::resume_unwind(error.into_panic()),
-    }
+    super::form::write(directory, move |directory| directory.join(&cluster_id, &cluster)).await
 }
 
 async fn request_join(dial: &Dial, address: &str, me: &Introduction) -> Result<join_answer::Body, String> {
@@ -101,10 +87,6 @@ pub(crate) fn introduction(me: &proffer_proto::registry::Member) -> Introduction
         address: me.address.clone(),
         level: me.level,
         version: me.version.clone(),
-        cluster_id: None,
-        cluster: None,
-        leader: None,
-        peers: Vec::new(),
-        pin: None,
+        ..Introduction::default()
     }
 }

@@ -22,7 +22,7 @@ mod state_machine;
 mod tests;
 
 pub use blocker::Blocker;
-pub use fetch_key::{Refused, fetch_key};
+pub use fetch_key::{TokenRejected, fetch_key};
 pub use form::{Forming, PeerCall, announce, form};
 pub use founding::check;
 pub(crate) use join::introduction;

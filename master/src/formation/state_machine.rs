@@ -53,11 +53,11 @@ pub enum Effect {
     /// Write the initial configuration durably, then feed back [`Input::Written`].
     Write(Founding),
     /// Reply to an announcement.
-    Answer {
+    Reply {
         /// The announcement's ticket.
         ticket: u64,
         /// The reason, if it is rejected.
-        refusal: Option<String>,
+        rejection: Option<String>,
     },
     /// Log a blocker.
     Report(Blocker),
@@ -284,9 +284,9 @@ impl Formation {
     }
 
     fn handle_founding(&mut self, announced: Founding, ticket: u64, effects: &mut Vec<Effect>) {
-        let reject = |rejection| Effect::Answer {
+        let reject = |rejection| Effect::Reply {
             ticket,
-            refusal: Some(rejection),
+            rejection: Some(rejection),
         };
         if let Err(problem) = founding::check(&announced, self.me.id) {
             effects.push(reject(problem));
@@ -304,7 +304,10 @@ impl Formation {
             }
             State::Writing { founding, tickets, .. } if *founding == announced => tickets.push(ticket),
             State::Writing { founding, .. } => effects.push(reject_other_cluster(&founding.cluster_id)),
-            State::Formed(founding) if *founding == announced => effects.push(Effect::Answer { ticket, refusal: None }),
+            State::Formed(founding) if *founding == announced => effects.push(Effect::Reply {
+                ticket,
+                rejection: None,
+            }),
             State::Formed(founding) => effects.push(reject_other_cluster(&founding.cluster_id)),
         }
     }
@@ -319,7 +322,10 @@ impl Formation {
             return;
         };
         let (founding, founder) = (founding.clone(), *founder);
-        let answers = tickets.iter().map(|&ticket| Effect::Answer { ticket, refusal: None });
+        let answers = tickets.iter().map(|&ticket| Effect::Reply {
+            ticket,
+            rejection: None,
+        });
         effects.extend(answers);
         self.state = State::Formed(founding.clone());
         effects.push(Effect::Formed { founding, founder });

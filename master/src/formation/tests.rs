@@ -56,7 +56,7 @@ fn line(effect: &Effect) -> String {
     };
     match effect {
         Effect::Write(founding) => format!("write {}", ids(founding)),
-        Effect::Answer { ticket, refusal } => format!("answer {ticket} {}", refusal.as_deref().unwrap_or("yes")),
+        Effect::Reply { ticket, rejection } => format!("answer {ticket} {}", rejection.as_deref().unwrap_or("yes")),
         Effect::Report(blocker) => format!("tell {blocker}"),
         Effect::Formed { founding, founder } => {
             format!(
@@ -394,9 +394,9 @@ impl Group {
                 Effect::Formed { founding, .. } => {
                     assert_eq!(place.formed.as_ref(), Some(&founding), "formed before it is durable");
                 }
-                Effect::Answer { ticket, refusal } => {
+                Effect::Reply { ticket, rejection } => {
                     let durable = place.formed.is_some();
-                    assert_eq!(refusal.is_none(), durable, "answered {ticket} with {refusal:?}");
+                    assert_eq!(rejection.is_none(), durable, "answered {ticket} with {rejection:?}");
                 }
                 Effect::Report(_) => {}
             }

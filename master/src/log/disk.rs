@@ -43,9 +43,6 @@ pub struct Directory {
 
 impl Directory {
     /// Opens the directory, and creates it if it is missing.
-    ///
-    /// # Errors
-    /// The directory cannot be created.
     pub fn create(path: &Path) -> io::Result<Self> {
         if !path.is_dir() {
             modes::create_directory(path, modes::PRIVATE_DIRECTORY)?;

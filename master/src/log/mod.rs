@@ -52,22 +52,15 @@ pub struct Recovered {
 pub trait LogStore: Send {
     /// Writes the batches atomically and in order, with one write and one sync. After an error the state on disk is
     /// unknown, so all further writes fail.
-    ///
-    /// # Errors
-    /// The disk failed.
     fn append(&mut self, batches: &[Batch<'_>]) -> Result<(), Error>;
 
     /// Removes the entries that a durable snapshot covers. A snapshot older than the log's current one is ignored.
-    ///
-    /// # Errors
-    /// The disk failed.
     fn compact(&mut self, snapshot: Position, snapshot_bytes: u64) -> Result<(), Error>;
 }
 
 /// A failure to read or write the log.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A disk operation failed.
     #[error("failed to {action} {name} of the raft log")]
     Io {
         action: &'static str,
@@ -88,7 +81,6 @@ pub enum Error {
         /// The missing part.
         problem: String,
     },
-    /// An earlier write failed.
     #[error("the raft log rejects writes because an earlier write failed")]
     Failed,
 }

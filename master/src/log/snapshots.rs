@@ -27,7 +27,6 @@ pub struct Snapshots {
 /// A failure to write or read a snapshot.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The disk failed.
     #[error("failed to {action} snapshot {}", path.display())]
     Io {
         action: &'static str,
@@ -41,18 +40,12 @@ pub enum Error {
 
 impl Snapshots {
     /// Opens the directory, and creates it if it is missing.
-    ///
-    /// # Errors
-    /// The directory cannot be created.
     pub fn create(directory: PathBuf) -> io::Result<Self> {
         modes::create_directory(&directory, modes::PRIVATE_DIRECTORY)?;
         Ok(Self { directory })
     }
 
     /// Writes a snapshot durably.
-    ///
-    /// # Errors
-    /// The disk failed.
     pub fn save(&self, snapshot: &Snapshot) -> Result<(), Error> {
         let path = self.path(position(snapshot));
         self.write(&path, snapshot).map_err(|source| Error::Io {
@@ -68,24 +61,21 @@ impl Snapshots {
     /// The snapshot is missing or corrupt, or the disk failed.
     pub fn load(&self, position: Position) -> Result<Snapshot, Error> {
         let path = self.path(position);
-        let bytes = match fs::read(&path) {
-            Ok(bytes) => bytes,
-            Err(source) if source.kind() == io::ErrorKind::NotFound => {
-                let problem = "the snapshot file is missing";
-                return Err(Error::Damaged { path, problem });
-            }
-            Err(source) => {
-                let action = "read";
-                return Err(Error::Io { action, path, source });
-            }
-        };
-        let snapshot = decode(&bytes).map_err(|problem| Error::Damaged {
+        let damaged = |problem| Error::Damaged {
             path: path.clone(),
             problem,
+        };
+        let bytes = fs::read(&path).map_err(|source| match source.kind() {
+            io::ErrorKind::NotFound => damaged("the snapshot file is missing"),
+            _ => Error::Io {
+                action: "read",
+                path: path.clone(),
+                source,
+            },
         })?;
+        let snapshot = decode(&bytes).map_err(damaged)?;
         if proffer_replication::position(&snapshot) != position {
-            let problem = "the snapshot's index and term do not match its file name";
-            return Err(Error::Damaged { path, problem });
+            return Err(damaged("the snapshot's index and term do not match its file name"));
         }
         Ok(snapshot)
     }

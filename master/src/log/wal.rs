@@ -102,9 +102,6 @@ impl<D: Disk> Wal<D> {
     }
 
     /// Returns true if the disk has a log, even a corrupt one.
-    ///
-    /// # Errors
-    /// The disk failed.
     pub fn exists(disk: &D) -> Result<bool, Error> {
         let names = disk.list().map_err(io_error("list", "the directory"))?;
         Ok(names.iter().any(|name| segment::sequence_of(name).is_some()))

@@ -38,10 +38,8 @@ const LATENCY_BUCKETS: [f64; 12] = [
 /// A fatal write failure.
 #[derive(Debug, thiserror::Error)]
 pub enum WriteError {
-    /// The log failed.
     #[error("failed to write the raft log. {ADVICE}")]
     Log(#[from] super::Error),
-    /// A snapshot failed.
     #[error("failed to save the registry snapshot. {ADVICE}")]
     Snapshot(#[from] snapshots::Error),
 }

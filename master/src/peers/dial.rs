@@ -43,7 +43,6 @@ pub enum ConnectError {
     /// The keys differ, shortly after a key rotation step.
     #[error("one of the two masters has not installed the new cluster key yet")]
     KeyRotating,
-    /// The connection attempt timed out.
     #[error("connection timed out")]
     Timeout,
     /// Any other failure, with its causes.
@@ -144,7 +143,7 @@ impl Dial {
     async fn stream(&self, uri: Uri) -> io::Result<Stream> {
         let plain = (self.open)(uri.clone()).await?;
         let Some(connector) = &self.tls else { return Ok(plain) };
-        match shake_hands(plain, connector).await {
+        match tls_handshake(plain, connector).await {
             Err(error) if client::speaks_no_tls(&error) => {
                 tracing::debug!(%uri, "peer has no `cluster.key`; falling back to plaintext");
                 (self.open)(uri).await
@@ -212,7 +211,7 @@ impl Dial {
                 let connector = dial
                     .tls
                     .ok_or_else(|| io::Error::other("TLS is required, but there is no join token or cluster key"))?;
-                shake_hands((dial.open)(uri).await?, &connector).await
+                tls_handshake((dial.open)(uri).await?, &connector).await
             }
         };
         Ok(channel(address, connector).await?)
@@ -238,7 +237,7 @@ where
     }
 }
 
-async fn shake_hands(stream: Stream, connector: &Connector) -> io::Result<Stream> {
+async fn tls_handshake(stream: Stream, connector: &Connector) -> io::Result<Stream> {
     let stream = connector.handshake(TokioIo::new(stream)).await?;
     Ok(Box::new(TokioIo::new(stream)))
 }

@@ -28,8 +28,7 @@ impl LocalMember {
             cluster_id: Some(self.cluster_id.clone()),
             cluster: Some(self.cluster.clone()),
             leader,
-            peers: Vec::new(),
-            pin: None,
+            ..Introduction::default()
         }
     }
 }

@@ -36,7 +36,7 @@ enum Disconnect {
     /// The connection failed.
     Broken(String),
     /// The peer rejected this master's messages.
-    Refused(String),
+    Rejected(String),
     /// The peer belongs to another cluster, so nothing was sent.
     OtherCluster,
 }
@@ -133,7 +133,7 @@ impl Outgoing {
         let member = self.id;
         match &disconnect {
             Disconnect::Moved => tracing::info!(member, address, "peer's address changed"),
-            Disconnect::Refused(reason) if self.shared.book.is_first_occurrence(reason) => {
+            Disconnect::Rejected(reason) if self.shared.book.is_first_occurrence(reason) => {
                 tracing::error!(member, address, reason, "peer rejects this master's messages");
             }
             Disconnect::OtherCluster
@@ -150,7 +150,7 @@ impl Outgoing {
                 tracing::warn!(member, address, reason, "peer is unreachable");
                 self.is_logged = true;
             }
-            Disconnect::Refused(reason) | Disconnect::Broken(reason) => {
+            Disconnect::Rejected(reason) | Disconnect::Broken(reason) => {
                 tracing::debug!(member, address, reason, "peer is still unreachable")
             }
         }
@@ -162,10 +162,10 @@ impl Outgoing {
 
 fn disconnect_reason(response: Result<Option<String>, Status>) -> Disconnect {
     match response {
-        Ok(Some(refusal)) => Disconnect::Refused(refusal),
+        Ok(Some(refusal)) => Disconnect::Rejected(refusal),
         Ok(None) => Disconnect::Broken("the peer closed the stream".to_owned()),
         Err(status) if status.code() == tonic::Code::InvalidArgument => {
-            Disconnect::Refused(status.message().to_owned())
+            Disconnect::Rejected(status.message().to_owned())
         }
         Err(status) => Disconnect::Broken(dial::reason_of(&status)),
     }

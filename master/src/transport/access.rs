@@ -25,30 +25,15 @@ const TOO_LONG: &str = "keys: too long for a token, or the cluster has no key; a
 
 #[derive(Debug)]
 pub(super) struct Service {
-    handle: Handle,
-    unauthenticated_callers: UnauthenticatedCallers,
+    pub(super) handle: Handle,
+    pub(super) unauthenticated_callers: UnauthenticatedCallers,
     /// `None` without a cluster key, in which case no tokens are issued.
-    authority: Option<Arc<Authority>>,
-    agents: AgentTokens,
-    codes: LoginCodes,
+    pub(super) authority: Option<Arc<Authority>>,
+    pub(super) agents: AgentTokens,
+    pub(super) codes: LoginCodes,
 }
 
 impl Service {
-    pub(super) fn new(
-        handle: Handle,
-        unauthenticated_callers: UnauthenticatedCallers,
-        authority: Option<Arc<Authority>>,
-        codes: LoginCodes,
-    ) -> Self {
-        Self {
-            agents: AgentTokens::new(handle.clone(), authority.clone()),
-            handle,
-            unauthenticated_callers,
-            authority,
-            codes,
-        }
-    }
-
     /// Lists the agents whose certificates were signed by a previous key.
     async fn outdated(&self) -> Vec<OutdatedAgent> {
         let (Some(authority), Ok(Some(view))) = (&self.authority, self.handle.view().await) else {
@@ -92,7 +77,7 @@ impl Access for Service {
             reply,
         };
         let Answer::Access(mut answer) = status::ask(&self.handle, call).await? else {
-            return Err(Status::internal("internal error: unexpected response to this call"));
+            return Err(status::unexpected());
         };
         match &mut answer.body {
             Some(answer::Body::Me(me)) => {

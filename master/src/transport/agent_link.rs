@@ -21,7 +21,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::client_certificate::Caller;
+use super::client_certificate::Peer;
 use super::encoded_stream::{self, Placeholder};
 use super::status;
 use crate::driver::{self, ClosedStream, Handle, QUEUED_PER_AGENT_MAX};
@@ -63,9 +63,9 @@ impl AgentLink for Service {
         if leader.as_ref() != Some(&self.address) {
             return Err(status::not_leader(leader));
         }
-        let caller = request.extensions().get::<Caller>();
+        let caller = request.extensions().get::<Peer>();
         let address = caller.map_or_else(String::new, |caller| caller.address.to_string());
-        let credential = caller.and_then(Caller::credential).map(str::to_owned);
+        let credential = caller.and_then(Peer::credential).map(str::to_owned);
         let connection = self.handle.new_connection();
         let (close_sender, closed) = oneshot::channel::<()>();
         let handle = self.handle.clone();

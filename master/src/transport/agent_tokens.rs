@@ -51,7 +51,7 @@ impl AgentTokens {
             _ => None,
         };
         let Some(answer::Body::Pass(grant)) = response else {
-            return Err(Status::internal("internal error: unexpected response to this call"));
+            return Err(status::unexpected());
         };
         let issued = issue(self.authority.as_deref(), name, &pass_request, grant);
         issued.ok_or_else(|| Status::invalid_argument(TOO_LONG))

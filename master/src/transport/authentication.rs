@@ -27,7 +27,7 @@ use proffer_proto::metadata::CLUSTER;
 use serde_json::json;
 use tonic::Status;
 
-use super::client_certificate::Caller as Peer;
+use super::client_certificate::Peer;
 use super::operator_http::forward::FORWARDED_FOR;
 use super::plaintext::PlaintextPolicy;
 use super::ui::login;
@@ -93,7 +93,7 @@ pub(super) async fn authenticate_request(
         .is_some_and(|peer| !state.plaintext.allows(peer, access.is_closed()))
         && !is_health_check(request.uri().path())
     {
-        return state.plaintext.refuse(&request);
+        return state.plaintext.reject(&request);
     }
     let owner = match state.authenticate_headers(request.uri().path(), request.headers(), access.is_closed()) {
         Ok(Some(owner)) => owner,
@@ -136,7 +136,7 @@ pub(super) async fn authenticate_request(
     {
         state.unauthenticated_callers.note(label, *address);
     }
-    let (address, caller) = (request.uri().clone(), owner.caller.clone());
+    let (uri, caller) = (request.uri().clone(), owner.caller.clone());
     // A master that forwards a request reports the client's address.
     let forwarded_for = request.headers().get(FORWARDED_FOR).filter(|_| is_machine).cloned();
     let client_address = move || match forwarded_for
@@ -153,7 +153,7 @@ pub(super) async fn authenticate_request(
             return match is_grpc(request.headers()) {
                 true => status::of_refusal(&rejection).into_http(),
                 false if is_page(request.uri().path()) => login::forbidden(request.headers(), &rejection),
-                false => error_responses::refused(&rejection),
+                false => error_responses::rejected(&rejection),
             };
         }
         request.extensions_mut().insert(owner);
@@ -161,7 +161,7 @@ pub(super) async fn authenticate_request(
     };
     state
         .audit
-        .record_request(&caller, client_address, address.path(), handler)
+        .record_request(&caller, client_address, uri.path(), handler)
         .await
 }
 
@@ -281,7 +281,7 @@ fn unauthorized(headers: &HeaderMap, text: &str) -> Response {
     if is_grpc(headers) {
         return Status::unauthenticated(text).into_http();
     }
-    let mut response = error_responses::refused(&Refusal::new(StatusCode::UNAUTHORIZED, text));
+    let mut response = error_responses::rejected(&Refusal::new(StatusCode::UNAUTHORIZED, text));
     let scheme = HeaderValue::from_static("Basic realm=\"proffer\"");
     response.headers_mut().insert(WWW_AUTHENTICATE, scheme);
     response

@@ -19,14 +19,8 @@ const PIECE_BYTES: usize = 1 << 20;
 
 #[derive(Debug)]
 pub(super) struct Service {
-    handle: Handle,
-    me: LocalMember,
-}
-
-impl Service {
-    pub(super) fn new(handle: Handle, me: LocalMember) -> Self {
-        Self { handle, me }
-    }
+    pub(super) handle: Handle,
+    pub(super) me: LocalMember,
 }
 
 /// An iterator over the chunks of a backup file.

@@ -18,7 +18,7 @@ use crate::driver::Handle;
 
 /// The peer of a connection, available as an extension of every request.
 #[derive(Debug, Clone)]
-pub(crate) struct Caller {
+pub(crate) struct Peer {
     pub(crate) address: SocketAddr,
     /// True if the connection uses TLS.
     pub(crate) is_encrypted: bool,
@@ -26,7 +26,7 @@ pub(crate) struct Caller {
     pub(crate) machine: Option<Machine>,
 }
 
-impl Caller {
+impl Peer {
     /// Returns the certificate id, if the peer is an agent with a certificate.
     pub(crate) fn credential(&self) -> Option<&str> {
         match &self.machine {
@@ -34,6 +34,11 @@ impl Caller {
             _ => None,
         }
     }
+}
+
+/// Returns the machine that the client certificate of a gRPC request identifies.
+pub(super) fn machine<T>(request: &tonic::Request<T>) -> Option<&Machine> {
+    request.extensions().get::<Peer>()?.machine.as_ref()
 }
 
 /// The gRPC paths that machines call.
@@ -66,8 +71,8 @@ fn check_membership(machine: &Machine, handle: &Handle) -> Result<(), &'static s
 /// Middleware that rejects a machine whose certificate does not allow the call, before the request body is read.
 /// `handle` is `None` while the group is still forming, and revocation is then not checked.
 pub(super) async fn guard(State(handle): State<Option<Handle>>, request: Request, next: Next) -> Response {
-    let caller = request.extensions().get::<Caller>();
-    let Some(machine) = caller.and_then(|caller| caller.machine.as_ref()) else {
+    let peer = request.extensions().get::<Peer>();
+    let Some(machine) = peer.and_then(|peer| peer.machine.as_ref()) else {
         return next.run(request).await;
     };
     let checked = check_service(machine, request.uri().path()).and_then(|()| {

@@ -11,39 +11,33 @@ use proffer_proto::access::{JoinAnswer, JoinRequest};
 use proffer_proto::api::joining_server::Joining;
 use tonic::{Request, Response, Status};
 
-use super::client_certificate::Caller;
+use super::client_certificate::Peer;
 use super::status;
 use crate::access::join::{JoinError, admit};
 use crate::driver::{self, Handle, SpendError};
 
 #[derive(Debug)]
 pub(super) struct Service {
-    handle: Handle,
+    pub(super) handle: Handle,
     /// `None` without a cluster key, in which case no token is valid.
-    authority: Option<Arc<Authority>>,
-}
-
-impl Service {
-    pub(super) fn new(handle: Handle, authority: Option<Arc<Authority>>) -> Self {
-        Self { handle, authority }
-    }
+    pub(super) authority: Option<Arc<Authority>>,
 }
 
 #[tonic::async_trait]
 impl Joining for Service {
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinAnswer>, Status> {
-        let caller = request.extensions().get::<Caller>().cloned();
+        let peer = request.extensions().get::<Peer>().cloned();
         let Some(authority) = &self.authority else {
             return Err(Status::failed_precondition(
                 "this cluster has no key, so machines join without a token",
             ));
         };
-        if !caller.as_ref().is_some_and(|caller| caller.is_encrypted) {
+        if !peer.as_ref().is_some_and(|peer| peer.is_encrypted) {
             return Err(Status::failed_precondition("join tokens are accepted only over TLS"));
         }
-        let address = caller.map(|caller| caller.address);
+        let address = peer.map(|peer| peer.address);
         let admission =
-            admit(authority, request.get_ref(), SystemTime::now()).map_err(|rejection| refused(&rejection))?;
+            admit(authority, request.get_ref(), SystemTime::now()).map_err(|rejection| to_status(&rejection))?;
         let is_valid = match admission.spend {
             // The use is counted in the replicated registry, so that two masters cannot both admit a machine for a
             // token's last use.
@@ -57,21 +51,23 @@ impl Joining for Service {
             None => self.handle.access().spent(&admission.token).is_none(),
         };
         if !is_valid {
-            return Err(refused(&JoinError::Spent));
+            return Err(to_status(&JoinError::Spent));
         }
-        let kind = if admission.answer.cluster_key.is_some() {
+        let kind = if admission.response.cluster_key.is_some() {
             "master"
         } else {
             "agent"
         };
         tracing::info!(?address, kind, "machine joined with a token");
-        Ok(Response::new(admission.answer))
+        Ok(Response::new(admission.response))
     }
 }
 
-fn refused(rejection: &JoinError) -> Status {
+fn to_status(rejection: &JoinError) -> Status {
     match rejection {
-        JoinError::Unreadable(_) | JoinError::PublicKey(_) => Status::invalid_argument(rejection.to_string()),
-        JoinError::Token(_) | JoinError::Ended(_) | JoinError::Spent => Status::unauthenticated(rejection.to_string()),
+        JoinError::Malformed(_) | JoinError::PublicKey(_) => Status::invalid_argument(rejection.to_string()),
+        JoinError::Token(_) | JoinError::Expired(_) | JoinError::Spent => {
+            Status::unauthenticated(rejection.to_string())
+        }
     }
 }

@@ -11,40 +11,31 @@ use proffer_proto::access::{AwaitKey, Done, JoinAnswer, KeyRotated, NextKey, Ren
 use proffer_proto::api::keys_server::Keys;
 use tonic::{Request, Response, Status};
 
-use super::client_certificate::Caller;
+use super::client_certificate::machine;
 use super::status;
 use crate::access::key_rotation::{Rotation, RotationError};
 use crate::driver::{Handle, audit_events};
 
 #[derive(Debug)]
 pub(super) struct Service {
-    handle: Handle,
+    pub(super) handle: Handle,
     /// `None` if this master has no key.
-    rotation: Option<Arc<Rotation>>,
+    pub(super) rotation: Option<Arc<Rotation>>,
 }
 
 impl Service {
-    pub(super) fn new(handle: Handle, rotation: Option<Arc<Rotation>>) -> Self {
-        Self { handle, rotation }
-    }
-
     fn rotation(&self) -> Result<&Arc<Rotation>, Status> {
         let text = "this master has no cluster key: generate one with `proffer access key`";
         self.rotation.as_ref().ok_or_else(|| Status::failed_precondition(text))
     }
 
-    fn refused(&self, error: &RotationError) -> Status {
+    fn to_status(&self, error: &RotationError) -> Status {
         match error {
-            RotationError::NotLeading => status::not_leader(self.handle.leader()),
+            RotationError::NotLeader => status::not_leader(self.handle.leader()),
             RotationError::PublicKey(_) => Status::invalid_argument(error.to_string()),
             _ => Status::failed_precondition(error.to_string()),
         }
     }
-}
-
-/// Returns the machine of the client certificate. These calls require one even if authentication is optional.
-fn machine<T>(request: &Request<T>) -> Option<&Machine> {
-    request.extensions().get::<Caller>()?.machine.as_ref()
 }
 
 #[tonic::async_trait]
@@ -55,7 +46,7 @@ impl Keys for Service {
         // Spawned, so that the rotation continues if the caller disconnects.
         let result = tokio::spawn(async move { rotation.lead().await }).await;
         let result = result.map_err(|_| status::stopping())?;
-        result.map(Response::new).map_err(|error| self.refused(&error))
+        result.map(Response::new).map_err(|error| self.to_status(&error))
     }
 
     async fn next(&self, request: Request<AwaitKey>) -> Result<Response<NextKey>, Status> {
@@ -67,6 +58,7 @@ impl Keys for Service {
         }
     }
 
+    /// Like `renew`, requires a certificate even if authentication is optional.
     async fn stage(&self, request: Request<StageKey>) -> Result<Response<Done>, Status> {
         if !matches!(machine(&request), Some(Machine::Master { .. })) {
             return Err(Status::permission_denied("this call requires a master certificate"));
@@ -75,7 +67,7 @@ impl Keys for Service {
         let next = next.transpose();
         let next = next.map_err(|error| Status::invalid_argument(format!("cluster_key: {error}")))?;
         let staged = self.rotation()?.stage(next).await;
-        staged.map_err(|refusal| self.refused(&refusal))?;
+        staged.map_err(|error| self.to_status(&error))?;
         Ok(Response::new(Done {}))
     }
 
@@ -84,6 +76,6 @@ impl Keys for Service {
             return Err(Status::permission_denied("this call requires an agent certificate"));
         };
         let renewed = self.rotation()?.renew(credential, &request.get_ref().public_key);
-        renewed.map(Response::new).map_err(|error| self.refused(&error))
+        renewed.map(Response::new).map_err(|error| self.to_status(&error))
     }
 }

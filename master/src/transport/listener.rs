@@ -24,7 +24,7 @@ use tokio::task::JoinSet;
 use tokio_rustls::server::TlsStream;
 use tower::Service as _;
 
-use super::client_certificate::Caller;
+use super::client_certificate::Peer;
 use super::error_responses;
 use super::http::ConnectionCloser;
 use super::tls::{self, Certificates};
@@ -143,15 +143,15 @@ async fn connection(
         () = slot.lost() => return,
         () = signalled(&mut stopped) => return,
     };
-    let caller = |is_encrypted, machine| Caller {
+    let peer = |is_encrypted, machine| Peer {
         address,
         is_encrypted,
         machine,
     };
     match opened {
-        Ok(Ok(Opened::Plain(stream))) => Box::pin(serve_http(stream, slot, caller(false, None), config, stopped)).await,
+        Ok(Ok(Opened::Plain(stream))) => Box::pin(serve_http(stream, slot, peer(false, None), config, stopped)).await,
         Ok(Ok(Opened::Encrypted(stream, machine))) => {
-            Box::pin(serve_http(stream, slot, caller(true, machine), config, stopped)).await
+            Box::pin(serve_http(stream, slot, peer(true, machine), config, stopped)).await
         }
         Ok(Err(error)) => tracing::debug!(%error, %address, "connection failed before the first request"),
         Err(_) => tracing::debug!(%address, "closing a connection that sent no request before the handshake timeout"),
@@ -180,24 +180,24 @@ async fn open(stream: TcpStream, config: &ListenerConfig) -> io::Result<Opened> 
 async fn serve_http<S>(
     stream: S,
     slot: PendingSlot,
-    caller: Caller,
+    peer: Peer,
     config: ListenerConfig,
     mut stopped: watch::Receiver<bool>,
 ) where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let address = caller.address;
+    let address = peer.address;
     let ListenerConfig { routers, hosts, .. } = config;
     let closer = ConnectionCloser::default();
     let handler_closer = closer.clone();
     let handler = move |mut request: Request| {
-        request.extensions_mut().insert(caller.clone());
+        request.extensions_mut().insert(peer.clone());
         request.extensions_mut().insert(handler_closer.clone());
         let rejection = guard::check(&request, &hosts).err();
         let router = routers.borrow().clone();
         async move {
             match rejection {
-                Some(refusal) => error_responses::refused(&refusal),
+                Some(refusal) => error_responses::rejected(&refusal),
                 None => respond(router, request).await,
             }
         }

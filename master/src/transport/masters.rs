@@ -9,14 +9,10 @@ use crate::driver::{self, Handle, MastersCall, MastersError};
 
 #[derive(Debug)]
 pub(super) struct Service {
-    handle: Handle,
+    pub(super) handle: Handle,
 }
 
 impl Service {
-    pub(super) fn new(handle: Handle) -> Self {
-        Self { handle }
-    }
-
     async fn change(&self, call: MastersCall) -> Result<Response<GroupChanged>, Status> {
         let masters = list(&self.handle, call).await?;
         Ok(Response::new(GroupChanged { masters }))

@@ -140,7 +140,9 @@ pub fn router(
     let me = incoming.me().clone();
     let context = operator_http::Context::new(handle.clone(), me.clone(), description.clone());
     let forwarding = operator_http::forward::Forwarding::new(context.clone(), dial);
-    let operator = OperatorServer::new(operator::Service::new(context.clone()));
+    let operator = OperatorServer::new(operator::Service {
+        context: context.clone(),
+    });
     let operator = operator.max_decoding_message_size(CALL_BYTES_MAX);
     let submit = large_grpc_responses::SubmitState {
         context: context.clone(),
@@ -149,22 +151,30 @@ pub fn router(
     let submit = axum::routing::post(large_grpc_responses::submit).with_state(submit);
     let cluster = cluster_id::Cluster::new(&me.cluster_id, &description.cluster);
     let link = AgentLinkServer::new(agent_link::Service::new(handle.clone(), me.address.clone(), limits));
-    let state = StateServer::new(state_store::Service::new(handle.clone(), limits, authority.clone()));
-    let backups = BackupsServer::new(backups::Service::new(handle.clone(), me.clone()));
-    let masters = MastersServer::new(masters::Service::new(handle.clone()));
+    let state = StateServer::new(state_store::Service {
+        handle: handle.clone(),
+        limits,
+        authority: authority.clone(),
+    });
+    let backups = BackupsServer::new(backups::Service {
+        handle: handle.clone(),
+        me: me.clone(),
+    });
+    let masters = MastersServer::new(masters::Service { handle: handle.clone() });
     let unauthenticated_callers = UnauthenticatedCallers::default();
     tokio::spawn(unauthenticated_warning::warn_periodically(
         handle.clone(),
         unauthenticated_callers.clone(),
     ));
-    let access = access::Service::new(
-        handle.clone(),
-        unauthenticated_callers.clone(),
-        authority.clone(),
-        codes.clone(),
-    );
-    let access = AccessServer::new(access);
-    let identification = authentication::Authentication {
+    let agents = agent_tokens::AgentTokens::new(handle.clone(), authority.clone());
+    let access = AccessServer::new(access::Service {
+        handle: handle.clone(),
+        unauthenticated_callers: unauthenticated_callers.clone(),
+        authority: authority.clone(),
+        agents: agents.clone(),
+        codes: codes.clone(),
+    });
+    let authentication = authentication::Authentication {
         handle: handle.clone(),
         authority: authority.clone(),
         unauthenticated_callers,
@@ -175,10 +185,19 @@ pub fn router(
         },
     };
     let login = ui::login::router(handle.clone(), authority.clone(), codes);
-    let agents = agent_tokens::AgentTokens::new(handle.clone(), authority.clone());
-    let joining = JoiningServer::new(joining::Service::new(handle.clone(), authority));
-    let keys = KeysServer::new(keys::Service::new(handle.clone(), rotation));
-    let raft = RaftServer::new(raft::Service::new(handle.clone(), incoming, founders));
+    let joining = JoiningServer::new(joining::Service {
+        handle: handle.clone(),
+        authority,
+    });
+    let keys = KeysServer::new(keys::Service {
+        handle: handle.clone(),
+        rotation,
+    });
+    let raft = RaftServer::new(raft::Service {
+        handle: handle.clone(),
+        incoming,
+        founders,
+    });
     Routes::new(scheduler.max_decoding_message_size(CALL_BYTES_MAX))
         .add_service(operator)
         .add_service(link.max_decoding_message_size(LINK_MESSAGE_BYTES_MAX))
@@ -208,7 +227,7 @@ pub fn router(
         .layer(axum::middleware::from_fn_with_state(cluster, cluster_id::guard))
         // The outermost layer, so that it runs first.
         .layer(axum::middleware::from_fn_with_state(
-            identification,
+            authentication,
             authentication::authenticate_request,
         ))
 }

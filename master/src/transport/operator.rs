@@ -21,14 +21,10 @@ use crate::view::reader_permit;
 
 #[derive(Debug)]
 pub(super) struct Service {
-    context: Context,
+    pub(super) context: Context,
 }
 
 impl Service {
-    pub(super) fn new(context: Context) -> Self {
-        Self { context }
-    }
-
     async fn call(&self, request: Request<Call>) -> Result<CallResponse, Status> {
         let context = self.context.of(authentication::caller(request.extensions()));
         let call = request.into_inner();

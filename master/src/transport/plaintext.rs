@@ -12,7 +12,7 @@ use proffer_http::Refusal;
 use proffer_http::guard::is_grpc;
 use tonic::Status;
 
-use super::client_certificate::Caller as Peer;
+use super::client_certificate::Peer;
 use super::error_responses;
 use crate::config::PlainHttp;
 
@@ -43,7 +43,7 @@ impl PlaintextPolicy {
     }
 
     /// Redirects browsers to TLS, and returns an error to other clients.
-    pub(super) fn refuse(self, request: &Request) -> Response {
+    pub(super) fn reject(self, request: &Request) -> Response {
         let text = |name: header::HeaderName| request.headers().get(name).and_then(|value| value.to_str().ok());
         if is_grpc(request.headers()) {
             return Status::unauthenticated(REFUSED).into_http();
@@ -53,7 +53,7 @@ impl PlaintextPolicy {
             let path = request.uri().path_and_query().map_or("/", |path| path.as_str());
             return Redirect::temporary(&format!("https://{host}{path}")).into_response();
         }
-        error_responses::refused(&Refusal::new(StatusCode::FORBIDDEN, REFUSED_HTTP))
+        error_responses::rejected(&Refusal::new(StatusCode::FORBIDDEN, REFUSED_HTTP))
     }
 }
 
@@ -106,7 +106,7 @@ mod tests {
             let request = Request::get("/ui/tasks?a=b")
                 .header("host", "m1:5050")
                 .header("accept", accept);
-            plain.refuse(&request.body(axum::body::Body::empty()).unwrap())
+            plain.reject(&request.body(axum::body::Body::empty()).unwrap())
         };
         let led = request("text/html,*/*");
         assert_eq!(led.headers()["location"], "https://m1:5050/ui/tasks?a=b");

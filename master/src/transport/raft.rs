@@ -16,7 +16,7 @@ use proffer_proto::raft::{
 use proffer_proto::registry::Member;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::client_certificate::Caller;
+use super::client_certificate::machine;
 use super::status;
 use crate::config::host_and_port;
 use crate::driver::{self, Handle};
@@ -84,20 +84,12 @@ impl Founders {
 
 #[derive(Debug)]
 pub(super) struct Service {
-    handle: Handle,
-    incoming: Incoming,
-    founders: Founders,
+    pub(super) handle: Handle,
+    pub(super) incoming: Incoming,
+    pub(super) founders: Founders,
 }
 
 impl Service {
-    pub(super) fn new(handle: Handle, incoming: Incoming, founders: Founders) -> Self {
-        Self {
-            handle,
-            incoming,
-            founders,
-        }
-    }
-
     /// Handles the introduction of a master that has no cluster yet.
     fn handle_unformed_peer(&self, peer: &Introduction) -> Result<Introduction, Status> {
         let me = self.incoming.me();
@@ -127,7 +119,7 @@ impl Raft for Service {
     }
 
     async fn introduce(&self, request: Request<Introduction>) -> Result<Response<Introduction>, Status> {
-        let machine = machine_of(&request);
+        let machine = machine(&request).cloned();
         let peer = cap_unproven_level(request.into_inner(), machine);
         check(&peer)?;
         let me = self.incoming.me();
@@ -160,21 +152,13 @@ impl Raft for Service {
     }
 
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinAnswer>, Status> {
-        let machine = machine_of(&request);
+        let machine = machine(&request).cloned();
         let new_member = cap_unproven_level(request.into_inner().newcomer, machine);
         check(&new_member)?;
         let request = |reply| driver::Request::Join { new_member, reply };
         let response = status::send(&self.handle, request).await?;
         Ok(Response::new(response))
     }
-}
-
-/// Returns the machine of the client certificate.
-fn machine_of<T>(request: &Request<T>) -> Option<Machine> {
-    request
-        .extensions()
-        .get::<Caller>()
-        .and_then(|caller| caller.machine.clone())
 }
 
 /// Caps an introduction's level unless its certificate proves that it has the cluster key, which the levels with

@@ -21,20 +21,10 @@ type Answers = std::pin::Pin<Box<dyn tokio_stream::Stream<Item = Result<state::A
 
 #[derive(Debug)]
 pub(super) struct Service {
-    handle: Handle,
-    limits: QueueLimits,
+    pub(super) handle: Handle,
+    pub(super) limits: QueueLimits,
     /// The key that encrypts secrets.
-    authority: Option<Arc<Authority>>,
-}
-
-impl Service {
-    pub(super) fn new(handle: Handle, limits: QueueLimits, authority: Option<Arc<Authority>>) -> Self {
-        Self {
-            handle,
-            limits,
-            authority,
-        }
-    }
+    pub(super) authority: Option<Arc<Authority>>,
 }
 
 #[tonic::async_trait]
@@ -48,7 +38,7 @@ impl State for Service {
         secrets::seal(self.authority.as_deref(), &mut call);
         match status::ask(&self.handle, |reply| driver::Request::State { caller, call, reply }).await? {
             Answer::State(answer) => Ok(Response::new(*answer)),
-            _ => Err(unknown()),
+            _ => Err(status::unexpected()),
         }
     }
 
@@ -114,15 +104,11 @@ fn to_wire(handle: &Handle, (number, answer): NumberedReply) -> NumberedAnswer {
     };
     let body = match accepted {
         Ok(Answer::State(answer)) => numbered_answer::Body::Answer(*answer),
-        Ok(_) => numbered_answer::Body::Refusal(batched_calls::refusal(&unknown())),
+        Ok(_) => numbered_answer::Body::Refusal(batched_calls::refusal(&status::unexpected())),
         Err(status) => numbered_answer::Body::Refusal(batched_calls::refusal(&status)),
     };
     NumberedAnswer {
         number,
         body: Some(body),
     }
-}
-
-fn unknown() -> Status {
-    Status::internal("internal error: unexpected response to this call")
 }

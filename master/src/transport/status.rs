@@ -21,6 +21,11 @@ pub(super) fn stopping() -> Status {
     Status::unavailable("the master is stopping")
 }
 
+/// Returns the status for a reply of the wrong type, which would be a bug.
+pub(super) fn unexpected() -> Status {
+    Status::internal("internal error: unexpected response to this call")
+}
+
 /// Like [`send`], for a request that the master's state machine decides. A rejection becomes an error.
 pub(super) async fn ask(
     handle: &Handle,

@@ -62,7 +62,7 @@ pub struct Identity {
 }
 
 /// The file's JSON format.
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 struct Record {
     format: u32,
     member: u64,
@@ -158,10 +158,7 @@ fn record(membership: &Membership) -> Record {
             format: FORMAT,
             member: unformed.member,
             way: Some(unformed.way),
-            cluster_id: None,
-            cluster: None,
-            founders: Vec::new(),
-            pin: None,
+            ..Record::default()
         },
         Membership::Formed(identity) => Record {
             format: FORMAT,

@@ -58,7 +58,6 @@ pub enum Error {
     /// Another process holds the lock.
     #[error("work directory {} is in use by another master; use a different --work-dir", path.display())]
     InUse { path: PathBuf },
-    /// A file system operation failed.
     #[error("failed to {action} {}", path.display())]
     Io {
         action: &'static str,
@@ -68,10 +67,8 @@ pub enum Error {
     /// The directory's contents are invalid.
     #[error("cannot use work directory {}: {problem}", path.display())]
     Invalid { path: PathBuf, problem: String },
-    /// The log cannot be used.
     #[error("failed to open the raft log in {}", path.display())]
     Log { path: PathBuf, source: log::Error },
-    /// The snapshot cannot be used.
     #[error(transparent)]
     Snapshot(#[from] snapshots::Error),
 }
@@ -126,9 +123,6 @@ impl WorkDirectory {
     }
 
     /// Records the cluster key's pin. It is persisted once the master belongs to a cluster.
-    ///
-    /// # Errors
-    /// The file system failed.
     pub fn record_key(&mut self, pin: Pin) -> Result<(), Error> {
         self.pin = Some(pin);
         match self.membership.clone() {
@@ -165,12 +159,10 @@ impl WorkDirectory {
     /// # Errors
     /// The master has no id or already has a cluster, or the file system failed.
     pub fn found(&mut self, cluster_id: &str, cluster: &str, members: &[Member]) -> Result<(), Error> {
-        let voters: Vec<u64> = first_registry(members).members.iter().map(|member| member.id).collect();
-        let data = first_registry(members).encoded();
-        let mut state = HardState::default();
-        (state.term, state.commit) = (1, 1);
+        let registry = first_registry(members);
+        let voters: Vec<u64> = registry.members.iter().map(|member| member.id).collect();
         let founders = if members.len() > 1 { members } else { &[] };
-        self.begin(&bootstrap(&voters, data), state, cluster_id, cluster, founders)
+        self.initialize(&bootstrap(&voters, registry.encoded()), cluster_id, cluster, founders)
     }
 
     /// Durably records membership in an existing cluster. The log is empty and starts before every founder's, so the
@@ -179,7 +171,7 @@ impl WorkDirectory {
     /// # Errors
     /// The master has no id or already has a cluster, or the file system failed.
     pub fn join(&mut self, cluster_id: &str, cluster: &str) -> Result<(), Error> {
-        self.begin(&Snapshot::default(), HardState::default(), cluster_id, cluster, &[])
+        self.initialize(&Snapshot::default(), cluster_id, cluster, &[])
     }
 
     /// Durably creates a single-master group from a restored registry, at the given log position.
@@ -197,9 +189,7 @@ impl WorkDirectory {
         let mut snapshot = bootstrap(&voters, registry.encoded());
         snapshot.mut_metadata().index = position.index;
         snapshot.mut_metadata().term = position.term;
-        let mut state = HardState::default();
-        (state.term, state.commit) = (position.term, position.index);
-        self.begin(&snapshot, state, cluster_id, cluster, &[])
+        self.initialize(&snapshot, cluster_id, cluster, &[])
     }
 
     /// Opens the log and the snapshots.
@@ -210,13 +200,8 @@ impl WorkDirectory {
         let Some(Membership::Formed(identity)) = self.membership else {
             return Err(self.invalid("its master has no cluster yet".to_owned()));
         };
-        let log_path = self.path.join("log");
-        let log_error = |source| Error::Log {
-            path: log_path.clone(),
-            source,
-        };
-        let disk = Directory::create(&log_path).map_err(io_error("create", &log_path))?;
-        let (mut wal, recovered) = Wal::open(disk, Options::default()).map_err(log_error)?;
+        let (mut wal, recovered) =
+            Wal::open(log_directory(&self.path)?, Options::default()).map_err(log_error(&self.path))?;
         let snapshots = open_snapshots(&self.path)?;
         let snapshot = match recovered.snapshot {
             // A new member that has not received the leader's snapshot yet.
@@ -237,10 +222,9 @@ impl WorkDirectory {
     }
 
     /// Writes the snapshot, the log and the identity, in this order.
-    fn begin(
+    fn initialize(
         &mut self,
         snapshot: &Snapshot,
-        state: HardState,
         cluster_id: &str,
         cluster: &str,
         founders: &[Member],
@@ -250,14 +234,13 @@ impl WorkDirectory {
         };
         self.clear()?;
         let start = position(snapshot);
+        let mut state = HardState::default();
+        (state.term, state.commit) = (start.term, start.index);
         if start.index > 0 {
             open_snapshots(&self.path)?.save(snapshot)?;
         }
         faults::BEGIN_BEFORE_LOG.pass();
-        let log_path = self.path.join("log");
-        let disk = Directory::create(&log_path).map_err(io_error("create", &log_path))?;
-        let created = Wal::create(disk, Options::default(), start, state);
-        created.map_err(|source| Error::Log { path: log_path, source })?;
+        Wal::create(log_directory(&self.path)?, Options::default(), start, state).map_err(log_error(&self.path))?;
         faults::BEGIN_BEFORE_IDENTITY.pass();
         self.write(Membership::Formed(Identity {
             cluster_id: cluster_id.to_owned(),
@@ -272,14 +255,8 @@ impl WorkDirectory {
 
     /// Removes the log of an interrupted bootstrap.
     fn clear(&self) -> Result<(), Error> {
-        let log_path = self.path.join("log");
-        let disk = Directory::create(&log_path).map_err(io_error("create", &log_path))?;
-        let exists = Wal::exists(&disk).map_err(|source| Error::Log {
-            path: log_path.clone(),
-            source,
-        });
-        if exists? {
-            remove_unfinished(&self.path, &log_path)?;
+        if Wal::exists(&log_directory(&self.path)?).map_err(log_error(&self.path))? {
+            remove_unfinished(&self.path, &self.path.join("log"))?;
         }
         Ok(())
     }
@@ -307,10 +284,8 @@ impl Storage {
         let mut directory = WorkDirectory::open(path)?;
         if directory.membership().is_none() {
             let member = directory.member(BootstrapMethod::Peers)?;
-            let mut state = HardState::default();
-            (state.term, state.commit) = (1, 1);
             let cluster_id = new_cluster_id();
-            directory.begin(&bootstrap(&[member], Vec::new()), state, &cluster_id, cluster, &[])?;
+            directory.initialize(&bootstrap(&[member], Vec::new()), &cluster_id, cluster, &[])?;
         }
         directory.into_storage()
     }
@@ -363,16 +338,22 @@ fn remove_unfinished(path: &Path, log_path: &Path) -> Result<(), Error> {
         .map_err(io_error("clear", log_path))
 }
 
+fn log_directory(path: &Path) -> Result<Directory, Error> {
+    let path = path.join("log");
+    Directory::create(&path).map_err(io_error("create", &path))
+}
+
+fn log_error(path: &Path) -> impl FnOnce(log::Error) -> Error {
+    let path = path.join("log");
+    move |source| Error::Log { path, source }
+}
+
 fn open_snapshots(path: &Path) -> Result<Snapshots, Error> {
     let path = path.join("snapshots");
     Snapshots::create(path.clone()).map_err(io_error("create", &path))
 }
 
-fn io_error(action: &'static str, path: &Path) -> impl Fn(io::Error) -> Error {
+fn io_error(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error {
     let path = path.to_path_buf();
-    move |source| Error::Io {
-        action,
-        path: path.clone(),
-        source,
-    }
+    move |source| Error::Io { action, path, source }
 }

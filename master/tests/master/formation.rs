@@ -45,10 +45,10 @@ impl Place {
         self.directory.path().join("work")
     }
 
-    pub(crate) async fn start(&mut self, begin: Bootstrap) -> anyhow::Result<()> {
+    pub(crate) async fn start(&mut self, bootstrap: Bootstrap) -> anyhow::Result<()> {
         let config = Config {
             listen: self.address,
-            begin,
+            bootstrap,
             ..config(&self.work_dir())?
         };
         self.server = Some(Server::start(config).await?);

@@ -73,7 +73,7 @@ async fn a_batch_of_calls_is_followed_by_one_allocation() -> anyhow::Result<()> 
     const AGENTS: usize = 10;
     let directory = tempfile::tempdir()?;
     let mut config = config(directory.path())?;
-    config.contended_offer_timeout = None;
+    config.core.contended_offer_timeout = None;
     let server = Server::start(config).await?;
     let mut client = scheduler(&server).await?;
     let mut first = subscribed(&mut client, framework("first", 60.0)).await?;

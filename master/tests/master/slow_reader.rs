@@ -52,7 +52,7 @@ fn launch(framework: &proffer_proto::v1::FrameworkId) -> Call {
 async fn a_slow_reader_is_disconnected_and_the_master_goes_on() -> anyhow::Result<()> {
     let directory = tempfile::tempdir()?;
     let mut config = config(directory.path())?;
-    config.stream_bounds = QueueLimits {
+    config.stream_limits = QueueLimits {
         messages: 100_000,
         bytes: 2 << 20,
     };

@@ -1,7 +1,7 @@
 //! Resource accounting per agent.
 //!
 //! For every agent, offered + allocated + free = total. Resources of executors and orphaned tasks count as allocated.
-//! *Parked* resources, which are withheld for a pending operation or a waiting gang, count as offered. Revocable
+//! Resources that are *withheld* for a pending operation or a waiting gang count as offered. Revocable
 //! resources are not part of the total. The real resources that are set aside for them (their *backing*) are counted
 //! instead.
 //!
@@ -13,18 +13,18 @@ use std::collections::BTreeSet;
 use proffer_proto::resources::Resources;
 
 use crate::allocation::{Allocation, revocable};
-use crate::state::sequence_numbers::{OfferNumber, ParkedNumber};
+use crate::state::sequence_numbers::{OfferNumber, WithheldNumber};
 use crate::state::slots::AgentSlot;
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct AgentUsage {
-    /// The sum of the agent's offers, tasks that hold resources, executors, orphans and parked resources.
+    /// The sum of the agent's offers, tasks that hold resources, executors, orphans and withheld resources.
     pub(crate) used: Resources,
     /// The agent's real resources that are set aside for the revocable resources in `used`.
     pub(crate) backing: Resources,
     pub(crate) has_overlap: bool,
     pub(crate) offers: BTreeSet<OfferNumber>,
-    pub(crate) parked: BTreeSet<ParkedNumber>,
+    pub(crate) withheld: BTreeSet<WithheldNumber>,
 }
 
 /// Marks resources of the agent as in use.
@@ -88,9 +88,9 @@ pub(crate) fn recompute_usage(allocation: &Allocation, slot: AgentSlot) -> (Reso
             add(&offer.resources);
         }
     }
-    for parked in &usage.parked {
-        if let Some(parked) = allocation.parked.get(parked) {
-            add(&parked.resources);
+    for withheld in &usage.withheld {
+        if let Some(withheld) = allocation.withheld.get(withheld) {
+            add(&withheld.resources);
         }
     }
     (used, has_overlap)

@@ -68,10 +68,7 @@ pub(crate) fn record_launch(
     };
     let launched = Quantities::from_resources(resources);
     let fits = |shape: &Shape| {
-        let mut amounts = shape.resources.iter();
-        shape.count > 0
-            && shape.agent.is_none_or(|pinned| pinned == agent)
-            && amounts.all(|(name, amount)| launched.get(name).thousandths() >= amount)
+        shape.count > 0 && shape.agent.is_none_or(|pinned| pinned == agent) && launched.contains(&shape.resources)
     };
     let mut candidates = demand.requests.iter_mut();
     if let Some(request) = candidates.find(|request| request.is_for(role) && fits(&request.shape)) {

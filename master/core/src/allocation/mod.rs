@@ -18,10 +18,10 @@ pub(crate) mod offer_hoarding;
 pub(crate) mod offer_preferences;
 pub(crate) mod offers;
 pub(crate) mod optimistic;
-pub(crate) mod parked_resources;
 pub(crate) mod quota;
 pub(crate) mod revocable;
 pub(crate) mod task_resources;
+pub(crate) mod withheld_resources;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,7 +31,7 @@ use crate::state::BaseState;
 use crate::state::agent::Agent;
 use crate::state::config::Config;
 use crate::state::framework::Framework;
-use crate::state::sequence_numbers::{OfferNumber, ParkedNumber};
+use crate::state::sequence_numbers::{OfferNumber, WithheldNumber};
 use crate::state::slots::{AgentSlot, FrameworkSlot, SideTable};
 use crate::state::step::Step;
 use crate::state::timers::Timer;
@@ -45,9 +45,9 @@ use offer_clock::OfferClock;
 use offer_hoarding::Hoarding;
 use offers::Offer;
 use optimistic::OptimisticOffers;
-use parked_resources::ParkedResources;
 use quota::RecoveredCapacity;
 use revocable::RevocableState;
+use withheld_resources::WithheldResources;
 
 pub(crate) use cycle::{may_postpone, run, set_timers};
 
@@ -63,7 +63,7 @@ pub(crate) struct Allocation {
     /// The frameworks whose offers [`admission`] control has paused.
     pub(crate) throttled: BTreeSet<FrameworkSlot>,
     /// Resources that are withheld from offers, for a pending operation or a waiting gang.
-    pub(crate) parked: BTreeMap<ParkedNumber, ParkedResources>,
+    pub(crate) withheld: BTreeMap<WithheldNumber, WithheldResources>,
     pub(crate) gangs: Gangs,
     inverse: InverseOffers,
     pub(crate) evacuations: Evacuations,
@@ -96,7 +96,7 @@ impl Allocation {
             agent_usage: self.agent_usage.snapshot(),
             framework_allocations: self.framework_allocations.snapshot(),
             offers: self.offers.clone(),
-            parked: self.parked.clone(),
+            withheld: self.withheld.clone(),
             inverse: self.inverse.clone(),
             evacuations: self.evacuations.clone(),
             revocable: self.revocable.snapshot(),

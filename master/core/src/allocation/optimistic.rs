@@ -129,14 +129,14 @@ pub(crate) fn update_participation(allocation: &mut Allocation, slot: FrameworkS
         }
     }
     // Offers to roles that no longer take part become exclusive.
-    let led_offers = allocation.framework_allocations[slot].offers.iter();
-    let led_offers = led_offers.filter(|number| {
+    let exclusive = allocation.framework_allocations[slot].offers.iter();
+    let exclusive = exclusive.filter(|number| {
         !allocation
             .optimistic
             .framework_roles
             .contains(&allocation.offers[number].framework_role)
     });
-    for offer in led_offers.copied().collect::<Vec<_>>() {
+    for offer in exclusive.copied().collect::<Vec<_>>() {
         detach_copies(allocation, offer);
     }
 }
@@ -183,8 +183,8 @@ pub(crate) fn copy_holders(allocation: &Allocation, offer: OfferNumber) -> impl 
 
 /// Copies a new offer to the other frameworks that opted in.
 pub(crate) fn share(allocation: &mut Allocation, step: &Step<'_>, offer: OfferNumber, new_offers: &mut NewOffers) {
-    let lead = allocation.offers[&offer].framework_role;
-    if allocation.optimistic.framework_roles.len() < 2 || !is_shared(allocation, lead) {
+    let holder = allocation.offers[&offer].framework_role;
+    if allocation.optimistic.framework_roles.len() < 2 || !is_shared(allocation, holder) {
         return;
     }
     let others = allocation.optimistic.framework_roles.clone();
@@ -216,7 +216,7 @@ fn create_copy(
     let held = Some(offer.framework_role);
     let Some(resources) = allocation
         .allocator
-        .view(framework_role, offer.agent, held, &offer.resources)
+        .simulate_offer(framework_role, offer.agent, held, &offer.resources)
     else {
         return;
     };
@@ -228,19 +228,15 @@ fn create_copy(
         resources,
     };
     let detached = &mut allocation.optimistic.detached;
-    let is_identical = |orphan: &OfferCopy| {
-        (orphan.framework_role, orphan.agent, &orphan.resources) == (framework_role, copy.agent, &copy.resources)
+    let is_identical = |old: &OfferCopy| {
+        (old.framework_role, old.agent, &old.resources) == (framework_role, copy.agent, &copy.resources)
     };
-    if let Some(orphan) = detached
-        .iter()
-        .find(|(_, orphan)| is_identical(orphan))
-        .map(|(number, _)| *number)
-    {
-        detached.remove(&orphan);
-        return allocation.optimistic.insert(orphan, copy);
+    if let Some((&copy_number, _)) = detached.iter().find(|(_, old)| is_identical(old)) {
+        detached.remove(&copy_number);
+        return allocation.optimistic.insert(copy_number, copy);
     }
     allocation.base.counters.offers += 1;
-    let original = OfferNumber(allocation.counters.offers);
+    let copy_number = OfferNumber(allocation.counters.offers);
     let copied_offer = Offer {
         framework,
         framework_role,
@@ -253,8 +249,8 @@ fn create_copy(
         rescindable_after: offer.rescindable_after,
         backfill: None,
     };
-    offers::announce(allocation, original, &copied_offer, new_offers);
-    allocation.optimistic.insert(original, copy);
+    offers::announce(allocation, copy_number, &copied_offer, new_offers);
+    allocation.optimistic.insert(copy_number, copy);
 }
 
 /// Copies offers to newly eligible frameworks, and rescinds the copies that ended.
@@ -388,18 +384,14 @@ fn find_replacement(
     let is_match = |framework_role, agent, resources: &Resources| {
         (framework_role, agent) == (lost.framework_role, lost.agent) && resources.contains(wanted)
     };
-    let original = allocation.framework_allocations[slot].offers.iter();
-    let mut original = original.filter(|original| {
-        let offer = &allocation.offers[original];
+    let mut numbers = allocation.framework_allocations[slot].offers.iter();
+    let offer = numbers.find(|number| {
+        let offer = &allocation.offers[number];
         is_match(offer.framework_role, offer.agent, &offer.resources)
     });
     let mut copies = allocation.optimistic.copies.iter();
     let copy = copies.find(|(_, copy)| is_match(copy.framework_role, copy.agent, &copy.resources));
-    original
-        .next()
-        .copied()
-        .or(copy.map(|(number, _)| *number))
-        .unwrap_or(number)
+    *offer.or(copy.map(|(number, _)| number)).unwrap_or(&number)
 }
 
 /// Sums the resources that a call launches. Returns `None` if it has other operations too.
@@ -420,7 +412,7 @@ fn requested_resources(operations: &[Operation]) -> Option<Resources> {
     Some(wanted)
 }
 
-/// Redeems a copy: rescinds the lead's offer, and offers the usable part to the copy's framework role.
+/// Redeems a copy: rescinds the original offer, and offers the usable part to the copy's framework role.
 fn convert_copy(allocation: &mut Allocation, step: &mut Step<'_>, number: OfferNumber) -> Option<OfferNumber> {
     let copy = allocation.optimistic.remove(number)?;
     let offer = offers::take(allocation, copy.offer)?;
@@ -433,7 +425,7 @@ fn convert_copy(allocation: &mut Allocation, step: &mut Step<'_>, number: OfferN
     send::event(allocation, step, offer.framework, rescinded);
     let Some(resources) = allocation
         .allocator
-        .view(copy.framework_role, copy.agent, None, &offer.resources)
+        .simulate_offer(copy.framework_role, copy.agent, None, &offer.resources)
     else {
         allocation
             .optimistic

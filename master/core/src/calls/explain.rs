@@ -39,9 +39,9 @@ pub(crate) fn explain(
         select_roles(leader, step, filter, call).map_err(|rejection| rejection.within("explain"))?;
     let omitted = truncate_to_limit(&mut framework_roles, leader.agents.iter().count());
     let explained = |framework_role| {
-        let mut framework_role = explain_role(leader, framework_role, step.now);
-        filter.filter_explanation(&mut framework_role);
-        framework_role
+        let mut explanation = explain_role(leader, framework_role, step.now);
+        filter.filter_explanation(&mut explanation);
+        explanation
     };
     Ok(response::Explain {
         claims: framework_roles.into_iter().map(explained).collect(),
@@ -111,9 +111,9 @@ fn explain_role(leader: &LeaderState, slot: FrameworkRoleSlot, now: Timestamp) -
             offered += &offer.resources;
         }
     }
-    let held = leader.parked.values();
-    for parked in held.filter(|parked| parked.owner.is_some_and(|(_, framework_role)| framework_role == slot)) {
-        offered += &parked.resources;
+    let held = leader.withheld.values();
+    for withheld in held.filter(|withheld| withheld.owner.is_some_and(|(_, framework_role)| framework_role == slot)) {
+        offered += &withheld.resources;
     }
     for task in framework.tasks.iter().map(|task| &leader.tasks[task]) {
         if task.holds_resources && task.framework_role == slot {

@@ -4,7 +4,7 @@ use proffer_proto::Rejection;
 use proffer_proto::v1::scheduler::call::Kill;
 use proffer_proto::v1::{self, KillPolicy};
 
-use crate::allocation::{gangs, parked_resources};
+use crate::allocation::{gangs, withheld_resources};
 use crate::calls::LeaderState;
 use crate::calls::accept::validate;
 use crate::cluster::{event_recording, frameworks, proposals, reconcile};
@@ -23,7 +23,7 @@ pub(crate) fn kill(leader: &mut LeaderState, step: &mut Step<'_>, slot: Framewor
     }
     let Some(task) = leader.frameworks[slot].tasks.get(&call.task_id) else {
         step.effects.answer(request, Answer::Accepted);
-        if parked_resources::kill(leader, step, slot, &call.task_id)
+        if withheld_resources::kill(leader, step, slot, &call.task_id)
             || gangs::kill_member(leader, step, slot, &call.task_id)
         {
             return;

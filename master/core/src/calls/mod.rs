@@ -24,13 +24,14 @@ pub mod view;
 use std::collections::BTreeMap;
 
 use crate::cluster::Cluster;
+use crate::state::change_queue::ChangeQueue;
 use crate::state::input::ProposalId;
 use authorization::Access;
 use framework_state::StateCalls;
 use operator_events::Subscribers;
 use pending_calls::Pending;
 use request_forwarding::ForwardedRequests;
-use roles::RoleUpdates;
+use roles::RoleUpdate;
 
 /// All state that a leader has besides the registry: the [`Cluster`] and the pending calls. It is rebuilt after an
 /// election, from the registry and from reconnecting agents and schedulers.
@@ -38,7 +39,7 @@ use roles::RoleUpdates;
 pub(crate) struct LeaderState {
     pub(crate) cluster: Cluster,
     pub(crate) pending: BTreeMap<ProposalId, Pending>,
-    pub(crate) roles: RoleUpdates,
+    pub(crate) roles: ChangeQueue<RoleUpdate>,
     pub(crate) state: StateCalls,
     pub(crate) subscribers: Subscribers,
     pub(crate) access: Access,

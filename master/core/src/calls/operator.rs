@@ -4,12 +4,13 @@ use proffer_proto::Rejection;
 use proffer_proto::v1::master::call::Type;
 use proffer_proto::v1::master::{Call, Response, response};
 
-use crate::calls::view::{self, View, ViewContext, Visibility, VisibilityFilter};
+use crate::calls::view::{self, View, Visibility, VisibilityFilter};
 use crate::calls::{LeaderState, authorization, explain, kill, operations, request_forwarding, roles};
 use crate::cluster::drain::{self, DrainRequest};
 use crate::cluster::maintenance::MaintenanceRequest;
 use crate::cluster::proposals::Removal;
 use crate::cluster::{agents, frameworks, maintenance};
+use crate::state::call_error::required;
 use crate::state::caller::Caller;
 use crate::state::effect::Answer;
 use crate::state::input::RequestId;
@@ -101,10 +102,6 @@ fn dispatch(
     Ok(())
 }
 
-fn required<T>(payload: Option<T>, field: &str) -> Result<T, Rejection> {
-    payload.ok_or_else(|| Rejection::missing(field))
-}
-
 fn query(
     leader: &LeaderState,
     step: &Step<'_>,
@@ -128,13 +125,7 @@ fn query(
             ..Response::default()
         });
     }
-    let context = ViewContext {
-        config: step.config,
-        registry: step.registry,
-        history: step.history,
-        now: step.now,
-    };
-    let view = View::new(leader, &context).with_visibility(visibility);
+    let view = View::new(leader, step.config, step.registry, step.history).with_visibility(visibility);
     Ok(match kind {
         // Waiting for the next event is up to the transport.
         Type::GetEvents => Response {

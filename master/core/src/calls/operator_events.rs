@@ -56,7 +56,7 @@ pub(crate) fn subscribe(
 
 pub(crate) fn unsubscribe(leader: &mut LeaderState, stream: StreamId) {
     leader.subscribers.0.remove(&stream);
-    leader.access.remove_stream(stream);
+    leader.access.streams.remove(&stream);
     leader.changes.enabled = !leader.subscribers.0.is_empty();
 }
 
@@ -69,8 +69,12 @@ pub(crate) fn publish(leader: &mut LeaderState, step: &mut Step<'_>) {
     let leader = &*leader;
     let (registry, access) = (step.registry.snapshot(), step.registry.access.clone());
     let streams = leader.subscribers.0.iter();
-    let streams =
-        streams.filter_map(|stream| Some((*stream, Visibility::of(&access, leader.access.stream_caller(*stream)?))));
+    let streams = streams.filter_map(|stream| {
+        Some((
+            *stream,
+            Visibility::of(&access, &leader.access.streams.get(stream)?.caller),
+        ))
+    });
     let streams: Vec<(StreamId, Visibility)> = streams.collect();
     for change in changes {
         let role = match &change {

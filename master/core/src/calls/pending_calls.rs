@@ -77,7 +77,7 @@ pub(crate) fn on_dropped(leader: &mut LeaderState, step: &mut Step<'_>, pending:
             agents::on_proposal_dropped(leader, step, agent);
         }
         Pending::Roles(..) => roles::run_deferred(leader, step),
-        Pending::Write(write) => framework_state::on_dropped(leader, &write),
+        Pending::Write(write) => leader.state.pending_writes.end(&write),
         Pending::Access(..) => authorization::run_deferred(leader, step),
     }
 }
@@ -90,7 +90,9 @@ pub(crate) fn resume_deferred(leader: &mut LeaderState, step: &mut Step<'_>) {
             leader.agents[slot].change_pending = false;
         }
         match continuation {
-            Continuation::Accept(parked, pending_accept) => operations::resume(leader, step, parked, pending_accept),
+            Continuation::Accept(withheld, pending_accept) => {
+                operations::resume(leader, step, withheld, pending_accept)
+            }
             Continuation::Convert(operation) => operation.start(leader, step, &id),
         }
         if let Some(slot) = slot.filter(|slot| leader.agents.get(*slot).is_some_and(|agent| !agent.change_pending)) {
@@ -103,8 +105,8 @@ pub(crate) fn unanswered_requests(leader: &LeaderState) -> impl Iterator<Item = 
     let proposed = leader.pending.values().filter_map(Pending::request);
     proposed
         .chain(proposals::unanswered_requests(leader))
-        .chain(leader.roles.waiting())
+        .chain(leader.roles.requests())
         .chain(leader.state.waiting())
-        .chain(leader.access.waiting())
+        .chain(leader.access.changes.requests())
         .chain(leader.forwarded.waiting())
 }

@@ -9,7 +9,7 @@ use crate::cluster::agents::Registration;
 use crate::cluster::drain;
 use crate::cluster::pending_accept::PendingAccept;
 use crate::state::input::{ConnectionId, RequestId};
-use crate::state::sequence_numbers::ParkedNumber;
+use crate::state::sequence_numbers::WithheldNumber;
 
 /// Work that waits for an agent's pending change.
 #[derive(Debug)]
@@ -27,9 +27,8 @@ pub(crate) enum Deferred {
 /// A deferred API call. The `calls` module resumes it, because `cluster` must not depend on `calls`.
 #[derive(Debug)]
 pub(crate) enum Continuation {
-    /// The remaining operations of an ACCEPT. Its offered resources are withheld from other offers (*parked*)
-    /// meanwhile.
-    Accept(ParkedNumber, Box<PendingAccept>),
+    /// The remaining operations of an ACCEPT. Its offered resources are withheld from other offers meanwhile.
+    Accept(WithheldNumber, Box<PendingAccept>),
     Convert(Box<OperatorOperation>),
 }
 

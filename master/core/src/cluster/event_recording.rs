@@ -136,8 +136,8 @@ fn maintenance_change(old: &wire::Maintenance, new: &wire::Maintenance) -> Optio
         let windows = plan.schedule.iter().flat_map(|schedule| &schedule.windows);
         windows.flat_map(|window| window.machine_ids.clone()).collect()
     };
-    let difference = |machines_in: &[MachineId], without: &[MachineId]| -> Vec<MachineId> {
-        machines_in
+    let difference = |machines: &[MachineId], without: &[MachineId]| -> Vec<MachineId> {
+        machines
             .iter()
             .filter(|machine| !without.contains(machine))
             .cloned()

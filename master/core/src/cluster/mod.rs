@@ -24,6 +24,7 @@ use std::time::Duration;
 use proffer_proto::v1;
 
 use crate::allocation::Allocation;
+use crate::state::change_queue::ChangeQueue;
 use crate::state::input::{ProposalId, StreamId};
 use crate::state::slots::{AgentSlot, FrameworkSlot};
 use crate::state::time::Timestamp;
@@ -31,7 +32,7 @@ use agents::ReregistrationCount;
 use deferred::{Continuation, Deferred, Queues};
 use drain::Draining;
 use frameworks::StreamState;
-use maintenance::Maintenance;
+use maintenance::MaintenanceRequest;
 use pending_updates::PendingUpdates;
 use proposals::Proposal;
 use update_replay::UpdateReplay;
@@ -61,7 +62,7 @@ pub(crate) struct Cluster {
     replays: BTreeMap<FrameworkSlot, UpdateReplay>,
     /// Agents that are draining, or are drained and about to be marked gone.
     draining: BTreeMap<AgentSlot, Draining>,
-    maintenance: Maintenance,
+    maintenance: ChangeQueue<MaintenanceRequest>,
     reregistration: ReregistrationCount,
     /// No agent or framework times out before this time. It gives them time to reconnect after the master process was
     /// paused.

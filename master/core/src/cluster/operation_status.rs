@@ -241,9 +241,13 @@ pub(crate) fn reconcile(cluster: &Cluster, step: &mut Step<'_>, framework: Frame
                 }
             }
         }
-        for parked in cluster.parked.values().filter(|parked| parked.is_owned_by(framework)) {
-            let agent_id = &cluster.agents[parked.agent].id;
-            let ids = parked
+        for withheld in cluster
+            .withheld
+            .values()
+            .filter(|withheld| withheld.is_owned_by(framework))
+        {
+            let agent_id = &cluster.agents[withheld.agent].id;
+            let ids = withheld
                 .operations
                 .iter()
                 .filter(|id| wanted.is_none_or(|wanted| wanted == *id));

@@ -10,10 +10,10 @@ use proffer_proto::v1::task_status::Reason;
 use proffer_proto::v1::{self, OperationState, TaskState};
 
 use crate::allocation::launch::Launcher;
-use crate::allocation::parked_resources;
+use crate::allocation::withheld_resources;
 use crate::cluster::deferred::{Continuation, Deferred};
 use crate::cluster::{Cluster, operation_status};
-use crate::state::sequence_numbers::ParkedNumber;
+use crate::state::sequence_numbers::WithheldNumber;
 use crate::state::slots::{AgentSlot, FrameworkSlot};
 use crate::state::step::Step;
 use crate::state::{scheduler_events, send};
@@ -117,20 +117,20 @@ pub(crate) fn drop_tasks(
 
 /// Frees the resources that were withheld while the ACCEPT waited, and removes the tasks that were killed meanwhile.
 /// Returns false if the framework was removed.
-pub(crate) fn release(cluster: &mut Cluster, parked: ParkedNumber, pending_accept: &mut PendingAccept) -> bool {
-    let Some(parked) = parked_resources::unpark(cluster, parked) else {
+pub(crate) fn release(cluster: &mut Cluster, withheld: WithheldNumber, pending_accept: &mut PendingAccept) -> bool {
+    let Some(withheld) = withheld_resources::release(cluster, withheld) else {
         return false;
     };
-    pending_accept.remove_killed(&parked.killed);
-    parked.owner.is_some()
+    pending_accept.remove_killed(&withheld.killed);
+    withheld.owner.is_some()
 }
 
 /// Abandons the queued ACCEPT calls of a disconnected agent.
 pub(crate) fn abandon_queued(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
     for deferred in cluster.agent_queues.take(slot) {
         match deferred {
-            Deferred::Continue(Continuation::Accept(parked, mut pending_accept)) => {
-                if release(cluster, parked, &mut pending_accept) {
+            Deferred::Continue(Continuation::Accept(withheld, mut pending_accept)) => {
+                if release(cluster, withheld, &mut pending_accept) {
                     abandon(cluster, step, &pending_accept, AGENT_DISCONNECTED);
                 }
             }

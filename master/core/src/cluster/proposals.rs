@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
+use proffer_proto::registry as wire;
 use proffer_proto::registry::change::Body;
-use proffer_proto::{registry as wire, v1};
 
 use crate::cluster::agents::{self, Registration};
 use crate::cluster::deferred::Deferred;
@@ -24,7 +24,7 @@ pub(crate) const RETRY_DELAY: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) enum Proposal {
     /// A new agent.
-    Admit(Box<Registration>, v1::AgentInfo),
+    Admit(Box<Registration>),
     /// A reregistering agent that was unreachable or has changed.
     Reregister(AgentSlot, Box<Registration>),
     /// A connected agent reported new total resources.
@@ -37,7 +37,7 @@ pub(crate) enum Proposal {
     /// The agent shuts down gracefully.
     Unregister(AgentSlot),
     /// A new framework.
-    RegisterFramework(Box<Subscription>, v1::FrameworkInfo),
+    RegisterFramework(Box<Subscription>),
     /// A known framework subscribes again.
     Resubscribe(FrameworkSlot, Box<Subscription>),
     UpdateFramework(FrameworkSlot, Box<Update>),
@@ -80,7 +80,7 @@ pub(crate) fn record_event(cluster: &mut Cluster, step: &mut Step<'_>, event: wi
 
 pub(crate) fn on_committed(cluster: &mut Cluster, step: &mut Step<'_>, proposal: Proposal) {
     match proposal {
-        Proposal::Admit(registration, info) => agents::on_admitted(cluster, step, *registration, info),
+        Proposal::Admit(registration) => agents::on_admitted(cluster, step, *registration),
         Proposal::Reregister(agent, registration) => agents::resume_reregistration(cluster, step, agent, *registration),
         Proposal::Resize(agent) => agents::on_resized(cluster, step, agent),
         Proposal::MarkUnreachable(agent) => agents::on_marked_unreachable(cluster, step, agent),
@@ -88,9 +88,7 @@ pub(crate) fn on_committed(cluster: &mut Cluster, step: &mut Step<'_>, proposal:
         Proposal::SetDrainState(agent, request) => drain::on_committed(cluster, step, agent, request),
         Proposal::RemoveOperation(agent) => operation_status::on_removed(cluster, step, agent),
         Proposal::Unregister(agent) => agents::on_unregistered(cluster, step, agent),
-        Proposal::RegisterFramework(subscription, info) => {
-            frameworks::on_registered(cluster, step, *subscription, info)
-        }
+        Proposal::RegisterFramework(subscription) => frameworks::on_registered(cluster, step, *subscription),
         Proposal::Resubscribe(framework, subscription) => {
             frameworks::on_resubscribed(cluster, step, framework, *subscription);
         }
@@ -108,8 +106,8 @@ pub(crate) fn on_dropped(cluster: &mut Cluster, step: &mut Step<'_>, proposal: P
         step.effects.answer(request, Answer::NotLeader);
     }
     match proposal {
-        Proposal::Admit(registration, info) => {
-            if let Some(id) = &info.id {
+        Proposal::Admit(registration) => {
+            if let Some(id) = &registration.register.agent.id {
                 cluster.admitting.remove(id);
             }
             agents::close(cluster, step, registration.connection);
@@ -127,7 +125,7 @@ pub(crate) fn on_dropped(cluster: &mut Cluster, step: &mut Step<'_>, proposal: P
             agents::on_proposal_dropped(cluster, step, agent);
         }
         Proposal::RemoveOperation(agent) => agents::on_proposal_dropped(cluster, step, agent),
-        Proposal::RegisterFramework(subscription, _) => {
+        Proposal::RegisterFramework(subscription) => {
             cluster.streams.remove(&subscription.stream);
         }
         Proposal::Resubscribe(framework, subscription) => {
@@ -147,7 +145,7 @@ impl Proposal {
     pub(crate) fn request(&self) -> Option<RequestId> {
         match self {
             Proposal::MarkGone(_, request) | Proposal::SetDrainState(_, request) => *request,
-            Proposal::RegisterFramework(subscription, _) | Proposal::Resubscribe(_, subscription) => {
+            Proposal::RegisterFramework(subscription) | Proposal::Resubscribe(_, subscription) => {
                 Some(subscription.request)
             }
             Proposal::UpdateFramework(_, update) => Some(update.request),
@@ -169,7 +167,7 @@ pub(crate) fn unanswered_requests(cluster: &Cluster) -> impl Iterator<Item = Req
                 .iter()
                 .filter_map(frameworks::Deferred::request),
         )
-        .chain(cluster.maintenance.waiting())
+        .chain(cluster.maintenance.requests())
 }
 
 /// Proposes to evict the oldest completed frameworks and gone agents beyond the limits.

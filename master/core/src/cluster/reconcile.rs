@@ -19,7 +19,7 @@ use proffer_proto::v1::scheduler::call::Reconcile;
 use proffer_proto::v1::task_status::Reason;
 use proffer_proto::v1::{self, TaskState, TaskStatus};
 
-use crate::allocation::{gangs, parked_resources};
+use crate::allocation::{gangs, withheld_resources};
 use crate::cluster::{Cluster, tasks, update_replay};
 use crate::state::agent::Phase;
 use crate::state::effect::Answer;
@@ -44,7 +44,7 @@ pub(crate) fn reconcile(
     }
     step.effects.answer(request, Answer::Accepted);
     if call.tasks.is_empty() {
-        for (task, agent) in parked_resources::waiting(cluster, slot) {
+        for (task, agent) in withheld_resources::waiting(cluster, slot) {
             let status = staging_status(cluster, step, task, agent);
             send::event(cluster, step, slot, scheduler_events::update(status));
         }
@@ -88,7 +88,7 @@ pub(crate) fn send_status(
         Some(current_status(cluster, step, task))
     } else if let Some(completed) = framework.completed.get(task_id) {
         Some(status_from_record(step, completed, completed.state()))
-    } else if let Some((task, agent)) = parked_resources::waiting(cluster, slot).find(|(task, _)| *task == task_id) {
+    } else if let Some((task, agent)) = withheld_resources::waiting(cluster, slot).find(|(task, _)| *task == task_id) {
         Some(staging_status(cluster, step, task, agent))
     } else if let Some(waiting) = gangs::status(cluster, step, slot, task_id) {
         Some(waiting)

@@ -24,6 +24,11 @@ impl CallError {
     }
 }
 
+/// Returns the value of a required field of a call, or the rejection if it is missing.
+pub(crate) fn required<T>(payload: Option<T>, field: &str) -> Result<T, Rejection> {
+    payload.ok_or_else(|| Rejection::missing(field))
+}
+
 impl From<Rejection> for CallError {
     fn from(rejection: Rejection) -> Self {
         CallError::Malformed(rejection)

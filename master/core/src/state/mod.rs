@@ -5,6 +5,7 @@ pub(crate) mod agent;
 pub(crate) mod agent_info;
 pub(crate) mod call_error;
 pub(crate) mod caller;
+pub(crate) mod change_queue;
 pub(crate) mod change_tracking;
 pub(crate) mod completed_tasks;
 pub(crate) mod config;
@@ -67,7 +68,7 @@ pub(crate) struct Counters {
     pub(crate) frameworks: u64,
     pub(crate) agents: u64,
     pub(crate) offers: u64,
-    pub(crate) parked: u64,
+    pub(crate) withheld: u64,
     pub(crate) tasks: u64,
     /// Counted by terminal state.
     pub(crate) ended_tasks: BTreeMap<TaskState, u64>,

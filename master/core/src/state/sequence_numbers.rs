@@ -5,9 +5,9 @@
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(crate) struct OfferNumber(pub(crate) u64);
 
-/// Identifies resources that are withheld from offers (*parked*) for a pending operation or a waiting gang.
+/// Identifies resources that are withheld from offers for a pending operation or a waiting gang.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct ParkedNumber(pub(crate) u64);
+pub(crate) struct WithheldNumber(pub(crate) u64);
 
 /// Identifies a gang (tasks that are launched together or not at all). Numbers follow the order of submission.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -47,13 +47,8 @@ impl Timestamp {
 
     pub(crate) fn to_wire(self) -> v1::TimeInfo {
         v1::TimeInfo {
-            nanoseconds: self.as_nanos_i64(),
+            nanoseconds: self.as_millis_i64().saturating_mul(1_000_000),
         }
-    }
-
-    /// Converts to nanoseconds since the epoch, for `TimeInfo`.
-    pub fn as_nanos_i64(self) -> i64 {
-        self.as_millis_i64().saturating_mul(1_000_000)
     }
 }
 

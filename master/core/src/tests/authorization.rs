@@ -10,7 +10,7 @@ use proffer_proto::v1::FrameworkId;
 use proffer_proto::v1::master::call::Type;
 
 use super::{Words, World, check};
-use crate::access::{RequiredPermission, operator_need, right_name};
+use crate::access::{RequiredPermission, operator_permission, right_name};
 use crate::{Answer, Caller, Config, Effect, Input, TaskScope};
 
 const RIGHTS: [Right; 8] = [
@@ -165,7 +165,7 @@ fn every_call_is_refused_without_its_right_and_carried_out_with_it() {
     world.line("0ms access close");
     for number in 0..2000 {
         let Ok(kind) = Type::try_from(number) else { continue };
-        let need = operator_need(kind);
+        let need = operator_permission(kind);
         let holders: Vec<Option<Right>> = RIGHTS.into_iter().map(Some).chain([None]).collect();
         for right in holders {
             let name = format!("has-{}", right.map_or("none".to_owned(), right_name));
@@ -399,7 +399,9 @@ fn lists_hold_nothing_of_other_roles() {
     world.line("4ms access add anna list=web");
     let every_list = (0..2000).filter_map(|number| Type::try_from(number).ok());
     let lists: Vec<Type> = every_list
-        .filter(|kind| operator_need(*kind) == RequiredPermission::AnyRole(Right::List) && *kind != Type::Subscribe)
+        .filter(|kind| {
+            operator_permission(*kind) == RequiredPermission::AnyRole(Right::List) && *kind != Type::Subscribe
+        })
         .filter(|kind| !matches!(kind, Type::GetMetrics | Type::Explain))
         .collect();
     let told = |world: &mut World| {

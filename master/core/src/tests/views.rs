@@ -1,5 +1,7 @@
 //! Views: streamed entries match the whole messages, and later steps do not change a view.
 
+use proffer_proto::resources::Resources;
+use proffer_proto::v1;
 use proffer_proto::v1::master::response::GetState;
 use prost::Message;
 
@@ -32,7 +34,7 @@ impl Album {
     /// Checks that the kept views are unchanged.
     pub(super) fn check(&self) {
         for (view, state) in &self.kept {
-            assert!(view.state() == *state, "a view of {} has changed", view.at());
+            assert!(view.state() == *state, "a kept view has changed");
         }
     }
 }
@@ -71,6 +73,24 @@ fn encoded<M: Message>(messages: &[M]) -> Vec<Vec<u8>> {
     messages.iter().map(Message::encode_to_vec).collect()
 }
 
+fn offers(view: &View) -> Vec<v1::Offer> {
+    view.frameworks()
+        .flat_map(|framework| framework.message().offers)
+        .collect()
+}
+
+fn amounts(resources: &[v1::Resource]) -> String {
+    Resources::from_wire(resources)
+        .expect("valid resources")
+        .unallocate()
+        .to_string()
+}
+
+fn role(resources: &[v1::Resource]) -> String {
+    let allocation = resources[0].allocation_info.as_ref();
+    allocation.expect("allocated resources").role().to_owned()
+}
+
 #[test]
 fn a_view_shows_agents_frameworks_tasks_and_offers_of_one_moment() {
     let mut world = World::new(Config::default());
@@ -86,17 +106,24 @@ fn a_view_shows_agents_frameworks_tasks_and_offers_of_one_moment() {
     world.line("1ms a1 updates f1/t1 RUNNING #1");
     world.line("2ms f1 disconnects");
     let task = before.tasks().next().expect("a task");
-    assert_eq!((task.state().as_str_name(), task.role()), ("TASK_STAGING", "*"));
-    assert_eq!(task.agent().used().to_string(), "cpus:1;mem:32");
-    assert!(task.framework().is_connected());
-    let offer = before.offers().next().expect("an offer");
-    assert_eq!(offer.agent().info().hostname, "a2");
-    assert_eq!(offer.agent().offered().to_string(), "cpus:2;mem:512");
+    assert_eq!(
+        (task.state().as_str_name(), &*role(&task.message().resources)),
+        ("TASK_STAGING", "*")
+    );
+    assert_eq!(amounts(&task.agent().message().allocated_resources), "cpus:1;mem:32");
+    assert!(task.framework().message().connected);
+    let offer = offers(&before).pop().expect("an offer");
+    assert_eq!(offer.hostname, "a2");
+    let agent = before
+        .agents()
+        .find(|agent| *agent.id() == offer.agent_id)
+        .expect("its agent");
+    assert_eq!(amounts(&agent.message().offered_resources), "cpus:2;mem:512");
     let after = world.master.view().expect("it leads");
     let task = after.tasks().next().expect("the same task");
     assert_eq!(task.state().as_str_name(), "TASK_RUNNING");
-    assert!(!task.framework().is_connected() && task.framework().left().is_some());
-    assert_eq!((before.offers().count(), after.offers().count()), (1, 0));
+    assert!(!task.framework().message().connected);
+    assert_eq!((offers(&before).len(), offers(&after).len()), (1, 0));
 }
 
 fn visibility(world: &World, name: &str) -> Visibility {
@@ -116,8 +143,8 @@ fn a_view_shows_only_the_callers_role_of_a_framework_with_several() {
     }
     let all = world.master.view().expect("it leads");
     let role_on = |agent: &str| {
-        let offer = all.offers().find(|offer| offer.agent().info().hostname == agent);
-        offer.expect("an offer").role()
+        let offer = offers(&all).into_iter().find(|offer| offer.hostname == agent);
+        role(&offer.expect("an offer").resources)
     };
     assert_ne!(role_on("a1"), role_on("a2"));
     for (offer, agent) in world.open_offers("f1") {
@@ -135,7 +162,12 @@ fn a_view_shows_only_the_callers_role_of_a_framework_with_several() {
     assert!(format!("{:?}", all.state()).contains("of-secret"));
     let text = format!("{state:?}{:?}", view.roles());
     assert!(text.contains("of-web") && !text.contains("secret"), "{text}");
-    assert_eq!(view.tasks().map(|task| task.role()).collect::<Vec<_>>(), ["web"]);
+    assert_eq!(
+        view.tasks()
+            .map(|task| role(&task.message().resources))
+            .collect::<Vec<_>>(),
+        ["web"]
+    );
     assert_eq!(view.agents().map(|agent| agent.active_tasks()).sum::<u64>(), 1);
     let agents = state.get_agents.expect("agents").agents;
     assert!(

@@ -16,7 +16,7 @@ pub(in crate::transport) struct ConnectionCloser(Arc<Notify>);
 impl ConnectionCloser {
     /// Arranges for the request's connection to be closed when `outbox`, the stream's event queue, overflows. An HTTP/2
     /// connection stays open for its other streams.
-    pub(in crate::transport) fn with<T>(head: &Parts, outbox: &Outbox<T>) {
+    pub(in crate::transport) fn close_on_overflow<T>(head: &Parts, outbox: &Outbox<T>) {
         if let Some(closer) = head.extensions.get::<Self>().filter(|_| head.version < Version::HTTP_2) {
             let closer = closer.clone();
             outbox.on_overflow(move || closer.0.notify_one());

@@ -52,7 +52,7 @@ impl Stream for Records {
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let encoding = self.encoding;
         if self.heartbeats.poll_tick(context).is_ready() {
-            return Poll::Ready(Some(Ok(of(&heartbeat(), encoding))));
+            return Poll::Ready(Some(Ok(encode(&heartbeat(), encoding))));
         }
         let next = Pin::new(&mut self.reader).poll_next(context);
         if next.is_ready() {
@@ -60,7 +60,7 @@ impl Stream for Records {
         } else if std::mem::take(&mut self.needs_flush) {
             self.heartbeats.reset_after(FLUSH_DELAY);
             if self.heartbeats.poll_tick(context).is_ready() {
-                return Poll::Ready(Some(Ok(of(&heartbeat(), encoding))));
+                return Poll::Ready(Some(Ok(encode(&heartbeat(), encoding))));
             }
         }
         next.map_ok(|EncodedEvent(event)| record(&event, encoding))
@@ -75,7 +75,7 @@ fn heartbeat() -> Event {
 }
 
 /// Encodes an event as a record.
-pub(super) fn of(event: &Event, encoding: Encoding) -> Bytes {
+pub(super) fn encode(event: &Event, encoding: Encoding) -> Bytes {
     record(&event.encoded(), encoding)
 }
 

@@ -12,17 +12,17 @@ use proffer_proto::v1::scheduler::call::Type;
 use super::Api;
 
 /// Returns an error response as plain text, which most clients display.
-pub(super) fn refused(rejection: Refusal) -> Response {
+pub(super) fn rejected(rejection: Refusal) -> Response {
     (rejection.status, rejection.text).into_response()
 }
 
-pub(super) fn refuse(status: StatusCode, text: impl Into<String>) -> Response {
-    refused(Refusal::new(status, text))
+pub(super) fn reject(status: StatusCode, text: impl Into<String>) -> Response {
+    rejected(Refusal::new(status, text))
 }
 
 /// Returns the response during shutdown.
 pub(super) fn stopping() -> Response {
-    refuse(StatusCode::SERVICE_UNAVAILABLE, "the master is stopping")
+    reject(StatusCode::SERVICE_UNAVAILABLE, "the master is stopping")
 }
 
 impl Api {
@@ -50,16 +50,16 @@ impl Api {
                 tracing::info!(call = kind.as_str_name(), reason = %rejection, "scheduler call has no effect");
                 StatusCode::ACCEPTED.into_response()
             }
-            Answer::Rejected(rejection) => refuse(StatusCode::BAD_REQUEST, rejection.to_string()),
-            Answer::WrongStream(reason) => refuse(StatusCode::BAD_REQUEST, reason),
-            Answer::NotSubscribed(reason) => refuse(StatusCode::FORBIDDEN, reason),
-            Answer::Removed(rejection) => refuse(StatusCode::CONFLICT, rejection.to_string()),
-            Answer::Refused(reason) => refuse(StatusCode::CONFLICT, reason),
-            Answer::Exhausted(reason) => refuse(StatusCode::SERVICE_UNAVAILABLE, reason),
-            Answer::Unauthenticated => refuse(StatusCode::UNAUTHORIZED, WITHOUT_CREDENTIAL),
-            Answer::Forbidden(reason) => refuse(StatusCode::FORBIDDEN, reason),
+            Answer::Rejected(rejection) => reject(StatusCode::BAD_REQUEST, rejection.to_string()),
+            Answer::WrongStream(reason) => reject(StatusCode::BAD_REQUEST, reason),
+            Answer::NotSubscribed(reason) => reject(StatusCode::FORBIDDEN, reason),
+            Answer::Removed(rejection) => reject(StatusCode::CONFLICT, rejection.to_string()),
+            Answer::Refused(reason) => reject(StatusCode::CONFLICT, reason),
+            Answer::Exhausted(reason) => reject(StatusCode::SERVICE_UNAVAILABLE, reason),
+            Answer::Unauthenticated => reject(StatusCode::UNAUTHORIZED, WITHOUT_CREDENTIAL),
+            Answer::Forbidden(reason) => reject(StatusCode::FORBIDDEN, reason),
             Answer::NotLeader => self.not_leader(uri),
-            Answer::Response(_) | Answer::State(_) | Answer::Access(_) => refuse(
+            Answer::Response(_) | Answer::State(_) | Answer::Access(_) => reject(
                 StatusCode::INTERNAL_SERVER_ERROR,
                 "internal error: unexpected response to this call",
             ),
@@ -70,7 +70,7 @@ impl Api {
 fn redirect_to(leader: Option<String>, uri: &Uri) -> Response {
     let Some(leader) = leader else {
         let text = "there is no leader at the moment; try again";
-        return refuse(StatusCode::SERVICE_UNAVAILABLE, text);
+        return reject(StatusCode::SERVICE_UNAVAILABLE, text);
     };
     let path = uri.path_and_query().map_or_else(|| uri.path(), |path| path.as_str());
     let text = format!("this master is not the leader; the leader is {leader}");

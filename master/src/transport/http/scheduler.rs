@@ -18,7 +18,7 @@ use proffer_proto::v1::scheduler::{Call, Event, event};
 
 use super::event_stream::{self, Records};
 use super::legacy_resources::ResourceFormats;
-use super::responses::{refuse, refused, stopping};
+use super::responses::{reject, rejected, stopping};
 use super::subscriptions::Subscription;
 use super::{Api, ConnectionCloser};
 use crate::driver::{self, ClosedStream};
@@ -33,17 +33,17 @@ const LOGGED_FIELD_BYTES_MAX: usize = 256;
 /// Handles a request to the scheduler API.
 pub(super) async fn call(State(api): State<Api>, request: Request) -> Response {
     let (head, body) = request.into_parts();
-    match api.take(&head, body).await {
+    match api.dispatch(&head, body).await {
         Ok(response) | Err(response) => response,
     }
 }
 
 impl Api {
-    async fn take(&self, head: &Parts, body: Body) -> Result<Response, Response> {
+    async fn dispatch(&self, head: &Parts, body: Body) -> Result<Response, Response> {
         // Always read the body: many clients read no response until they have sent all of it.
         let body = body::read(body, CALL_BYTES_MAX).await;
-        if let Some(redirect_if_follower) = self.redirect_if_follower(&head.uri) {
-            return Err(redirect_if_follower);
+        if let Some(redirect) = self.redirect_if_follower(&head.uri) {
+            return Err(redirect);
         }
         if head.method != Method::POST {
             let text = "calls must use the POST method";
@@ -55,16 +55,16 @@ impl Api {
             &authentication::caller(&head.extensions),
             RequiredPermission::Run,
         )
-        .map_err(refused)?;
-        let encoding = Encoding::from_content_type(&head.headers).map_err(refused)?;
-        let body = body.map_err(refused)?;
+        .map_err(rejected)?;
+        let encoding = Encoding::from_content_type(&head.headers).map_err(rejected)?;
+        let body = body.map_err(rejected)?;
         let decoded = match encoding {
             Encoding::Json => Call::decode_json(&body),
             Encoding::Protobuf => Call::decode_checked(&body),
         };
         let mut call = decoded.map_err(|rejection| {
             self.warn_rejected(head, &rejection);
-            refuse(StatusCode::BAD_REQUEST, rejection.to_string())
+            reject(StatusCode::BAD_REQUEST, rejection.to_string())
         })?;
         self.clear_ungranted_root(head, &mut call);
         if call.r#type() == Type::Subscribe {
@@ -106,7 +106,7 @@ impl Api {
     async fn submit(&self, head: &Parts, call: Call) -> Result<Response, Response> {
         let kind = call.r#type();
         let stream_id = stream_id(&head.headers);
-        let described = call
+        let new_info = call
             .update_framework
             .as_ref()
             .map(|update| update.framework_info.clone());
@@ -117,7 +117,7 @@ impl Api {
             reply,
         };
         let answer = self.handle.call(request).await.map_err(|_| stopping())?;
-        if let (Answer::Accepted, Some(info), Some(stream_id)) = (&answer, described, stream_id) {
+        if let (Answer::Accepted, Some(info), Some(stream_id)) = (&answer, new_info, stream_id) {
             self.subscriptions.update(&stream_id, &info);
         }
         if let Answer::Rejected(rejection) = &answer {
@@ -129,11 +129,11 @@ impl Api {
     async fn subscribe(&self, head: &Parts, call: Call) -> Result<Response, Response> {
         if head.headers.contains_key(STREAM_ID) {
             let message = "SUBSCRIBE opens a new stream and must not have a `Mesos-Stream-Id` header";
-            return Err(refuse(StatusCode::BAD_REQUEST, message));
+            return Err(reject(StatusCode::BAD_REQUEST, message));
         }
-        let encoding = Encoding::from_accept(&head.headers).map_err(refused)?;
+        let encoding = Encoding::from_accept(&head.headers).map_err(rejected)?;
         let subscribe =
-            well_formed(&call).map_err(|rejection| refuse(StatusCode::BAD_REQUEST, rejection.to_string()))?;
+            well_formed(&call).map_err(|rejection| reject(StatusCode::BAD_REQUEST, rejection.to_string()))?;
         let formats = ResourceFormats::of(&subscribe.framework_info);
         let stream = self.handle.new_stream();
         let stream_id = uuid::Uuid::new_v4().to_string();
@@ -144,7 +144,7 @@ impl Api {
         });
         let framework_name = subscribe.framework_info.name.clone();
         self.subscriptions.put(&stream_id, framework_name, formats.clone());
-        ConnectionCloser::with(head, &outbox);
+        ConnectionCloser::close_on_overflow(head, &outbox);
         let subscriber = Subscription { outbox, formats };
         let request = |reply| driver::Request::Subscribe {
             caller: authentication::caller(&head.extensions),
@@ -158,10 +158,13 @@ impl Api {
         let body = match self.handle.call(request).await.map_err(|_| stopping())? {
             Answer::Accepted => Body::from_stream(Records::new(reader, encoding)),
             Answer::NotLeader => return Err(self.not_leader(&head.uri)),
-            Answer::Exhausted(reason) => return Err(refuse(StatusCode::SERVICE_UNAVAILABLE, reason)),
-            Answer::Unauthenticated => return Err(refuse(StatusCode::UNAUTHORIZED, WITHOUT_CREDENTIAL)),
-            Answer::Forbidden(reason) => return Err(refuse(StatusCode::FORBIDDEN, reason)),
-            refusal => Body::from_stream(only(error(refusal), encoding)),
+            Answer::Exhausted(reason) => return Err(reject(StatusCode::SERVICE_UNAVAILABLE, reason)),
+            Answer::Unauthenticated => return Err(reject(StatusCode::UNAUTHORIZED, WITHOUT_CREDENTIAL)),
+            Answer::Forbidden(reason) => return Err(reject(StatusCode::FORBIDDEN, reason)),
+            answer => {
+                let record = event_stream::encode(&error_event(answer), encoding);
+                Body::from_stream(futures_util::stream::iter([Ok::<_, std::convert::Infallible>(record)]))
+            }
         };
         let headers = [
             (header::CONTENT_TYPE.as_str(), encoding.media_type()),
@@ -193,17 +196,9 @@ fn well_formed(call: &Call) -> Result<&Subscribe, Rejection> {
     Ok(subscribe)
 }
 
-/// Returns a stream with a single event.
-fn only(
-    event: Event,
-    encoding: Encoding,
-) -> impl futures_util::Stream<Item = Result<axum::body::Bytes, std::convert::Infallible>> {
-    futures_util::stream::iter([Ok(event_stream::of(&event, encoding))])
-}
-
 /// Returns the ERROR event for a rejected SUBSCRIBE.
-fn error(refusal: Answer) -> Event {
-    let message = match refusal {
+fn error_event(answer: Answer) -> Event {
+    let message = match answer {
         Answer::Removed(_) => REMOVED.to_owned(),
         Answer::Rejected(rejection) => rejection.to_string(),
         Answer::NotSubscribed(reason) | Answer::WrongStream(reason) | Answer::Refused(reason) => reason,

@@ -48,37 +48,32 @@ impl Subscriptions {
             framework_name,
             last_warning: None,
         };
-        self.with(|open| open.insert(stream_id.to_owned(), subscription));
+        self.0.lock().insert(stream_id.to_owned(), subscription);
     }
 
     /// Returns the name of the subscription's framework, unless a warning about it was logged recently.
     pub(super) fn claim_warning(&self, stream_id: &str, now: Instant) -> Option<String> {
-        self.with(|open| {
-            let subscription = open.get_mut(stream_id)?;
-            if subscription
-                .last_warning
-                .is_some_and(|last| now < last + WARNING_INTERVAL)
-            {
-                return None;
-            }
-            subscription.last_warning = Some(now);
-            Some(subscription.framework_name.clone())
-        })
+        let mut open = self.0.lock();
+        let subscription = open.get_mut(stream_id)?;
+        if subscription
+            .last_warning
+            .is_some_and(|last| now < last + WARNING_INTERVAL)
+        {
+            return None;
+        }
+        subscription.last_warning = Some(now);
+        Some(subscription.framework_name.clone())
     }
 
     pub(super) fn remove(&self, stream_id: &str) {
-        self.with(|open| open.remove(stream_id));
+        self.0.lock().remove(stream_id);
     }
 
     /// Applies a framework's changed capabilities.
     pub(super) fn update(&self, stream_id: &str, info: &FrameworkInfo) {
-        if let Some(formats) = self.with(|open| open.get(stream_id).map(|subscription| subscription.formats.clone())) {
-            formats.update(info);
+        if let Some(subscription) = self.0.lock().get(stream_id) {
+            subscription.formats.update(info);
         }
-    }
-
-    fn with<T>(&self, act: impl FnOnce(&mut HashMap<String, OpenSubscription>) -> T) -> T {
-        act(&mut self.0.lock())
     }
 }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use axum::extract::FromRequestParts;
 use http::request::Parts;
 use proffer_http::Refusal;
-use proffer_master_core::access::operator_need;
+use proffer_master_core::access::operator_permission;
 use proffer_master_core::view::{View, Visibility};
 use proffer_proto::v1::master::call::Type;
 
@@ -32,7 +32,7 @@ impl Context {
 
     /// Checks that the caller may make this type of call.
     pub(in crate::transport) fn permit(&self, kind: Type) -> Result<(), Refusal> {
-        authentication::check(&self.handle, &self.caller, operator_need(kind))
+        authentication::check(&self.handle, &self.caller, operator_permission(kind))
     }
 
     /// Returns the caller's current visibility filter.

@@ -19,7 +19,7 @@ use crate::view::{is_streamed, reader_permit};
 
 pub(super) async fn answer(context: Context, request: Request) -> Response {
     let answer = respond(&context, request).await;
-    answer.unwrap_or_else(|rejection| error_responses::refused(&rejection))
+    answer.unwrap_or_else(|rejection| error_responses::rejected(&rejection))
 }
 
 async fn respond(context: &Context, request: Request) -> Result<Response, Refusal> {
@@ -43,7 +43,7 @@ async fn respond(context: &Context, request: Request) -> Result<Response, Refusa
             .readers
             .call(kind, response_encoding, context.visibility())
             .await?;
-        return Ok(responses::long(response_encoding, answer));
+        return Ok(responses::streamed(response_encoding, answer));
     }
     if let Some(response) = context.read(&call).await {
         return encoded(response_encoding, response?).await;
@@ -60,7 +60,7 @@ async fn encoded(encoding: Encoding, response: master::Response) -> Result<Respo
     } else {
         reader_permit().await.run(move || encoding.encode(&response)).await?
     };
-    Ok(responses::answer(encoding.media_type(), body))
+    Ok(responses::with_body(encoding.media_type(), body))
 }
 
 /// Returns the success status. Resource operations get 202, because the agent applies them later.

@@ -120,7 +120,7 @@ impl Events {
 
 /// Handles SUBSCRIBE over HTTP.
 pub(super) async fn stream(context: &Context, head: &Parts, encoding: Encoding) -> Result<Response, Refusal> {
-    let (view, events) = subscribe(context, |outbox| ConnectionCloser::with(head, outbox)).await?;
+    let (view, events) = subscribe(context, |outbox| ConnectionCloser::close_on_overflow(head, outbox)).await?;
     let first = reader_permit().await.run(move || state(view, encoding)).await?;
     let records = events.into_stream().then(move |event| async move {
         match event {
@@ -129,7 +129,7 @@ pub(super) async fn stream(context: &Context, head: &Parts, encoding: Encoding) 
         }
     });
     let records = first.chain(records);
-    Ok(responses::answer(encoding.media_type(), Body::from_stream(records)))
+    Ok(responses::with_body(encoding.media_type(), Body::from_stream(records)))
 }
 
 /// Streams the first record, which has the cluster's state.

@@ -16,7 +16,7 @@ use proffer_proto::metadata::CLUSTER;
 
 use super::Context;
 use crate::peers::Dial;
-use crate::transport::client_certificate::Caller as Peer;
+use crate::transport::client_certificate::Peer;
 use crate::transport::error_responses;
 
 /// The header that names the forwarding master.
@@ -57,7 +57,7 @@ impl Forwarding {
 
 /// Middleware that passes requests through on the leader, and forwards them on a follower.
 pub(super) async fn to_leader(State(forwarding): State<Forwarding>, request: Request, next: Next) -> Response {
-    let unavailable = |text: String| error_responses::refused(&Refusal::new(StatusCode::SERVICE_UNAVAILABLE, text));
+    let unavailable = |text: String| error_responses::rejected(&Refusal::new(StatusCode::SERVICE_UNAVAILABLE, text));
     let Some(leader) = forwarding.context.handle.leader() else {
         return unavailable("there is no leader at the moment; try again".to_owned());
     };

@@ -43,7 +43,7 @@ pub(super) struct Frameworks<'a> {
 
 impl<'a> Frameworks<'a> {
     pub(super) fn of(planner: &'a JsonPlanner, view: &View, selection: &IdFilter) -> Self {
-        let task = task_json::write();
+        let task = task_json::encoder();
         let running = entry_encoder(|executor: &Executor, out| json::append(&ExecutorJson(executor), out));
         let listed = view.frameworks();
         let listed = listed.filter(|framework| selection.accepts(&framework.id().value));

@@ -97,7 +97,7 @@ pub(super) async fn redirect(context: Context) -> Response {
             [(header::LOCATION, format!("//{leader}"))],
         )
             .into_response(),
-        None => error_responses::refused(&Refusal::new(
+        None => error_responses::rejected(&Refusal::new(
             StatusCode::SERVICE_UNAVAILABLE,
             "there is no leader at the moment; try again",
         )),

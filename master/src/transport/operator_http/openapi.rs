@@ -17,7 +17,7 @@ static TEXT: LazyLock<Vec<u8>> = LazyLock::new(|| json::to_vec(&description()));
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 pub(super) async fn page(State(_): State<Context>) -> Response {
-    responses::answer(Encoding::Json.media_type(), TEXT.as_slice())
+    responses::with_body(Encoding::Json.media_type(), TEXT.as_slice())
 }
 
 fn description() -> Value {
@@ -59,32 +59,29 @@ fn description() -> Value {
 }
 
 fn operation(route: &Route) -> Value {
-    let with_default = |status: &str, response: Value| {
-        let rejection = json!({ "$ref": "#/components/responses/Refusal" });
-        json!({ status: response, "default": rejection })
+    let content = |media_type: &str, kind: &str| {
+        let schema = json!({ "type": kind });
+        json!({ "description": "The response", "content": { media_type: { "schema": schema } } })
     };
-    let typed_response = |media_type: &str, schema: Value| json!({ "description": "The response", "content": { media_type: { "schema": schema } } });
-    match route.kind {
-        Kind::Calls => json!({ "post": calls(route.summary, "mesos.v1.master.Call", "mesos.v1.master.Response") }),
-        Kind::Page(parameters) => {
-            let parameter = |(name, description): &routes::Parameter| json!({ "name": name, "in": "query", "description": description, "schema": { "type": "string" } });
-            let parameters: Vec<Value> = parameters.iter().map(parameter).collect();
-            let responses = with_default("200", typed_response("application/json", json!({ "type": "object" })));
-            json!({ "get": { "summary": route.summary, "parameters": parameters, "responses": responses } })
+    let (status, response) = match route.kind {
+        Kind::Calls => {
+            return json!({ "post": calls(route.summary, "mesos.v1.master.Call", "mesos.v1.master.Response") });
         }
-        Kind::List => {
-            let responses = with_default("200", typed_response("application/json", json!({ "type": "array" })));
-            json!({ "get": { "summary": route.summary, "responses": responses } })
-        }
-        Kind::Text => {
-            let responses = with_default("200", typed_response("text/plain", json!({ "type": "string" })));
-            json!({ "get": { "summary": route.summary, "responses": responses } })
-        }
-        Kind::Redirect => {
-            let responses = with_default("307", json!({ "description": "`Location` has the address" }));
-            json!({ "get": { "summary": route.summary, "responses": responses } })
-        }
+        Kind::Page(_) => ("200", content("application/json", "object")),
+        Kind::List => ("200", content("application/json", "array")),
+        Kind::Text => ("200", content("text/plain", "string")),
+        Kind::Redirect => ("307", json!({ "description": "`Location` has the address" })),
+    };
+    let mut get = json!({ "summary": route.summary });
+    if let Kind::Page(parameters) = route.kind {
+        let parameter = |(name, description): &routes::Parameter| {
+            let schema = json!({ "type": "string" });
+            json!({ "name": name, "in": "query", "description": description, "schema": schema })
+        };
+        get["parameters"] = parameters.iter().map(parameter).collect();
     }
+    get["responses"] = json!({ status: response, "default": { "$ref": "#/components/responses/Refusal" } });
+    json!({ "get": get })
 }
 
 /// Describes an endpoint whose calls and responses are JSON or protobuf.

@@ -16,50 +16,39 @@ use crate::logging;
 
 /// Handles a call about the process. Returns `None` for other calls, and `Ok(None)` for a call without a response body.
 pub(in crate::transport) async fn answer(context: &Context, call: &Call) -> Option<Result<Option<Response>, Refusal>> {
-    let response_of_type = |kind: response::Type| Response {
-        r#type: Some(kind as i32),
+    // Each response type has the name of its call type.
+    let mut response = Response {
+        r#type: response::Type::from_str_name(call.r#type().as_str_name()).map(i32::from),
         ..Response::default()
     };
-    let response = match call.r#type() {
-        Type::GetFlags => Response {
-            get_flags: Some(GetFlags {
-                flags: context.description.settings.to_vec(),
-            }),
-            ..response_of_type(response::Type::GetFlags)
-        },
+    match call.r#type() {
+        Type::GetFlags => {
+            let flags = context.description.settings.to_vec();
+            response.get_flags = Some(GetFlags { flags });
+        }
         Type::GetMetrics => match metrics::list(context).await {
-            Ok(metrics) => Response {
-                get_metrics: Some(GetMetrics { metrics }),
-                ..response_of_type(response::Type::GetMetrics)
-            },
+            Ok(metrics) => response.get_metrics = Some(GetMetrics { metrics }),
             Err(rejection) => return Some(Err(rejection)),
         },
-        Type::GetLoggingLevel => Response {
-            get_logging_level: Some(GetLoggingLevel {
+        Type::GetLoggingLevel => {
+            response.get_logging_level = Some(GetLoggingLevel {
                 level: logging::level(),
-            }),
-            ..response_of_type(response::Type::GetLoggingLevel)
-        },
+            })
+        }
         Type::SetLoggingLevel => {
             audit_events::record_call(call);
             return Some(set_level(call.set_logging_level.as_ref()).map(|()| None));
         }
-        Type::ListFiles => {
-            let path = call.list_files.as_ref().map(|list| list.path.as_str());
-            if !matches!(path, Some("" | "/")) {
-                return Some(Err(no_file(path, "list_files")));
-            }
-            Response {
-                list_files: Some(ListFiles::default()),
-                ..response_of_type(response::Type::ListFiles)
-            }
-        }
+        Type::ListFiles => match call.list_files.as_ref().map(|list| list.path.as_str()) {
+            Some("" | "/") => response.list_files = Some(ListFiles::default()),
+            path => return Some(Err(no_file(path, "list_files"))),
+        },
         Type::ReadFile => {
             let path = call.read_file.as_ref().map(|read| read.path.as_str());
             return Some(Err(no_file(path, "read_file")));
         }
         _ => return None,
-    };
+    }
     Some(Ok(Some(response)))
 }
 

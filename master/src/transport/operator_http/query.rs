@@ -48,6 +48,6 @@ impl From<Refusal> for ErrorResponse {
 
 impl axum::response::IntoResponse for ErrorResponse {
     fn into_response(self) -> Response {
-        error_responses::refused(&self.0)
+        error_responses::rejected(&self.0)
     }
 }

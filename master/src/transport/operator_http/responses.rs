@@ -14,7 +14,7 @@ use crate::view::SharedResponse;
 pub(super) const SMALL_BYTES: usize = 64 << 10;
 
 /// Returns a response with the given media type.
-pub(super) fn answer(media_type: &'static str, body: impl Into<Body>) -> Response {
+pub(super) fn with_body(media_type: &'static str, body: impl Into<Body>) -> Response {
     let mut response = Response::new(body.into());
     let media_type = header::HeaderValue::from_static(media_type);
     response.headers_mut().insert(header::CONTENT_TYPE, media_type);
@@ -22,9 +22,9 @@ pub(super) fn answer(media_type: &'static str, body: impl Into<Body>) -> Respons
 }
 
 /// Returns a streamed response.
-pub(super) fn long(encoding: Encoding, long: Arc<SharedResponse>) -> Response {
-    let length = long.length();
-    let mut response = answer(encoding.media_type(), Body::from_stream(long.read()));
+pub(super) fn streamed(encoding: Encoding, shared: Arc<SharedResponse>) -> Response {
+    let length = shared.length();
+    let mut response = with_body(encoding.media_type(), Body::from_stream(shared.read()));
     if let Some(length) = length {
         response.headers_mut().insert(header::CONTENT_LENGTH, length.into());
     }

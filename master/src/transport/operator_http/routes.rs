@@ -40,17 +40,15 @@ fn route(path: &'static str, summary: &'static str, kind: Kind, handler: MethodR
     }
 }
 
+/// Returns a route without parameters whose response is a JSON object.
+fn json(path: &'static str, summary: &'static str, handler: MethodRouter<Context>) -> Route {
+    route(path, summary, Kind::Page(&[]), handler)
+}
+
 /// Returns the routes about the cluster, which followers forward to the leader.
 pub(super) fn forwarded() -> Vec<Route> {
-    let calls = |path| {
-        route(
-            path,
-            "Handles a call of the v1 operator API",
-            Kind::Calls,
-            post(calls::answer),
-        )
-    };
-    const NONE: &[Parameter] = &[];
+    const CALLS: &str = "Handles a call of the v1 operator API";
+    let calls = |path| route(path, CALLS, Kind::Calls, post(calls::answer));
     const AGENT: &[Parameter] = &[("slave_id", "Only the agent with this id")];
     const FRAMEWORK: &[Parameter] = &[("framework_id", "Only the framework with this id")];
     const IGNORE: &[Parameter] = &[("ignore", "Findings to omit, as KIND or KIND=NAME; may be repeated")];
@@ -71,11 +69,10 @@ pub(super) fn forwarded() -> Vec<Route> {
             Kind::Page(IGNORE),
             get(findings::page),
         ),
-        route("/state", "Shows the whole cluster", Kind::Page(NONE), get(state::page)),
-        route(
+        json("/state", "Shows the whole cluster", get(state::page)),
+        json(
             "/state-summary",
             "Shows agents and frameworks with task counts",
-            Kind::Page(NONE),
             get(summary::page),
         ),
         route("/slaves", "Lists agents", Kind::Page(AGENT), get(agents::page)),
@@ -91,34 +88,22 @@ pub(super) fn forwarded() -> Vec<Route> {
             Kind::Page(TASKS),
             get(tasks::page),
         ),
-        route(
-            "/roles",
-            "Lists roles with weights, quotas and usage",
-            Kind::Page(NONE),
-            get(roles::page),
-        ),
+        json("/roles", "Lists roles with weights, quotas and usage", get(roles::page)),
         route(
             "/weights",
             "Lists the weights of roles",
             Kind::List,
             get(configuration::weights),
         ),
-        route(
-            "/quota",
-            "Lists the quotas of roles",
-            Kind::Page(NONE),
-            get(configuration::quota),
-        ),
-        route(
+        json("/quota", "Lists the quotas of roles", get(configuration::quota)),
+        json(
             "/maintenance/schedule",
             "Shows the maintenance schedule",
-            Kind::Page(NONE),
             get(configuration::maintenance_schedule),
         ),
-        route(
+        json(
             "/maintenance/status",
             "Lists machines that are draining or down",
-            Kind::Page(NONE),
             get(configuration::maintenance_status),
         ),
     ]
@@ -126,28 +111,20 @@ pub(super) fn forwarded() -> Vec<Route> {
 
 /// Returns the routes about this master.
 pub(super) fn local() -> Vec<Route> {
-    const NONE: Kind = Kind::Page(&[]);
     vec![
-        route(
-            "/health",
-            "Shows the master's status in its group",
-            NONE,
-            get(health::health),
-        ),
-        route(
+        json("/health", "Shows the master's status in its group", get(health::health)),
+        json(
             "/livez",
             "Liveness probe: returns 200 while the process runs",
-            NONE,
             get(health::live),
         ),
-        route(
+        json(
             "/readyz",
             "Readiness probe: returns 200, or 503 with the reason",
-            NONE,
             get(health::ready),
         ),
-        route("/flags", "Shows the master's settings", NONE, get(configuration::flags)),
-        route("/version", "Shows the version", NONE, get(health::version)),
+        json("/flags", "Shows the master's settings", get(configuration::flags)),
+        json("/version", "Shows the version", get(health::version)),
         route(
             "/redirect",
             "Redirects to the leading master",
@@ -160,12 +137,11 @@ pub(super) fn local() -> Vec<Route> {
             Kind::Text,
             get(metrics::page),
         ),
-        route(
+        json(
             "/metrics/snapshot",
             "Shows metrics under their Mesos names",
-            NONE,
             get(metrics::snapshot_page),
         ),
-        route("/openapi.json", "Describes this API", NONE, get(openapi::page)),
+        json("/openapi.json", "Describes this API", get(openapi::page)),
     ]
 }

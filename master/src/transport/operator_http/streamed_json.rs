@@ -19,6 +19,6 @@ impl Context {
     ) -> Result<Response, Refusal> {
         let request = ReadRequest::Page(format!("{path} {parameters:?}"));
         let response = self.readers.response(request, self.visibility(), plan).await?;
-        Ok(responses::long(Encoding::Json, response))
+        Ok(responses::streamed(Encoding::Json, response))
     }
 }

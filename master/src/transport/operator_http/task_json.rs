@@ -8,7 +8,7 @@ use super::resources::{ResourceTotals, role};
 use crate::view::{EntryEncoder, entry_encoder};
 
 /// Returns the encoder for a list of tasks.
-pub(super) fn write() -> EntryEncoder {
+pub(super) fn encoder() -> EntryEncoder {
     entry_encoder(|task: &Task, out| json::append(&TaskJson(task), out))
 }
 

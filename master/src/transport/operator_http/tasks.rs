@@ -45,7 +45,7 @@ pub(super) async fn page(context: Context, parsed: ParsedQuery<Parameters>) -> P
         let tasks = tasks.into_iter().skip(offset).take(limit).map(|(_, entry)| entry);
         let planner = JsonPlanner::default();
         planner.write(&Page {
-            tasks: planner.list(tasks.collect(), &task_json::write()),
+            tasks: planner.list(tasks.collect(), &task_json::encoder()),
         })
     });
     Ok(page.await?)

@@ -47,7 +47,7 @@ pub(super) async fn change(site: Site, request: Request) -> Response {
     site.invalidate_model().await;
     match result {
         Ok(()) => {
-            tracing::info!(path, deed = ?action, "executed an action from the web UI");
+            tracing::info!(path, ?action, "executed an action from the web UI");
             Redirect::to(&action.return_url()).into_response()
         }
         Err(Refusal { status, text }) => {

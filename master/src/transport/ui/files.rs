@@ -237,11 +237,8 @@ pub(super) fn is_readable(site: &Site, model: &Model, framework: &str, id: &str)
 }
 
 /// Returns a task's last lines of output: standard error if it has terminated and wrote any, or else standard output.
-pub(super) async fn last_lines(site: &Site, model: &Model, framework: &str, id: &str) -> Option<Result<Log, String>> {
-    let sandbox = match Sandbox::of(site, model, framework, id) {
-        Ok(sandbox) => sandbox,
-        Err(problem) => return Some(Err(problem)),
-    };
+pub(super) async fn last_lines(site: &Site, model: &Model, framework: &str, id: &str) -> Result<Log, String> {
+    let sandbox = Sandbox::of(site, model, framework, id)?;
     let last_lines_of = |mut log: Log| {
         log.spans = output::last_lines(&log.spans, OUTPUT_LINES);
         (log.before, log.may_grow) = (String::new(), false);
@@ -251,9 +248,9 @@ pub(super) async fn last_lines(site: &Site, model: &Model, framework: &str, id: 
         && let Ok(log) = sandbox.read_tail("stderr", OUTPUT_BYTES).await.map(last_lines_of)
         && !log.spans.is_empty()
     {
-        return Some(Ok(log));
+        return Ok(log);
     }
-    Some(sandbox.read_tail("stdout", OUTPUT_BYTES).await.map(last_lines_of))
+    sandbox.read_tail("stdout", OUTPUT_BYTES).await.map(last_lines_of)
 }
 
 /// Returns a task's command line, if the caller may read it and its agent has recorded it.
@@ -300,26 +297,18 @@ pub(super) async fn load(
 
 /// Streams a whole file as an attachment, so that browsers never render it.
 pub(super) async fn download(site: &Site, model: &Model, framework: &str, id: &str, path: &str) -> Response {
-    let error_response = |status: StatusCode, text: String| (status, text).into_response();
     let sandbox = match Sandbox::of(site, model, framework, id) {
         Ok(sandbox) => sandbox,
-        Err(problem) => return error_response(StatusCode::NOT_FOUND, problem),
+        Err(problem) => return (StatusCode::NOT_FOUND, problem).into_response(),
     };
     let Ok(permit) = STREAMS.clone().try_acquire_owned() else {
-        return error_response(
-            StatusCode::SERVICE_UNAVAILABLE,
-            "Too many files are open at the moment; try again.".to_owned(),
-        );
+        let text = "Too many files are open at the moment; try again.";
+        return (StatusCode::SERVICE_UNAVAILABLE, text).into_response();
     };
     let stream = match sandbox.request("download", path, "").await.open().await {
         Ok(stream) if stream.status.is_success() => stream,
-        Ok(stream) => {
-            return error_response(
-                stream.status,
-                "The agent has no such file in this task's sandbox.".to_owned(),
-            );
-        }
-        Err(error) => return error_response(StatusCode::BAD_GATEWAY, format!("Failed to reach the agent: {error}.")),
+        Ok(stream) => return (stream.status, "The agent has no such file in this task's sandbox.").into_response(),
+        Err(error) => return (StatusCode::BAD_GATEWAY, format!("Failed to reach the agent: {error}.")).into_response(),
     };
     let name = path.rsplit('/').next().unwrap_or_default();
     let disposition = format!("attachment; filename*=UTF-8''{}", text::encoded(name, ""));
@@ -368,12 +357,9 @@ pub(super) async fn follow(
     if model.task(framework, id).is_some() && !is_readable(site, model, framework, id) {
         return Err(StatusCode::FORBIDDEN);
     }
-    let Ok(sandbox) = Sandbox::of(site, model, framework, id) else {
-        return Err(StatusCode::NOT_FOUND);
-    };
-    let Ok(permit) = STREAMS.clone().try_acquire_owned() else {
-        return Err(StatusCode::SERVICE_UNAVAILABLE);
-    };
+    let sandbox = Sandbox::of(site, model, framework, id).map_err(|_| StatusCode::NOT_FOUND)?;
+    let permit = STREAMS.clone().try_acquire_owned();
+    let permit = permit.map_err(|_| StatusCode::SERVICE_UNAVAILABLE)?;
     let request = sandbox.request("follow", path, &format!("&offset={from}")).await;
     match request.open().await {
         Ok(stream) if stream.status.is_success() => Ok(FileFollower {
@@ -406,7 +392,7 @@ impl FileFollower {
                 biased;
                 () = sleep_until(end) => break,
                 chunk = self.stream.next(), if !self.has_ended => match chunk {
-                    Ok(Some(chunk)) => self.take(&chunk),
+                    Ok(Some(chunk)) => self.push(&chunk),
                     Ok(None) => self.has_ended = true,
                     Err(_) => return None,
                 },
@@ -423,7 +409,7 @@ impl FileFollower {
         Some(out.into())
     }
 
-    fn take(&mut self, chunk: &[u8]) {
+    fn push(&mut self, chunk: &[u8]) {
         self.offset += chunk.len() as u64;
         self.bytes.extend_from_slice(chunk);
         let surplus = self.bytes.len().saturating_sub(PIECE_BYTES);

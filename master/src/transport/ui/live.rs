@@ -154,7 +154,7 @@ impl LivePage {
         if !self.site.context.is_leader() {
             return None;
         }
-        let parts = self.site.parts(&self.page_request).await.ok()?;
+        let parts = self.site.fragments(&self.page_request).await.ok()?;
         let mut out = String::new();
         self.sent.update(&parts, &mut out);
         heartbeat(&mut out);
@@ -164,7 +164,7 @@ impl LivePage {
 
 impl Site {
     /// Returns the fragments of a page, rendered at most once a second.
-    async fn parts(&self, page_request: &PageRequest) -> Result<Arc<Fragments>, Refusal> {
+    async fn fragments(&self, page_request: &PageRequest) -> Result<Arc<Fragments>, Refusal> {
         let mut rendered = self.live.rendered.lock().await;
         let tick = Tick::now();
         rendered.retain(|_, (at, _)| *at == tick);
@@ -173,10 +173,13 @@ impl Site {
             .or_insert((tick, SharedFragments::default()))
             .clone();
         drop(rendered);
-        shared.get_or_try_init(|| self.write_parts(page_request)).await.cloned()
+        shared
+            .get_or_try_init(|| self.render_fragments(page_request))
+            .await
+            .cloned()
     }
 
-    async fn write_parts(&self, page_request: &PageRequest) -> Result<Arc<Fragments>, Refusal> {
+    async fn render_fragments(&self, page_request: &PageRequest) -> Result<Arc<Fragments>, Refusal> {
         let route = PageRoute::of(&page_request.path);
         let model = self.model_for(&route).await?;
         let extras = extras(self, &model, &route, &page_request.query).await;

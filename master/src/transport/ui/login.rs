@@ -25,14 +25,14 @@ use crate::access::login_codes::{LoginCodes, LoginUser};
 use crate::access::{credentials, session};
 use crate::driver::Handle;
 use crate::transport::authentication;
-use crate::transport::client_certificate::Caller as Peer;
+use crate::transport::client_certificate::Peer;
 
 /// The path of the login page.
 pub(in crate::transport) const PAGE: &str = "/ui/login";
 const LOG_IN: &str = "/ui/do/log-in";
 const LOG_OUT: &str = "/ui/do/log-out";
 const FORM_BYTES_MAX: usize = 4 << 10;
-const CODE_REFUSED: &str = "This login link has expired or was already used. Run `proffer open` for a new one.";
+const CODE_REJECTED: &str = "This login link has expired or was already used. Run `proffer open` for a new one.";
 
 #[derive(Debug, Clone)]
 struct Login {
@@ -113,7 +113,7 @@ async fn page(State(login): State<Login>, request: Request) -> Response {
         None if !authentication::caller(request.extensions()).is_unknown() || !login.handle.access().is_closed() => {
             Redirect::to(to).into_response()
         }
-        None => login_failed(headers, back, CODE_REFUSED),
+        None => login_failed(headers, back, CODE_REJECTED),
     }
 }
 

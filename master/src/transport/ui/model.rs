@@ -137,11 +137,6 @@ impl Site {
             .unwrap_or_default()
     }
 
-    /// Fetches a service's version history from its scheduler.
-    async fn versions(&self, service: &Workload) -> Result<Value, String> {
-        self.get_from_scheduler(service, "/versions").await
-    }
-
     /// Fetches a workload's path, followed by `suffix`, with the caller's permissions.
     pub(super) async fn get_from_scheduler(&self, workload: &Workload, suffix: &str) -> Result<Value, String> {
         let ask = call::Ask {
@@ -153,9 +148,9 @@ impl Site {
         };
         let call = Call {
             ask: Some(ask),
-            ..of(Type::Ask)
+            ..empty_call(Type::Ask)
         };
-        let response = self.answer(call).await.map_err(|rejection| rejection.text)?;
+        let response = self.call(call).await?;
         let response = response.ask.unwrap_or_default();
         let body = json_of(&response).filter(|_| (200..300).contains(&response.status));
         body.ok_or_else(|| error_of(&response))
@@ -172,19 +167,24 @@ impl Site {
         let versions = match action {
             Action::WorkloadAction {
                 framework, workload, ..
-            } if action.has_dry_run() => match self.versions(model.workload(SERVICE, framework, workload)?).await {
-                Ok(versions) => versions,
-                Err(error) => return Some(Err(error)),
-            },
+            } if action.has_dry_run() => {
+                let service = model.workload(SERVICE, framework, workload)?;
+                match self.get_from_scheduler(service, "/versions").await {
+                    Ok(versions) => versions,
+                    Err(error) => return Some(Err(error)),
+                }
+            }
             _ => Value::Null,
         };
         let call = action.dry_run_call(model, form, &versions)?;
-        let response = self.answer(call).await.map_err(|rejection| rejection.text);
+        let response = self.call(call).await;
         Some(response.and_then(|response| describe_dry_run(&response)))
     }
 
-    async fn answer(&self, call: Call) -> Result<Response, Refusal> {
-        match core_requests::call(&self.context, call).await? {
+    /// Makes an operator call as the viewer. The error is the message to show.
+    async fn call(&self, call: Call) -> Result<Response, String> {
+        let answer = core_requests::call(&self.context, call).await;
+        match answer.map_err(|rejection| rejection.text)? {
             Answer::Response(response) => Ok(*response),
             _ => Ok(Response::default()),
         }
@@ -198,9 +198,9 @@ impl Site {
         };
         let call = Call {
             explain: Some(explain),
-            ..of(Type::Explain)
+            ..empty_call(Type::Explain)
         };
-        let response = self.answer(call).await.map_err(|rejection| rejection.text)?;
+        let response = self.call(call).await?;
         Ok(response.explain.unwrap_or_default())
     }
 }
@@ -217,7 +217,7 @@ pub(super) fn error_of(response: &response::Ask) -> String {
     error.unwrap_or_else(|| format!("the scheduler answered with status {}", response.status))
 }
 
-fn of(kind: Type) -> Call {
+fn empty_call(kind: Type) -> Call {
     Call {
         r#type: Some(kind as i32),
         ..Call::default()

@@ -78,7 +78,7 @@ impl PageRequest {
         site::reply(model, model::now(), render_request, extras)
     }
 
-    fn answer(&self, site: &Site, model: &Model, extras: &Extras) -> Response {
+    fn respond(&self, site: &Site, model: &Model, extras: &Extras) -> Response {
         match self.reply(site, model, extras) {
             Reply::Page(status, html) => {
                 let mut response = headers::compressed(&self.headers, HTML, html.as_bytes());
@@ -119,7 +119,7 @@ pub(super) async fn render(
     let owned_site = site.clone();
     let rendering = view::reader_permit()
         .await
-        .run(move || page_request.answer(&owned_site, &model, &extras));
+        .run(move || page_request.respond(&owned_site, &model, &extras));
     rendering
         .await
         .unwrap_or_else(|Refusal { status, text }| (status, text).into_response())
@@ -177,8 +177,8 @@ pub(super) async fn extras(site: &Site, model: &Model, route: &PageRoute, query:
         PageRoute::Task { framework, id } => {
             let lines = files::last_lines(site, model, framework, id);
             let command = files::command(site, model, framework, id);
-            (extras.log, extras.command, extras.usage) =
-                tokio::join!(lines, command, usage_of(site, model, framework, id));
+            let (lines, command, usage) = tokio::join!(lines, command, usage_of(site, model, framework, id));
+            (extras.log, extras.command, extras.usage) = (Some(lines), command, usage);
         }
         PageRoute::Confirm(verb) => {
             let query = Query::read("", query);
@@ -219,7 +219,7 @@ pub(super) async fn leaderless(site: &Site, page_request: &PageRequest) -> Respo
         master.leads = false;
     }
     let model = Model::from_masters(model::now(), &masters);
-    let mut response = page_request.answer(site, &model, &Extras::default());
+    let mut response = page_request.respond(site, &model, &Extras::default());
     *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
     response
 }

@@ -52,6 +52,15 @@ pub(super) struct Eligibility {
     pub(super) reduced_by_headroom: bool,
 }
 
+impl Eligibility {
+    /// All free resources, before any check.
+    pub(super) const WHOLE: Self = Eligibility {
+        grant: Ok(Grant::Whole),
+        reduced_by_limit: false,
+        reduced_by_headroom: false,
+    };
+}
+
 impl FrameworkRole {
     pub(super) fn new(preferences: OfferPreferences, kinds: &mut ResourceKinds) -> Self {
         let mut to_vector = |quantities: &Quantities| {
@@ -127,11 +136,7 @@ impl HierarchicalAllocator {
         agent: &Agent,
         stage: Stage,
     ) -> Eligibility {
-        let mut eligibility = Eligibility {
-            grant: Ok(Grant::Whole),
-            reduced_by_limit: false,
-            reduced_by_headroom: false,
-        };
+        let mut eligibility = Eligibility::WHOLE;
         let bound = self.bound(slot, agent, stage, &mut eligibility);
         if eligibility.grant.is_err() {
             return eligibility;

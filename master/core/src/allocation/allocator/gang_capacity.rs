@@ -4,7 +4,7 @@
 use proffer_proto::resources::Resources;
 
 use super::bitset::BitSet;
-use super::eligibility::{Eligibility, FrameworkRole, Grant, Stage};
+use super::eligibility::{Eligibility, FrameworkRole, Stage};
 use super::hierarchical::{Agent, HierarchicalAllocator};
 use super::resource_vector::{ResourceVector, is_plain};
 use super::{AgentSlot, FrameworkRoleSlot, Slot};
@@ -43,11 +43,7 @@ impl HierarchicalAllocator {
             }
         }
         let free = Agent::from_free(resources.clone(), all, plain);
-        let mut eligibility = Eligibility {
-            grant: Ok(Grant::Whole),
-            reduced_by_limit: false,
-            reduced_by_headroom: false,
-        };
+        let mut eligibility = Eligibility::WHOLE;
         let bound = self.bound(slot, &free, Stage::Fair, &mut eligibility);
         if bound.is_none() && free.is_plain {
             return free.free;

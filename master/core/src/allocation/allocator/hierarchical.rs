@@ -127,10 +127,10 @@ pub struct HierarchicalAllocator {
     pub(super) once: BitSet,
     /// Demand may have grown since the last `take_demand_changed`.
     pub(super) demand_changed: bool,
-    /// Resources were withheld from a framework role as headroom for guarantees.
-    withheld: bool,
-    /// The surplus at the time when resources were withheld.
-    surplus_when_withheld: ResourceVector,
+    /// The headroom for guarantees has reduced or prevented an offer.
+    headroom_limited: bool,
+    /// The surplus when `headroom_limited` was last set.
+    surplus_when_limited: ResourceVector,
     /// In slot order, visits start at this index. It advances when an allocation is interrupted, so that agents with
     /// high slots do not starve.
     first_visit: usize,
@@ -176,7 +176,7 @@ impl HierarchicalAllocator {
         self.dirty.extend(&self.with_free_resources);
     }
 
-    fn update_idle(&mut self, slot: AgentSlot) {
+    fn update_has_free(&mut self, slot: AgentSlot) {
         let has_free = self
             .agent(slot)
             .is_some_and(|agent| agent.active && !agent.free.is_empty());
@@ -233,27 +233,27 @@ impl HierarchicalAllocator {
         self.roles.refresh();
         self.demand_changed |= self.roles.take_relaxed_limits(&mut self.dirty_roles);
         let headroom_grew = self.roles.take_headroom_grew();
-        if self.withheld && (headroom_grew || self.surplus_grew()) {
-            self.withheld = false;
+        if self.headroom_limited && (headroom_grew || self.surplus_grew()) {
+            self.headroom_limited = false;
             self.dirty.extend(&self.with_free_resources);
         }
     }
 
     fn surplus_grew(&self) -> bool {
-        (0..self.kinds.len()).any(|kind| self.surplus(kind) > self.surplus_when_withheld.get(kind))
+        (0..self.kinds.len()).any(|kind| self.surplus(kind) > self.surplus_when_limited.get(kind))
     }
 
     /// Fills `visited` with the agents to visit, in order, and returns their number. An agent's flag is true if all
-    /// framework roles are candidates, and false if only the awake ones are.
+    /// framework roles are candidates, and false if only the dirty ones are.
     fn plan_visits(&mut self) -> usize {
         let (active, dirty_roles) = (&self.active, &self.dirty_roles);
-        let any_awake = (0..dirty_roles.words()).any(|index| dirty_roles.word(index) & active.word(index) != 0);
+        let any_dirty_role = (0..dirty_roles.words()).any(|index| dirty_roles.word(index) & active.word(index) != 0);
         let slot = |index: usize| AgentSlot::from_index(index as u32);
-        if any_awake {
+        if any_dirty_role {
             let dirty = &self.dirty;
-            let idle_agents = self.with_free_resources.iter();
+            let with_free = self.with_free_resources.iter();
             self.visited
-                .extend(idle_agents.map(|index| (0, slot(index), dirty.contains(index))));
+                .extend(with_free.map(|index| (0, slot(index), dirty.contains(index))));
         } else {
             self.visited
                 .extend(self.dirty.iter().map(|index| (0, slot(index), true)));
@@ -358,7 +358,7 @@ impl HierarchicalAllocator {
         let mut chosen = None;
         if count > 0 {
             let mut limited = Vec::new();
-            let mut withheld = false;
+            let mut headroom_limited = false;
             let agent = self.agents[slot.index()].as_ref()?;
             let framework_role = self.roles.first(&candidates, count, |candidate| {
                 let Some(framework_role) = &self.framework_roles[candidate.index()] else {
@@ -368,14 +368,14 @@ impl HierarchicalAllocator {
                 if eligibility.reduced_by_limit {
                     limited.push(candidate);
                 }
-                withheld |= eligibility.reduced_by_headroom;
+                headroom_limited |= eligibility.reduced_by_headroom;
                 chosen = eligibility.grant.ok();
                 chosen.is_some()
             });
             for framework_role in limited {
                 self.roles.mark_limited(framework_role);
             }
-            self.withheld |= withheld;
+            self.headroom_limited |= headroom_limited;
             self.candidates = candidates;
             return Some((framework_role?, chosen?));
         }
@@ -410,7 +410,7 @@ impl HierarchicalAllocator {
         let (under_guarantee, exhausted) = (self.roles.under_guarantee(), self.roles.exhausted());
         let quota = self.roles.has_quota();
         let mut count = 0;
-        let mut withheld = false;
+        let mut headroom_limited = false;
         candidates.fill(self.active.words(), |index| {
             let mut word = self.active.word(index) & !agent.filtered_by.word(index) & filter.word(&self.last, index);
             if word == 0 {
@@ -440,14 +440,14 @@ impl HierarchicalAllocator {
                 word &= !exhausted.word(index) | with_minimum;
                 if no_surplus {
                     let exempt = under_guarantee.word(index) | with_minimum;
-                    withheld |= word & !exempt != 0;
+                    headroom_limited |= word & !exempt != 0;
                     word &= exempt;
                 }
             }
             count += word.count_ones() as usize;
             word
         });
-        self.withheld |= withheld;
+        self.headroom_limited |= headroom_limited;
         count
     }
 
@@ -562,7 +562,7 @@ impl HierarchicalAllocator {
         self.demand_changed = true;
         self.roles.set_total(self.total.clone());
         self.dirty.insert(slot.index());
-        self.update_idle(slot);
+        self.update_has_free(slot);
     }
 
     /// Removes an agent. The caller has already credited the resources held on it.
@@ -573,7 +573,7 @@ impl HierarchicalAllocator {
             self.roles.set_total(self.total.clone());
         }
         self.filters.remove_agent(slot);
-        self.update_idle(slot);
+        self.update_has_free(slot);
     }
 
     /// Activates or deactivates an agent. An inactive agent is not offered, and does not count as headroom for
@@ -596,7 +596,7 @@ impl HierarchicalAllocator {
                 self.dirty.insert(slot.index());
             }
         }
-        self.update_idle(slot);
+        self.update_has_free(slot);
     }
 
     pub fn set_free(&mut self, slot: AgentSlot, free: Resources) {
@@ -611,7 +611,7 @@ impl HierarchicalAllocator {
             self.dirty.insert(slot.index());
         }
         self.replace_free(slot, free);
-        self.update_idle(slot);
+        self.update_has_free(slot);
     }
 
     /// Adds a framework role or updates its preferences. The role name must not change.
@@ -691,7 +691,7 @@ impl HierarchicalAllocator {
 
     /// Returns the part of these resources that the framework role would be offered if they were free and it were
     /// served first. `held` is the framework role that is currently charged for them.
-    pub fn view(
+    pub fn simulate_offer(
         &mut self,
         framework_role: FrameworkRoleSlot,
         agent: AgentSlot,
@@ -822,16 +822,16 @@ impl HierarchicalAllocator {
                 for decision in &decisions[first..] {
                     on_decision(self, decision);
                 }
-                self.update_idle(*slot);
+                self.update_has_free(*slot);
                 self.dirty.remove(slot.index());
             }
             self.visited = visited;
             self.visited.clear();
         }
         self.dirty_roles.clear();
-        if self.withheld {
+        if self.headroom_limited {
             for kind in 0..self.kinds.len() {
-                *self.surplus_when_withheld.at(kind) = self.surplus(kind);
+                *self.surplus_when_limited.at(kind) = self.surplus(kind);
             }
         }
     }
@@ -894,9 +894,7 @@ impl HierarchicalAllocator {
         self.filters.check()?;
         self.roles.check()
     }
-}
 
-impl HierarchicalAllocator {
     /// Replaces an agent's free resources without marking it dirty.
     pub(super) fn replace_free(&mut self, slot: AgentSlot, free: Resources) {
         let Some(agent) = self.agents.get_mut(slot.index()).and_then(Option::as_mut) else {
@@ -919,15 +917,15 @@ impl HierarchicalAllocator {
         if let Some(agent) = self.agents.get_mut(slot.index()).and_then(Option::as_mut) {
             agent.filter_cache_valid = false;
             self.dirty.insert(slot.index());
-            self.update_idle(slot);
+            self.update_has_free(slot);
         }
     }
 
     fn to_quantities(&self, amounts: &ResourceVector) -> Quantities {
-        let mut to_quantities = Quantities::default();
+        let mut quantities = Quantities::default();
         for (kind, amount) in amounts.iter() {
-            to_quantities.increase(self.kinds.name(kind), amount);
+            quantities.increase(self.kinds.name(kind), amount);
         }
-        to_quantities
+        quantities
     }
 }

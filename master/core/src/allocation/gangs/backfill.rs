@@ -84,7 +84,7 @@ pub(crate) fn check_backfill_task(
 
 /// Makes backfill offers from the resources that gangs hold on these agents.
 pub(super) fn lend(allocation: &mut Allocation, step: &mut Step<'_>, agents: &BTreeSet<AgentSlot>) {
-    if allocation.gangs.waiting.values().all(|gang| gang.parked.is_empty()) {
+    if allocation.gangs.waiting.values().all(|gang| gang.withheld.is_empty()) {
         return;
     }
     let borrowers = borrowers(allocation);
@@ -99,7 +99,7 @@ pub(super) fn lend(allocation: &mut Allocation, step: &mut Step<'_>, agents: &BT
             continue;
         }
         let held: Vec<AgentSlot> = gang
-            .parked
+            .withheld
             .keys()
             .filter(|agent| agents.contains(agent))
             .copied()
@@ -196,15 +196,9 @@ fn preempt_on(allocation: &mut Allocation, step: &mut Step<'_>, agent: AgentSlot
         .copied()
         .collect();
     let tasks = allocation.agents[agent].tasks.iter().copied();
+    let tasks = tasks.filter(|slot| allocation.tasks[*slot].holds_resources);
     let mut tasks: Vec<(BackfillState, TaskSlot)> = tasks
-        .filter_map(|slot| {
-            Some((
-                allocation.tasks[slot]
-                    .backfill
-                    .filter(|_| allocation.tasks[slot].holds_resources)?,
-                slot,
-            ))
-        })
+        .filter_map(|slot| Some((allocation.tasks[slot].backfill?, slot)))
         .collect();
     for number in offers {
         if !missing.common(&allocation.offers[&number].resources).is_empty() {

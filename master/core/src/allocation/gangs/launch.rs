@@ -53,7 +53,7 @@ pub(super) fn launch(allocation: &mut Allocation, step: &mut Step<'_>, number: G
 /// Removes a waiting gang, releases its resources and rescinds its backfill offers.
 pub(super) fn dequeue(allocation: &mut Allocation, step: &mut Step<'_>, number: GangNumber) -> Option<Gang> {
     let gang = allocation.gangs.waiting.get(&number)?;
-    let agents: Vec<AgentSlot> = gang.parked.keys().copied().collect();
+    let agents: Vec<AgentSlot> = gang.withheld.keys().copied().collect();
     for agent in agents {
         placement::release(allocation, number, agent);
     }

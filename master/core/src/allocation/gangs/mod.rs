@@ -10,7 +10,7 @@
 //! then on they are ordinary tasks, which can fail, for example if an agent is lost before its message arrives. If the
 //! gang has the option `together`, such a failure kills the other members.
 //!
-//! While a gang waits, the resources for its members are *held* (parked): they are not offered, and they count towards
+//! While a gang waits, the resources for its members are *held*: they are not offered, and they count towards
 //! the gang's role. Freed resources go to gangs first, oldest first, so two gangs cannot deadlock by holding half each.
 //! Meanwhile, held resources are lent to short tasks: see [`backfill`].
 //!
@@ -45,7 +45,7 @@ pub(crate) use submit::{GangSubmission, submit};
 use startup::StartingGang;
 
 use crate::allocation::Allocation;
-use crate::state::sequence_numbers::{GangNumber, ParkedNumber};
+use crate::state::sequence_numbers::{GangNumber, WithheldNumber};
 use crate::state::slots::{AgentSlot, FrameworkRoleSlot, FrameworkSlot};
 use crate::state::time::Timestamp;
 
@@ -82,7 +82,7 @@ pub(crate) struct Gang {
     /// If true, a member that terminates before all are running causes the others to be killed.
     together: bool,
     /// The resources held for the gang, by agent.
-    parked: BTreeMap<AgentSlot, ParkedNumber>,
+    withheld: BTreeMap<AgentSlot, WithheldNumber>,
     /// True if the gang has ever held resources.
     has_held: bool,
     /// The largest number of members that were placed at once.
@@ -142,7 +142,7 @@ impl Gangs {
     /// # Errors
     /// A description of the first violation.
     pub(crate) fn check(&self, allocation: &Allocation) -> Result<(), String> {
-        let mut parked = 0;
+        let mut withheld = 0;
         for gang in self.waiting.values() {
             if gang.placed().1 >= gang.minimum {
                 return Err(format!(
@@ -150,9 +150,13 @@ impl Gangs {
                     gang.id
                 ));
             }
-            parked += gang.parked.len();
-            for (agent, number) in &gang.parked {
-                let Some(held) = allocation.parked.get(number).filter(|parked| parked.agent == *agent) else {
+            withheld += gang.withheld.len();
+            for (agent, number) in &gang.withheld {
+                let Some(held) = allocation
+                    .withheld
+                    .get(number)
+                    .filter(|withheld| withheld.agent == *agent)
+                else {
                     return Err(format!("gang {} refers to resources that are not held for it", gang.id));
                 };
                 let placements = gang
@@ -164,7 +168,7 @@ impl Gangs {
                 }
             }
             for placement in gang.placements() {
-                if placement.held && !gang.parked.contains_key(&placement.agent) {
+                if placement.held && !gang.withheld.contains_key(&placement.agent) {
                     return Err(format!(
                         "gang {} has a placement on an agent where it holds nothing",
                         gang.id
@@ -180,8 +184,12 @@ impl Gangs {
                 return Err(format!("a member of gang {} is missing from the index", gang.id));
             }
         }
-        let for_gangs = allocation.parked.values().filter(|parked| parked.is_for_gang).count();
-        if for_gangs != parked {
+        let for_gangs = allocation
+            .withheld
+            .values()
+            .filter(|withheld| withheld.is_for_gang)
+            .count();
+        if for_gangs != withheld {
             return Err("resources are held for a gang that is not waiting".to_owned());
         }
         Ok(())

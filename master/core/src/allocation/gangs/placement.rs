@@ -11,7 +11,7 @@ use proffer_proto::resources::Resources;
 
 use super::{GangNumber, MemberShape, Placement, accumulate, backfill, schedule};
 use crate::allocation::Allocation;
-use crate::allocation::parked_resources::{self, ParkedResources};
+use crate::allocation::withheld_resources::{self, WithheldResources};
 use crate::state::slots::{AgentSlot, FrameworkRoleSlot, FrameworkSlot};
 use crate::state::time::Timestamp;
 
@@ -20,7 +20,7 @@ pub(super) fn occupied_agents(allocation: &Allocation) -> BTreeSet<AgentSlot> {
     let mut agents = BTreeSet::new();
     for gang in allocation.gangs.waiting.values() {
         agents.extend(gang.placements().map(|placement| placement.agent));
-        agents.extend(gang.parked.keys());
+        agents.extend(gang.withheld.keys());
     }
     agents
 }
@@ -181,32 +181,27 @@ fn hold(
     if resources.is_empty() {
         return;
     }
-    let parked = ParkedResources {
-        agent,
-        owner: Some(owner),
-        resources,
-        operations: Vec::new(),
-        waiting: Vec::new(),
-        killed: BTreeSet::new(),
+    let withheld = WithheldResources {
         is_for_gang: true,
+        ..WithheldResources::new(agent, Some(owner), resources)
     };
-    let parked = parked_resources::park(allocation, parked);
+    let withheld = withheld_resources::withhold(allocation, withheld);
     if let Some(gang) = allocation.gangs.waiting.get_mut(&number) {
-        gang.parked.insert(agent, parked);
+        gang.withheld.insert(agent, withheld);
     }
 }
 
 /// Returns the resources that a waiting gang holds on an agent.
 pub(super) fn held_on(allocation: &Allocation, number: GangNumber, agent: AgentSlot) -> Option<Resources> {
-    let parked = allocation.gangs.waiting[&number].parked.get(&agent)?;
-    Some(allocation.parked.get(parked)?.resources.clone())
+    let withheld = allocation.gangs.waiting[&number].withheld.get(&agent)?;
+    Some(allocation.withheld.get(withheld)?.resources.clone())
 }
 
 /// Releases the resources that a gang holds on an agent, but keeps its placements.
 pub(super) fn release(allocation: &mut Allocation, number: GangNumber, agent: AgentSlot) {
     let gang = allocation.gangs.waiting.get_mut(&number);
-    if let Some(parked) = gang.and_then(|gang| gang.parked.remove(&agent)) {
-        parked_resources::unpark(allocation, parked);
+    if let Some(withheld) = gang.and_then(|gang| gang.withheld.remove(&agent)) {
+        withheld_resources::release(allocation, withheld);
     }
 }
 
@@ -218,9 +213,8 @@ pub(super) fn clear(allocation: &mut Allocation, number: GangNumber) {
     for member in &mut gang.members {
         (member.placement, member.accumulating_on) = (None, None);
     }
-    let agents: Vec<AgentSlot> = gang.parked.keys().copied().collect();
-    for agent in agents {
-        release(allocation, number, agent);
+    for withheld in std::mem::take(&mut gang.withheld).into_values() {
+        withheld_resources::release(allocation, withheld);
     }
 }
 

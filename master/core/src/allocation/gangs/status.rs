@@ -38,7 +38,12 @@ pub(crate) fn status(
 /// Returns the resources held for gangs on an agent, with their framework roles.
 pub(crate) fn holders(allocation: &Allocation, agent: AgentSlot) -> Vec<(FrameworkRoleSlot, Resources)> {
     let gangs = allocation.gangs.waiting.values();
-    let held = gangs.filter_map(|gang| Some((gang.framework_role, allocation.parked.get(gang.parked.get(&agent)?)?)));
-    held.map(|(framework_role, parked)| (framework_role, parked.resources.clone()))
+    let held = gangs.filter_map(|gang| {
+        Some((
+            gang.framework_role,
+            allocation.withheld.get(gang.withheld.get(&agent)?)?,
+        ))
+    });
+    held.map(|(framework_role, withheld)| (framework_role, withheld.resources.clone()))
         .collect()
 }

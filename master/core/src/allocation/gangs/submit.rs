@@ -51,7 +51,7 @@ pub(crate) fn submit(allocation: &mut Allocation, step: &mut Step<'_>, submissio
         submitted_at: step.now,
         deadline: step.now.plus(max_wait),
         together: submission.together,
-        parked: Default::default(),
+        withheld: Default::default(),
         has_held: false,
         max_placed: 0,
     });

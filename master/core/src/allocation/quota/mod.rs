@@ -137,12 +137,9 @@ pub(crate) fn enforce_limits(allocation: &mut Allocation, step: &mut Step<'_>, s
         return;
     }
     let agent = &allocation.agents[slot];
-    let tasks = agent.tasks.iter();
-    let tasks = tasks.map(|task| {
-        allocation.framework_roles[allocation.tasks[*task].framework_role]
-            .role
-            .as_str()
-    });
+    let tasks = allocation
+        .tasks_on(slot)
+        .map(|task| allocation.framework_roles[task.framework_role].role.as_str());
     let executors = agent.executors.values().map(|executor| executor.role.as_str());
     let reserved = agent.total.iter().filter_map(|entry| entry.key().reservation_role());
     let mut roles: BTreeSet<String> = BTreeSet::new();

@@ -63,10 +63,8 @@ pub(crate) fn for_roles<'a>(allocation: &Allocation, roles: &BTreeSet<&'a str>) 
                 sums.update_path(role, |usage| add(&mut usage.reserved, entry));
             }
         }
-        for task in agent.tasks.iter().map(|task| &allocation.tasks[*task]) {
-            if task.holds_resources {
-                sums.allocated(&allocation.framework_roles[task.framework_role].role, &task.resources);
-            }
+        for task in allocation.tasks_on(slot).filter(|task| task.holds_resources) {
+            sums.allocated(&allocation.framework_roles[task.framework_role].role, &task.resources);
         }
         for executor in agent.executors.values() {
             sums.allocated(&executor.role, &executor.resources);

@@ -1,7 +1,5 @@
 //! Revocable offers: offers of idle reservations, and of unused quota guarantees, to frameworks that accept preemption.
 
-use std::ops::Bound;
-
 use super::backing::{normalize, select_backing};
 use crate::allocation::Allocation;
 use crate::allocation::offers::{self, NewOffers};
@@ -44,16 +42,9 @@ pub(crate) fn lend(
 
 /// Returns the next batch of agents, and advances the cursor.
 fn next_agents(allocation: &mut Allocation) -> Vec<AgentSlot> {
-    let after = allocation
-        .revocable
-        .cursor
-        .take()
-        .map_or(Bound::Unbounded, Bound::Excluded);
-    let is_after_cursor = |slot: &AgentSlot| match after {
-        Bound::Excluded(last) => *slot > last,
-        _ => true,
-    };
-    let slots = allocation.agents.iter().map(|(slot, _)| slot).filter(is_after_cursor);
+    let cursor = allocation.revocable.cursor.take();
+    let slots = allocation.agents.iter().map(|(slot, _)| slot);
+    let slots = slots.filter(|slot| cursor.is_none_or(|last| *slot > last));
     let next: Vec<AgentSlot> = slots.take(AGENTS_PER_SCAN).collect();
     if next.len() == AGENTS_PER_SCAN {
         allocation.revocable.cursor = next.last().copied();

@@ -59,19 +59,18 @@ pub(crate) fn status(allocation: &Allocation) -> GetLoans {
 }
 
 fn agent_status(allocation: &Allocation, slot: AgentSlot, agent: &Agent) -> get_loans::Agent {
-    let tasks = agent.tasks.iter().map(|task| &allocation.tasks[*task]);
+    let tasks = allocation.tasks_on(slot);
     let task_loans = tasks.filter(|task| task.holds_resources).map(|task| get_loans::Loan {
         task_id: Some(task.record.id()),
         ..loan(allocation, task.framework_role, &task.resources)
     });
-    let usage = &allocation.agent_usage[slot];
-    let offers = usage.offers.iter().map(|number| &allocation.offers[number]);
+    let offers = allocation.offers_on(slot);
     let offer_loans = offers.map(|offer| loan(allocation, offer.framework_role, &offer.resources));
     let loans = task_loans.chain(offer_loans).filter(|loan| !loan.resources.is_empty());
     get_loans::Agent {
         agent_id: agent.id.clone(),
         hostname: agent.info.hostname.clone(),
-        backing: usage.backing.to_wire(),
+        backing: allocation.agent_usage[slot].backing.to_wire(),
         loans: loans.collect(),
         recall: allocation
             .revocable

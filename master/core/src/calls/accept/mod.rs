@@ -5,7 +5,7 @@
 //! are launched. A task group is launched atomically.
 //!
 //! An operation that reserves resources or changes volumes must be committed to the registry before the next operation
-//! runs. Until then, the remaining offered resources are withheld from other offers (*parked*). For an ACCEPT with a
+//! runs. Until then, the remaining offered resources are withheld from other offers. For an ACCEPT with a
 //! gang, see [`crate::allocation::gangs`].
 
 mod executor;

@@ -4,7 +4,7 @@
 //! time, so that the next call is validated against its result. Clients generate their own tokens and send only a hash,
 //! so no secret reaches this code.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
 use proffer_proto::Rejection;
 use proffer_proto::access::{
@@ -32,19 +32,6 @@ const LEVEL: u32 = 4;
 const TOKENS_MAX: usize = 8;
 const PRINCIPALS_MAX: usize = 10_000;
 const SHA256_BYTES: usize = 32;
-
-#[derive(Debug, Default)]
-pub(super) struct AdminQueue {
-    /// True while a change is pending. Further calls wait in `queue`.
-    change_pending: bool,
-    queue: VecDeque<(RequestId, Caller, wire::Call)>,
-}
-
-impl AdminQueue {
-    pub(super) fn waiting(&self) -> impl Iterator<Item = RequestId> {
-        self.queue.iter().map(|(request, ..)| *request)
-    }
-}
 
 enum Outcome {
     /// A response without a registry change.
@@ -79,20 +66,24 @@ pub(crate) fn call(
         _ => None,
     };
     if let Some(result) = immediate {
-        let answer = result.map_or_else(|denial| denial, to_answer);
-        return step.effects.answer(request, answer);
+        return step
+            .effects
+            .answer(request, result.map_or_else(|denial| denial, to_answer));
     }
     if let Err(reason) = feature_level::check_at(step, LEVEL, "managing principals and tokens") {
         return step.effects.answer(request, Answer::Refused(reason));
     }
-    if leader.access.admin_queue.change_pending {
-        let admin_queue = &mut leader.access.admin_queue;
-        return admin_queue.queue.push_back((request, caller.clone(), call));
+    if leader.access.changes.change_pending {
+        return leader
+            .access
+            .changes
+            .waiting
+            .push_back((request, (caller.clone(), call)));
     }
     match plan_change(leader, step, body) {
-        Ok(Outcome::Answer(body)) => respond(step, request, body),
+        Ok(Outcome::Answer(body)) => step.effects.answer(request, to_answer(body)),
         Ok(Outcome::Change(change, answer)) => {
-            leader.access.admin_queue.change_pending = true;
+            leader.access.changes.change_pending = true;
             let event = match &*change {
                 Body::SetAccess(set) => {
                     let kind = if set.access.closed() {
@@ -111,10 +102,6 @@ pub(crate) fn call(
     }
 }
 
-fn respond(step: &mut Step<'_>, request: RequestId, body: answer::Body) {
-    step.effects.answer(request, to_answer(body));
-}
-
 /// Handles a call on a follower. Returns `None` if it needs the leader.
 pub(crate) fn call_on_follower(registry: &Registry, caller: &Caller, call: &wire::Call) -> Option<Answer> {
     let Some(call::Body::Pass(query)) = &call.body else {
@@ -130,15 +117,13 @@ fn to_answer(body: answer::Body) -> Answer {
 
 /// Responds once the change is committed.
 pub(crate) fn on_committed(leader: &mut LeaderState, step: &mut Step<'_>, request: RequestId, body: answer::Body) {
-    respond(step, request, body);
+    step.effects.answer(request, to_answer(body));
     run_deferred(leader, step);
 }
 
 pub(crate) fn run_deferred(leader: &mut LeaderState, step: &mut Step<'_>) {
-    leader.access.admin_queue.change_pending = false;
-    while !leader.access.admin_queue.change_pending
-        && let Some((request, caller, waiting)) = leader.access.admin_queue.queue.pop_front()
-    {
+    leader.access.changes.change_pending = false;
+    while let Some((request, (caller, waiting))) = leader.access.changes.pop_ready() {
         call(leader, step, request, &caller, waiting);
     }
 }

@@ -1,7 +1,5 @@
 //! Tracks the caller of each event stream, so that the stream can be closed when the permission is revoked.
 
-use std::collections::BTreeMap;
-
 use proffer_proto::access::Right;
 
 use super::namespaces::{Keys, may_use};
@@ -11,15 +9,19 @@ use crate::state::caller::Caller;
 use crate::state::input::StreamId;
 use crate::state::step::Step;
 
-/// The open operator streams and framework state watches.
-#[derive(Debug, Default)]
-pub(super) struct Streams(BTreeMap<StreamId, Reader>);
-
+/// The reader of an operator stream or of a watch of the framework state.
 #[derive(Debug)]
-struct Reader {
-    caller: Caller,
+pub(crate) struct Reader {
+    pub(crate) caller: Caller,
     /// The watched namespace. `None` for an operator stream.
     watched: Option<String>,
+}
+
+impl Reader {
+    pub(super) fn new(caller: &Caller, watched: Option<String>) -> Self {
+        let caller = caller.clone();
+        Reader { caller, watched }
+    }
 }
 
 /// Streams whose callers are no longer authorized.
@@ -28,24 +30,6 @@ pub(crate) struct RevokedStreams {
     pub(crate) schedulers: Vec<StreamId>,
     pub(crate) operators: Vec<StreamId>,
     pub(crate) watches: Vec<StreamId>,
-}
-
-impl Streams {
-    pub(super) fn insert(&mut self, stream: StreamId, caller: &Caller, watched: Option<&str>) {
-        let reader = Reader {
-            caller: caller.clone(),
-            watched: watched.map(str::to_owned),
-        };
-        self.0.insert(stream, reader);
-    }
-
-    pub(super) fn remove(&mut self, stream: StreamId) {
-        self.0.remove(&stream);
-    }
-
-    pub(super) fn caller(&self, stream: StreamId) -> Option<&Caller> {
-        self.0.get(&stream).map(|reader| &reader.caller)
-    }
 }
 
 impl RevokedStreams {
@@ -58,7 +42,7 @@ impl RevokedStreams {
                 revoked.schedulers.push(stream);
             }
         }
-        for (stream, reader) in &leader.access.streams.0 {
+        for (stream, reader) in &leader.access.streams {
             let caller = &reader.caller;
             match &reader.watched {
                 Some(namespace) => {

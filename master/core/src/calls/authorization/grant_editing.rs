@@ -7,7 +7,6 @@ use proffer_proto::access::{Grant, Grants, Right};
 use proffer_proto::{Rejection, roles};
 
 use super::permissions::{ALL, covers};
-use super::required_permission;
 
 const RIGHTS: [Right; 8] = [
     Right::List,
@@ -67,15 +66,12 @@ pub(super) fn validate(grants: &Grants) -> Result<Grants, Rejection> {
             .ok()
             .filter(|right| *right != Right::Unknown);
         let Some(right) = right else {
-            let accepted = RIGHTS.map(required_permission::name).join(", ");
+            let accepted = RIGHTS.map(|right| right.name()).join(", ");
             return Err(at_index(Rejection::new("right", "is not a known permission", accepted)));
         };
         if is_cluster_wide(right) {
             if let Some(role) = grant.roles.iter().find(|role| *role != ALL) {
-                let problem = format!(
-                    "is {role:?}, but {} is for the whole cluster",
-                    required_permission::name(right)
-                );
+                let problem = format!("is {role:?}, but {} is for the whole cluster", right.name());
                 return Err(at_index(Rejection::new("roles", problem, "no role")));
             }
         } else if grant.roles.is_empty() {
@@ -159,7 +155,7 @@ pub(super) fn add(grants: &mut Grants, added: &Grants) {
 /// Something is not granted explicitly, so removing it would have no effect, or less than intended.
 pub(super) fn remove(grants: &mut Grants, removed: &Grants) -> Result<(), Rejection> {
     for grant in &removed.rights {
-        let right = required_permission::name(grant.right());
+        let right = grant.right().name();
         let Some(position) = grants.rights.iter().position(|existing| existing.right == grant.right) else {
             let accepted = "a permission that the principal has";
             return Err(Rejection::new(
@@ -184,11 +180,11 @@ pub(super) fn remove(grants: &mut Grants, removed: &Grants) -> Result<(), Reject
             grants.rights.remove(position);
         }
     }
-    let may_list = [
+    let lists = [
         ("users", &mut grants.users, &removed.users),
         ("namespaces", &mut grants.namespaces, &removed.namespaces),
     ];
-    for (field, existing, removed) in may_list {
+    for (field, existing, removed) in lists {
         for name in removed {
             let Some(position) = existing.iter().position(|granted| granted == name) else {
                 let problem = format!("names {name:?}, which is not granted");

@@ -20,13 +20,15 @@ pub(crate) mod secrets;
 mod task_tokens;
 mod unauthenticated;
 
+use std::collections::BTreeMap;
+
 use proffer_proto::access::Right;
 use proffer_proto::v1::Resource;
 use proffer_proto::v1::master::Call;
 use proffer_proto::v1::master::call::Type;
 
 pub(crate) use admin_calls::{call, call_on_follower, on_committed, run_deferred};
-pub use call_table::{METHODS, is_held, method, operator as operator_need};
+pub use call_table::{METHODS, is_held, method, operator as operator_permission};
 pub(crate) use event_streams::RevokedStreams;
 pub(crate) use forwarded_requests::{authorize_ask, served_roles};
 pub(crate) use namespaces::{authorize_state_call, authorize_watch};
@@ -39,32 +41,18 @@ pub(crate) use schedulers::{
 
 use crate::calls::LeaderState;
 use crate::state::caller::Caller;
+use crate::state::change_queue::ChangeQueue;
 use crate::state::effect::Answer;
-use crate::state::input::{RequestId, StreamId};
+use crate::state::input::StreamId;
 use crate::state::registry::Access as RegistryAccess;
 use crate::state::step::Step;
 
 /// The leader's in-memory authorization state. The rest is in the registry.
 #[derive(Debug, Default)]
 pub(crate) struct Access {
-    admin_queue: admin_calls::AdminQueue,
-    streams: event_streams::Streams,
-}
-
-impl Access {
-    pub(crate) fn waiting(&self) -> impl Iterator<Item = RequestId> {
-        self.admin_queue.waiting()
-    }
-
-    /// Stops tracking an operator's event stream or a watch.
-    pub(crate) fn remove_stream(&mut self, stream: StreamId) {
-        self.streams.remove(stream);
-    }
-
-    /// Returns the caller of an operator's stream.
-    pub(crate) fn stream_caller(&self, stream: StreamId) -> Option<&Caller> {
-        self.streams.caller(stream)
-    }
+    pub(super) changes: ChangeQueue<(Caller, proffer_proto::access::Call)>,
+    /// The open operator streams and watches of the framework state.
+    pub(super) streams: BTreeMap<StreamId, event_streams::Reader>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -97,51 +85,28 @@ impl From<AuthError> for Answer {
 /// The caller is unauthenticated or lacks the permission.
 pub fn permit(access: &RegistryAccess, caller: &Caller, required: RequiredPermission) -> Result<(), AuthError> {
     let permissions = Permissions::of(access, caller);
-    let deny = |right| Err(AuthError::missing(caller, right));
-    match (required, permissions) {
-        (RequiredPermission::Public, _) | (_, Permissions::All) => Ok(()),
-        (_, Permissions::None) => Err(AuthError::Unauthenticated),
-        (
-            RequiredPermission::Authenticated
-            | RequiredPermission::Stream
-            | RequiredPermission::PerCall
-            | RequiredPermission::State(_),
-            _,
-        ) => Ok(()),
-        (RequiredPermission::Metrics, permissions)
-            if [Right::Metrics, Right::List, Right::Run]
-                .iter()
-                .any(|right| permissions.has(*right)) =>
-        {
-            Ok(())
-        }
-        (RequiredPermission::Metrics, _) => deny(Right::Metrics),
-        (RequiredPermission::AnyRole(right), permissions)
-            if permissions.has(right) || permissions.has(Right::Run) && right == Right::List =>
-        {
-            Ok(())
-        }
-        (RequiredPermission::EachRoleOrOwner(right), permissions)
-            if permissions.has(right) || permissions.has(Right::Run) =>
-        {
-            Ok(())
-        }
-        (RequiredPermission::EachRole(right) | RequiredPermission::Cluster(right), permissions)
-            if permissions.has(right) =>
-        {
-            Ok(())
-        }
-        (RequiredPermission::Run, permissions) if permissions.has(Right::Run) => Ok(()),
-        (
-            RequiredPermission::AnyRole(right)
-            | RequiredPermission::EachRole(right)
-            | RequiredPermission::EachRoleOrOwner(right)
-            | RequiredPermission::Cluster(right),
-            _,
-        ) => deny(right),
-        (RequiredPermission::Run, _) => deny(Right::Run),
+    // The permission that the call needs, and others that suffice instead.
+    let (right, alternatives): (Right, &[Right]) = match required {
+        RequiredPermission::Public => return Ok(()),
+        _ if matches!(permissions, Permissions::All) => return Ok(()),
+        _ if matches!(permissions, Permissions::None) => return Err(AuthError::Unauthenticated),
         // Machines authenticate with certificates, which the transport checks.
-        (RequiredPermission::Master | RequiredPermission::Agent, _) => Err(AuthError::Unauthenticated),
+        RequiredPermission::Master | RequiredPermission::Agent => return Err(AuthError::Unauthenticated),
+        RequiredPermission::Authenticated
+        | RequiredPermission::Stream
+        | RequiredPermission::PerCall
+        | RequiredPermission::State(_) => return Ok(()),
+        RequiredPermission::Metrics => (Right::Metrics, &[Right::List, Right::Run]),
+        RequiredPermission::AnyRole(Right::List) => (Right::List, &[Right::Run]),
+        RequiredPermission::EachRoleOrOwner(right) => (right, &[Right::Run]),
+        RequiredPermission::AnyRole(right)
+        | RequiredPermission::EachRole(right)
+        | RequiredPermission::Cluster(right) => (right, &[]),
+        RequiredPermission::Run => (Right::Run, &[]),
+    };
+    match permissions.has(right) || alternatives.iter().any(|other| permissions.has(*other)) {
+        true => Ok(()),
+        false => Err(AuthError::missing(caller, right)),
     }
 }
 
@@ -180,14 +145,14 @@ fn forbidden(caller: &Caller, right: Right, role: &str) -> Answer {
 /// Returns the roles whose quota, weight, reservations or volumes a call changes.
 #[allow(deprecated)]
 fn affected_roles(call: &Call) -> Vec<String> {
-    let reserved = |resources: &[Resource]| -> Vec<String> {
+    let roles_in = |resources: &[Resource]| -> Vec<String> {
         let layers = resources.iter().flat_map(|resource| &resource.reservations);
-        layers.filter_map(|layer| layer.role.clone()).collect()
+        let legacy_roles = resources.iter().filter_map(|resource| resource.role.clone());
+        layers
+            .filter_map(|layer| layer.role.clone())
+            .chain(legacy_roles)
+            .collect()
     };
-    let legacy_roles = |resources: &[Resource]| -> Vec<String> {
-        resources.iter().filter_map(|resource| resource.role.clone()).collect()
-    };
-    let roles_in = |resources: &[Resource]| [reserved(resources), legacy_roles(resources)].concat();
     let mut roles = Vec::new();
     let configs = call.update_quota.iter().flat_map(|update| &update.quota_configs);
     roles.extend(configs.map(|config| config.role.clone()));
@@ -222,6 +187,9 @@ pub(crate) fn authorize_operator_stream(
     stream: StreamId,
 ) -> Result<(), Answer> {
     permit(&step.registry.access, caller, call_table::operator(Type::Subscribe))?;
-    leader.access.streams.insert(stream, caller, None);
+    leader
+        .access
+        .streams
+        .insert(stream, event_streams::Reader::new(caller, None));
     Ok(())
 }

@@ -8,6 +8,7 @@ use proffer_proto::state::call::Body;
 use proffer_proto::v1::FrameworkId;
 use proffer_proto::{Rejection, state};
 
+use super::event_streams::Reader;
 use super::permissions::Permissions;
 use super::required_permission::RequiredPermission;
 use super::{call_table, permit, secrets};
@@ -52,7 +53,8 @@ pub(crate) fn authorize_watch(
     watch: &state::Watch,
 ) -> Result<(), Answer> {
     may_use(step, caller, Right::Read, &watch.namespace, Keys::Many)?;
-    leader.access.streams.insert(stream, caller, Some(&watch.namespace));
+    let reader = Reader::new(caller, Some(watch.namespace.clone()));
+    leader.access.streams.insert(stream, reader);
     Ok(())
 }
 

@@ -17,7 +17,7 @@ use proffer_proto::{Rejection, registry, state as wire};
 
 pub(crate) use read::{on_read_confirmed, on_read_failed};
 pub(crate) use watch::{on_applied, on_stream_closed, watch};
-pub(crate) use write::{Write, on_dropped, on_written};
+pub(crate) use write::{Write, on_written};
 
 use crate::calls::{LeaderState, authorization};
 use crate::state::caller::Caller;

@@ -119,7 +119,7 @@ pub(super) fn send_initial(leader: &mut LeaderState, step: &mut Step<'_>, reques
 }
 
 pub(crate) fn on_stream_closed(leader: &mut LeaderState, stream: StreamId) {
-    leader.access.remove_stream(stream);
+    leader.access.streams.remove(&stream);
     let watches = &mut leader.state.watches;
     match watches.streams.get_mut(&stream) {
         Some(watch) if !watch.started => watch.ended = true,

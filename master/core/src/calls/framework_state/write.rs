@@ -47,7 +47,8 @@ impl PendingWrites {
         self.growth += write.growth;
     }
 
-    fn end(&mut self, write: &Write) {
+    /// Releases the bytes that were set aside for an applied or dropped write.
+    pub(crate) fn end(&mut self, write: &Write) {
         self.growth -= write.growth;
         if let Some(count) = self.by_key.get_mut(&write.name) {
             *count -= 1;
@@ -121,9 +122,4 @@ pub(crate) fn on_written(leader: &mut LeaderState, step: &mut Step<'_>, write: &
             step.effects.answer(write.request, answer);
         }
     }
-}
-
-/// Releases the reservation of a dropped write.
-pub(crate) fn on_dropped(leader: &mut LeaderState, write: &Write) {
-    leader.state.pending_writes.end(write);
 }

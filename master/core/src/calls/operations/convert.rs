@@ -247,7 +247,7 @@ pub(crate) fn check_mount(entry: &Entry) -> Result<(), Rejection> {
         ));
     }
     let path = &volume.container_path;
-    let is_invalid = path.is_empty() || path.contains('\0') || path.split('/').any(|payload| payload == "..");
+    let is_invalid = path.is_empty() || path.contains('\0') || path.split('/').any(|part| part == "..");
     if is_invalid {
         let problem = format!("is {path:?}");
         let accepted = "an absolute path in the container or a path relative to the sandbox, without `..`";

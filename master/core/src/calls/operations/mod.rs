@@ -24,7 +24,7 @@ use proffer_proto::{Rejection, registry as wire};
 pub(crate) use convert::{check_mount, is_conversion};
 pub(crate) use operator::parse_call;
 
-use crate::allocation::parked_resources::{self, ParkedResources};
+use crate::allocation::withheld_resources::{self, WithheldResources};
 use crate::calls::pending_calls::{Pending, propose};
 use crate::calls::{LeaderState, accept};
 use crate::cluster::deferred::{Continuation, Deferred};
@@ -35,7 +35,7 @@ use crate::state::agent::Agent;
 use crate::state::effect::Answer;
 use crate::state::feature_level;
 use crate::state::input::RequestId;
-use crate::state::sequence_numbers::ParkedNumber;
+use crate::state::sequence_numbers::WithheldNumber;
 use crate::state::slots::AgentSlot;
 use crate::state::step::Step;
 use convert::Requester;
@@ -43,12 +43,12 @@ use convert::Requester;
 /// The first registry level (format version) that supports layouts.
 const LEVEL: u32 = 3;
 
-/// A batch of proposed operations, and the call that waits for their commit. `parked` identifies the resources that are
-/// withheld from offers until then.
+/// A batch of proposed operations, and the call that waits for their commit. `withheld` identifies the resources that
+/// are not offered until then.
 #[derive(Debug)]
 pub(crate) enum PendingConversion {
     Accept {
-        parked: ParkedNumber,
+        withheld: WithheldNumber,
         pending_accept: Box<PendingAccept>,
         /// The proposed operations, in call order.
         batch: Vec<Operation>,
@@ -56,7 +56,7 @@ pub(crate) enum PendingConversion {
         remaining: Resources,
     },
     Operator {
-        parked: ParkedNumber,
+        withheld: WithheldNumber,
         request: RequestId,
     },
 }
@@ -88,8 +88,8 @@ pub(crate) fn propose_conversions(
     let slot = pending_accept.launcher.agent;
     if leader.agents[slot].change_pending {
         let operations = pending_accept.ids();
-        let parked = park(leader, &pending_accept, operations);
-        let continuation = Continuation::Accept(parked, pending_accept);
+        let withheld = withhold(leader, &pending_accept, operations);
+        let continuation = Continuation::Accept(withheld, pending_accept);
         leader.agent_queues.push(slot, Deferred::Continue(continuation));
         return None;
     }
@@ -133,9 +133,9 @@ pub(crate) fn propose_conversions(
         }
     }
     let ids = batch.iter().filter_map(|operation| operation.id.clone()).collect();
-    let parked = park(leader, &pending_accept, ids);
+    let withheld = withhold(leader, &pending_accept, ids);
     let pending = PendingConversion::Accept {
-        parked,
+        withheld,
         pending_accept,
         batch,
         remaining,
@@ -145,18 +145,19 @@ pub(crate) fn propose_conversions(
     None
 }
 
-fn park(leader: &mut LeaderState, pending_accept: &PendingAccept, operations: Vec<v1::OperationId>) -> ParkedNumber {
+fn withhold(
+    leader: &mut LeaderState,
+    pending_accept: &PendingAccept,
+    operations: Vec<v1::OperationId>,
+) -> WithheldNumber {
     let launcher = &pending_accept.launcher;
-    let parked = ParkedResources {
-        agent: launcher.agent,
-        owner: Some((launcher.framework, launcher.framework_role)),
-        resources: launcher.remaining.clone(),
+    let owner = Some((launcher.framework, launcher.framework_role));
+    let withheld = WithheldResources {
         operations,
         waiting: pending_accept.waiting(),
-        killed: BTreeSet::new(),
-        is_for_gang: false,
+        ..WithheldResources::new(launcher.agent, owner, launcher.remaining.clone())
     };
-    parked_resources::park(leader, parked)
+    withheld_resources::withhold(leader, withheld)
 }
 
 /// Validates the next operation. Returns its conversion and the remaining offered resources.
@@ -231,12 +232,12 @@ pub(crate) fn on_committed(leader: &mut LeaderState, step: &mut Step<'_>, slot: 
     leader.agents[slot].change_pending = false;
     match pending {
         PendingConversion::Accept {
-            parked,
+            withheld,
             mut pending_accept,
             remaining,
             ..
         } => {
-            let is_alive = pending_accept::release(leader, parked, &mut pending_accept);
+            let is_alive = pending_accept::release(leader, withheld, &mut pending_accept);
             resource_layout::load_committed(leader, step, slot);
             resource_layout::send(leader, step, slot);
             if is_alive {
@@ -245,8 +246,8 @@ pub(crate) fn on_committed(leader: &mut LeaderState, step: &mut Step<'_>, slot: 
                 accept::resume(leader, step, pending_accept);
             }
         }
-        PendingConversion::Operator { parked, request } => {
-            parked_resources::unpark(leader, parked);
+        PendingConversion::Operator { withheld, request } => {
+            withheld_resources::release(leader, withheld);
             resource_layout::load_committed(leader, step, slot);
             resource_layout::send(leader, step, slot);
             step.effects.answer(request, Answer::Accepted);
@@ -261,12 +262,12 @@ pub(crate) fn on_committed(leader: &mut LeaderState, step: &mut Step<'_>, slot: 
 pub(crate) fn on_dropped(leader: &mut LeaderState, step: &mut Step<'_>, pending: PendingConversion) {
     match pending {
         PendingConversion::Accept {
-            parked,
+            withheld,
             mut pending_accept,
             batch,
             ..
         } => {
-            if pending_accept::release(leader, parked, &mut pending_accept) {
+            if pending_accept::release(leader, withheld, &mut pending_accept) {
                 let message = "the masters failed to commit the operation";
                 for operation in &batch {
                     pending_accept.report(leader, step, operation, OperationState::OperationDropped, message);
@@ -274,8 +275,8 @@ pub(crate) fn on_dropped(leader: &mut LeaderState, step: &mut Step<'_>, pending:
                 pending_accept::abandon(leader, step, &pending_accept, message);
             }
         }
-        PendingConversion::Operator { parked, .. } => {
-            parked_resources::unpark(leader, parked);
+        PendingConversion::Operator { withheld, .. } => {
+            withheld_resources::release(leader, withheld);
         }
     }
 }
@@ -283,10 +284,10 @@ pub(crate) fn on_dropped(leader: &mut LeaderState, step: &mut Step<'_>, pending:
 pub(crate) fn resume(
     leader: &mut LeaderState,
     step: &mut Step<'_>,
-    parked: ParkedNumber,
+    withheld: WithheldNumber,
     mut pending_accept: Box<PendingAccept>,
 ) {
-    if pending_accept::release(leader, parked, &mut pending_accept) {
+    if pending_accept::release(leader, withheld, &mut pending_accept) {
         accept::resume(leader, step, pending_accept);
     }
 }

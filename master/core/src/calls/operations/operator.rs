@@ -3,8 +3,6 @@
 //!
 //! An operator needs no offer. Offers that hold the requested resources are rescinded.
 
-use std::collections::BTreeSet;
-
 use proffer_proto::resources::Resources;
 use proffer_proto::v1::master::Call;
 use proffer_proto::v1::master::call::Type;
@@ -13,13 +11,14 @@ use proffer_proto::{Rejection, v1};
 
 use super::convert::{self, Requester};
 use super::{PendingConversion, check_supported, volume_names};
-use crate::allocation::parked_resources::{self, ParkedResources};
+use crate::allocation::withheld_resources::{self, WithheldResources};
 use crate::allocation::{agent_usage, offers};
 use crate::calls::LeaderState;
 use crate::calls::pending_calls::{Pending, propose};
 use crate::cluster::agents;
 use crate::cluster::deferred::{Continuation, Deferred, OperatorOperation};
 use crate::cluster::resource_layout;
+use crate::state::call_error::required;
 use crate::state::effect::Answer;
 use crate::state::input::RequestId;
 use crate::state::slots::AgentSlot;
@@ -31,11 +30,10 @@ pub(crate) fn parse_call(
     request: RequestId,
 ) -> Result<Option<(v1::AgentId, OperatorOperation)>, Rejection> {
     let mut operation = Operation::default();
-    let missing = |field: &str| Rejection::missing(field);
     let (agent, kind, field) = match call.r#type() {
         Type::ReserveResources => {
             let field = "reserve_resources";
-            let payload = call.reserve_resources.clone().ok_or_else(|| missing(field))?;
+            let payload = required(call.reserve_resources.clone(), field)?;
             operation.reserve = Some(operation::Reserve {
                 resources: payload.resources,
                 source: payload.source,
@@ -44,7 +42,7 @@ pub(crate) fn parse_call(
         }
         Type::UnreserveResources => {
             let field = "unreserve_resources";
-            let payload = call.unreserve_resources.clone().ok_or_else(|| missing(field))?;
+            let payload = required(call.unreserve_resources.clone(), field)?;
             operation.unreserve = Some(operation::Unreserve {
                 resources: payload.resources,
             });
@@ -52,7 +50,7 @@ pub(crate) fn parse_call(
         }
         Type::CreateVolumes => {
             let field = "create_volumes";
-            let payload = call.create_volumes.clone().ok_or_else(|| missing(field))?;
+            let payload = required(call.create_volumes.clone(), field)?;
             operation.create = Some(operation::Create {
                 volumes: payload.volumes,
             });
@@ -60,7 +58,7 @@ pub(crate) fn parse_call(
         }
         Type::DestroyVolumes => {
             let field = "destroy_volumes";
-            let payload = call.destroy_volumes.clone().ok_or_else(|| missing(field))?;
+            let payload = required(call.destroy_volumes.clone(), field)?;
             operation.destroy = Some(operation::Destroy {
                 volumes: payload.volumes,
             });
@@ -68,7 +66,7 @@ pub(crate) fn parse_call(
         }
         Type::GrowVolume => {
             let field = "grow_volume";
-            let payload = call.grow_volume.clone().ok_or_else(|| missing(field))?;
+            let payload = required(call.grow_volume.clone(), field)?;
             operation.grow_volume = Some(Box::new(operation::GrowVolume {
                 volume: payload.volume,
                 addition: payload.addition,
@@ -77,7 +75,7 @@ pub(crate) fn parse_call(
         }
         Type::ShrinkVolume => {
             let field = "shrink_volume";
-            let payload = call.shrink_volume.clone().ok_or_else(|| missing(field))?;
+            let payload = required(call.shrink_volume.clone(), field)?;
             operation.shrink_volume = Some(Box::new(operation::ShrinkVolume {
                 volume: payload.volume,
                 subtract: payload.subtract,
@@ -87,7 +85,7 @@ pub(crate) fn parse_call(
         _ => return Ok(None),
     };
     operation.set_type(kind);
-    let agent = agent.ok_or_else(|| missing("agent_id").within(field))?;
+    let agent = agent.ok_or_else(|| Rejection::missing("agent_id").within(field))?;
     let parsed = OperatorOperation {
         request,
         operation,
@@ -149,17 +147,9 @@ impl OperatorOperation {
             let problem = "refers to resources that are not in the agent's recorded layout";
             Rejection::new(self.field, problem, "resources of the agent")
         })?;
-        let parked = ParkedResources {
-            agent: slot,
-            owner: None,
-            resources: conversion.consumed,
-            operations: Vec::new(),
-            waiting: Vec::new(),
-            killed: BTreeSet::new(),
-            is_for_gang: false,
-        };
+        let withheld = WithheldResources::new(slot, None, conversion.consumed);
         let pending = PendingConversion::Operator {
-            parked: parked_resources::park(leader, parked),
+            withheld: withheld_resources::withhold(leader, withheld),
             request: self.request,
         };
         let change = resource_layout::to_change(leader, slot, layout);

@@ -9,7 +9,7 @@ mod quota_calls;
 mod quota_violations;
 mod weights;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 
 use proffer_proto::registry::change::Body;
 use proffer_proto::v1::master::response::update_quota::Violation;
@@ -34,20 +34,6 @@ use crate::state::step::Step;
 /// The first registry level (format version) that supports quotas and weights.
 const LEVEL: u32 = 3;
 
-/// The leader's pending role updates.
-#[derive(Debug, Default)]
-pub(crate) struct RoleUpdates {
-    /// True while an update is pending. Further ones wait in `queue`.
-    change_pending: bool,
-    queue: VecDeque<(RoleUpdate, RequestId)>,
-}
-
-impl RoleUpdates {
-    pub(crate) fn waiting(&self) -> impl Iterator<Item = RequestId> {
-        self.queue.iter().map(|(_, request)| *request)
-    }
-}
-
 /// An operator's update, validated as far as possible without the cluster state.
 #[derive(Debug)]
 pub(crate) enum RoleUpdate {
@@ -61,7 +47,7 @@ pub(crate) fn update(leader: &mut LeaderState, step: &mut Step<'_>, change: Role
         return step.effects.answer(request, Answer::Refused(reason));
     }
     if leader.roles.change_pending {
-        return leader.roles.queue.push_back((change, request));
+        return leader.roles.waiting.push_back((request, change));
     }
     match plan_change(leader, step, change) {
         Ok(Some(body)) => {
@@ -154,9 +140,7 @@ pub(crate) fn on_committed(leader: &mut LeaderState, step: &mut Step<'_>, reques
 
 pub(crate) fn run_deferred(leader: &mut LeaderState, step: &mut Step<'_>) {
     leader.roles.change_pending = false;
-    while !leader.roles.change_pending
-        && let Some((waiting, request)) = leader.roles.queue.pop_front()
-    {
+    while let Some((request, waiting)) = leader.roles.pop_ready() {
         update(leader, step, waiting, request);
     }
 }

@@ -40,13 +40,6 @@ pub(super) struct RequestedQuota {
     pub(super) quota: wire::Quota,
 }
 
-impl RequestedQuota {
-    /// Returns the field path of a resource in `guarantees` or `limits`.
-    pub(super) fn field(&self, map: &str, resource: &str) -> String {
-        format!("{}.{map}[{resource:?}]", self.path)
-    }
-}
-
 /// UPDATE_QUOTA: replaces the whole quota of each role that is named.
 pub(crate) fn parse_update_quota(call: &UpdateQuota) -> Result<super::RoleUpdate, Rejection> {
     if call.quota_configs.is_empty() {

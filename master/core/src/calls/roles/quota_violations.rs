@@ -12,6 +12,7 @@ use proffer_proto::{Rejection, registry as wire};
 
 use super::quota_calls::RequestedQuota;
 use crate::allocation::quota::usage;
+use crate::allocation::quota::usage::Amounts;
 use crate::calls::LeaderState;
 use crate::state::step::Step;
 
@@ -19,15 +20,26 @@ pub(super) fn to_rejection(violation: &Violation) -> Rejection {
     Rejection::new(&violation.field, &violation.problem, &violation.accepted)
 }
 
-/// Thousandths by resource name.
-type Amounts = BTreeMap<String, u64>;
-
 fn to_scalar(thousandths: u64) -> Scalar {
     Scalar::from_thousandths(thousandths)
 }
 
 fn amount_of(amounts: &Amounts, resource: &str) -> u64 {
     amounts.get(resource).copied().unwrap_or_default()
+}
+
+impl RequestedQuota {
+    /// Builds a violation that `force` cannot override. `map` is `guarantees` or `limits`.
+    fn violation(&self, map: &str, resource: &str, problem: String, accepted: String) -> Violation {
+        Violation {
+            role: self.quota.role.clone(),
+            resource: Some(resource.to_owned()),
+            field: format!("{}.{map}[{resource:?}]", self.path),
+            problem,
+            accepted,
+            forcible: false,
+        }
+    }
 }
 
 /// The requested quotas on top of the existing ones.
@@ -79,18 +91,10 @@ fn check_own_limit(requested: &RequestedQuota, violations: &mut Vec<Violation>) 
         let Some(limit) = requested.quota.limits.get(resource).filter(|limit| *limit < guarantee) else {
             continue;
         };
-        violations.push(Violation {
-            role: requested.quota.role.clone(),
-            resource: Some(resource.clone()),
-            field: requested.field("guarantees", resource),
-            problem: format!(
-                "is {}, more than the limit of {}",
-                to_scalar(*guarantee),
-                to_scalar(*limit)
-            ),
-            accepted: "a guarantee that is not above the limit of the same resource".to_owned(),
-            forcible: false,
-        });
+        let (guarantee, limit) = (to_scalar(*guarantee), to_scalar(*limit));
+        let problem = format!("is {guarantee}, more than the limit of {limit}");
+        let accepted = "a guarantee that is not above the limit of the same resource".to_owned();
+        violations.push(requested.violation("guarantees", resource, problem, accepted));
     }
 }
 
@@ -135,29 +139,16 @@ fn attribute_violation(
     let accepted =
         format!("a {resource} guarantee of at least {sum} for {role:?}, or smaller guarantees for its child roles");
     if let Some(own_quota) = plan.requested.get(role) {
-        return Some(Violation {
-            role: role.to_owned(),
-            resource: Some(resource.to_owned()),
-            field: own_quota.field("guarantees", resource),
-            problem: format!("is {guarantee}, less than the {sum} guaranteed to the child roles of {role:?}"),
-            accepted,
-            forcible: false,
-        });
+        let problem = format!("is {guarantee}, less than the {sum} guaranteed to the child roles of {role:?}");
+        return Some(own_quota.violation("guarantees", resource, problem, accepted));
     }
     let child = requested.iter().find(|requested| {
         usage::parent(&requested.quota.role) == Some(role) && requested.quota.guarantees.contains_key(resource)
     })?;
-    Some(Violation {
-        role: child.quota.role.clone(),
-        resource: Some(resource.to_owned()),
-        field: child.field("guarantees", resource),
-        problem: format!(
-            "is {}, which brings the child roles of {role:?} to {sum}, but its own guarantee is {guarantee}",
-            to_scalar(amount_of(&child.quota.guarantees, resource))
-        ),
-        accepted,
-        forcible: false,
-    })
+    let amount = to_scalar(amount_of(&child.quota.guarantees, resource));
+    let problem =
+        format!("is {amount}, which brings the child roles of {role:?} to {sum}, but its own guarantee is {guarantee}");
+    Some(child.violation("guarantees", resource, problem, accepted))
 }
 
 /// Checks that the guarantees of the top-level roles, which include all others, fit the cluster.
@@ -197,16 +188,13 @@ fn check_capacity(
             continue;
         };
         let (sum, available) = (to_scalar(*sum), to_scalar(available));
+        let amount = to_scalar(amount_of(&requested.quota.guarantees, resource));
+        let problem =
+            format!("is {amount}, which brings all guarantees of {resource} to {sum}, but the cluster has {available}");
+        let accepted = format!("{resource} guarantees of at most {available} in total");
         violations.push(Violation {
-            role: requested.quota.role.clone(),
-            resource: Some(resource.clone()),
-            field: requested.field("guarantees", resource),
-            problem: format!(
-                "is {}, which brings all guarantees of {resource} to {sum}, but the cluster has {available}",
-                to_scalar(amount_of(&requested.quota.guarantees, resource))
-            ),
-            accepted: format!("{resource} guarantees of at most {available} in total"),
             forcible: true,
+            ..requested.violation("guarantees", resource, problem, accepted)
         });
     }
 }
@@ -232,9 +220,6 @@ fn check_usage(
         .iter()
         .map(|(requested, ..)| requested.quota.role.as_str())
         .collect();
-    if roles.is_empty() {
-        return;
-    }
     let used = usage::for_roles(leader, &roles);
     for (requested, resource, limit) in lowered {
         let role = &requested.quota.role;
@@ -242,17 +227,12 @@ fn check_usage(
         if in_use <= limit {
             continue;
         }
+        let (limit, in_use) = (to_scalar(limit), to_scalar(in_use));
+        let problem = format!("is {limit}, less than the {in_use} in use or reserved");
+        let accepted = format!("{in_use} or more, until tasks of {role:?} have ended");
         violations.push(Violation {
-            role: role.clone(),
-            resource: Some(resource.clone()),
-            field: requested.field("limits", resource),
-            problem: format!(
-                "is {}, less than the {} in use or reserved",
-                to_scalar(limit),
-                to_scalar(in_use)
-            ),
-            accepted: format!("{} or more, until tasks of {role:?} have ended", to_scalar(in_use)),
             forcible: true,
+            ..requested.violation("limits", resource, problem, accepted)
         });
     }
 }

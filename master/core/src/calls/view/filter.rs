@@ -116,7 +116,7 @@ impl<'a> VisibilityFilter<'a> {
             .offers
             .retain(|offer| is_allocation_visible(&offer.allocation_info));
         for resources in [&mut framework.allocated_resources, &mut framework.offered_resources] {
-            resources.retain(|item| is_allocation_visible(&item.allocation_info));
+            resources.retain(|resource| is_allocation_visible(&resource.allocation_info));
         }
         if let Some(constraints) = &mut framework.offer_constraints {
             constraints.role_constraints.retain(|role, _| is_visible(role));
@@ -174,8 +174,8 @@ impl<'a> VisibilityFilter<'a> {
             (None, Some(info)) if right == Right::List && !is_shared(info) => self.is_visible(info),
             // The event may concern any role of the framework.
             (None, Some(info)) => {
-                let item = offer_preferences::roles_of(info);
-                let mut roles = item
+                let own_roles = offer_preferences::roles_of(info);
+                let mut roles = own_roles
                     .iter()
                     .map(String::as_str)
                     .chain(self.served_roles(info))
@@ -240,8 +240,8 @@ impl<'a> VisibilityFilter<'a> {
     }
 
     /// Removes hidden roles and frameworks from an explanation.
-    pub(crate) fn filter_explanation(&self, framework_role: &mut explain::Claim) {
-        for reason in &mut framework_role.reasons {
+    pub(crate) fn filter_explanation(&self, explanation: &mut explain::Claim) {
+        for reason in &mut explanation.reasons {
             self.anonymize(&mut reason.largest);
             if let Some(role) = reason.role.as_mut().filter(|role| !self.visibility.knows(role)) {
                 ANOTHER_ROLE.clone_into(role);
@@ -264,7 +264,8 @@ impl<'a> VisibilityFilter<'a> {
             return;
         }
         let is_hidden = |role: Option<&str>| role.is_some_and(|role| !self.visibility.knows(role));
-        let has_hidden_role = |item: &mut Resource| is_hidden(allocated_to(item)) || is_hidden(reserved_for(item));
+        let has_hidden_role =
+            |resource: &mut Resource| is_hidden(allocated_to(resource)) || is_hidden(reserved_for(resource));
         let mut hidden: Vec<Resource> = resources.extract_if(.., has_hidden_role).collect();
         for resource in &mut hidden {
             if is_hidden(allocated_to(resource)) {

@@ -27,7 +27,7 @@ use proffer_proto::{Rejection, redact, v1};
 pub use entries::{Entry, List};
 pub(crate) use filter::VisibilityFilter;
 pub(crate) use messages::{live_agent_message, live_framework_message};
-pub use rows::{Agent, AgentState, Framework, FrameworkRole, Offer, Task};
+pub use rows::{Agent, AgentState, Framework, FrameworkRole, Task};
 use task_totals::TaskTotals;
 pub(crate) use visibility::Detail;
 pub use visibility::Visibility;
@@ -42,14 +42,6 @@ use crate::state::registry::{Access, Registry, RegistrySnapshot};
 use crate::state::slots::TaskSlot;
 use crate::state::time::Timestamp;
 
-/// The parts of a master besides the leader state that a view needs.
-pub(crate) struct ViewContext<'a> {
-    pub(crate) config: &'a Config,
-    pub(crate) registry: &'a Registry,
-    pub(crate) history: &'a EventHistory,
-    pub(crate) now: Timestamp,
-}
-
 #[derive(Debug, Clone)]
 pub struct View {
     visibility: Visibility,
@@ -60,25 +52,22 @@ pub struct View {
     master_info: Option<v1::MasterInfo>,
     heartbeat_interval: Duration,
     history: EventHistory,
-    at: Timestamp,
     /// The unreachable tasks, computed on first use.
     unreachable: Arc<OnceLock<BTreeSet<TaskSlot>>>,
     task_totals: Arc<OnceLock<TaskTotals>>,
 }
 
 impl View {
-    pub(crate) fn new(leader: &LeaderState, context: &ViewContext<'_>) -> Self {
-        let config = context.config;
+    pub(crate) fn new(leader: &LeaderState, config: &Config, registry: &Registry, history: &EventHistory) -> Self {
         View {
             visibility: Visibility::everything(),
             allocation: Arc::new(leader.snapshot()),
-            registry: Arc::new(context.registry.snapshot()),
-            access: context.registry.access.clone(),
+            registry: Arc::new(registry.snapshot()),
+            access: registry.access.clone(),
             version: config.version.clone(),
             master_info: config.master_info.clone(),
             heartbeat_interval: config.heartbeat_interval,
-            history: context.history.clone(),
-            at: context.now,
+            history: history.clone(),
             unreachable: Arc::default(),
             task_totals: Arc::default(),
         }
@@ -108,10 +97,6 @@ impl View {
 
     fn task_totals(&self) -> &TaskTotals {
         self.task_totals.get_or_init(|| TaskTotals::compute(&self.allocation))
-    }
-
-    pub fn at(&self) -> Timestamp {
-        self.at
     }
 
     /// Returns the time at which this master was elected.

@@ -23,8 +23,11 @@ impl RoleUsage {
     pub(super) fn for_agent(allocation: &Allocation, slot: AgentSlot, agent: &Agent, held: Resources) -> Self {
         let usage = &allocation.agent_usage[slot];
         let mut sums = RoleUsage::new(allocation, allocation.offers_on(slot), held);
-        let parked = usage.parked.iter().filter_map(|number| allocation.parked.get(number));
-        for (resources, owner) in parked.map(|parked| (parked.resources.clone(), parked.owner)) {
+        let withheld = usage
+            .withheld
+            .iter()
+            .filter_map(|number| allocation.withheld.get(number));
+        for (resources, owner) in withheld.map(|withheld| (withheld.resources.clone(), withheld.owner)) {
             sums.offered += match owner {
                 Some((_, framework_role)) => resources.allocate(&allocation.framework_roles[framework_role].role),
                 None => resources,

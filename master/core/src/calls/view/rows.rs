@@ -1,14 +1,10 @@
-//! Typed accessors for the agents, frameworks, tasks and offers of a *view*, a read-only snapshot of the cluster. They
-//! avoid building protobuf messages.
+//! Typed accessors for the agents, frameworks and tasks of a *view*, a read-only snapshot of the cluster. They avoid
+//! building protobuf messages.
 
-use proffer_proto::resources::Resources;
 use proffer_proto::v1::master::response::{get_agents, get_frameworks};
 use proffer_proto::v1::{self, TaskState};
 
 use super::{Entry, List, View};
-use crate::allocation::offers;
-use crate::cluster::drain;
-use crate::state::sequence_numbers::OfferNumber;
 use crate::state::slots::{AgentSlot, FrameworkRoleSlot, FrameworkSlot, TaskSlot};
 use crate::state::time::Timestamp;
 use crate::state::{agent, framework, task};
@@ -45,12 +41,6 @@ impl View {
     /// The visible tasks, including terminal ones that are not yet acknowledged.
     pub fn tasks(&self) -> impl Iterator<Item = Task<'_>> {
         self.allocation.tasks.iter().filter_map(|(slot, _)| self.task_at(slot))
-    }
-
-    /// The outstanding offers, oldest first.
-    pub fn offers(&self) -> impl Iterator<Item = Offer<'_>> {
-        let offers = self.allocation.offers.iter();
-        offers.filter_map(|(number, _)| self.offer_at(*number))
     }
 
     /// The roles that have a framework, a quota or a weight, as in GET_ROLES.
@@ -92,16 +82,6 @@ impl View {
         let task = &self.allocation.tasks[slot];
         self.is_framework_role_visible(task.framework_role)
             .then_some(Task { view: self, slot, task })
-    }
-
-    /// `None` if the offer is hidden.
-    fn offer_at(&self, number: OfferNumber) -> Option<Offer<'_>> {
-        let offer = &self.allocation.offers[&number];
-        self.is_framework_role_visible(offer.framework_role).then_some(Offer {
-            view: self,
-            number,
-            offer,
-        })
     }
 }
 
@@ -154,30 +134,6 @@ impl<'a> Agent<'a> {
         !self.agent.is_offered()
     }
 
-    /// The drain state and its start time.
-    pub fn drain(self) -> Option<(v1::DrainInfo, Timestamp)> {
-        drain::info(&self.agent.drain_state)
-    }
-
-    /// The admission time, as far as this master knows it.
-    pub fn registered(self) -> Timestamp {
-        self.agent.registered
-    }
-
-    /// The offered and allocated resources.
-    pub fn used(self) -> &'a Resources {
-        &self.view.allocation.agent_usage[self.slot].used
-    }
-
-    pub fn offered(self) -> Resources {
-        self.offers().map(Offer::resources).sum()
-    }
-
-    pub fn offers(self) -> impl Iterator<Item = Offer<'a>> {
-        let numbers = self.view.allocation.agent_usage[self.slot].offers.iter();
-        numbers.filter_map(move |number| self.view.offer_at(*number))
-    }
-
     /// The visible tasks.
     pub fn tasks(self) -> impl Iterator<Item = Task<'a>> {
         self.agent.tasks.iter().filter_map(move |slot| self.view.task_at(*slot))
@@ -214,22 +170,6 @@ impl<'a> Framework<'a> {
         &self.framework.info
     }
 
-    /// Returns true if a scheduler is subscribed.
-    pub fn is_connected(self) -> bool {
-        self.framework.stream().is_some()
-    }
-
-    /// The time of the first subscription.
-    pub fn registered(self) -> Timestamp {
-        self.framework.registered
-    }
-
-    /// The time of disconnection, if the framework is disconnected and this master saw it happen.
-    pub fn left(self) -> Option<Timestamp> {
-        let left = self.framework.disconnected_at;
-        (!self.is_connected() && left != Timestamp::default()).then_some(left)
-    }
-
     /// The framework's visible roles, including those that it has left.
     pub fn framework_roles(self) -> impl Iterator<Item = FrameworkRole<'a>> {
         let framework_roles = self.framework.framework_roles.values();
@@ -240,11 +180,6 @@ impl<'a> Framework<'a> {
                 slot: *slot,
                 framework_role: &self.view.allocation.framework_roles[*slot],
             })
-    }
-
-    pub fn offers(self) -> impl Iterator<Item = Offer<'a>> {
-        let numbers = self.view.allocation.framework_allocations[self.slot].offers.iter();
-        numbers.filter_map(move |number| self.view.offer_at(*number))
     }
 
     /// The tasks that have not completed.
@@ -301,11 +236,6 @@ pub struct Task<'a> {
 }
 
 impl<'a> Task<'a> {
-    /// The task's id, which is unique within its framework.
-    pub fn id(self) -> v1::TaskId {
-        self.task.record.id()
-    }
-
     pub fn state(self) -> TaskState {
         self.task.state()
     }
@@ -318,48 +248,8 @@ impl<'a> Task<'a> {
         self.view.framework_at(self.task.framework)
     }
 
-    /// The role that the task's resources are allocated to.
-    pub fn role(self) -> &'a str {
-        &self.view.allocation.framework_roles[self.task.framework_role].role
-    }
-
-    /// The resources that the task was launched with.
-    pub fn resources(self) -> &'a Resources {
-        &self.task.resources
-    }
-
     /// The message for GET_TASKS.
     pub fn message(self) -> v1::Task {
         self.view.task(Entry::for_task(self.slot)).unwrap_or_default()
-    }
-}
-
-#[derive(Debug, Clone, Copy)]
-pub struct Offer<'a> {
-    view: &'a View,
-    number: OfferNumber,
-    offer: &'a offers::Offer,
-}
-
-impl<'a> Offer<'a> {
-    pub fn id(self) -> v1::OfferId {
-        offers::offer_id(&self.view.allocation, self.number)
-    }
-
-    /// The recipient.
-    pub fn framework(self) -> Framework<'a> {
-        self.view.framework_at(self.offer.framework)
-    }
-
-    pub fn role(self) -> &'a str {
-        &self.view.allocation.framework_roles[self.offer.framework_role].role
-    }
-
-    pub fn agent(self) -> Agent<'a> {
-        self.view.agent_at(self.offer.agent)
-    }
-
-    pub fn resources(self) -> &'a Resources {
-        &self.offer.resources
     }
 }

@@ -34,7 +34,7 @@ pub(crate) struct Peer {
 #[derive(Debug)]
 pub(crate) struct Registration {
     pub(crate) connection: ConnectionId,
-    pub(super) register: link::Register,
+    pub(crate) register: link::Register,
     pub(super) from: Peer,
 }
 
@@ -178,21 +178,16 @@ fn admit(cluster: &mut Cluster, step: &mut Step<'_>, id: v1::AgentId, registrati
         send_registered(step, registration.connection, id.clone());
     }
     cluster.admitting.insert(id);
-    let info = registration.register.agent.clone();
     let change = wire::AdmitAgent {
-        agent: info.clone(),
+        agent: registration.register.agent.clone(),
         at_ms: step.now.as_millis_i64(),
         credential: certificates::for_new_agent(step, &registration),
     };
-    propose(
-        cluster,
-        step,
-        Body::AdmitAgent(change),
-        Proposal::Admit(registration, info),
-    );
+    propose(cluster, step, Body::AdmitAgent(change), Proposal::Admit(registration));
 }
 
-pub(crate) fn on_admitted(cluster: &mut Cluster, step: &mut Step<'_>, registration: Registration, info: v1::AgentInfo) {
+pub(crate) fn on_admitted(cluster: &mut Cluster, step: &mut Step<'_>, registration: Registration) {
+    let info = registration.register.agent.clone();
     let Some(id) = info.id.clone() else { return };
     cluster.admitting.remove(&id);
     let mut agent = Agent::new(
@@ -284,7 +279,6 @@ fn attach(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, registrat
     let agent = &mut cluster.agents[slot];
     agent.info = SharedAgentInfo::new(step, register.agent);
     agent.recompute_total();
-    let agent = &mut cluster.agents[slot];
     if agent.registered != step.now {
         agent.reregistered = Some(step.now);
     }

@@ -61,7 +61,6 @@ pub(crate) fn on_marked_gone(cluster: &mut Cluster, step: &mut Step<'_>, slot: A
         let message = format!("agent {id} was marked gone by an operator");
         registration::reject(cluster, step, connection, message, true);
     }
-    operation_status::on_agent_removed(cluster, step, slot);
     let termination = tasks::Termination {
         state: TaskState::TaskGoneByOperator,
         reason: Reason::AgentRemovedByOperator,
@@ -94,7 +93,6 @@ pub(crate) fn on_unregistered(cluster: &mut Cluster, step: &mut Step<'_>, slot: 
     if let Some(connection) = cluster.agents[slot].connection() {
         registration::close(cluster, step, connection);
     }
-    operation_status::on_agent_removed(cluster, step, slot);
     let termination = tasks::Termination {
         state: TaskState::TaskGone,
         reason: Reason::AgentRemoved,
@@ -105,6 +103,7 @@ pub(crate) fn on_unregistered(cluster: &mut Cluster, step: &mut Step<'_>, slot: 
 
 /// Removes an agent that is no longer in the registry, and everything on it.
 fn remove(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, termination: tasks::Termination) {
+    operation_status::on_agent_removed(cluster, step, slot);
     allocation::deactivate_agent(cluster, step, slot);
     pending_accept::abandon_queued(cluster, step, slot);
     pending_updates::remove_untracked(cluster, slot);

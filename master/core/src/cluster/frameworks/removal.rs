@@ -6,7 +6,7 @@ use proffer_proto::registry as wire;
 use proffer_proto::registry::change::Body;
 
 use super::{Deferred, subscription};
-use crate::allocation::{self, framework_roles, gangs, offers, parked_resources};
+use crate::allocation::{self, framework_roles, gangs, offers, withheld_resources};
 use crate::cluster::proposals::{self, Proposal, Removal, propose};
 use crate::cluster::{Cluster, executors, pending_updates, tasks};
 use crate::state::change_tracking::TrackedChange;
@@ -61,7 +61,7 @@ pub(crate) fn on_removed(cluster: &mut Cluster, step: &mut Step<'_>, slot: Frame
     for agent in agents {
         send::shut_down_framework(cluster, step, agent, &cluster.frameworks[slot].id.clone());
     }
-    parked_resources::detach_framework(cluster, slot);
+    withheld_resources::detach_framework(cluster, slot);
     gangs::forget_framework(cluster, slot);
     tasks::orphan_all(cluster, slot);
     executors::detach_framework(cluster, slot);

@@ -156,7 +156,8 @@ pub(super) fn dispatch(cluster: &mut Cluster, step: &mut Step<'_>, mut subscript
 /// Returns true if another principal has a pending registration with the same self-chosen id.
 fn is_claimed_by_another(cluster: &Cluster, info: &v1::FrameworkInfo) -> bool {
     cluster.proposals.values().any(|proposal| {
-        matches!(proposal, Proposal::RegisterFramework(_, first) if first.id == info.id && first.principal() != info.principal())
+        matches!(proposal, Proposal::RegisterFramework(first)
+            if first.info.id == info.id && first.info.principal() != info.principal())
     })
 }
 
@@ -173,9 +174,8 @@ fn new_id(cluster: &mut Cluster) -> v1::FrameworkId {
 
 /// Proposes the registration of a new framework.
 fn register_new(cluster: &mut Cluster, step: &mut Step<'_>, subscription: Box<Subscription>) {
-    let info = subscription.info.clone();
-    let change = put_framework(&info, step.now);
-    propose(cluster, step, change, Proposal::RegisterFramework(subscription, info));
+    let change = put_framework(&subscription.info, step.now);
+    propose(cluster, step, change, Proposal::RegisterFramework(subscription));
 }
 
 pub(super) fn put_framework(info: &v1::FrameworkInfo, now: Timestamp) -> Body {
@@ -190,20 +190,14 @@ fn reject(cluster: &mut Cluster, step: &mut Step<'_>, subscription: &Subscriptio
     step.effects.answer(subscription.request, Answer::Rejected(rejection));
 }
 
-pub(crate) fn on_registered(
-    cluster: &mut Cluster,
-    step: &mut Step<'_>,
-    subscription: Subscription,
-    info: v1::FrameworkInfo,
-) {
-    let Some(id) = info.id.clone() else { return };
+pub(crate) fn on_registered(cluster: &mut Cluster, step: &mut Step<'_>, subscription: Subscription) {
+    let Some(id) = subscription.info.id.clone() else { return };
     if let Some(slot) = cluster.framework_ids.get(&id).copied() {
         // Two schedulers subscribed concurrently with the same self-chosen id.
         return connect(cluster, step, slot, subscription);
     }
-    let framework = Framework::new(id.clone(), info, false, step.now);
+    let framework = Framework::new(id.clone(), subscription.info.clone(), false, step.now);
     let slot = allocation::add_framework(cluster, framework);
-    let id = cluster.frameworks[slot].id.clone();
     cluster.changes.track(|| TrackedChange::FrameworkAdded(id));
     connect(cluster, step, slot, subscription);
 }

@@ -12,8 +12,6 @@
 mod machines;
 mod schedule;
 
-use std::collections::VecDeque;
-
 use proffer_proto::registry as wire;
 
 pub(crate) use machines::display_name;
@@ -21,23 +19,8 @@ pub(crate) use schedule::{MaintenanceRequest, handle_request, on_committed, run_
 
 use crate::allocation::evacuation;
 use crate::cluster::{Cluster, agents};
-use crate::state::input::RequestId;
 use crate::state::slots::AgentSlot;
 use crate::state::step::Step;
-
-/// The leader's pending maintenance requests.
-#[derive(Debug, Default)]
-pub(crate) struct Maintenance {
-    /// True while a change of the schedule is pending. Further requests wait in `queue`.
-    change_pending: bool,
-    queue: VecDeque<(MaintenanceRequest, RequestId)>,
-}
-
-impl Maintenance {
-    pub(crate) fn waiting(&self) -> impl Iterator<Item = RequestId> {
-        self.queue.iter().map(|(_, request)| *request)
-    }
-}
 
 /// Returns true if the agent's machine is down, so that it may not register.
 pub(crate) fn is_down(plan: &wire::Maintenance, hostname: &str, address: &str) -> bool {

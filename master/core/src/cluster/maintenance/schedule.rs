@@ -37,7 +37,7 @@ pub(crate) fn handle_request(
         return step.effects.answer(request, Answer::Refused(reason));
     }
     if cluster.maintenance.change_pending {
-        return cluster.maintenance.queue.push_back((update, request));
+        return cluster.maintenance.waiting.push_back((request, update));
     }
     match apply_request(&step.registry.maintenance, update) {
         Ok(plan) if plan == step.registry.maintenance => step.effects.answer(request, Answer::Accepted),
@@ -70,17 +70,13 @@ fn apply_request(plan: &wire::Maintenance, update: MaintenanceRequest) -> Result
             plan.schedule = (!schedule.windows.is_empty()).then_some(schedule);
         }
         MaintenanceRequest::Start(machine_list) => {
-            check_each(&machine_list, "start_maintenance.machines", |machine, field| {
-                let scheduled = plan
-                    .schedule
+            let is_planned = |machine: &MachineId| {
+                plan.schedule
                     .as_ref()
-                    .is_some_and(|schedule| is_scheduled(schedule, machine));
-                if !scheduled {
-                    let problem = format!("is {}, which is not in the schedule", machines::display_name(machine));
-                    return Err(Rejection::new(field, problem, "a machine of the maintenance schedule"));
-                }
-                Ok(())
-            })?;
+                    .is_some_and(|schedule| is_scheduled(schedule, machine))
+            };
+            let (problem, accepted) = ("is not in the schedule", "a machine of the maintenance schedule");
+            check_each(&machine_list, "start_maintenance", is_planned, problem, accepted)?;
             for machine in machine_list {
                 if !plan.down.contains(&machine) {
                     plan.down.push(machine);
@@ -88,17 +84,9 @@ fn apply_request(plan: &wire::Maintenance, update: MaintenanceRequest) -> Result
             }
         }
         MaintenanceRequest::Stop(machine_list) => {
-            check_each(&machine_list, "stop_maintenance.machines", |machine, field| {
-                if !plan.down.contains(machine) {
-                    let problem = format!("is {}, which is not down", machines::display_name(machine));
-                    return Err(Rejection::new(
-                        field,
-                        problem,
-                        "a machine that START_MAINTENANCE took down",
-                    ));
-                }
-                Ok(())
-            })?;
+            let is_down = |machine: &MachineId| plan.down.contains(machine);
+            let accepted = "a machine that START_MAINTENANCE took down";
+            check_each(&machine_list, "stop_maintenance", is_down, "is not down", accepted)?;
             plan.down.retain(|down| !machine_list.contains(down));
             let mut windows = plan.schedule.take().unwrap_or_default().windows;
             for window in &mut windows {
@@ -111,16 +99,23 @@ fn apply_request(plan: &wire::Maintenance, update: MaintenanceRequest) -> Result
     Ok(plan)
 }
 
+/// Rejects the `machines` of a call if there are none, or if one is not valid.
 fn check_each(
     machine_list: &[MachineId],
-    field: &str,
-    check: impl Fn(&MachineId, String) -> Result<(), Rejection>,
+    call: &str,
+    is_valid: impl Fn(&MachineId) -> bool,
+    problem: &str,
+    accepted: &str,
 ) -> Result<(), Rejection> {
+    let field = format!("{call}.machines");
     if machine_list.is_empty() {
         return Err(Rejection::new(field, "is empty", "one machine or more"));
     }
-    let mut machine_ids = machine_list.iter().enumerate();
-    machine_ids.try_for_each(|(index, machine)| check(machine, format!("{field}[{index}]")))
+    let Some(index) = machine_list.iter().position(|machine| !is_valid(machine)) else {
+        return Ok(());
+    };
+    let problem = format!("is {}, which {problem}", machines::display_name(&machine_list[index]));
+    Err(Rejection::new(format!("{field}[{index}]"), problem, accepted))
 }
 
 fn is_scheduled(schedule: &Schedule, machine: &MachineId) -> bool {
@@ -179,9 +174,7 @@ pub(crate) fn on_committed(cluster: &mut Cluster, step: &mut Step<'_>, request: 
 
 pub(crate) fn run_deferred(cluster: &mut Cluster, step: &mut Step<'_>) {
     cluster.maintenance.change_pending = false;
-    while !cluster.maintenance.change_pending
-        && let Some((waiting, request)) = cluster.maintenance.queue.pop_front()
-    {
+    while let Some((request, waiting)) = cluster.maintenance.pop_ready() {
         handle_request(cluster, step, waiting, request);
     }
 }

@@ -185,30 +185,18 @@ impl Registry {
                 }
             }
             Some(Body::MarkUnreachable(mark)) => {
-                if let Some(agent) = self.agents.get_mut(&mark.agent_id).map(Arc::make_mut) {
-                    agent.unreachable_ms = Some(mark.at_ms);
-                }
+                self.modify_agent(&mark.agent_id, |agent| agent.unreachable_ms = Some(mark.at_ms))
             }
-            Some(Body::MarkReachable(mark)) => {
-                if let Some(agent) = self.agents.get_mut(&mark.agent_id).map(Arc::make_mut) {
-                    agent.unreachable_ms = None;
-                }
-            }
+            Some(Body::MarkReachable(mark)) => self.modify_agent(&mark.agent_id, |agent| agent.unreachable_ms = None),
             Some(Body::SetStanding(set)) => {
-                if let Some(agent) = self.agents.get_mut(&set.agent_id).map(Arc::make_mut) {
-                    agent.standing = Some(set.standing);
-                }
+                self.modify_agent(&set.agent_id, |agent| agent.standing = Some(set.standing))
             }
-            Some(Body::SetLayout(set)) => {
-                if let Some(agent) = self.agents.get_mut(&set.agent_id).map(Arc::make_mut) {
-                    let mut layout = set.layout.clone();
-                    for operation in &mut layout.operations {
-                        // A decoded value may be a small slice that keeps a large buffer alive.
-                        operation.uuid = Bytes::copy_from_slice(&operation.uuid);
-                    }
-                    agent.layout = Some(layout);
+            Some(Body::SetLayout(set)) => self.modify_agent(&set.agent_id, |agent| {
+                for operation in &mut agent.layout.insert(set.layout.clone()).operations {
+                    // A decoded value may be a small slice that keeps a large buffer alive.
+                    operation.uuid = Bytes::copy_from_slice(&operation.uuid);
                 }
-            }
+            }),
             Some(Body::SetMaintenance(set)) => self.maintenance = set.maintenance.clone(),
             Some(Body::SetQuotas(set)) => self.roles.set_quotas(&set.quotas),
             Some(Body::SetWeights(set)) => self.roles.set_weights(&set.weights),
@@ -229,22 +217,26 @@ impl Registry {
                 self.agents.remove(&remove.agent_id);
             }
             Some(Body::PutFramework(put)) => self.put_framework(put),
-            Some(Body::FrameworkDisconnected(disconnected)) => {
-                let framework = self.frameworks.get_mut(&disconnected.framework_id);
-                if let Some(framework) = framework.map(Arc::make_mut) {
-                    framework.failover_deadline_ms = Some(disconnected.deadline_ms);
-                }
+            Some(Body::FrameworkDisconnected(change)) => {
+                self.set_deadline(&change.framework_id, Some(change.deadline_ms))
             }
-            Some(Body::FrameworkConnected(connected)) => {
-                let framework = self.frameworks.get_mut(&connected.framework_id);
-                if let Some(framework) = framework.map(Arc::make_mut) {
-                    framework.failover_deadline_ms = None;
-                }
-            }
+            Some(Body::FrameworkConnected(change)) => self.set_deadline(&change.framework_id, None),
             Some(Body::ForgetCompleted(forget)) => self.evict(forget),
             None => {}
         }
         Applied::Other
+    }
+
+    fn modify_agent(&mut self, id: &v1::AgentId, change: impl FnOnce(&mut wire::Agent)) {
+        if let Some(agent) = self.agents.get_mut(id) {
+            change(Arc::make_mut(agent));
+        }
+    }
+
+    fn set_deadline(&mut self, id: &v1::FrameworkId, deadline_ms: Option<i64>) {
+        if let Some(framework) = self.frameworks.get_mut(id) {
+            Arc::make_mut(framework).failover_deadline_ms = deadline_ms;
+        }
     }
 
     /// Revokes a machine's certificate, if it had one.

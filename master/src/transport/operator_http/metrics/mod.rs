@@ -55,7 +55,7 @@ impl Context {
     async fn snapshot(&self) -> Result<Vec<(String, f64)>, Refusal> {
         let (master_metrics, visibility) = (self.master_metrics().await?, self.metrics_visibility());
         let cluster = master_metrics.cluster.iter();
-        let mut throttled: Vec<_> = cluster.flat_map(|cluster| &cluster.held_back).collect();
+        let mut throttled: Vec<_> = cluster.flat_map(|cluster| &cluster.throttled).collect();
         if !throttled.is_empty() && !visibility.lists_all() {
             let view = self.view().await?;
             throttled.retain(|id| view.framework(id).is_some());
@@ -67,7 +67,7 @@ impl Context {
 pub(super) async fn page(context: Context) -> query::PageResult {
     let master_metrics = context.master_metrics().await?;
     let page: String = prometheus::page(&context, &master_metrics, &context.metrics_visibility()).into();
-    Ok(responses::answer(metrics::CONTENT_TYPE, page))
+    Ok(responses::with_body(metrics::CONTENT_TYPE, page))
 }
 
 pub(super) async fn snapshot_page(context: Context) -> query::PageResult {

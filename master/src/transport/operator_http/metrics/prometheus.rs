@@ -158,7 +158,7 @@ fn agents(page: &mut Page, cluster: &Cluster) {
         "proffer_master_agents_silent",
         "Number of unresponsive agents, including those not yet marked unreachable",
     )
-    .is(cluster.silent.len() as u64 + agents.unreachable);
+    .is(cluster.unresponsive.len() as u64 + agents.unreachable);
     page.gauge(
         "proffer_master_agents_disk_full",
         "Number of agents that start no tasks because their disks are full",
@@ -197,7 +197,7 @@ fn frameworks(page: &mut Page, cluster: &Cluster) {
         "proffer_master_frameworks_held_back",
         "Number of frameworks whose offers are throttled, because they hold contended offers or have a backlog",
     )
-    .is(frameworks.held_back);
+    .is(frameworks.throttled);
     page.gauge("proffer_master_offers", "Number of outstanding offers")
         .is(cluster.offers);
     page.counter(
@@ -244,6 +244,6 @@ fn tasks(page: &mut Page, cluster: &Cluster) {
     }
 }
 
-fn label(state: TaskState) -> String {
+pub(super) fn label(state: TaskState) -> String {
     state.as_str_name().trim_start_matches("TASK_").to_lowercase()
 }

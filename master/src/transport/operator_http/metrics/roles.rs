@@ -13,12 +13,12 @@ const ROLES_MAX: usize = 100;
 /// contain no spaces.
 const OTHERS: &str = "other roles";
 
-/// For each resource: its metric suffix, its name, and the factor to the metric's unit.
-const KINDS: [(&str, &str, f64); 4] = [
-    ("cpus", "cpus", 1.0),
-    ("gpus", "gpus", 1.0),
-    ("memory_bytes", "mem", 1_048_576.0),
-    ("disk_bytes", "disk", 1_048_576.0),
+/// For each resource: its metric suffix, its name, its label in help texts, and the factor to the metric's unit.
+const KINDS: [(&str, &str, &str, f64); 4] = [
+    ("cpus", "cpus", "CPUs", 1.0),
+    ("gpus", "gpus", "GPUs", 1.0),
+    ("memory_bytes", "mem", "Memory", 1_048_576.0),
+    ("disk_bytes", "disk", "Disk space", 1_048_576.0),
 ];
 
 type Selector = fn(&RoleMetrics) -> &Amounts;
@@ -42,31 +42,20 @@ const QUOTA_METRICS: [(&str, &str, Selector); 3] = [
 
 pub(super) fn write(page: &mut Page, cluster: &ClusterMetrics, visibility: &Visibility) {
     let roles = top_roles(cluster.roles.iter().filter(|(role, _)| visibility.knows(role)));
-    for (suffix, resource, unit) in KINDS {
-        let label = resource_label(resource);
+    for (suffix, resource, label, unit) in KINDS {
         page.gauge(
             &format!("proffer_master_capacity_{suffix}"),
             &format!("{label} of all agents that are not unreachable"),
         )
         .is(amount(&cluster.capacity, resource, unit));
-        for (name, help, part) in USAGE_METRICS {
-            let (name, help) = (
-                format!("proffer_master_role_{name}_{suffix}"),
-                format!("{label} {help}"),
-            );
+        let usage = USAGE_METRICS.map(|metric| (metric, true));
+        let quota = QUOTA_METRICS.map(|metric| (metric, false));
+        for ((name, help, part), is_always_listed) in usage.into_iter().chain(quota) {
+            let name = format!("proffer_master_role_{name}_{suffix}");
+            let help = format!("{label} {help}");
             let mut metric = page.gauge(&name, &help);
             for (role, metrics_of_role) in &roles {
-                metric.by([("role", role)], amount(part(metrics_of_role), resource, unit));
-            }
-        }
-        for (name, help, part) in QUOTA_METRICS {
-            let (name, help) = (
-                format!("proffer_master_role_{name}_{suffix}"),
-                format!("{label} {help}"),
-            );
-            let mut metric = page.gauge(&name, &help);
-            for (role, metrics_of_role) in &roles {
-                if part(metrics_of_role).contains_key(resource) {
+                if is_always_listed || part(metrics_of_role).contains_key(resource) {
                     metric.by([("role", role)], amount(part(metrics_of_role), resource, unit));
                 }
             }
@@ -78,15 +67,6 @@ pub(super) fn write(page: &mut Page, cluster: &ClusterMetrics, visibility: &Visi
     );
     for (role, metrics_of_role) in &roles {
         waiting.by([("role", role)], metrics_of_role.waiting);
-    }
-}
-
-fn resource_label(resource: &str) -> &'static str {
-    match resource {
-        "cpus" => "CPUs",
-        "gpus" => "GPUs",
-        "mem" => "Memory",
-        _ => "Disk space",
     }
 }
 

@@ -79,7 +79,7 @@ fn tasks(cluster: &Cluster) -> Vec<Named> {
         } else {
             &cluster.tasks
         };
-        let name = state.as_str_name().trim_start_matches("TASK_").to_lowercase();
+        let name = super::prometheus::label(state);
         let count = counts.get(&state).copied().unwrap_or_default();
         (format!("master/tasks_{name}"), count as f64)
     };
@@ -94,7 +94,7 @@ fn extensions(cluster: &Cluster, visibility: &Visibility, throttled: &[&Framewor
         .filter(|(role, metrics_of_role)| metrics_of_role.waiting > 0 && visibility.knows(role));
     let waiting = waiting.map(|(role, metrics_of_role)| (metric::waiting(role), metrics_of_role.waiting as f64));
     let throttled = throttled.iter().map(|id| (metric::throttled(&id.value), 1.0));
-    let unresponsive = cluster.silent.iter();
+    let unresponsive = cluster.unresponsive.iter();
     let unresponsive = unresponsive.map(|(id, since)| (metric::silent_since(&id.value), since.0 as f64));
     let state = [
         (metric::TIME.to_owned(), cluster.at.0 as f64),

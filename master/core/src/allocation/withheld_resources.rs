@@ -1,4 +1,4 @@
-//! Parked resources: resources that are withheld from offers until an operation, such as RESERVE, is committed to the
+//! Withheld resources: resources that are not offered until an operation, such as RESERVE, is committed to the
 //! registry, or until a gang (tasks that must launch together) can launch.
 //!
 //! A task that follows such an operation in the same ACCEPT waits for the commit, and is reported as staging meanwhile.
@@ -11,14 +11,14 @@ use proffer_proto::v1::task_status::Reason;
 use proffer_proto::v1::{self, TaskState, TaskStatus};
 
 use crate::allocation::{Allocation, agent_usage};
-use crate::state::sequence_numbers::ParkedNumber;
+use crate::state::sequence_numbers::WithheldNumber;
 use crate::state::slots::{AgentSlot, FrameworkRoleSlot, FrameworkSlot};
 use crate::state::step::Step;
 use crate::state::{scheduler_events, send};
 
 /// Resources of one agent that are withheld from allocation.
 #[derive(Debug, Clone)]
-pub(crate) struct ParkedResources {
+pub(crate) struct WithheldResources {
     pub(crate) agent: AgentSlot,
     /// `None` for an operator's call, or if the framework was removed meanwhile.
     pub(crate) owner: Option<(FrameworkSlot, FrameworkRoleSlot)>,
@@ -34,44 +34,61 @@ pub(crate) struct ParkedResources {
     pub(crate) is_for_gang: bool,
 }
 
-impl ParkedResources {
+impl WithheldResources {
+    /// Creates a record without waiting operations or tasks.
+    pub(crate) fn new(
+        agent: AgentSlot,
+        owner: Option<(FrameworkSlot, FrameworkRoleSlot)>,
+        resources: Resources,
+    ) -> Self {
+        WithheldResources {
+            agent,
+            owner,
+            resources,
+            operations: Vec::new(),
+            waiting: Vec::new(),
+            killed: BTreeSet::new(),
+            is_for_gang: false,
+        }
+    }
+
     pub(crate) fn is_owned_by(&self, framework: FrameworkSlot) -> bool {
         self.owner.is_some_and(|(owner, _)| owner == framework)
     }
 }
 
-pub(crate) fn park(allocation: &mut Allocation, parked: ParkedResources) -> ParkedNumber {
-    allocation.counters.parked += 1;
-    let number = ParkedNumber(allocation.counters.parked);
-    if let Some((_, framework_role)) = parked.owner {
-        allocation.allocator.charge(framework_role, &parked.resources);
+pub(crate) fn withhold(allocation: &mut Allocation, withheld: WithheldResources) -> WithheldNumber {
+    allocation.counters.withheld += 1;
+    let number = WithheldNumber(allocation.counters.withheld);
+    if let Some((_, framework_role)) = withheld.owner {
+        allocation.allocator.charge(framework_role, &withheld.resources);
     }
-    allocation.agent_usage[parked.agent].parked.insert(number);
-    let (agent, resources) = (parked.agent, parked.resources.clone());
-    allocation.parked.insert(number, parked);
+    allocation.agent_usage[withheld.agent].withheld.insert(number);
+    let (agent, resources) = (withheld.agent, withheld.resources.clone());
+    allocation.withheld.insert(number, withheld);
     agent_usage::hold(allocation, agent, &resources);
     number
 }
 
-/// Frees parked resources and returns their record.
-pub(crate) fn unpark(allocation: &mut Allocation, number: ParkedNumber) -> Option<ParkedResources> {
-    let parked = allocation.parked.remove(&number)?;
-    allocation.agent_usage[parked.agent].parked.remove(&number);
-    if let Some((_, framework_role)) = parked.owner {
-        allocation.allocator.credit(framework_role, &parked.resources);
+/// Frees withheld resources and returns their record.
+pub(crate) fn release(allocation: &mut Allocation, number: WithheldNumber) -> Option<WithheldResources> {
+    let withheld = allocation.withheld.remove(&number)?;
+    allocation.agent_usage[withheld.agent].withheld.remove(&number);
+    if let Some((_, framework_role)) = withheld.owner {
+        allocation.allocator.credit(framework_role, &withheld.resources);
     }
-    agent_usage::release(allocation, parked.agent, &parked.resources);
-    Some(parked)
+    agent_usage::release(allocation, withheld.agent, &withheld.resources);
+    Some(withheld)
 }
 
-/// Detaches a removed framework from its parked resources, which stay parked.
+/// Detaches a removed framework from its withheld resources, which stay withheld.
 pub(crate) fn detach_framework(allocation: &mut Allocation, framework: FrameworkSlot) {
-    for parked in allocation.parked.values_mut() {
-        if let Some((_, framework_role)) = parked.owner.filter(|(owner, _)| *owner == framework) {
-            allocation.allocator.credit(framework_role, &parked.resources);
-            parked.owner = None;
-            parked.operations.clear();
-            parked.waiting.clear();
+    for withheld in allocation.withheld.values_mut() {
+        if let Some((_, framework_role)) = withheld.owner.filter(|(owner, _)| *owner == framework) {
+            allocation.allocator.credit(framework_role, &withheld.resources);
+            withheld.owner = None;
+            withheld.operations.clear();
+            withheld.waiting.clear();
         }
     }
 }
@@ -84,17 +101,17 @@ pub(crate) fn kill(
     task: &v1::TaskId,
 ) -> bool {
     let mut killed = Vec::new();
-    for parked in allocation
-        .parked
+    for withheld in allocation
+        .withheld
         .values_mut()
-        .filter(|parked| parked.is_owned_by(framework))
+        .filter(|withheld| withheld.is_owned_by(framework))
     {
-        let (groups, others) = parked.waiting.drain(..).partition(|tasks| tasks.contains(task));
-        parked.waiting = others;
+        let (groups, others) = withheld.waiting.drain(..).partition(|tasks| tasks.contains(task));
+        withheld.waiting = others;
         let groups: Vec<Vec<v1::TaskId>> = groups;
         for id in groups.into_iter().flatten() {
-            parked.killed.insert(id.clone());
-            killed.push((parked.agent, id));
+            withheld.killed.insert(id.clone());
+            killed.push((withheld.agent, id));
         }
     }
     for (agent, id) in &killed {
@@ -115,8 +132,8 @@ pub(crate) fn waiting(
     framework: FrameworkSlot,
 ) -> impl Iterator<Item = (&v1::TaskId, AgentSlot)> {
     let owned = allocation
-        .parked
+        .withheld
         .values()
-        .filter(move |parked| parked.is_owned_by(framework));
-    owned.flat_map(|parked| parked.waiting.iter().flatten().map(|task| (task, parked.agent)))
+        .filter(move |withheld| withheld.is_owned_by(framework));
+    owned.flat_map(|withheld| withheld.waiting.iter().flatten().map(|task| (task, withheld.agent)))
 }
