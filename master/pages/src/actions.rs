@@ -17,7 +17,7 @@ pub use workloads::WorkloadAction;
 
 use crate::components::{Confirmation, Field};
 use crate::links;
-use crate::model::{Agent, BATCH, Model, SERVICE, Workload};
+use crate::model::{Agent, Model, Workload};
 use crate::query::Query;
 use crate::text::{count, encoded, name, pluralize, quoted};
 
@@ -40,7 +40,6 @@ pub enum Action {
     Quota(String),
     /// Change a service or a job.
     WorkloadAction {
-        /// The change.
         action: WorkloadAction,
         framework: String,
         workload: String,
@@ -143,11 +142,7 @@ impl Action {
                 action,
                 framework,
                 workload,
-            } => match action.kind() {
-                SERVICE => links::service(framework, workload),
-                BATCH => links::batch_job(framework, workload),
-                _ => links::job(framework, workload),
-            },
+            } => links::workload_of_kind(action.kind(), framework, workload),
         }
     }
 
@@ -262,21 +257,20 @@ impl Action {
 
     /// Returns the title and the form of the confirmation page, or `None` if the object does not exist.
     pub fn confirmation(&self, model: &Model) -> Option<(String, Confirmation)> {
+        let expected_name = self.confirmation_text(model);
+        let name_field = |expected: &String| Field {
+            required_value: expected.clone(),
+            ..Field::new("name", &format!("Type {} to confirm", name(expected)), "", "")
+        };
         let confirmation = Confirmation {
             action: self.path(),
+            fields: expected_name.iter().map(name_field).collect(),
+            is_irreversible: expected_name.is_some(),
             hidden_fields: self.params(),
             back: self.return_url(),
             has_dry_run: self.has_dry_run(),
             ..Confirmation::default()
         };
-        let fields = self.confirmation_text(model).map(|expected| Field {
-            name: "name",
-            label: format!("Type {} to confirm", name(&expected)),
-            value: String::new(),
-            hint: String::new(),
-            required_value: expected,
-        });
-        let fields: Vec<Field> = fields.into_iter().collect();
         let confirmation = match self {
             Self::WorkloadAction {
                 action,
@@ -309,15 +303,9 @@ impl Action {
                 let mut consequences = describe_stopped_tasks(model, agent);
                 consequences.extend(drain_capacity::describe_spare_capacity(model, agent));
                 consequences.push("The agent's resources are no longer offered.".to_owned());
-                let grace = Field {
-                    name: "grace",
-                    label: "Maximum grace period, in seconds".to_owned(),
-                    value: String::new(),
-                    hint:
-                        "leave empty to use each task's own; a value also stops the members of a database out of order"
-                            .to_owned(),
-                    required_value: String::new(),
-                };
+                let hint =
+                    "leave empty to use each task's own; a value also stops the members of a database out of order";
+                let grace = Field::new("grace", "Maximum grace period, in seconds", "", hint);
                 Confirmation {
                     consequences,
                     undo_hint: "Reactivate the agent. This does not restart its tasks.".to_owned(),
@@ -361,9 +349,7 @@ impl Action {
                     consequences,
                     undo_hint: "This cannot be undone.".to_owned(),
                     command: format!("proffer agents gone {}", quoted(&agent.host)),
-                    fields,
                     button: format!("Mark {host} as gone"),
-                    is_irreversible: true,
                     ..confirmation
                 }
             }
@@ -380,21 +366,13 @@ impl Action {
                     ],
                     undo_hint: "This cannot be undone.".to_owned(),
                     command: format!("proffer frameworks rm {}", quoted(&framework.name)),
-                    fields,
                     button: format!("Tear down {display_name}"),
-                    is_irreversible: true,
                     ..confirmation
                 }
             }
             Self::Quota(role) => {
                 let existing = model.roles.get(role)?;
-                let field = |field, label: &str, amounts: &BTreeMap<String, u64>| Field {
-                    name: field,
-                    label: label.to_owned(),
-                    value: format_resources(amounts),
-                    hint: "for example cpus:40;mem:65536; leave empty for none".to_owned(),
-                    required_value: String::new(),
-                };
+                let hint = "for example cpus:40;mem:65536; leave empty for none";
                 let display_name = name(role);
                 Confirmation {
                     consequences: vec![
@@ -404,8 +382,8 @@ impl Action {
                     undo_hint: "Set the old values again.".to_owned(),
                     command: format!("proffer quota set {} --guarantee … --limit …", quoted(role)),
                     fields: vec![
-                        field("guarantee", "Guaranteed", &existing.guarantees),
-                        field("limit", "Limit", &existing.limits),
+                        Field::new("guarantee", "Guaranteed", format_resources(&existing.guarantees), hint),
+                        Field::new("limit", "Limit", format_resources(&existing.limits), hint),
                     ],
                     button: format!("Set the quota of {display_name}"),
                     ..confirmation

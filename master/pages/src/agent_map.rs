@@ -21,7 +21,6 @@ const ZONE_GAP: u32 = 24;
 const NARROW_TILE: (u32, u32) = (21, 3);
 const NARROW_WIDTH: u32 = 333;
 
-/// The agent map.
 #[derive(Debug, Clone, Default)]
 pub struct Map {
     pub zones: Vec<Zone>,
@@ -29,7 +28,6 @@ pub struct Map {
     pub legend: Vec<LegendEntry>,
 }
 
-/// A legend entry.
 #[derive(Debug, Clone)]
 pub struct LegendEntry {
     pub shape: Icon,
@@ -134,10 +132,8 @@ fn tile_path(class: &str, (x, y): (u32, u32), size: u32) -> String {
         // Slightly oversized, so that a few failed agents stand out among many.
         "lbad" => {
             let half = f64::from(size) / 2.0 + if size < 8 { 2.5 } else { 1.0 };
-            let (x, y) = (
-                f64::from(x) + f64::from(size) / 2.0,
-                f64::from(y) + f64::from(size) / 2.0 - half,
-            );
+            let center = |start: u32| f64::from(start) + f64::from(size) / 2.0;
+            let (x, y) = (center(x), center(y) - half);
             format!("M{x} {y}l{half} {half}-{half} {half}-{half}-{half}z")
         }
         "lwarn" => format!(
@@ -176,10 +172,8 @@ impl TilePath {
             return;
         }
         let from = std::mem::replace(&mut self.cursor, origin);
-        let (right, down) = (
-            i64::from(origin.0) - i64::from(from.0),
-            i64::from(origin.1) - i64::from(from.1),
-        );
+        let right = i64::from(origin.0) - i64::from(from.0);
+        let down = i64::from(origin.1) - i64::from(from.1);
         // Writing to a `String` cannot fail.
         let _ = write!(self.shapes, "m{right} {down}h{size}v{size}h-{size}z");
     }
@@ -190,12 +184,8 @@ impl Map {
     pub fn new(model: &Model, kind: &str, is_selected: impl Fn(&Agent) -> bool) -> Self {
         let mut zones: BTreeMap<&str, BTreeMap<&str, Vec<&Agent>>> = BTreeMap::new();
         for agent in &model.agents {
-            zones
-                .entry(agent.zone())
-                .or_default()
-                .entry(agent.rack())
-                .or_default()
-                .push(agent);
+            let racks = zones.entry(agent.zone()).or_default();
+            racks.entry(agent.rack()).or_default().push(agent);
         }
         let scale = TileScale::new(model.agents.len());
         let number = u32::try_from(zones.len()).unwrap_or(1).clamp(1, 4);
@@ -303,9 +293,7 @@ impl<F: Fn(&Agent) -> bool> Renderer<'_, F> {
             if !self.is_linked {
                 let rows = u32::try_from(agents.len()).unwrap_or(1).div_ceil(columns);
                 let (width, height) = (rack_width + gap, rows * pitch);
-                let mut shape = String::new();
-                // Writing to a `String` cannot fail.
-                let _ = write!(shape, "M{left} {top}h{width}v{height}h-{width}z");
+                let shape = format!("M{left} {top}h{width}v{height}h-{width}z");
                 tiles.push(Tile {
                     href: rack_url(zone, rack),
                     title: self.rack_title(rack, agents),
@@ -359,12 +347,8 @@ impl<F: Fn(&Agent) -> bool> Renderer<'_, F> {
             index / racks_per_row * (side + gap),
         );
         let is_any = |state: AgentState| agents.iter().any(|agent| agent.state == state);
-        let (allocated, total) = agents.iter().fold((0, 0), |(allocated, total), agent| {
-            (
-                allocated + agent.allocated.get(self.kind),
-                total + agent.total.get(self.kind),
-            )
-        });
+        let allocated = agents.iter().map(|agent| agent.allocated.get(self.kind)).sum();
+        let total = agents.iter().map(|agent| agent.total.get(self.kind)).sum();
         let level = level_class(share(allocated, total));
         *narrow.entry(level).or_default() += &tile_path(level, origin, side);
         let marker = if is_any(AgentState::Unreachable) || is_any(AgentState::Disconnected) {

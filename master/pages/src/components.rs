@@ -3,12 +3,12 @@
 use crate::agent_map::Map;
 use crate::chart::Chart;
 use crate::dataflow::Flow;
-use crate::model::{Amounts, Millis, RESOURCE_KINDS};
+use crate::links;
+use crate::model::{Agent, Amounts, Millis, RESOURCE_KINDS};
 use crate::output::Span;
 use crate::state_labels::Icon;
 use crate::text;
 
-/// A link.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Link {
     pub text: String,
@@ -81,20 +81,16 @@ impl Bar {
 
     /// Creates a progress bar, such as of ready instances.
     pub fn progress(part: u64, total: u64, label: &str) -> Self {
-        let share = text::share(part, total).min(1000);
         Self {
-            allocated: text::percent(share),
-            offered: text::percent(0),
-            used: None,
-            mark: None,
             label: format!("{} of {} {label}", text::count(part), text::count(total)),
+            ..Self::of(part, 0, total)
         }
     }
 
-    /// Adds the fair share marker. `time` is the fair share, in thousandths of the total.
-    pub fn with_marker(mut self, time: u64) -> Self {
-        self.mark = Some(text::percent(time.min(995)));
-        self.label += &format!(", fair share {} %", text::percent(time));
+    /// Adds the fair share marker. `share` is in thousandths of the total.
+    pub fn with_marker(mut self, share: u64) -> Self {
+        self.mark = Some(text::percent(share.min(995)));
+        self.label += &format!(", fair share {} %", text::percent(share));
         self
     }
 
@@ -114,7 +110,6 @@ pub enum Cell {
     /// Monospaced text.
     Mono(String),
     Link(Link),
-    /// Several links.
     Links(Vec<Link>),
     /// A state symbol with its label.
     State(Icon, String),
@@ -140,6 +135,11 @@ impl Cell {
     pub fn named(name: &str, href: String) -> Self {
         Self::Link(Link::new(text::name(name), href))
     }
+
+    /// Returns a link to an agent, or a dash.
+    pub(crate) fn agent(agent: Option<&Agent>) -> Self {
+        agent.map_or_else(Self::none, |agent| Self::named(&agent.host, links::agent(&agent.id)))
+    }
 }
 
 /// A table cell with its column's style.
@@ -148,11 +148,6 @@ pub struct TableCell {
     /// The CSS class of its column.
     pub class: &'static str,
     pub cell: Cell,
-}
-
-/// Creates a table cell with a CSS class.
-pub(crate) fn table_cell(class: &'static str, cell: Cell) -> TableCell {
-    TableCell { class, cell }
 }
 
 /// A column heading.
@@ -167,7 +162,6 @@ pub struct ColumnHeader {
     pub sorted: &'static str,
 }
 
-/// A row.
 #[derive(Debug, Clone)]
 pub struct Row {
     /// A stable key that identifies the row across live updates.
@@ -200,14 +194,12 @@ impl Filter {
     }
 }
 
-/// A table.
 #[derive(Debug, Clone, Default)]
 pub struct Table {
     /// The search field, if any.
     pub filter: Option<Filter>,
     /// The filter chips.
     pub choices: Vec<Choice>,
-    /// The headings.
     pub headers: Vec<ColumnHeader>,
     pub rows: Vec<Row>,
     /// The content shown if there are no rows.
@@ -221,8 +213,18 @@ pub struct Table {
 }
 
 impl Table {
-    /// Creates a table without sorting or pages. Each header is a label and a CSS class. `empty` may be blank.
-    pub(crate) fn new(headers: &[(&'static str, &'static str)], rows: impl Iterator<Item = Row>, empty: &str) -> Self {
+    /// Creates a table without sorting or pages. Each header is a label and the CSS class of its column, and each row
+    /// is a [key](Row::key) and its cells. The text `empty` is shown if there are no rows, and may be blank.
+    pub(crate) fn new<const COLUMNS: usize>(
+        headers: [(&'static str, &'static str); COLUMNS],
+        rows: impl Iterator<Item = (String, [Cell; COLUMNS])>,
+        empty: &str,
+    ) -> Self {
+        let row = |(key, cells): (String, [Cell; COLUMNS])| {
+            let cells = cells.into_iter().zip(headers);
+            let cells = cells.map(|(cell, (_, class))| TableCell { class, cell }).collect();
+            Row { key, cells }
+        };
         let header = |&(text, class): &(&'static str, &'static str)| ColumnHeader {
             text,
             class,
@@ -231,7 +233,7 @@ impl Table {
         };
         Self {
             headers: headers.iter().map(header).collect(),
-            rows: rows.collect(),
+            rows: rows.map(row).collect(),
             empty: Vec::from_iter((!empty.is_empty()).then(|| Cell::Muted(empty.to_owned()))),
             ..Self::default()
         }
@@ -249,7 +251,6 @@ pub struct Stat {
 }
 
 impl Stat {
-    /// Creates a key metric.
     pub fn new(name: &'static str, metric: impl Into<String>, remark: impl Into<String>) -> Self {
         Self {
             name,
@@ -265,9 +266,7 @@ pub struct Resource {
     pub name: &'static str,
     /// Its utilization.
     pub bar: Bar,
-    /// The free amount.
     pub free: String,
-    /// The total amount.
     pub total: String,
     /// A remark.
     pub more: String,
@@ -358,7 +357,6 @@ pub struct Log {
     pub end: u64,
     /// A note on what is omitted; may be empty.
     pub before: String,
-    /// The download URL.
     pub download: String,
     /// True if the file may still grow.
     pub may_grow: bool,
@@ -382,25 +380,32 @@ pub struct Field {
     pub required_value: String,
 }
 
+impl Field {
+    pub(crate) fn new(name: &'static str, label: &str, value: impl ToString, hint: &str) -> Self {
+        Self {
+            name,
+            label: label.to_owned(),
+            value: value.to_string(),
+            hint: hint.to_owned(),
+            required_value: String::new(),
+        }
+    }
+}
+
 /// The confirmation form of an action.
 #[derive(Debug, Clone, Default)]
 pub struct Confirmation {
     /// The form's target URL.
     pub action: String,
     pub hidden_fields: Vec<(String, String)>,
-    /// The consequences of the action.
     pub consequences: Vec<String>,
-    /// How to undo it.
     pub undo_hint: String,
     /// The equivalent CLI command.
     pub command: String,
-    /// The input fields.
     pub fields: Vec<Field>,
     /// The label of the submit button.
     pub button: String,
-    /// True if the action supports a dry run.
     pub has_dry_run: bool,
-    /// True if the action is irreversible.
     pub is_irreversible: bool,
     /// The URL of the cancel button.
     pub back: String,
@@ -414,26 +419,20 @@ pub enum Body {
     Findings(Vec<FindingRow>),
     /// The capacity of each resource.
     Resources(Vec<Resource>),
-    /// The agent map.
     Map(Map),
     Table(Table),
-    /// Key metrics.
     Stats(Vec<Stat>),
     /// Labels with values.
     Pairs(Vec<(String, Cell)>),
-    /// An event feed.
     Feed(Vec<FeedEntry>),
     /// A time series chart.
     Chart(Chart),
-    /// A dataflow graph.
     Flow(Flow),
-    /// A file.
+    /// The tail of a file.
     Log(Log),
     /// Preformatted text, such as a specification or a script.
     Code(Vec<Span>),
-    /// A confirmation form.
     Confirmation(Confirmation),
-    /// A paragraph.
     Paragraph(Vec<Cell>),
 }
 
@@ -441,6 +440,11 @@ impl Body {
     /// Creates a paragraph of sanitized secondary text, such as the reason why data is unavailable.
     pub fn note(text: &str) -> Self {
         Self::Paragraph(vec![Cell::Muted(text::plain(text))])
+    }
+
+    pub(crate) fn pairs<'a>(pairs: impl IntoIterator<Item = (&'a str, Cell)>) -> Self {
+        let pairs = pairs.into_iter().map(|(label, cell)| (label.to_owned(), cell));
+        Self::Pairs(pairs.collect())
     }
 }
 
@@ -475,6 +479,11 @@ impl Section {
             more: None,
             body,
         }
+    }
+
+    /// Creates a full-width section with a table.
+    pub(crate) fn table(id: &'static str, title: &str, table: Table) -> Self {
+        Self::new(id, title, Body::Table(table))
     }
 
     /// Returns true if it is drawn as a panel.
@@ -512,12 +521,11 @@ impl Section {
     }
 
     /// Sets the CSS class of the width.
-    pub fn wide(mut self, width_class: &'static str) -> Self {
+    pub fn width(mut self, width_class: &'static str) -> Self {
         self.width_class = width_class;
         self
     }
 
-    /// Sets the view options.
     pub fn choices(mut self, choices: Vec<Choice>) -> Self {
         self.choices = choices;
         self

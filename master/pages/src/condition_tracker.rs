@@ -31,11 +31,7 @@ impl ConditionTracker {
             self.start_times.insert(condition, since);
             since
         };
-        for master in model
-            .masters
-            .iter_mut()
-            .filter(|master| master.is_reachable == Some(false))
-        {
+        for master in model.masters.iter_mut().filter(|master| master.is_unreachable()) {
             master.unreachable_since = since(format!("master {}", master.address));
         }
         for framework in &mut model.frameworks {

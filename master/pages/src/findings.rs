@@ -195,9 +195,8 @@ struct IgnoreFilter<'a> {
 impl IgnoreFilter<'_> {
     /// Returns true unless a rule ignores the object.
     fn should_report(&mut self, kind: &str, name: &str) -> bool {
-        let is_ignored =
-            |rules: &IgnoreRule| rules.kind == kind && rules.name.as_ref().is_none_or(|rules| rules == name);
-        let is_ignored = self.rules.iter().any(is_ignored);
+        let applies = |rule: &IgnoreRule| rule.kind == kind && rule.name.as_ref().is_none_or(|ignored| ignored == name);
+        let is_ignored = self.rules.iter().any(applies);
         self.ignored += usize::from(is_ignored);
         !is_ignored
     }
@@ -276,23 +275,14 @@ pub fn headline(model: &Model, findings: &Findings) -> Headline {
         1 => "1 task is running".to_owned(),
         tasks => format!("{} tasks are running", count(tasks)),
     };
-    let unreachable = model
-        .masters
-        .iter()
-        .filter(|master| master.is_reachable == Some(false))
-        .count();
-    let masters = match (model.masters.len(), unreachable) {
-        (0 | 1, _) => {
-            return Headline {
-                title,
-                line: format!("{agents}, and {tasks}."),
-            };
-        }
-        (_, 0) => "all masters are in sync".to_owned(),
-        (total, unreachable) => format!("{} of {total} masters are in sync", total - unreachable),
+    let unreachable = model.masters.iter().filter(|master| master.is_unreachable()).count();
+    let line = match (model.masters.len(), unreachable) {
+        (0 | 1, _) => format!("{agents}, and {tasks}."),
+        (_, 0) => format!("{agents}, {tasks}, and all masters are in sync."),
+        (total, _) => format!(
+            "{agents}, {tasks}, and {} of {total} masters are in sync.",
+            total - unreachable
+        ),
     };
-    Headline {
-        title,
-        line: format!("{agents}, {tasks}, and {masters}."),
-    }
+    Headline { title, line }
 }

@@ -29,29 +29,20 @@ pub fn file(framework_id: &str, id: &str, path: &str) -> String {
     format!("{}/files/{}", task(framework_id, id), encoded(path, "/"))
 }
 
-/// Returns the URL of a service.
-pub fn service(framework_id: &str, name: &str) -> String {
-    format!("/ui/services/{}/{}", encoded(framework_id, ""), encoded(name, ""))
-}
-
-/// Returns the URL of a streaming job.
-pub fn job(framework_id: &str, name: &str) -> String {
-    format!("/ui/streaming/{}/{}", encoded(framework_id, ""), encoded(name, ""))
-}
-
-/// Returns the URL of a batch job.
-pub fn batch_job(framework_id: &str, name: &str) -> String {
-    format!("/ui/jobs/{}/{}", encoded(framework_id, ""), encoded(name, ""))
-}
-
 /// Returns the URL of a workload, or of its framework if its kind has no page.
+pub fn workload_of_kind(kind: &str, framework_id: &str, name: &str) -> String {
+    let list = match kind {
+        SERVICE => "services",
+        JOB => "streaming",
+        BATCH => "jobs",
+        _ => return framework(framework_id),
+    };
+    format!("/ui/{list}/{}/{}", encoded(framework_id, ""), encoded(name, ""))
+}
+
+/// Returns the URL of a published workload.
 pub fn workload(workload: &Workload) -> String {
-    match workload.kind.as_str() {
-        SERVICE => service(&workload.framework_id, &workload.name),
-        JOB => job(&workload.framework_id, &workload.name),
-        BATCH => batch_job(&workload.framework_id, &workload.name),
-        _ => framework(&workload.framework_id),
-    }
+    workload_of_kind(&workload.kind, &workload.framework_id, &workload.name)
 }
 
 /// Returns the URL of a role. Slashes in the name are kept.

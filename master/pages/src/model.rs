@@ -62,6 +62,12 @@ pub struct QueueDelay {
     pub since: Millis,
 }
 
+impl QueueDelay {
+    pub(crate) fn format_delay(&self) -> String {
+        format!("{:.1} s", self.delay as f64 / 1000.0)
+    }
+}
+
 /// Amounts of the standard resources, in thousandths of a CPU, GPU or MiB. Ports are a plain count.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Amounts {
@@ -145,7 +151,6 @@ pub struct Master {
     pub address: String,
     /// Its raft role: `voter`, `learner` or `leaving`.
     pub role: &'static str,
-    /// True if it is the leader.
     pub is_leader: bool,
     pub version: String,
     /// The highest registry level that it supports.
@@ -156,6 +161,12 @@ pub struct Master {
     pub lag_entries: Option<u64>,
     /// When it became unreachable, if that was observed.
     pub unreachable_since: Option<Millis>,
+}
+
+impl Master {
+    pub(crate) fn is_unreachable(&self) -> bool {
+        self.is_reachable == Some(false)
+    }
 }
 
 /// The state of an agent, from worst to best.
@@ -180,7 +191,6 @@ pub enum AgentState {
     Active,
 }
 
-/// An agent.
 #[derive(Debug, Clone, Default)]
 pub struct Agent {
     pub id: String,
@@ -198,7 +208,6 @@ pub struct Agent {
     pub grace: Option<Millis>,
     /// When it registered.
     pub registered: Option<Millis>,
-    /// Its total resources.
     pub total: Amounts,
     /// The resources allocated to tasks and executors.
     pub allocated: Amounts,
@@ -241,7 +250,6 @@ pub enum FrameworkState {
     Active,
 }
 
-/// A framework.
 #[derive(Debug, Clone, Default)]
 pub struct Framework {
     pub id: String,
@@ -289,7 +297,6 @@ pub struct Status {
     pub healthy: Option<bool>,
 }
 
-/// A task.
 #[derive(Debug, Clone, Default)]
 pub struct Task {
     /// Its id, unique within its framework.
@@ -305,7 +312,6 @@ pub struct Task {
     pub role: String,
     pub state: TaskState,
     pub resources: Amounts,
-    /// Its port numbers.
     pub ports: Vec<u64>,
     /// Its executor's id, if it has a custom executor.
     pub executor: Option<String>,
@@ -421,7 +427,6 @@ pub struct Offer {
     pub host: String,
     /// The role that it is allocated to.
     pub role: String,
-    /// The offered resources.
     pub resources: Amounts,
     /// When it is rescinded at the latest.
     pub until: Option<Millis>,
@@ -436,7 +441,6 @@ pub struct Machine {
     pub from: Option<Millis>,
     /// The window's duration.
     pub duration: Option<Millis>,
-    /// True if it is down.
     pub down: bool,
     /// How many tasks and executors run there.
     pub running: u64,
@@ -476,6 +480,11 @@ impl Model {
         reachable.map(|agent| agent.total).sum()
     }
 
+    /// Returns the masters that count towards the quorum.
+    pub(crate) fn voters(&self) -> impl Iterator<Item = &Master> {
+        self.masters.iter().filter(|master| master.role != "learner")
+    }
+
     /// Counts the agents in a state.
     pub fn count_agents(&self, state: AgentState) -> u64 {
         self.agents.iter().filter(|agent| agent.state == state).count() as u64
@@ -492,18 +501,15 @@ impl Model {
         self.tasks.running()
     }
 
-    /// Finds a task.
     pub fn task(&self, framework_id: &str, id: &str) -> Option<&Task> {
         let mut tasks = self.tasks.iter();
         tasks.find(|task| task.id == id && task.framework_id == framework_id)
     }
 
-    /// Finds an agent.
     pub fn agent(&self, id: &str) -> Option<&Agent> {
         self.agents.iter().find(|agent| agent.id == id)
     }
 
-    /// Finds a framework.
     pub fn framework(&self, id: &str) -> Option<&Framework> {
         self.frameworks.iter().find(|framework| framework.id == id)
     }

@@ -282,16 +282,12 @@ fn read_health(agents: &mut [Agent], metrics: &Metrics<'_>, metrics_time: Option
     }
 }
 
-/// Converts an `AgentInfo`.
 fn agent_from_info(info: &v1::AgentInfo) -> Agent {
     let mut attributes: BTreeMap<String, String> = info.attributes.iter().map(attribute).collect();
-    if let Some(place) = info.domain.as_ref().and_then(|domain| domain.fault_domain.as_ref()) {
-        attributes
-            .entry("region".to_owned())
-            .or_insert_with(|| place.region.name.clone());
-        attributes
-            .entry("zone".to_owned())
-            .or_insert_with(|| place.zone.name.clone());
+    if let Some(domain) = info.domain.as_ref().and_then(|domain| domain.fault_domain.as_ref()) {
+        for (name, value) in [("region", &domain.region.name), ("zone", &domain.zone.name)] {
+            attributes.entry(name.to_owned()).or_insert_with(|| value.clone());
+        }
     }
     Agent {
         id: info.id.as_ref().map_or_else(String::new, |id| id.value.clone()),
@@ -311,17 +307,13 @@ fn agent(agent: &get_agents::Agent) -> Agent {
         None if agent.active => AgentState::Active,
         None => AgentState::Disconnected,
     };
-    let mut reserved: BTreeMap<String, Vec<v1::Resource>> = BTreeMap::new();
+    let mut reserved: BTreeMap<String, Amounts> = BTreeMap::new();
     for resource in &agent.total_resources {
-        if let Some(role) = resource
-            .reservations
-            .last()
-            .and_then(|reservation| reservation.role.clone())
-        {
-            reserved.entry(role).or_default().push(resource.clone());
+        if let Some(role) = resource.reservations.last().and_then(|layer| layer.role.clone()) {
+            *reserved.entry(role).or_default() += Amounts::of(std::slice::from_ref(resource));
         }
     }
-    let info = &agent.agent_info;
+    let (info, registered) = (&agent.agent_info, agent.reregistered_time.or(agent.registered_time));
     Agent {
         address: format!("{}:{}", agent_host(agent.pid.as_deref(), &info.hostname), info.port()),
         version: agent.version.clone(),
@@ -329,20 +321,13 @@ fn agent(agent: &get_agents::Agent) -> Agent {
         state,
         since: drain.and(agent.estimated_drain_start_time.as_ref()).map(time_to_millis),
         grace: drain.and_then(|drain| Some(drain.config.max_grace_period.as_ref()?.nanoseconds / 1_000_000)),
-        registered: agent
-            .reregistered_time
-            .as_ref()
-            .or(agent.registered_time.as_ref())
-            .map(time_to_millis),
+        registered: registered.as_ref().map(time_to_millis),
         total: Amounts::of(&agent.total_resources),
         used: Amounts::of(&agent.resources_in_use),
         allocated: Amounts::of(&agent.allocated_resources),
         offered: Amounts::of(&agent.offered_resources),
-        reserved: reserved
-            .into_iter()
-            .map(|(role, list)| (role, Amounts::of(&list)))
-            .collect(),
-        ..agent_from_info(&agent.agent_info)
+        reserved,
+        ..agent_from_info(info)
     }
 }
 
@@ -354,15 +339,11 @@ fn attribute(attribute: &v1::Attribute) -> (String, String) {
             .map(|range| format!("{}-{}", range.begin, range.end));
         format!("[{}]", parts.collect::<Vec<_>>().join(", "))
     };
-    let value = match attribute {
-        v1::Attribute { text: Some(text), .. } => text.value.clone(),
-        v1::Attribute {
-            scalar: Some(scalar), ..
-        } => scalar.value.to_string(),
-        v1::Attribute {
-            ranges: Some(values), ..
-        } => ranges(values),
-        v1::Attribute { set: Some(set), .. } => format!("{{{}}}", set.item.join(", ")),
+    let value = match (&attribute.text, &attribute.scalar, &attribute.ranges, &attribute.set) {
+        (Some(text), ..) => text.value.clone(),
+        (_, Some(scalar), ..) => scalar.value.to_string(),
+        (_, _, Some(values), _) => ranges(values),
+        (.., Some(set)) => format!("{{{}}}", set.item.join(", ")),
         _ => String::new(),
     };
     (attribute.name.clone(), value)
@@ -539,21 +520,16 @@ fn task(task: &v1::Task) -> Task {
 }
 
 fn status(status: &v1::TaskStatus) -> Status {
+    let reason = status.reason.map_or("", |_| status.reason().as_str_name());
     Status {
         state: status.state(),
         at: status.timestamp.map(seconds_to_millis),
-        source: match status.source {
-            Some(_) => match status.source() {
-                Source::Master => "master",
-                Source::Agent => "agent",
-                Source::Executor => "executor",
-            },
-            None => "",
-        },
-        reason: match status.reason {
-            Some(_) => status.reason().as_str_name().trim_start_matches("REASON_"),
-            None => "",
-        },
+        source: status.source.map_or("", |_| match status.source() {
+            Source::Master => "master",
+            Source::Agent => "agent",
+            Source::Executor => "executor",
+        }),
+        reason: reason.trim_start_matches("REASON_"),
         message: message(status),
         exit: status.exit_status,
         healthy: status.healthy,
@@ -625,11 +601,9 @@ fn read_usage(model: &mut Model, state: &GetState) {
 }
 
 fn read_machines(model: &mut Model, responses: &Responses) {
-    let name = |machine: &MachineId| match machine {
-        MachineId {
-            hostname: Some(name), ..
-        } if !name.is_empty() => name.clone(),
-        machine => machine.ip.clone().unwrap_or_default(),
+    let name = |machine: &MachineId| match machine.hostname() {
+        "" => machine.ip().to_owned(),
+        name => name.to_owned(),
     };
     for window in &responses.schedule.windows {
         let times = &window.unavailability;

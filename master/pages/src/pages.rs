@@ -25,7 +25,7 @@ use proffer_proto::v1::master::response::Explain;
 use serde_json::Value;
 
 use crate::actions::Action;
-use crate::components::{Body, Cell, Choice, Heading, Link, Log, Section, Table};
+use crate::components::{Cell, Choice, Heading, Link, Log, Section, Table};
 use crate::findings::Findings;
 use crate::model::{Amounts, Millis, Model};
 use crate::query::Query;
@@ -103,7 +103,7 @@ impl PageContent {
     }
 
     fn table(heading: Heading, table: Table) -> Self {
-        Self::new(heading, vec![Section::new("list", "", Body::Table(table))])
+        Self::new(heading, vec![Section::table("list", "", table)])
     }
 }
 
@@ -145,26 +145,33 @@ pub(crate) fn show(view: &View<'_>, route: &PageRoute) -> PageResult {
         PageRoute::Find => search::show(view),
         PageRoute::Keys => search::keys().into(),
         PageRoute::Confirm(verb) => confirm::show(view, verb).into(),
-        PageRoute::NotFound => not_found("Page not found", Vec::new()).into(),
+        PageRoute::NotFound => not_found("Page not found").into(),
     }
 }
 
-/// Builds a not-found page, with similar objects if there are any.
-pub(crate) fn not_found(title: impl Into<String>, similar: Vec<Section>) -> PageContent {
-    let heading = Heading {
-        title: title.into(),
-        line: match similar.is_empty() {
-            true => "It may have been removed, or the URL is incomplete.".to_owned(),
-            false => "Similar names:".to_owned(),
-        },
-        ..Heading::default()
-    };
+fn not_found(title: impl Into<String>) -> PageContent {
     PageContent {
         is_missing: true,
-        heading,
-        is_forbidden: false,
-        sections: similar,
+        heading: Heading::new(title, "It may have been removed, or the URL is incomplete."),
+        ..PageContent::default()
     }
+}
+
+/// Builds the page for a missing object. If there are `similar` objects, it lists them under `table_title`.
+fn not_found_among<T>(
+    title: String,
+    table_title: &str,
+    similar: Vec<T>,
+    table: impl FnOnce(Vec<T>) -> Table,
+) -> PageContent {
+    let mut content = not_found(title);
+    if !similar.is_empty() {
+        content.heading.line = "Similar names:".to_owned();
+        content
+            .sections
+            .push(Section::table("alike", table_title, table(similar)));
+    }
+    content
 }
 
 /// Builds the page for a missing permission.
@@ -228,13 +235,18 @@ fn removable_filter(query: &Query, parameter: &str, text: &str) -> Option<Choice
     })
 }
 
+/// Returns the items of a JSON array. Any other value has none.
+fn items(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}
+
 /// Sets the placeholder text of an empty table.
-fn with_empty_text(mut table: Table, total: u64, items: &str, empty_text: &str, query: &Query) -> Table {
+fn with_empty_text(mut table: Table, total: u64, noun: &str, empty_text: &str, query: &Query) -> Table {
     if table.rows.is_empty() {
         table.empty = match total {
             0 => vec![Cell::Muted(empty_text.to_owned())],
             total => vec![
-                Cell::Muted(format!("None of {} {items} matches.", count(total))),
+                Cell::Muted(format!("None of {} {noun} matches.", count(total))),
                 Cell::Link(Link::new("Show all", query.path())),
             ],
         };

@@ -14,6 +14,7 @@ use crate::text::{count, encoded, name};
 /// The number of rows on a page.
 pub(crate) const PAGE_SIZE: usize = 100;
 
+/// The sort key of a row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Key<'a> {
     Number(i64),
@@ -94,10 +95,20 @@ impl<'a, T> Column<'a, T> {
         Self::text("state", "State", move |row| Key::Number(rank(row)), cell)
     }
 
+    /// Creates a column of user-provided names that link to `url`.
+    pub(crate) fn link(
+        key: &'static str,
+        title: &'static str,
+        get: impl Fn(&T) -> &'a str + Copy + 'a,
+        url: impl Fn(&T) -> String + 'a,
+    ) -> Self {
+        let cell = move |row: &T| Cell::named(get(row), url(row));
+        Self::text(key, title, move |row| Key::Text(get(row)), cell)
+    }
+
     /// Creates a column of links to roles.
     pub(crate) fn role(key: &'static str, get: impl Fn(&T) -> &'a str + Copy + 'a) -> Self {
-        let cell = move |row: &T| Cell::named(get(row), links::role(get(row)));
-        Self::text(key, "Role", move |row| Key::Text(get(row)), cell)
+        Self::link(key, "Role", get, move |row| links::role(get(row)))
     }
 
     /// Creates a column of formatted numbers.
@@ -154,7 +165,7 @@ struct KeyedRow<'a, T> {
 
 /// Selects the first [`PAGE_SIZE`] rows, unsorted, and returns them with the total count. It keeps few candidates, so they
 /// stay in the CPU cache and most rows take one comparison.
-fn first<R>(rows: impl Iterator<Item = R>, order: impl Fn(&R, &R) -> Ordering) -> (Vec<R>, usize) {
+fn first_page<R>(rows: impl Iterator<Item = R>, order: impl Fn(&R, &R) -> Ordering) -> (Vec<R>, usize) {
     const CANDIDATES_MAX: usize = 8 * PAGE_SIZE;
     let truncate = |candidates: &mut Vec<R>| {
         if candidates.len() > PAGE_SIZE {
@@ -182,18 +193,15 @@ impl<'a, T> List<'a, T> {
     /// Builds the page that the query asks for.
     pub(crate) fn table(&self, rows: Vec<T>, query: &Query) -> Table {
         let order = query.get("sort").unwrap_or(self.order);
-        let requested = order.trim_start_matches('-');
-        let column = self.columns.iter().find(|column| column.key == requested);
-        let (column, order) = match column {
-            Some(column) => (column, order),
-            None => {
-                let default = self.order.trim_start_matches('-');
-                let default = self.columns.iter().find(|column| column.key == default);
-                match default.or(self.columns.first()) {
-                    Some(column) => (column, self.order),
-                    None => return Table::default(),
-                }
-            }
+        let find = |order: &str| {
+            self.columns
+                .iter()
+                .find(|column| column.key == order.trim_start_matches('-'))
+        };
+        let (column, order) = match (find(order), find(self.order).or(self.columns.first())) {
+            (Some(requested), _) => (requested, order),
+            (None, Some(default)) => (default, self.order),
+            (None, None) => return Table::default(),
         };
         let descending = order.starts_with('-');
         let total = rows.len();
@@ -203,10 +211,7 @@ impl<'a, T> List<'a, T> {
         });
         let id = query.get("id").unwrap_or_default();
         let id = id.split_once('\n').unwrap_or((id, ""));
-        let (before, after) = (
-            query.get("before").and_then(Key::read),
-            query.get("after").and_then(Key::read),
-        );
+        let [before, after] = ["before", "after"].map(|name| query.get(name).and_then(Key::read));
         let id_of = |row: &KeyedRow<'a, T>| (self.id)(&row.row);
         let in_order = |row: &KeyedRow<'a, T>, other: &KeyedRow<'a, T>| {
             compare(descending, &row.key, &other.key).then_with(|| id_of(row).cmp(&id_of(other)))
@@ -215,11 +220,11 @@ impl<'a, T> List<'a, T> {
             |row: &KeyedRow<'a, T>, key: &Key<'_>| compare(descending, &row.key, key).then_with(|| id_of(row).cmp(&id));
         let (mut rows, start) = if let Some(before) = before {
             let earlier = sorted.filter(|row| compare_to_cursor(row, &before).is_lt());
-            let (rows, earlier) = first(earlier, |row, other| in_order(other, row));
+            let (rows, earlier) = first_page(earlier, |row, other| in_order(other, row));
             (rows, earlier.saturating_sub(PAGE_SIZE))
         } else {
             let is_after = |row: &KeyedRow<'a, T>| after.is_none_or(|after| compare_to_cursor(row, &after).is_gt());
-            let (rows, later) = first(sorted.filter(is_after), in_order);
+            let (rows, later) = first_page(sorted.filter(is_after), in_order);
             (rows, total - later)
         };
         rows.sort_unstable_by(in_order);

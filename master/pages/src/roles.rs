@@ -6,7 +6,9 @@
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
 
-use crate::model::{Amounts, Model, RESOURCE_KINDS, Role};
+use proffer_proto::roles::is_below;
+
+use crate::model::{AgentState, Amounts, Model, RESOURCE_KINDS, Role};
 
 /// The whole cluster, in thousandths.
 const WHOLE_CLUSTER: u64 = 1000;
@@ -68,11 +70,7 @@ fn assign_fair_shares(roles: &mut BTreeMap<String, Role>) {
 
 /// Returns a role and its descendants.
 pub fn subtree<'a>(model: &'a Model, name: &'a str) -> impl Iterator<Item = (&'a str, &'a Role)> {
-    let is_in_subtree = move |other: &str| {
-        other
-            .strip_prefix(name)
-            .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-    };
+    let is_in_subtree = move |other: &str| other == name || is_below(other, name);
     let candidates = model
         .roles
         .range::<str, _>((Included(name), Unbounded))
@@ -109,19 +107,17 @@ pub fn wait_reason(model: &Model, free: &Amounts, name: &str) -> WaitReason {
         return WaitReason::Nothing;
     }
     // The limits of its ancestors also apply.
-    let mut current = Some(name);
-    while let Some(limited) = current {
-        if let Some(entry) = model.roles.get(limited) {
-            let used = |resource: &String| entry.used.get(resource).copied().unwrap_or_default();
-            if let Some((resource, _)) = entry
-                .limits
-                .iter()
-                .find(|(resource, limit)| used(resource) * 20 >= **limit * 19)
-            {
-                return WaitReason::Limit(resource.clone());
-            }
+    let lineage = std::iter::successors(Some(name), |name| parent(name));
+    for role in lineage.filter_map(|name| model.roles.get(name)) {
+        let used = |resource: &String| role.used.get(resource).copied().unwrap_or_default();
+        // A role counts as at its limit from 95 %.
+        if let Some((resource, _)) = role
+            .limits
+            .iter()
+            .find(|(resource, limit)| used(resource) * 20 >= **limit * 19)
+        {
+            return WaitReason::Limit(resource.clone());
         }
-        current = parent(limited);
     }
     let capacity = model.capacity();
     let is_exhausted =
@@ -134,15 +130,9 @@ pub fn wait_reason(model: &Model, free: &Amounts, name: &str) -> WaitReason {
 
 /// Returns the resources of active agents that are neither allocated nor offered.
 pub fn free(model: &Model) -> Amounts {
-    use crate::model::AgentState::Active;
-    let offered = model.agents.iter().filter(|agent| agent.state == Active);
-    offered
-        .map(|agent| {
-            agent
-                .total
-                .saturating_sub(&agent.allocated)
-                .saturating_sub(&agent.offered)
-        })
+    let active = model.agents.iter().filter(|agent| agent.state == AgentState::Active);
+    active
+        .map(|agent| agent.total.saturating_sub(&(agent.allocated + agent.offered)))
         .sum()
 }
 

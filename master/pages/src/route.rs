@@ -2,7 +2,7 @@
 
 use crate::text::decoded;
 
-/// The page that a URL refers to.
+/// The page that a URL refers to. Each field `framework` is a framework's id, id prefix or name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PageRoute {
     Overview,
@@ -11,13 +11,11 @@ pub enum PageRoute {
     Agent(String),
     Tasks,
     Task {
-        /// Its framework's id.
         framework: String,
         id: String,
     },
     /// A file or directory in a task's sandbox.
     File {
-        /// Its framework's id.
         framework: String,
         id: String,
         /// The path in the sandbox.
@@ -29,19 +27,16 @@ pub enum PageRoute {
     Role(String),
     Services,
     Service {
-        /// Its framework's id.
         framework: String,
         name: String,
     },
     BatchJobs,
     BatchJob {
-        /// Its framework's id.
         framework: String,
         name: String,
     },
     Streaming,
     Job {
-        /// Its framework's id.
         framework: String,
         name: String,
     },
@@ -191,14 +186,14 @@ mod tests {
         );
         let (of, name) = (framework.clone(), "web 1".to_owned());
         assert_eq!(
-            PageRoute::of(&links::service(&of, &name)),
+            PageRoute::of(&links::workload_of_kind("service", &of, &name)),
             PageRoute::Service {
                 framework: of.clone(),
                 name: name.clone()
             }
         );
         assert_eq!(
-            PageRoute::of(&links::job(&of, &name)),
+            PageRoute::of(&links::workload_of_kind("job", &of, &name)),
             PageRoute::Job { framework: of, name }
         );
         let path = "logs/a b.txt".to_owned();

@@ -28,7 +28,6 @@ impl Theme {
     /// The name of the cookie that stores the theme.
     pub const COOKIE: &str = "proffer-theme";
 
-    /// Parses a theme's name.
     pub fn named(name: &str) -> Self {
         match name {
             "light" => Self::Light,
@@ -37,7 +36,6 @@ impl Theme {
         }
     }
 
-    /// Returns the theme's name.
     pub fn name(self) -> &'static str {
         match self {
             Self::System => "system",
@@ -213,7 +211,7 @@ fn themes(theme: Theme, current_url: &str) -> Vec<Choice> {
 /// Returns links to this page on the other reachable masters, as a fallback if this one fails.
 fn other_masters(model: &Model, served_by: &str, current_url: &str) -> Vec<Link> {
     let masters = model.masters.iter();
-    let other_masters = masters.filter(|master| master.address != served_by && master.is_reachable != Some(false));
+    let other_masters = masters.filter(|master| master.address != served_by && !master.is_unreachable());
     // Scheme-relative.
     let link = |master: &Master| Link::new(name(&master.address), format!("//{}{current_url}", master.address));
     other_masters.map(link).collect()
@@ -228,7 +226,7 @@ fn leaderless(view: &View<'_>) -> PageContent {
 }
 
 fn menu(model: &Model, route: &PageRoute) -> Vec<Vec<MenuEntry>> {
-    let current_url = route.menu();
+    let current_entry = route.menu();
     let entry = |text, href: &'static str, number: Option<usize>| MenuEntry {
         text,
         href,
@@ -236,7 +234,7 @@ fn menu(model: &Model, route: &PageRoute) -> Vec<Vec<MenuEntry>> {
         count: number
             .filter(|_| model.leader.is_some() || href == "/ui/masters")
             .map_or_else(String::new, |number| count(number as u64)),
-        selected: current_url == href,
+        selected: current_entry == href,
     };
     let active = model.frameworks.iter().map(|framework| framework.tasks as usize).sum();
     vec![
@@ -265,11 +263,10 @@ fn menu(model: &Model, route: &PageRoute) -> Vec<Vec<MenuEntry>> {
 /// Splits a page into its live fragments, by element id. User text is escaped, so it cannot contain a marker.
 pub fn parts(html: &str) -> Vec<(&str, &str)> {
     let marked = html.split("<!--part ").skip(1);
-    let part = |rest: &'_ str| -> Option<(usize, usize, usize)> {
-        let id = rest.find("-->")?;
-        Some((id, id + 3, rest.find("<!--end-->")?))
-    };
     marked
-        .filter_map(|rest| part(rest).map(|(id, from, to)| (&rest[..id], rest[from..to].trim())))
+        .filter_map(|rest| {
+            let (id, rest) = rest.split_once("-->")?;
+            Some((id, rest.split_once("<!--end-->")?.0.trim()))
+        })
         .collect()
 }

@@ -46,13 +46,13 @@ pub fn clock(millis: i64, now: i64) -> String {
     const MONTHS: [&str; 12] = [
         "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",
     ];
-    let (position, today) = (date_time(millis), date_time(now));
-    let Date { year, month, day } = position.date;
+    let (time, today) = (date_time(millis), date_time(now));
+    let Date { year, month, day } = time.date;
     let DateTime {
         hour, minute, second, ..
-    } = position;
+    } = time;
     let month = MONTHS[month as usize - 1];
-    if position.date == today.date {
+    if time.date == today.date {
         format!("{hour:02}:{minute:02}:{second:02}")
     } else if year == today.date.year {
         format!("{day} {month} {hour:02}:{minute:02}")

@@ -88,7 +88,7 @@ impl Usage {
 }
 
 /// Renders the CPU and memory charts, each with a line at the allocation.
-pub(crate) fn charts(points: &[UsageSample], allocated: (u64, u64), latest: Millis) -> [Option<Chart>; 2] {
+pub(crate) fn charts(points: &[UsageSample], allocated: (u64, u64), now: Millis) -> [Option<Chart>; 2] {
     let line =
         |value: fn(&UsageSample) -> f64| Line::new("in use", points.iter().map(|point| (point.at_ms, value(point))));
     let mem_bytes = allocated.1 as f64 / 1000.0 * 1_048_576.0;
@@ -97,19 +97,19 @@ pub(crate) fn charts(points: &[UsageSample], allocated: (u64, u64), latest: Mill
             vec![line(|point| point.cpus)],
             Some(allocated.0 as f64 / 1000.0),
             Unit::Number,
-            latest,
+            now,
         ),
         Chart::of(
             vec![line(|point| point.mem_bytes as f64)],
             Some(mem_bytes),
             Unit::Bytes,
-            latest,
+            now,
         ),
     ]
 }
 
 /// Renders the pressure chart.
-pub(crate) fn pressure(points: &[PressureSample], latest: Millis) -> Option<Chart> {
+pub(crate) fn pressure(points: &[PressureSample], now: Millis) -> Option<Chart> {
     let line = |name, value: fn(&PressureSample) -> f64| {
         Line::new(name, points.iter().map(|point| (point.at_ms, value(point))))
     };
@@ -118,5 +118,5 @@ pub(crate) fn pressure(points: &[PressureSample], latest: Millis) -> Option<Char
         line("memory", |point| point.memory),
         line("disk", |point| point.io),
     ];
-    Chart::of(lines, None, Unit::Percent, latest)
+    Chart::of(lines, None, Unit::Percent, now)
 }

@@ -1,15 +1,12 @@
 //! Dry runs of actions: the services scheduler previews scaling and rollbacks, and the master previews quotas.
-//!
-//! An `Ask` call is an HTTP request that the master proxies to a framework's scheduler.
 
 use std::collections::BTreeMap;
 
 use proffer_proto::expansion;
-use proffer_proto::v1::master::call::{self, Type};
 use proffer_proto::v1::master::{Call, Response};
 use serde_json::Value;
 
-use super::workloads::WorkloadAction;
+use super::workloads::{WorkloadAction, scheduler_request};
 use super::{Action, parse_number};
 use crate::components::format_amount;
 use crate::model::Model;
@@ -64,18 +61,7 @@ impl Action {
                     }
                     _ => return None,
                 };
-                let ask = call::Ask {
-                    framework_id: workload.framework_id.as_str().into(),
-                    method: "POST".to_owned(),
-                    path: format!("{}/plan", workload.path),
-                    body: Some(spec.to_string().into_bytes()),
-                    ..call::Ask::default()
-                };
-                Some(Call {
-                    r#type: Some(Type::Ask.into()),
-                    ask: Some(ask),
-                    ..Call::default()
-                })
+                Some(scheduler_request(workload, "POST", "/plan", Some(&spec)))
             }
             _ => None,
         }
@@ -100,13 +86,11 @@ pub fn describe_dry_run(response: &Response) -> Result<Vec<String>, String> {
             false => violations,
         });
     }
-    let ask = response
-        .ask
-        .as_ref()
-        .ok_or("the master's response has no dry-run result")?;
-    expansion::check_json(ask.body()).map_err(|_| "the scheduler's response is too large")?;
-    let plan: Value = serde_json::from_slice(ask.body()).unwrap_or_default();
-    match ask.status {
+    let reply = response.ask.as_ref();
+    let reply = reply.ok_or("the master's response has no dry-run result")?;
+    expansion::check_json(reply.body()).map_err(|_| "the scheduler's response is too large")?;
+    let plan: Value = serde_json::from_slice(reply.body()).unwrap_or_default();
+    match reply.status {
         200..300 => Ok(describe_plan(&plan)),
         status => Err(plan["error"].as_str().map_or_else(
             || format!("the scheduler rejected the dry run with HTTP status {status}"),

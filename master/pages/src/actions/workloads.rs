@@ -1,6 +1,4 @@
 //! Actions on services and jobs, which the master proxies to their schedulers.
-//!
-//! An `Ask` call is such a proxied HTTP request.
 
 use proffer_proto::v1::master::Call;
 use proffer_proto::v1::master::call::{self, Type};
@@ -82,14 +80,13 @@ impl WorkloadAction {
         };
         let (method, suffix, body) = match self {
             Self::Scale => ("POST", "/scale", json!({ "instances": required_number("instances")? })),
-            Self::Restart => ("POST", "/restart", Value::Null),
+            Self::Restart | Self::RestartJob => ("POST", "/restart", Value::Null),
             Self::RollBack => match parse_number(form, "to")? {
                 Some(version) => ("POST", "/rollback", json!({ "version": version })),
                 None => ("POST", "/rollback", Value::Null),
             },
             Self::Remove => ("DELETE", "", Value::Null),
             Self::Rescale => ("POST", "/rescale", json!({ "workers": required_number("workers")? })),
-            Self::RestartJob => ("POST", "/restart", Value::Null),
             Self::StopJob => ("POST", "/stop", Value::Null),
             Self::CancelJob | Self::CancelRun | Self::DeleteSchedule => ("POST", "/cancel", Value::Null),
             Self::RetryRun => ("POST", "/retry", Value::Null),
@@ -105,50 +102,34 @@ impl WorkloadAction {
         let version = version.map_or_else(String::new, |version| {
             format!("?version={}", crate::text::encoded(version, ""))
         });
-        let ask = call::Ask {
-            framework_id: workload.framework_id.as_str().into(),
-            method: method.to_owned(),
-            path: format!("{}{run}{suffix}{version}", workload.path),
-            body: (!body.is_null()).then(|| body.to_string().into_bytes()),
-            ..call::Ask::default()
-        };
-        Ok(Call {
-            r#type: Some(Type::Ask.into()),
-            ask: Some(ask),
-            ..Call::default()
-        })
+        let body = Some(&body).filter(|body| !body.is_null());
+        Ok(scheduler_request(
+            workload,
+            method,
+            &format!("{run}{suffix}{version}"),
+            body,
+        ))
     }
 
     /// Returns the title and the form of the confirmation page.
     pub(super) fn confirmation(self, workload: &Workload, confirmation: Confirmation) -> (String, Confirmation) {
         let (display_name, id) = (name(&workload.name), workload.arguments());
-        let field = |field, label: &str, value: String, hint: &str| Field {
-            name: field,
-            label: label.to_owned(),
-            value,
-            hint: hint.to_owned(),
-            required_value: String::new(),
-        };
         let desired = workload.number("wanted");
-        let instances = pluralize(desired, "instance");
-        let run_field = || vec![field("run", "Run", workload.number("run").to_string(), "")];
+        let (instances, ready) = (pluralize(desired, "instance"), count(workload.number("ready")));
+        let run_field = || vec![Field::new("run", "Run", workload.number("run"), "")];
         let run_id = format!("{}.RUN{}", quoted(&workload.name), workload.framework_flag());
         let (title, verb, consequences, undo, command, fields) = match self {
             Self::Scale => (
                 format!("Scale {display_name}?"),
                 "Scale",
                 vec![
-                    format!(
-                        "It is configured for {}, and {} are ready.",
-                        instances,
-                        count(workload.number("ready"))
-                    ),
+                    format!("It is configured for {instances}, and {ready} are ready."),
                     "New instances start where there is capacity. Surplus ones stop after their grace period."
                         .to_owned(),
                 ],
                 "Scale it back.".to_owned(),
                 format!("proffer service scale {id} …"),
-                vec![field("instances", "Instances", desired.to_string(), "")],
+                vec![Field::new("instances", "Instances", desired, "")],
             ),
             Self::Restart => (
                 format!("Restart {display_name}?"),
@@ -173,10 +154,10 @@ impl WorkloadAction {
                 ],
                 "Roll back to the current version.".to_owned(),
                 format!("proffer service rollback {id}"),
-                vec![field(
+                vec![Field::new(
                     "to",
                     "Version",
-                    String::new(),
+                    "",
                     "leave empty for the latest different version",
                 )],
             ),
@@ -189,10 +170,7 @@ impl WorkloadAction {
                 ],
                 "Run it again from its file.".to_owned(),
                 format!("proffer service stop {id}"),
-                vec![Field {
-                    required_value: workload.name.clone(),
-                    ..field("name", &format!("Type {display_name} to confirm"), String::new(), "")
-                }],
+                confirmation.fields.clone(),
             ),
             Self::Rescale => (
                 format!("Rescale {display_name}?"),
@@ -203,7 +181,7 @@ impl WorkloadAction {
                 )],
                 "Rescale it to the previous number.".to_owned(),
                 format!("proffer stream rescale {id} …"),
-                vec![field("workers", "Workers", desired.to_string(), "")],
+                vec![Field::new("workers", "Workers", desired, "")],
             ),
             Self::RestartJob => (
                 format!("Restart {display_name}?"),
@@ -269,5 +247,22 @@ impl WorkloadAction {
             ..confirmation
         };
         (title, confirmation)
+    }
+}
+
+/// Builds the `Ask` call with which the master proxies an HTTP request to a scheduler. `suffix` extends the
+/// workload's path.
+pub(super) fn scheduler_request(workload: &Workload, method: &str, suffix: &str, body: Option<&Value>) -> Call {
+    let request = call::Ask {
+        framework_id: workload.framework_id.as_str().into(),
+        method: method.to_owned(),
+        path: format!("{}{suffix}", workload.path),
+        body: body.map(|body| body.to_string().into_bytes()),
+        ..call::Ask::default()
+    };
+    Call {
+        r#type: Some(Type::Ask.into()),
+        ask: Some(request),
+        ..Call::default()
     }
 }

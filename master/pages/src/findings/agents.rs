@@ -39,20 +39,15 @@ fn check_reregistration(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_
     let since = model
         .elected
         .map_or_else(String::new, |at| format!(" at {}", short_clock(at, now)));
+    let (back, total) = (count(total - missing), pluralize(total, "agent"));
+    let sentence = format!("{back} of {total} have reregistered since the election{since}.");
     findings.push(Finding {
         reason: "The tasks on the others are not known yet.".to_owned(),
         since: model.elected,
         page: "/ui/agents?state=returning".to_owned(),
         link: "Show the agents",
         command: "proffer agents".to_owned(),
-        ..Finding::new(
-            "agents-returning",
-            format!(
-                "{} of {} have reregistered since the election{since}.",
-                count(total - missing),
-                pluralize(total, "agent")
-            ),
-        )
+        ..Finding::new("agents-returning", sentence)
     });
 }
 
@@ -66,20 +61,11 @@ fn check_unresponsive(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>,
     let unresponsive: Vec<&Agent> = unresponsive
         .filter(|agent| filter.should_report("agent-away", &agent.host))
         .collect();
-    let Some(first) = unresponsive
-        .iter()
-        .filter_map(|agent| agent.since)
-        .min()
-        .or(Some(now))
-        .filter(|_| !unresponsive.is_empty())
-    else {
+    if unresponsive.is_empty() {
         return;
-    };
-    let last = unresponsive
-        .iter()
-        .filter_map(|agent| agent.since)
-        .max()
-        .unwrap_or(first);
+    }
+    let start_times = || unresponsive.iter().filter_map(|agent| agent.since);
+    let (first, last) = (start_times().min().unwrap_or(now), start_times().max().unwrap_or(now));
     let tasks: u64 = unresponsive.iter().map(|agent| agent.tasks).sum();
     let (sentence, possessive) = match &unresponsive[..] {
         [only] => (format!("{} is unresponsive.", only.host), "Its"),

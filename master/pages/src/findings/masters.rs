@@ -16,46 +16,32 @@ pub(super) fn check(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>, f
         if filter.should_report("no-leader", "") {
             findings.push(Finding {
                 reason: "Running tasks continue; no new tasks start.".to_owned(),
-                page: "/ui/masters".to_owned(),
-                link: "Show the masters",
-                command: "proffer masters ls".to_owned(),
-                ..Finding::new("no-leader", "The cluster has no leader.".to_owned())
+                ..finding("no-leader", "The cluster has no leader.".to_owned())
             });
         }
         return;
     }
-    let voters: Vec<&Master> = model.masters.iter().filter(|master| master.role != "learner").collect();
-    let unreachable: Vec<&&Master> = voters
-        .iter()
-        .filter(|master| master.is_reachable == Some(false))
-        .collect();
+    let voters = model.voters().count();
+    let unreachable: Vec<&Master> = model.voters().filter(|master| master.is_unreachable()).collect();
+    let in_sync = voters - unreachable.len();
     let earliest = unreachable.iter().filter_map(|master| master.unreachable_since).min();
-    let has_no_spare = voters.len() - unreachable.len() <= voters.len() / 2 + 1;
+    let has_no_spare = in_sync <= voters / 2 + 1;
     let (kind, consequence) = match has_no_spare {
         true => ("no-spare-master", ": one more failure would lose the quorum"),
         false => ("master-away", ""),
     };
-    if let Some(only) = unreachable.first()
+    if let Some(first) = unreachable.first()
         && has_lasted(earliest, now, RESTART_GRACE)
-        && filter.should_report(kind, &only.address)
+        && filter.should_report(kind, &first.address)
     {
         let names: Vec<String> = unreachable.iter().map(|master| master.address.clone()).collect();
         let verb = if names.len() == 1 { "is" } else { "are" };
+        let sentence = format!("{} {verb} unreachable{consequence}.", names.join(" and "));
         findings.push(Finding {
-            reason: format!(
-                "{} of {} masters are in sync.",
-                voters.len() - unreachable.len(),
-                voters.len()
-            ),
+            reason: format!("{in_sync} of {voters} masters are in sync."),
             since: earliest,
-            page: "/ui/masters".to_owned(),
-            link: "Show the masters",
-            command: "proffer masters ls".to_owned(),
-            names: names.clone(),
-            ..Finding::new(
-                kind,
-                format!("{} {verb} unreachable{consequence}.", names.join(" and ")),
-            )
+            names,
+            ..finding(kind, sentence)
         });
     }
     findings.extend(overload(model, now, filter));
@@ -63,22 +49,25 @@ pub(super) fn check(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>, f
         && text::share(used, limit) > 800
         && filter.should_report("space-low", "state")
     {
-        let percent = text::share(used, limit) / 10;
+        let (percent, limit) = (text::share(used, limit) / 10, text::bytes(limit));
+        let sentence = format!("Framework state uses {percent} % of its {limit} limit in the masters.");
         findings.push(Finding {
             reason: "Raise --state-bytes-max on all masters, or delete framework state that is no longer needed."
                 .to_owned(),
             names: vec!["state".to_owned()],
-            page: "/ui/masters".to_owned(),
-            link: "Show the masters",
             command: "proffer frameworks".to_owned(),
-            ..Finding::new(
-                "space-low",
-                format!(
-                    "Framework state uses {percent} % of its {} limit in the masters.",
-                    text::bytes(limit)
-                ),
-            )
+            ..finding("space-low", sentence)
         });
+    }
+}
+
+/// Creates a finding that links to the page of the masters.
+fn finding(kind: &'static str, sentence: String) -> Finding {
+    Finding {
+        page: "/ui/masters".to_owned(),
+        link: "Show the masters",
+        command: "proffer masters ls".to_owned(),
+        ..Finding::new(kind, sentence)
     }
 }
 
@@ -89,19 +78,14 @@ fn overload(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>) -> Option
         .filter(|queue| filter.should_report("master-overloaded", &queue.queue))
         .collect();
     let worst = queues.iter().max_by_key(|queue| queue.delay)?;
-    let sentence = format!(
-        "The leader is overloaded: requests wait {:.1} s in its `{}` queue.",
-        worst.delay as f64 / 1000.0,
-        worst.queue
-    );
+    let (delay, queue) = (worst.format_delay(), &worst.queue);
+    let sentence = format!("The leader is overloaded: requests wait {delay} in its `{queue}` queue.");
     Some(Finding {
         reason: "Running tasks continue, and new ones start later. Give the leader more CPU, or launch fewer tasks."
             .to_owned(),
         names: queues.iter().map(|queue| queue.queue.clone()).collect(),
         since: queues.iter().map(|queue| queue.since).min(),
-        page: "/ui/masters".to_owned(),
-        link: "Show the masters",
         command: "proffer frameworks".to_owned(),
-        ..Finding::new("master-overloaded", sentence)
+        ..finding("master-overloaded", sentence)
     })
 }

@@ -12,15 +12,9 @@ const WAIT_GRACE: Millis = 60_000;
 pub(super) fn check(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>, findings: &mut Vec<Finding>) {
     let free = free(model);
     for (name, role) in &model.roles {
-        let mut waiting = subtree(model, name).filter(|(_, role)| role.waiting > 0);
-        let since = match waiting.next() {
-            None => continue,
-            Some((_, first)) => waiting
-                .filter_map(|(_, role)| role.waiting_since)
-                .chain(first.waiting_since)
-                .min(),
-        };
-        if !has_lasted(since, now, WAIT_GRACE) {
+        let waiting = || subtree(model, name).filter(|(_, role)| role.waiting > 0);
+        let since = waiting().filter_map(|(_, role)| role.waiting_since).min();
+        if waiting().next().is_none() || !has_lasted(since, now, WAIT_GRACE) {
             continue;
         }
         let used = |resource: &str| role.used.get(resource).copied().unwrap_or_default();
@@ -36,14 +30,12 @@ pub(super) fn check(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>, f
         };
         if let Some((resource, guarantee)) = unmet {
             if filter.should_report("role-starved", name) {
-                let format_value = |value: u64| {
-                    if matches!(&**resource, "mem" | "disk") {
-                        mebibytes(value)
-                    } else {
-                        amount(value)
-                    }
+                let format: fn(u64) -> String = if matches!(&**resource, "mem" | "disk") {
+                    mebibytes
+                } else {
+                    amount
                 };
-                let (current, guaranteed) = (format_value(used(resource)), format_value(*guarantee));
+                let (current, guaranteed) = (format(used(resource)), format(*guarantee));
                 findings.push(Finding {
                     sentence: format!(
                         "{name} has {current} of {guaranteed} guaranteed {}.",

@@ -24,7 +24,9 @@ const WORKLOAD_FINDINGS: [(&str, Millis, &str); 8] = [
     ),
 ];
 
-/// The grace period of a job in the state `waits`. Such a job is not running at all, so it is reported sooner than a
+/// The state that the streaming scheduler publishes for a job that waits for resources.
+const WAITING_JOB_STATE: &str = "waits";
+/// The grace period of a job in that state. Such a job is not running at all, so it is reported sooner than a
 /// lagging job.
 const WAITING_JOB_GRACE: Millis = 10_000;
 
@@ -34,7 +36,7 @@ const LISTED_MAX: usize = 3;
 pub(super) fn check(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>, findings: &mut Vec<Finding>) {
     for (kind, grace, plural_text) in WORKLOAD_FINDINGS {
         let affected = model.workloads.iter().filter(|workload| workload.finding == kind);
-        let grace = |workload: &Workload| match workload.kind == JOB && workload.state == "waits" {
+        let grace = |workload: &Workload| match workload.kind == JOB && workload.state == WAITING_JOB_STATE {
             true => WAITING_JOB_GRACE,
             false => grace,
         };

@@ -21,11 +21,8 @@ impl Statuses {
 impl FromIterator<Status> for Statuses {
     fn from_iter<I: IntoIterator<Item = Status>>(statuses: I) -> Self {
         let list: Box<[Status]> = statuses.into_iter().collect();
-        let changed = list.iter().rev().find_map(|status| status.at);
-        Self {
-            list,
-            update_time: changed,
-        }
+        let update_time = list.iter().rev().find_map(|status| status.at);
+        Self { list, update_time }
     }
 }
 

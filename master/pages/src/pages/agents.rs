@@ -1,15 +1,15 @@
 //! The agent list and the page of one agent.
 
 use super::{
-    PageContent, PageResult, View, contains_ignoring_case, filter_chips, find, not_found, removable_filter, tasks,
-    with_empty_text,
+    PageContent, PageResult, View, contains_ignoring_case, filter_chips, find, not_found_among, removable_filter,
+    tasks, with_empty_text,
 };
 use crate::actions::Action;
 use crate::agent_map::Map;
 use crate::components::{self, Bar, Body, Cell, Filter, Heading, Link, Section, Table};
 use crate::links;
-use crate::model::{Agent, AgentState, Amounts, Millis};
-use crate::pagination::{Column, Key, List};
+use crate::model::{Agent, AgentState, Amounts};
+use crate::pagination::{Column, List};
 use crate::query::Query;
 use crate::text::{self, clock, count, duration, name, pluralize, share};
 use crate::{state_labels, usage};
@@ -69,7 +69,7 @@ pub(super) fn list(view: &View<'_>) -> PageContent {
         let map = Map::new(model, "cpus", matches_filter);
         sections.push(Section::new("map", "Map", Body::Map(map)).note("by allocated cpus"));
     }
-    sections.push(Section::new("list", "", Body::Table(table)));
+    sections.push(Section::table("list", "", table));
     let unresponsive = model.unresponsive_agents();
     let title = match (total, unresponsive) {
         (0, _) => "No agents are registered".to_owned(),
@@ -93,50 +93,18 @@ pub(super) fn table<'a>(view: &View<'a>, rows: Vec<&'a Agent>, query: &Query) ->
     let has_racks = rows.iter().any(|agent| !agent.rack().is_empty());
     let mut columns = vec![
         Col::state(|agent| agent.state as i64, |agent| state_labels::agent(agent.state)),
-        Col::text(
-            "agent",
-            "Agent",
-            |agent| Key::Text(&agent.host),
-            |agent| Cell::named(&agent.host, links::agent(&agent.id)),
-        ),
+        Col::link("agent", "Agent", |agent| &agent.host, |agent| links::agent(&agent.id)),
     ];
     if has_racks {
-        columns.push(Col::text(
-            "rack",
-            "Rack",
-            |agent| Key::Text(agent.rack()),
-            |agent| Cell::Text(name(agent.rack())),
-        ));
+        columns.push(Col::name("rack", "Rack", |agent| agent.rack()));
     }
     columns.extend([
-        Col::text(
-            "cpus",
-            "cpus",
-            |agent| allocated_share(agent, "cpus"),
-            |agent| bar(agent, "cpus"),
-        )
-        .class("bars"),
-        Col::number(
-            "free-cpus",
-            "free",
-            |agent| free(agent, "cpus").into(),
-            |agent| free_cell(agent, "cpus"),
-        ),
-        Col::text(
-            "memory",
-            "memory",
-            |agent| allocated_share(agent, "mem"),
-            |agent| bar(agent, "mem"),
-        )
-        .class("bars"),
-        Col::number(
-            "free-memory",
-            "free",
-            |agent| free(agent, "mem").into(),
-            |agent| free_cell(agent, "mem"),
-        ),
+        allocation_column("cpus", "cpus"),
+        free_column("free-cpus", "cpus"),
+        allocation_column("memory", "mem"),
+        free_column("free-memory", "mem"),
         Col::amount("tasks", "Tasks", count, |agent| agent.tasks),
-        Col::time("since", "Since", now, |agent| since(agent)),
+        Col::time("since", "Since", now, |agent| agent.since.or(agent.registered)),
     ]);
     let list = List {
         columns,
@@ -151,40 +119,32 @@ fn has_known_resources(agent: &Agent) -> bool {
     !matches!(agent.state, AgentState::Unreachable | AgentState::Recovered)
 }
 
-fn allocated_share(agent: &Agent, kind: &str) -> Key<'static> {
-    share(agent.allocated.get(kind), agent.total.get(kind)).into()
-}
-
-fn free(agent: &Agent, kind: &str) -> u64 {
-    agent.total.saturating_sub(&agent.allocated).get(kind)
-}
-
-fn bar(agent: &Agent, kind: &str) -> Cell {
-    match has_known_resources(agent) {
-        true => Cell::Bar(Bar::of(
+/// Returns a column with a bar for the allocated and offered parts of a resource.
+fn allocation_column<'a>(title: &'static str, kind: &'static str) -> Col<'a> {
+    let order = move |agent: &&Agent| share(agent.allocated.get(kind), agent.total.get(kind)).into();
+    let bar = move |agent: &Agent| {
+        Bar::of(
             agent.allocated.get(kind),
             agent.offered.get(kind),
             agent.total.get(kind),
-        )),
+        )
+    };
+    let cell = move |agent: &&Agent| match has_known_resources(agent) {
+        true => Cell::Bar(bar(agent)),
         false => Cell::none(),
-    }
+    };
+    Col::text(title, title, order, cell).class("bars")
 }
 
-fn free_cell(agent: &Agent, kind: &str) -> Cell {
-    let shown = |amount| components::format_amount(kind, amount);
-    match has_known_resources(agent) {
-        true => Cell::Text(format!(
-            "{} of {}",
-            shown(free(agent, kind)),
-            shown(agent.total.get(kind))
-        )),
+/// Returns a column with the unallocated amount of a resource.
+fn free_column<'a>(key: &'static str, kind: &'static str) -> Col<'a> {
+    let free = move |agent: &Agent| agent.total.saturating_sub(&agent.allocated).get(kind);
+    let format = move |amount| components::format_amount(kind, amount);
+    let cell = move |agent: &&Agent| match has_known_resources(agent) {
+        true => Cell::Text(format!("{} of {}", format(free(agent)), format(agent.total.get(kind)))),
         false => Cell::none(),
-    }
-}
-
-/// Returns when the agent entered its state.
-fn since(agent: &Agent) -> Option<Millis> {
-    agent.since.or(agent.registered)
+    };
+    Col::number(key, "free", move |agent| free(agent).into(), cell)
 }
 
 pub(super) fn detail(view: &View<'_>, id: &str) -> PageResult {
@@ -194,12 +154,11 @@ pub(super) fn detail(view: &View<'_>, id: &str) -> PageResult {
         Ok(agent) => return PageResult::Redirect(links::agent(&agent.id)),
         Err(mut similar) => {
             similar.extend(agents.filter(|agent| agent.host == id));
-            if let [detail] = similar[..] {
-                return PageResult::Redirect(links::agent(&detail.id));
+            if let [only] = similar[..] {
+                return PageResult::Redirect(links::agent(&only.id));
             }
-            let table = table(view, similar.clone(), view.query);
-            let similar = (!similar.is_empty()).then(|| Section::new("alike", "Agents", Body::Table(table)));
-            return not_found(format!("There is no agent {}", name(id)), similar.into_iter().collect()).into();
+            let title = format!("There is no agent {}", name(id));
+            return not_found_among(title, "Agents", similar, |rows| table(view, rows, view.query)).into();
         }
     };
     let agent_tasks = view.model.tasks.iter().filter(|task| task.agent_id == agent.id);
@@ -210,31 +169,22 @@ pub(super) fn detail(view: &View<'_>, id: &str) -> PageResult {
     let mut sections = vec![Section::new("room", "Capacity", Body::Resources(resources))];
     sections.extend(history_charts(view, agent));
     let tasks_of = |rows| tasks::table(view, rows, view.query, tasks::OmittedColumn::Agent);
-    let table = with_empty_text(
-        tasks_of(running.clone()),
-        0,
-        "tasks",
-        "No tasks are running on this agent.",
-        view.query,
-    );
-    sections.push(Section::new("tasks", "Tasks", Body::Table(table)).note(count(running.len() as u64)));
+    let (note, empty_text) = (count(running.len() as u64), "No tasks are running on this agent.");
+    let table = with_empty_text(tasks_of(running), 0, "tasks", empty_text, view.query);
+    sections.push(Section::table("tasks", "Tasks", table).note(note));
     if !completed.is_empty() {
         let note = count(completed.len() as u64);
-        sections.push(Section::new("ended", "Recently completed", Body::Table(tasks_of(completed))).note(note));
+        sections.push(Section::table("ended", "Recently completed", tasks_of(completed)).note(note));
     }
     sections.push(Section::new("about", "Details", Body::Pairs(details(view, agent))));
-    let (icon, label) = state_labels::agent(agent.state);
-    PageContent::new(heading(view, agent, icon, label), sections).into()
+    PageContent::new(heading(view, agent), sections).into()
 }
 
 /// Builds the charts of the agent's usage and resource pressure.
 fn history_charts(view: &View<'_>, agent: &Agent) -> Vec<Section> {
     let usage = match &view.extras.usage {
         Some(Ok(usage)) => usage,
-        Some(Err(error)) => {
-            let body = Body::note(error);
-            return vec![Section::new("lately", "The last 30 minutes", body)];
-        }
+        Some(Err(error)) => return vec![Section::new("lately", "The last 30 minutes", Body::note(error))],
         None => return Vec::new(),
     };
     let allocated = (agent.allocated.cpus, agent.allocated.mem);
@@ -245,14 +195,13 @@ fn history_charts(view: &View<'_>, agent: &Agent) -> Vec<Section> {
         ("lately-memory", "Memory in use", memory),
         ("pressure", "Resource pressure", pressure),
     ];
-    let sections = charts
-        .into_iter()
-        .filter_map(|(id, title, chart)| Some((id, title, chart?)));
-    let sections = sections.map(|(id, title, chart)| Section::new(id, title, Body::Chart(chart)).wide("c4"));
-    sections.collect()
+    let section =
+        |(id, title, chart): (_, &str, Option<_>)| Some(Section::new(id, title, Body::Chart(chart?)).width("c4"));
+    charts.into_iter().filter_map(section).collect()
 }
 
-fn heading(view: &View<'_>, agent: &Agent, icon: state_labels::Icon, label: &str) -> Heading {
+fn heading(view: &View<'_>, agent: &Agent) -> Heading {
+    let (icon, label) = state_labels::agent(agent.state);
     let host = name(&agent.host);
     let elapsed = agent
         .since
@@ -309,23 +258,17 @@ fn details(view: &View<'_>, agent: &Agent) -> Vec<(String, Cell)> {
         );
         pairs.push(("Registered".to_owned(), Cell::Time(shown, text::timestamp(registered))));
     }
+    let (allocated, total) = (count(agent.allocated.ports), count(agent.total.ports));
     pairs.push((
         "Ports".to_owned(),
-        Cell::Text(format!(
-            "{} of {} allocated",
-            count(agent.allocated.ports),
-            count(agent.total.ports)
-        )),
+        Cell::Text(format!("{allocated} of {total} allocated")),
     ));
-    let reserved = agent.reserved.iter();
-    pairs.extend(reserved.map(|(role, amounts)| {
-        (
-            format!("Reserved for {}", name(role)),
-            Cell::Text(components::format_amounts(amounts)),
-        )
-    }));
+    for (role, amounts) in &agent.reserved {
+        let amounts = Cell::Text(components::format_amounts(amounts));
+        pairs.push((format!("Reserved for {}", name(role)), amounts));
+    }
     let attributes = agent.attributes.iter();
-    pairs.extend(attributes.map(|(attribute, value)| (name(attribute), Cell::Text(crate::text::plain(value)))));
+    pairs.extend(attributes.map(|(attribute, value)| (name(attribute), Cell::Text(text::plain(value)))));
     pairs.retain(|(_, cell)| !matches!(cell, Cell::Mono(text) | Cell::Text(text) if text.is_empty()));
     pairs
 }

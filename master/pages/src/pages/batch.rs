@@ -6,9 +6,9 @@ use std::cmp::Reverse;
 
 use serde_json::Value;
 
-use super::{PageContent, PageResult, View, with_empty_text, workloads};
+use super::{PageContent, PageResult, View, items, workloads};
 use crate::actions::{Action, WorkloadAction};
-use crate::components::{Bar, Body, Cell, Link, Row, Section, Stat, Table, table_cell};
+use crate::components::{Bar, Body, Cell, Link, Section, Stat, Table};
 use crate::links;
 use crate::model::{BATCH, Task, Workload, is_failed};
 use crate::output::Span;
@@ -20,9 +20,7 @@ use crate::text::{count, duration, encoded, name, plain, pluralize};
 const ROWS_MAX: usize = 20;
 
 pub(super) fn list(view: &View<'_>) -> PageContent {
-    let jobs: Vec<&Workload> = view.model.workloads_of_kind(BATCH).collect();
-    let mut columns = workloads::first_columns("Job");
-    columns.extend([
+    let columns = vec![
         workloads::metric("run", "Run"),
         workloads::Col::text(
             "progress",
@@ -37,12 +35,9 @@ pub(super) fn list(view: &View<'_>) -> PageContent {
         workloads::Col::time("next", "Next run", view.now, |job| {
             job.metric("next-run-ms").map(|time| time as i64)
         }),
-    ]);
-    columns.extend(workloads::last_columns(view));
-    let (heading, number) = (workloads::headline(&jobs, "job"), jobs.len() as u64);
-    let table = workloads::table(columns, jobs, view.query);
+    ];
     let empty_text = "No batch jobs. `proffer jobs` starts the scheduler, and `proffer job run -- COMMAND` a job.";
-    PageContent::table(heading, with_empty_text(table, number, "jobs", empty_text, view.query))
+    workloads::list(view, BATCH, columns, empty_text)
 }
 
 pub(super) fn detail(view: &View<'_>, framework: &str, id: &str) -> PageResult {
@@ -62,7 +57,7 @@ pub(super) fn detail(view: &View<'_>, framework: &str, id: &str) -> PageResult {
             }
             heading.actions = actions(view, job, run);
             sections.push(Section::new("figures", "", Body::Stats(stats(view, run))));
-            sections.push(Section::new("steps", "Steps", Body::Table(steps(run))));
+            sections.push(Section::table("steps", "Steps", steps(run)));
             sections.extend(failures(run));
             sections.extend(tasks(view, job, run));
             sections.extend(schedule(view, &run["schedule"]));
@@ -81,10 +76,6 @@ fn text(value: &Value) -> &str {
 
 fn number(value: &Value) -> u64 {
     value.as_u64().unwrap_or_default()
-}
-
-fn items(value: &Value) -> &[Value] {
-    value.as_array().map_or(&[], Vec::as_slice)
 }
 
 /// Returns the symbol of the state of a run or a step.
@@ -169,20 +160,15 @@ fn steps(run: &Value) -> Table {
         });
         let remarks: Vec<String> = dependencies.chain(step["reason"].as_str().map(str::to_owned)).collect();
         let state = if run["run"].is_null() { run } else { step };
-        Row {
-            key: plain(text(&step["name"])),
-            cells: vec![
-                table_cell("", state_cell(&state["state"])),
-                table_cell("", Cell::Text(name(text(&step["name"])))),
-                table_cell(
-                    "bars",
-                    Cell::Bar(Bar::progress(done(tasks), number(&tasks["total"]), "done")),
-                ),
-                table_cell("", counts(tasks)),
-                table_cell("long", Cell::Mono(plain(text(&step["command"])))),
-                table_cell("message", Cell::Muted(plain(&remarks.join("; ")))),
-            ],
-        }
+        let cells = [
+            state_cell(&state["state"]),
+            Cell::Text(name(text(&step["name"]))),
+            Cell::Bar(Bar::progress(done(tasks), number(&tasks["total"]), "done")),
+            counts(tasks),
+            Cell::Mono(plain(text(&step["command"]))),
+            Cell::Muted(plain(&remarks.join("; "))),
+        ];
+        (plain(text(&step["name"])), cells)
     };
     let headers = [
         ("State", ""),
@@ -192,7 +178,7 @@ fn steps(run: &Value) -> Table {
         ("Command", "long"),
         ("Conditions", "message"),
     ];
-    Table::new(&headers, items(&run["steps"]).iter().map(row), "")
+    Table::new(headers, items(&run["steps"]).iter().map(row), "")
 }
 
 /// Builds the failures by cause, each with the last lines of one task's output.
@@ -200,11 +186,7 @@ fn failures(run: &Value) -> Option<Section> {
     let mut spans = Vec::new();
     for step in items(&run["steps"]) {
         for group in items(&step["failures"]) {
-            let (step, cause, indices) = (
-                text(&step["name"]),
-                text(&group["description"]),
-                text(&group["indices"]),
-            );
+            let [step, cause, indices] = [&step["name"], &group["description"], &group["indices"]].map(text);
             let tasks = pluralize(number(&group["count"]), "task");
             let mut lines = vec![plain(&format!("{step}: {cause}: {tasks} ({indices})"))];
             if let example @ Value::Object(_) = &group["example"] {
@@ -233,26 +215,23 @@ fn tasks(view: &View<'_>, job: &Workload, run: &Value) -> Option<Section> {
     });
     let row = |task: &&Task| {
         let (icon, state) = state_labels::task(task.state);
-        let agent = task.agent.map(|at| &view.model.agents[at]);
-        let agent = agent.map_or_else(Cell::none, |agent| Cell::named(&agent.host, links::agent(&agent.id)));
-        Row {
-            key: task.id.clone(),
-            cells: vec![
-                table_cell("", Cell::State(icon, state.to_owned())),
-                table_cell("", Cell::named(&task.id, links::task(&task.framework_id, &task.id))),
-                table_cell("", agent),
-                table_cell("num", Cell::time(task.start_time(), view.now)),
-            ],
-        }
+        let agent = Cell::agent(task.agent.map(|index| &view.model.agents[index]));
+        let cells = [
+            Cell::State(icon, state.to_owned()),
+            Cell::named(&task.id, links::task(&task.framework_id, &task.id)),
+            agent,
+            Cell::time(task.start_time(), view.now),
+        ];
+        (task.id.clone(), cells)
     };
     let headers = [("State", ""), ("Task", ""), ("Agent", ""), ("Started", "num")];
-    let table = Table::new(&headers, tasks.iter().take(ROWS_MAX).map(row), "");
+    let table = Table::new(headers, tasks.iter().take(ROWS_MAX).map(row), "");
     let all = format!(
         "/ui/tasks?framework={}&q={}.",
         encoded(&job.framework_id, ""),
         encoded(id, "")
     );
-    let section = Section::new("tasks", "Recent tasks", Body::Table(table)).more("All tasks", all);
+    let section = Section::table("tasks", "Recent tasks", table).more("All tasks", all);
     (!tasks.is_empty()).then_some(section)
 }
 
@@ -264,24 +243,21 @@ fn schedule(view: &View<'_>, schedule: &Value) -> Option<Section> {
         ("Next run", time(&schedule["next_ms"][0])),
         ("Last skipped", time(&schedule["skipped_ms"])),
     ];
-    let pairs = pairs.map(|(title, cell)| (title.to_owned(), cell));
-    Some(Section::new("schedule", "Schedule", Body::Pairs(pairs.into())))
+    Some(Section::new("schedule", "Schedule", Body::pairs(pairs)))
 }
 
 fn runs(view: &View<'_>, job: &Workload) -> Option<Section> {
     let runs = items(view.extras.runs.as_ref()?);
     let row = |run: &Value| {
         let link = format!("{}?run={}", links::workload(job), number(&run["run"]));
-        Row {
-            key: plain(text(&run["id"])),
-            cells: vec![
-                table_cell("", state_cell(&run["state"])),
-                table_cell("", Cell::named(text(&run["id"]), link)),
-                table_cell("", counts(&run["tasks"])),
-                table_cell("num", Cell::time(run["submitted_ms"].as_i64(), view.now)),
-                table_cell("num", Cell::Text(elapsed(view, run))),
-            ],
-        }
+        let cells = [
+            state_cell(&run["state"]),
+            Cell::named(text(&run["id"]), link),
+            counts(&run["tasks"]),
+            Cell::time(run["submitted_ms"].as_i64(), view.now),
+            Cell::Text(elapsed(view, run)),
+        ];
+        (plain(text(&run["id"])), cells)
     };
     let headers = [
         ("State", ""),
@@ -290,14 +266,10 @@ fn runs(view: &View<'_>, job: &Workload) -> Option<Section> {
         ("Submitted", "num"),
         ("Duration", "num"),
     ];
-    let table = Table::new(
-        &headers,
-        runs.iter().take(ROWS_MAX).map(row),
-        "The job has not run yet.",
-    );
+    let table = Table::new(headers, runs.iter().take(ROWS_MAX).map(row), "The job has not run yet.");
     let note = match runs.len() {
         ..=ROWS_MAX => String::new(),
         all => format!("the latest {ROWS_MAX} of {}", count(all as u64)),
     };
-    Some(Section::new("runs", "Runs", Body::Table(table)).note(note))
+    Some(Section::table("runs", "Runs", table).note(note))
 }

@@ -7,13 +7,13 @@ use crate::text::plain;
 
 pub(super) fn show(view: &View<'_>, verb: &str) -> PageContent {
     let Some(action) = Action::read(verb, view.query) else {
-        return not_found("Unknown action", Vec::new());
+        return not_found("Unknown action");
     };
     if let Err(error) = view.viewer.may_change(view.model, &action) {
         return forbidden(&error);
     }
     let Some((title, confirmation)) = action.confirmation(view.model) else {
-        return not_found("The object to change no longer exists", Vec::new());
+        return not_found("The object to change no longer exists");
     };
     let mut confirmation = Confirmation {
         error: plain(&view.extras.error),
@@ -27,19 +27,11 @@ pub(super) fn show(view: &View<'_>, verb: &str) -> PageContent {
         None => {}
     }
     // Keep the user's input when the page is rendered again.
-    for field in confirmation
-        .fields
-        .iter_mut()
-        .filter(|field| view.query.has(field.name))
-    {
-        view.query
-            .get(field.name)
-            .unwrap_or_default()
-            .clone_into(&mut field.value);
+    for field in &mut confirmation.fields {
+        if view.query.has(field.name) {
+            field.value = view.query.get(field.name).unwrap_or_default().to_owned();
+        }
     }
-    let heading = Heading::new(title, "");
-    PageContent::new(
-        heading,
-        vec![Section::new("question", "", Body::Confirmation(confirmation))],
-    )
+    let form = Section::new("question", "", Body::Confirmation(confirmation));
+    PageContent::new(Heading::new(title, ""), vec![form])
 }

@@ -16,17 +16,14 @@ pub(super) fn list(view: &View<'_>) -> PageContent {
         0 => "No events yet".to_owned(),
         number => format!("The latest {}", pluralize(number as u64, "change")),
     };
-    let line = "Starts and exits of ordinary tasks are not listed. `proffer events -f` follows events in a terminal."
-        .to_owned();
+    let line = "Starts and exits of ordinary tasks are not listed. `proffer events -f` follows events in a terminal.";
     let body = match lines.is_empty() {
         true => Body::note("Events such as agents and frameworks joining or leaving are listed here."),
         false => Body::Feed(lines),
     };
     let heading = Heading {
         breadcrumbs: vec![Link::new("Cluster", "/ui/")],
-        title,
-        line,
-        ..Heading::default()
+        ..Heading::new(title, line)
     };
     PageContent::new(heading, vec![Section::new("list", "", body)])
 }
@@ -48,19 +45,14 @@ pub(super) fn lines(view: &View<'_>, limit: usize) -> Vec<FeedEntry> {
 
 /// Returns the URL of an event's object; empty if it has no page.
 fn object_url(event: &Event) -> String {
-    match event {
-        Event {
-            kind,
-            framework_id: Some(id),
-            ..
-        } if kind == "task-killed" => links::task(id, &event.subject),
-        Event { agent_id: Some(id), .. } => links::agent(id),
-        Event {
-            framework_id: Some(id), ..
-        } => links::framework(id),
-        Event { kind, .. } if kind.starts_with("master-") => "/ui/masters".to_owned(),
-        Event { kind, .. } if kind.starts_with("quota-") || kind.starts_with("weight-") => links::role(&event.subject),
-        Event { kind, .. } if kind.starts_with("ma") => "/ui/maintenance".to_owned(),
+    match (event.kind.as_str(), &event.agent_id, &event.framework_id) {
+        ("task-killed", _, Some(framework)) => links::task(framework, &event.subject),
+        (_, Some(agent), _) => links::agent(agent),
+        (_, _, Some(framework)) => links::framework(framework),
+        (kind, ..) if kind.starts_with("master-") => "/ui/masters".to_owned(),
+        (kind, ..) if kind.starts_with("quota-") || kind.starts_with("weight-") => links::role(&event.subject),
+        // The kinds `maintenance-*` and `machine-*`.
+        (kind, ..) if kind.starts_with("ma") => "/ui/maintenance".to_owned(),
         _ => String::new(),
     }
 }

@@ -3,11 +3,11 @@
 use proffer_proto::v1::FileInfo;
 
 use super::{PageContent, PageResult, View, forbidden, not_found, removable_filter, tasks};
-use crate::components::{Body, Cell, Choice, Filter, Heading, Link, Log, Row, Section, Table, table_cell};
+use crate::components::{Body, Cell, Choice, Filter, Heading, Link, Log, Section, Table};
 use crate::links;
 use crate::query::Query;
 use crate::state_labels;
-use crate::text::{bytes, clock, name, timestamp};
+use crate::text::{bytes, name};
 
 /// The file type bits of a mode.
 const FILE_TYPE_MASK: u32 = 0o170_000;
@@ -19,7 +19,7 @@ pub(super) fn show(view: &View<'_>, framework: &str, id: &str, path: &str) -> Pa
     let task = match tasks::find_task(view, framework, id) {
         Ok(task) if task.id == id && task.framework_id == framework => task,
         Ok(task) => return PageResult::Redirect(links::file(&task.framework_id, &task.id, path)),
-        Err(_) => return not_found(format!("There is no task {}", name(id)), Vec::new()).into(),
+        Err(_) => return not_found(format!("There is no task {}", name(id))).into(),
     };
     if let Err(error) = view.viewer.may_read(view.model, task) {
         return forbidden(&error).into();
@@ -49,12 +49,8 @@ pub(super) fn show(view: &View<'_>, framework: &str, id: &str, path: &str) -> Pa
     }
     match &view.extras.files {
         Some(Ok(files)) => {
-            let table = table(view, files, |path| file(path));
-            sections.push(Section::new(
-                "files",
-                if path.is_empty() { "" } else { "Directory" },
-                Body::Table(table),
-            ));
+            let title = if path.is_empty() { "" } else { "Directory" };
+            sections.push(Section::table("files", title, table(view, files, file)));
         }
         Some(Err(error)) => sections.push(Section::new("files", "", Body::note(error))),
         None => {}
@@ -65,18 +61,14 @@ pub(super) fn show(view: &View<'_>, framework: &str, id: &str, path: &str) -> Pa
         "" => format!("Files of {}", name(id)),
         path => name(path),
     };
-    PageContent {
-        heading: Heading {
-            breadcrumbs,
-            icon: Some(icon),
-            title,
-            line: String::new(),
-            actions,
-        },
-        sections,
-        ..PageContent::default()
-    }
-    .into()
+    let heading = Heading {
+        breadcrumbs,
+        icon: Some(icon),
+        title,
+        line: String::new(),
+        actions,
+    };
+    PageContent::new(heading, sections).into()
 }
 
 /// Builds the chips that switch between standard output and standard error, and the one that clears the search.
@@ -116,34 +108,18 @@ fn table(view: &View<'_>, files: &[FileInfo], link: impl Fn(&str) -> String) -> 
         let is_directory = file.mode() & FILE_TYPE_MASK == DIRECTORY_TYPE;
         let file_name = file.path.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
         let modified = file.mtime.map(|time| time.nanoseconds / 1_000_000);
-        Row {
-            key: file.path.clone(),
-            cells: vec![
-                table_cell(
-                    "",
-                    Cell::named(
-                        &format!("{file_name}{}", if is_directory { "/" } else { "" }),
-                        link(&file.path),
-                    ),
-                ),
-                table_cell(
-                    "num",
-                    if is_directory {
-                        Cell::none()
-                    } else {
-                        Cell::Text(bytes(file.size()))
-                    },
-                ),
-                table_cell(
-                    "num",
-                    modified.map_or_else(Cell::none, |modified| {
-                        Cell::Time(clock(modified, view.now), timestamp(modified))
-                    }),
-                ),
-                table_cell("", Cell::Text(name(file.uid()))),
-            ],
-        }
+        let (suffix, size) = match is_directory {
+            true => ("/", Cell::none()),
+            false => ("", Cell::Text(bytes(file.size()))),
+        };
+        let cells = [
+            Cell::named(&format!("{file_name}{suffix}"), link(&file.path)),
+            size,
+            Cell::time(modified, view.now),
+            Cell::Text(name(file.uid())),
+        ];
+        (file.path.clone(), cells)
     };
     let headers = [("Name", ""), ("Size", "num"), ("Modified", "num"), ("Owner", "")];
-    Table::new(&headers, files.iter().map(row), "The directory is empty.")
+    Table::new(headers, files.iter().map(row), "The directory is empty.")
 }

@@ -2,15 +2,15 @@
 
 use proffer_proto::v1::master::response::Explain;
 
-use super::{PageContent, PageResult, View, find, not_found, offers, tasks, with_empty_text, workloads};
+use super::{PageContent, PageResult, View, find, not_found_among, offers, tasks, with_empty_text, workloads};
 use crate::actions::Action;
 
-use crate::components::{self, Bar, Body, Cell, Heading, Link, Row, Section, Table, table_cell};
+use crate::components::{self, Bar, Body, Cell, Heading, Link, Section, Table};
 use crate::links;
 use crate::model::{Amounts, Framework, FrameworkState};
 use crate::pagination::{Column, Key, List};
 use crate::query::Query;
-use crate::text::{self, count, duration, name, percent, plain, pluralize};
+use crate::text::{count, duration, name, percent, plain, pluralize};
 use crate::{explain, state_labels};
 
 /// The number of tasks shown on a framework's page.
@@ -23,16 +23,11 @@ pub(super) fn list(view: &View<'_>) -> PageContent {
     let table = table(view, view.model.frameworks.iter().collect(), view.query);
     let empty_text = "No framework has subscribed. `proffer services` and `proffer streaming` start the bundled ones.";
     let table = with_empty_text(table, total, "frameworks", empty_text, view.query);
-    let unhealthy = view
-        .model
-        .frameworks
-        .iter()
-        .filter(|framework| framework.state < FrameworkState::Recovered)
-        .count();
+    let states = view.model.frameworks.iter().map(|framework| framework.state);
+    let unhealthy = states.filter(|state| *state < FrameworkState::Recovered).count();
     let title = match (total, unhealthy) {
         (0, _) => "No frameworks".to_owned(),
-        (1, 0) => "1 framework".to_owned(),
-        (total, 0) => format!("{} frameworks", count(total)),
+        (total, 0) => pluralize(total, "framework"),
         (total, unhealthy) => format!(
             "{unhealthy} of {} {} attention",
             pluralize(total, "framework"),
@@ -51,11 +46,11 @@ pub(super) fn table<'a>(view: &View<'a>, rows: Vec<&'a Framework>, query: &Query
             |framework| framework.state as i64,
             |framework| state_labels::framework(framework.state),
         ),
-        Col::text(
+        Col::link(
             "framework",
             "Framework",
-            |framework| Key::Text(&framework.name),
-            |framework| Cell::named(&framework.name, links::framework(&framework.id)),
+            |framework| &framework.name,
+            |framework| links::framework(&framework.id),
         ),
         Col::text(
             "role",
@@ -94,16 +89,11 @@ pub(super) fn detail(view: &View<'_>, id: &str) -> PageResult {
         Ok(framework) => return PageResult::Redirect(links::framework(&framework.id)),
         Err(mut similar) => {
             similar.extend(frameworks.filter(|framework| framework.name == id));
-            if let [detail] = similar[..] {
-                return PageResult::Redirect(links::framework(&detail.id));
+            if let [only] = similar[..] {
+                return PageResult::Redirect(links::framework(&only.id));
             }
-            let table = table(view, similar.clone(), view.query);
-            let similar = (!similar.is_empty()).then(|| Section::new("alike", "Frameworks", Body::Table(table)));
-            return not_found(
-                format!("There is no framework {}", name(id)),
-                similar.into_iter().collect(),
-            )
-            .into();
+            let title = format!("There is no framework {}", name(id));
+            return not_found_among(title, "Frameworks", similar, |rows| table(view, rows, view.query)).into();
         }
     };
     let mut sections = Vec::new();
@@ -115,7 +105,7 @@ pub(super) fn detail(view: &View<'_>, id: &str) -> PageResult {
     let (running, task_count) = (active.len(), active.len() + completed.len());
     let table = |tasks| tasks::table(view, tasks, view.query, tasks::OmittedColumn::Framework);
     let active = with_empty_text(table(active), 0, "tasks", "It has no running tasks.", view.query);
-    let mut section = Section::new("tasks", "Tasks", Body::Table(active)).note(count(running as u64));
+    let mut section = Section::table("tasks", "Tasks", active).note(count(running as u64));
     if task_count > TASKS_MAX {
         let total = Query::read("/ui/tasks", "").with(&[("framework", &framework.id)]);
         section = section.more(format!("All {}", pluralize(task_count as u64, "task")), total);
@@ -123,7 +113,7 @@ pub(super) fn detail(view: &View<'_>, id: &str) -> PageResult {
     sections.push(section);
     if !completed.is_empty() {
         let note = count(completed.len() as u64);
-        sections.push(Section::new("ended", "Recently completed", Body::Table(table(completed))).note(note));
+        sections.push(Section::table("ended", "Recently completed", table(completed)).note(note));
     }
     let outstanding: Vec<_> = view
         .model
@@ -132,13 +122,10 @@ pub(super) fn detail(view: &View<'_>, id: &str) -> PageResult {
         .filter(|offer| view.model.frameworks[offer.framework].id == framework.id)
         .collect();
     if !outstanding.is_empty() {
-        sections.push(Section::new(
-            "offers",
-            "Outstanding offers",
-            Body::Table(offers::table(view, outstanding, view.query)),
-        ));
+        let table = offers::table(view, outstanding, view.query);
+        sections.push(Section::table("offers", "Outstanding offers", table));
     }
-    sections.push(Section::new("about", "Details", Body::Pairs(details(view, framework))));
+    sections.push(Section::new("about", "Details", details(view, framework)));
     PageContent::new(heading(view, framework), sections).into()
 }
 
@@ -195,70 +182,52 @@ fn reasons_table(view: &View<'_>, explanation: &Explain) -> Table {
         claim.reasons.iter().map(move |reason| {
             let largest = Amounts::of(&reason.largest);
             let agent = reason.largest_agent_id.as_ref();
-            let agent = agent.and_then(|id| view.model.agents.iter().find(|agent| agent.id == id.value));
-            Row {
-                key: format!(
-                    "{}/{}/{}",
-                    claim.framework_id.value,
-                    claim.role,
-                    reason.kind().as_str_name()
-                ),
-                cells: vec![
-                    table_cell("", Cell::Text(name(&claim.role))),
-                    table_cell("", Cell::Text(name(&claim.framework_name))),
-                    table_cell("num", Cell::Text(count(reason.agents.into()))),
-                    table_cell("wrap", Cell::Text(plain(&explain::detail(reason, view.now)))),
-                    table_cell(
-                        "",
-                        match largest == Amounts::default() {
-                            true => Cell::none(),
-                            false => Cell::Text(components::format_amounts(&largest)),
-                        },
-                    ),
-                    table_cell(
-                        "",
-                        agent.map_or_else(Cell::none, |agent| Cell::named(&agent.host, links::agent(&agent.id))),
-                    ),
-                ],
-            }
+            let agent = agent.and_then(|id| view.model.agent(&id.value));
+            let kind = reason.kind().as_str_name();
+            let cells = [
+                Cell::Text(name(&claim.role)),
+                Cell::Text(name(&claim.framework_name)),
+                Cell::Text(count(reason.agents.into())),
+                Cell::Text(plain(&explain::detail(reason, view.now))),
+                match largest == Amounts::default() {
+                    true => Cell::none(),
+                    false => Cell::Text(components::format_amounts(&largest)),
+                },
+                Cell::agent(agent),
+            ];
+            (format!("{}/{}/{kind}", claim.framework_id.value, claim.role), cells)
         })
     });
     let headers = [
         ("Role", ""),
         ("Framework", ""),
         ("Agents", "num"),
-        ("Reason", ""),
+        ("Reason", "wrap"),
         ("Largest free resources", ""),
         ("Agent", ""),
     ];
-    Table::new(&headers, rows, "Nothing prevents further offers.")
+    Table::new(headers, rows, "Nothing prevents further offers.")
 }
 
-fn details(view: &View<'_>, framework: &Framework) -> Vec<(String, Cell)> {
+fn details(view: &View<'_>, framework: &Framework) -> Body {
     let roles = framework
         .roles
         .iter()
         .map(|role| Link::new(name(role), links::role(role)));
     let mut pairs = vec![
-        ("Id".to_owned(), Cell::Mono(plain(&framework.id))),
-        ("Roles".to_owned(), Cell::Links(roles.collect())),
+        ("Id", Cell::Mono(plain(&framework.id))),
+        ("Roles", Cell::Links(roles.collect())),
         (
-            "Allocated".to_owned(),
+            "Allocated",
             Cell::Text(components::format_amounts(&framework.allocated)),
         ),
-        ("Runs tasks as".to_owned(), Cell::Text(name(&framework.user))),
-        ("Scheduler".to_owned(), Cell::Text(name(&framework.host))),
-        ("Principal".to_owned(), Cell::Text(name(&framework.principal))),
-        ("Subscribed".to_owned(), Cell::time(framework.registered, view.now)),
-        (
-            "Failover timeout".to_owned(),
-            Cell::Text(duration(framework.failover_timeout)),
-        ),
-        (
-            "Capabilities".to_owned(),
-            Cell::Text(text::plain(&framework.capabilities.join(", "))),
-        ),
+        ("Runs tasks as", Cell::Text(name(&framework.user))),
+        ("Scheduler", Cell::Text(name(&framework.host))),
+        ("Principal", Cell::Text(name(&framework.principal))),
+        ("Subscribed", Cell::time(framework.registered, view.now)),
+        ("Failover timeout", Cell::Text(duration(framework.failover_timeout))),
+        ("Capabilities", Cell::Text(plain(&framework.capabilities.join(", ")))),
     ];
     pairs.retain(|(_, cell)| !matches!(cell, Cell::Text(text) if text.is_empty()));
-    pairs
+    Body::pairs(pairs)
 }

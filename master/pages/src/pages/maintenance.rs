@@ -79,14 +79,8 @@ pub(super) fn list(view: &View<'_>) -> PageContent {
             )
         }
         (Some(_), number) => format!("{} should be down by now", pluralize(number, "machine")),
-        (None, _) if total > 0 => format!(
-            "{} down",
-            if total == 1 {
-                "1 machine is".to_owned()
-            } else {
-                format!("{total} machines are")
-            }
-        ),
+        (None, _) if total == 1 => "1 machine is down".to_owned(),
+        (None, _) if total > 1 => format!("{total} machines are down"),
         _ => "No maintenance is planned".to_owned(),
     };
     PageContent::table(Heading::new(title, ""), table)

@@ -3,7 +3,7 @@
 
 use super::{PageContent, View};
 use crate::components::{Body, Cell, Heading, Section, Stat};
-use crate::model::Master;
+use crate::model::{Master, QueueDelay};
 use crate::pagination::{Column, Key, List};
 use crate::query::Query;
 use crate::state_labels::Icon;
@@ -13,11 +13,8 @@ type Col<'a> = Column<'a, &'a Master>;
 
 pub(super) fn show(view: &View<'_>) -> PageContent {
     let model = view.model;
-    let voters: Vec<&Master> = model.masters.iter().filter(|master| master.role != "learner").collect();
-    let reachable = voters
-        .iter()
-        .filter(|master| master.is_reachable != Some(false))
-        .count();
+    let voters: Vec<&Master> = model.voters().collect();
+    let reachable = voters.iter().filter(|master| !master.is_unreachable()).count();
     let spare = reachable.saturating_sub(voters.len() / 2 + 1);
     let title = match (&model.leader, voters.len(), spare) {
         (None, ..) => "The cluster has no leader".to_owned(),
@@ -33,23 +30,15 @@ pub(super) fn show(view: &View<'_>) -> PageContent {
     };
     let mut stats = vec![Stat::new("Term", count(model.term), "")];
     if let Some(elected) = model.elected {
-        stats.push(Stat::new(
-            "Leader for",
-            duration(view.now - elected),
-            format!("since {}", clock(elected, view.now)),
-        ));
+        let since = format!("since {}", clock(elected, view.now));
+        stats.push(Stat::new("Leader for", duration(view.now - elected), since));
     }
     if let Some((used, total)) = model.state_bytes.filter(|(_, total)| *total > 0) {
-        stats.push(Stat::new(
-            "Framework state",
-            text::bytes(used),
-            format!("of {}", text::bytes(total)),
-        ));
+        let of_total = format!("of {}", text::bytes(total));
+        stats.push(Stat::new("Framework state", text::bytes(used), of_total));
     }
-    stats.extend(model.queue_delays.iter().map(|queue| {
-        let delay = format!("{:.1} s", queue.delay as f64 / 1000.0);
-        Stat::new("Queue delay", delay, format!("for {}", queue.queue))
-    }));
+    let delay = |queue: &QueueDelay| Stat::new("Queue delay", queue.format_delay(), format!("for {}", queue.queue));
+    stats.extend(model.queue_delays.iter().map(delay));
     let sections = vec![Section::new("figures", "", Body::Stats(stats)), masters_table(view)];
     let heading = Heading::new(title, line);
     PageContent::new(heading, sections)
@@ -61,10 +50,7 @@ pub(super) fn masters_table(view: &View<'_>) -> Section {
     let state = move |master: &Master| match master {
         master if master.is_leader => (Icon::Good, "leader"),
         _ if !has_leader => (Icon::Away, "unknown"),
-        Master {
-            is_reachable: Some(false),
-            ..
-        } => (Icon::Bad, "unreachable"),
+        master if master.is_unreachable() => (Icon::Bad, "unreachable"),
         Master { role: "learner", .. } => (Icon::Busy, "learner"),
         Master { role: "leaving", .. } => (Icon::Away, "leaving"),
         _ => (Icon::Good, "follower"),
@@ -84,11 +70,11 @@ pub(super) fn masters_table(view: &View<'_>) -> Section {
             |master| master.lag_entries.map_or_else(Cell::none, |lag| Cell::Text(count(lag))),
         ),
         Col::name("version", "Version", |master| &master.version),
-        Col::number(
+        Col::amount(
             "level",
             "Level",
-            |master| u64::from(master.level).into(),
-            |master| Cell::Text(master.level.to_string()),
+            |level| level.to_string(),
+            |master| master.level.into(),
         ),
     ];
     let list = List {
@@ -102,9 +88,9 @@ pub(super) fn masters_table(view: &View<'_>) -> Section {
     } else {
         &query
     };
-    Section::new(
+    Section::table(
         "masters",
         "Masters",
-        Body::Table(list.table(view.model.masters.iter().collect(), query)),
+        list.table(view.model.masters.iter().collect(), query),
     )
 }

@@ -40,18 +40,18 @@ pub(super) fn table<'a>(view: &View<'a>, rows: Vec<&'a Offer>, query: &Query) ->
                     .map_or_else(Cell::none, |until| Cell::Time(duration(until - now), timestamp(until)))
             },
         ),
-        Col::text(
+        Col::link(
             "framework",
             "Framework",
-            move |offer| Key::Text(&framework(offer).name),
-            move |offer| Cell::named(&framework(offer).name, links::framework(&framework(offer).id)),
+            move |offer| &framework(offer).name,
+            move |offer| links::framework(&framework(offer).id),
         ),
         Col::role("role", |offer| &offer.role),
-        Col::text(
+        Col::link(
             "agent",
             "Agent",
-            |offer| Key::Text(&offer.host),
-            |offer| Cell::named(&offer.host, links::agent(&offer.agent_id)),
+            |offer| &offer.host,
+            |offer| links::agent(&offer.agent_id),
         ),
         Col::number(
             "cpus",

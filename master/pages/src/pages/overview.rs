@@ -38,7 +38,7 @@ pub(super) fn show(view: &View<'_>) -> PageContent {
     }
     sections.push(role_allocation(view));
     let recent = Section::new("lately", "Recent events", Body::Feed(events::lines(view, EVENTS_MAX)));
-    sections.push(recent.more("All events", "/ui/events").wide("c5"));
+    sections.push(recent.more("All events", "/ui/events").width("c5"));
     PageContent::new(heading, sections)
 }
 
@@ -65,26 +65,17 @@ fn finding_rows(view: &View<'_>) -> Vec<FindingRow> {
 }
 
 fn capacity_section(view: &View<'_>) -> Section {
-    let present = view
-        .model
-        .agents
-        .iter()
-        .filter(|agent| agent.state != AgentState::Unreachable);
+    let all_agents = || view.model.agents.iter();
     let (mut total, mut allocated, mut used, mut offered) = <(Amounts, Amounts, Amounts, Amounts)>::default();
-    for agent in present {
+    for agent in all_agents().filter(|agent| agent.state != AgentState::Unreachable) {
         total += agent.total;
         allocated += agent.allocated;
         used += agent.used;
         offered += agent.offered;
     }
-    let active_agents = || {
-        view.model
-            .agents
-            .iter()
-            .filter(|agent| agent.state == AgentState::Active)
-    };
     let largest_free = |kind: &str| {
-        let free = active_agents()
+        let free = all_agents()
+            .filter(|agent| agent.state == AgentState::Active)
             .map(|agent| agent.total.saturating_sub(&agent.allocated).get(kind))
             .max()
             .unwrap_or_default();
@@ -103,7 +94,7 @@ fn agents_section(view: &View<'_>) -> Section {
     let more = view_all_label(total, "agent");
     if total <= AGENT_ROWS_MAX {
         let table = agents::table(view, view.model.agents.iter().collect(), &Query::read("/ui/agents", ""));
-        return Section::new("agents", "Agents", Body::Table(table)).more(more, "/ui/agents");
+        return Section::table("agents", "Agents", table).more(more, "/ui/agents");
     }
     let capacity = view.model.capacity();
     let requested = view
@@ -163,10 +154,10 @@ fn role_allocation(view: &View<'_>) -> Section {
         head.href.clear();
     }
     table.empty = vec![Cell::Muted("No framework has subscribed yet.".to_owned())];
-    Section::new("roles", "Allocation by role", Body::Table(table))
+    Section::table("roles", "Allocation by role", table)
         .note("dominant share, with the fair share marked")
         .more(view_all_label(view.model.roles.len(), "role"), "/ui/roles")
-        .wide("c7")
+        .width("c7")
 }
 
 /// Returns a bar with a role's dominant share, its usage and its fair share.

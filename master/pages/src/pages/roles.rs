@@ -1,10 +1,10 @@
 //! The role list and the page of one role.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::{PageContent, View, frameworks, not_found, overview, with_empty_text};
+use super::{PageContent, View, frameworks, not_found_among, overview, with_empty_text};
 use crate::actions::Action;
-use crate::components::{self, Bar, Body, Cell, Heading, Link, Row, Section, Stat, Table, table_cell};
+use crate::components::{self, Bar, Body, Cell, Heading, Link, Section, Stat, Table};
 use crate::links;
 use crate::model::Role;
 use crate::pagination::{Column, Key, List};
@@ -15,13 +15,12 @@ use crate::text::{amount, count, name, percent, pluralize};
 type NamedRole<'a> = (&'a str, &'a Role);
 type Col<'a> = Column<'a, NamedRole<'a>>;
 
+fn named_roles<'a>(view: &View<'a>) -> impl Iterator<Item = NamedRole<'a>> {
+    view.model.roles.iter().map(|(name, role)| (name.as_str(), role))
+}
+
 pub(super) fn list(view: &View<'_>) -> PageContent {
-    let rows: Vec<NamedRole<'_>> = view
-        .model
-        .roles
-        .iter()
-        .map(|(name, role)| (name.as_str(), role))
-        .collect();
+    let rows: Vec<_> = named_roles(view).collect();
     let total = rows.len() as u64;
     let limited = rows
         .iter()
@@ -37,13 +36,8 @@ pub(super) fn list(view: &View<'_>) -> PageContent {
         0 => "No roles".to_owned(),
         total => format!("{} share the cluster", pluralize(total, "role")),
     });
-    let table = with_empty_text(
-        table(view, rows),
-        total,
-        "roles",
-        "Roles appear when a framework subscribes to them.",
-        view.query,
-    );
+    let empty_text = "Roles appear when a framework subscribes to them.";
+    let table = with_empty_text(table(view, rows), total, "roles", empty_text, view.query);
     PageContent::table(Heading::new(title, ""), table)
 }
 
@@ -103,7 +97,7 @@ fn table(view: &View<'_>, rows: Vec<NamedRole<'_>>) -> Table {
 }
 
 fn quota_summary(role: &Role) -> Cell {
-    let list = |amounts: &std::collections::BTreeMap<String, u64>| {
+    let list = |amounts: &BTreeMap<String, u64>| {
         let parts = amounts
             .iter()
             .map(|(name, amount)| format!("{} {}", components::format_amount(name, *amount), display_name(name)));
@@ -123,44 +117,29 @@ fn quota_summary(role: &Role) -> Cell {
 
 pub(super) fn detail(view: &View<'_>, role: &str) -> PageContent {
     let Some(role_info) = view.model.roles.get(role) else {
-        let matching = view
-            .model
-            .roles
-            .iter()
-            .filter(|(name, _)| name.contains(role) && !role.is_empty());
-        let matching: Vec<NamedRole<'_>> = matching.map(|(name, role)| (name.as_str(), role)).collect();
-        let similar =
-            (!matching.is_empty()).then(|| Section::new("alike", "Roles", Body::Table(table(view, matching))));
-        return not_found(
-            format!("There is no role {}", name(role)),
-            similar.into_iter().collect(),
-        );
+        let similar = named_roles(view).filter(|(name, _)| name.contains(role) && !role.is_empty());
+        let title = format!("There is no role {}", name(role));
+        return not_found_among(title, "Roles", similar.collect(), |rows| table(view, rows));
     };
     let capacity = view.model.capacity();
     let share = role_info.allocated.dominant_share(&capacity);
     let mut stats = vec![Stat::new("Dominant share", percent(share), "%")];
-    stats.extend(
-        role_info
-            .fair_share
-            .map(|fair| Stat::new("Fair share", percent(fair), "%")),
-    );
+    if let Some(fair_share) = role_info.fair_share {
+        stats.push(Stat::new("Fair share", percent(fair_share), "%"));
+    }
     stats.extend([
         Stat::new("Weight", amount(role_info.weight), ""),
         Stat::new("Tasks", count(role_info.tasks), ""),
         Stat::new("Frameworks", count(role_info.frameworks.len() as u64), ""),
     ]);
     let mut sections = vec![Section::new("figures", "", Body::Stats(stats))];
-    let quota = Section::new("quota", "Resources", Body::Table(quota(view, role_info)));
+    let quota = Section::table("quota", "Resources", quota(view, role_info));
     sections.push(quota.note("including child roles"));
     sections.extend(frameworks::explanation(view));
     let descendants = roles::subtree(view.model, role).filter(|(name, _)| *name != role);
     let descendants: Vec<NamedRole<'_>> = descendants.collect();
     if !descendants.is_empty() {
-        sections.push(Section::new(
-            "below",
-            "Child roles",
-            Body::Table(table(view, descendants)),
-        ));
+        sections.push(Section::table("below", "Child roles", table(view, descendants)));
     }
     let subscribed = view
         .model
@@ -170,7 +149,7 @@ pub(super) fn detail(view: &View<'_>, role: &str) -> PageContent {
     let subscribed: Vec<_> = subscribed.collect();
     if !subscribed.is_empty() {
         let table = frameworks::table(view, subscribed, view.query);
-        sections.push(Section::new("frameworks", "Frameworks", Body::Table(table)));
+        sections.push(Section::table("frameworks", "Frameworks", table));
     }
     let title_name = name(role);
     let (icon, title) = match subtree_wait_reason(view.model, &view.free, role) {
@@ -204,35 +183,24 @@ fn quota(view: &View<'_>, role: &Role) -> Table {
         .filter(|kind| capacity.get(kind) > 0);
     let quota = role.guarantees.keys().chain(role.limits.keys()).map(String::as_str);
     let kinds: BTreeSet<&str> = present.chain(quota).collect();
-    let amount_of = |kind: &str, amounts: &std::collections::BTreeMap<String, u64>| match amounts.get(kind) {
-        Some(amount) => Cell::Text(components::format_amount(kind, *amount)),
-        None => Cell::none(),
-    };
     let row = |kind: &str| {
+        let cell = |amount: &u64| Cell::Text(components::format_amount(kind, *amount));
         let allocated = role.allocated.get(kind);
         let limit = role.limits.get(kind).copied().unwrap_or_else(|| capacity.get(kind));
-        Row {
-            key: kind.to_owned(),
-            cells: vec![
-                table_cell("", Cell::Text(display_name(kind).to_owned())),
-                table_cell(
-                    "bars",
-                    Cell::Bar(Bar::of(allocated, role.offered.get(kind), limit).used(role.in_use.get(kind), limit)),
-                ),
-                table_cell("num", Cell::Text(components::format_amount(kind, allocated))),
-                // Usage is not measured for ports and GPUs.
-                table_cell(
-                    "num",
-                    match role.in_use.get(kind) {
-                        0 => Cell::none(),
-                        amount => Cell::Text(components::format_amount(kind, amount)),
-                    },
-                ),
-                table_cell("num", amount_of(kind, &role.guarantees)),
-                table_cell("num", amount_of(kind, &role.limits)),
-                table_cell("num", Cell::Text(components::format_amount(kind, capacity.get(kind)))),
-            ],
-        }
+        let cells = [
+            Cell::Text(display_name(kind).to_owned()),
+            Cell::Bar(Bar::of(allocated, role.offered.get(kind), limit).used(role.in_use.get(kind), limit)),
+            cell(&allocated),
+            // Usage is not measured for ports and GPUs.
+            match role.in_use.get(kind) {
+                0 => Cell::none(),
+                amount => cell(&amount),
+            },
+            role.guarantees.get(kind).map_or_else(Cell::none, cell),
+            role.limits.get(kind).map_or_else(Cell::none, cell),
+            cell(&capacity.get(kind)),
+        ];
+        (kind.to_owned(), cells)
     };
     let headers = [
         ("Resource", ""),
@@ -243,5 +211,5 @@ fn quota(view: &View<'_>, role: &Role) -> Table {
         ("limit", "num"),
         ("cluster total", "num"),
     ];
-    Table::new(&headers, kinds.into_iter().map(row), "")
+    Table::new(headers, kinds.into_iter().map(row), "")
 }

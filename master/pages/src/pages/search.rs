@@ -1,7 +1,7 @@
 //! The search page, and the list of keyboard shortcuts.
 
 use super::{PageContent, PageResult, View};
-use crate::components::{Body, Cell, Heading, Link, Row, Section, Table, table_cell};
+use crate::components::{Body, Cell, Heading, Link, Section, Table};
 use crate::links;
 use crate::state_labels::{self, Icon};
 use crate::text::{count, name, plain};
@@ -29,11 +29,20 @@ static COMMANDS: [(&str, &str); 16] = [
     ("Recent events", "/ui/events"),
 ];
 
-/// A search result.
 struct SearchResult {
     link: Link,
     state: Option<(Icon, &'static str)>,
     details: String,
+}
+
+impl From<Link> for SearchResult {
+    fn from(link: Link) -> Self {
+        Self {
+            link,
+            state: None,
+            details: String::new(),
+        }
+    }
 }
 
 /// Ranks a match: exact, prefix or substring. Lower is better.
@@ -46,161 +55,134 @@ fn match_rank(text: &str, needle: &str) -> Option<u8> {
     }
 }
 
-/// Returns the best matches and the total count.
-fn best_matches<'a, T>(
-    items: impl Iterator<Item = &'a T>,
-    names: impl Fn(&'a T) -> Vec<&'a str>,
-    needle: &str,
-) -> (Vec<&'a T>, usize) {
-    let rank = |item: &'a T| names(item).iter().filter_map(|name| match_rank(name, needle)).min();
-    let mut results: Vec<(u8, &'a T)> = items.filter_map(|item| Some((rank(item)?, item))).collect();
-    let total = results.len();
-    results.sort_by_key(|(rank, _)| *rank);
-    (
-        results
-            .into_iter()
+/// The results of one search, with a section for each kind of object.
+#[derive(Default)]
+struct Search {
+    /// The search text, in lower case.
+    needle: String,
+    sections: Vec<Section>,
+    match_count: usize,
+    /// The URL of the best result of the section that was added last.
+    best_url: Option<String>,
+}
+
+impl Search {
+    /// Adds a section with the best matches among `items`, if there are any. An item is searched by its `names`.
+    fn add<'a, T: 'a>(
+        &mut self,
+        (id, title): (&'static str, &str),
+        items: impl IntoIterator<Item = &'a T>,
+        names: impl Fn(&'a T) -> Vec<&'a str>,
+        describe: impl Fn(&'a T) -> SearchResult,
+    ) {
+        let rank = |item| {
+            names(item)
+                .iter()
+                .filter_map(|name| match_rank(name, &self.needle))
+                .min()
+        };
+        let mut matches: Vec<_> = items.into_iter().filter_map(|item| Some((rank(item)?, item))).collect();
+        matches.sort_by_key(|(rank, _)| *rank);
+        let note = match matches.len() {
+            0 => return,
+            1..=RESULTS_PER_KIND => String::new(),
+            total => format!("{RESULTS_PER_KIND} of {}", count(total as u64)),
+        };
+        let results: Vec<_> = matches
+            .iter()
             .take(RESULTS_PER_KIND)
-            .map(|(_, item)| item)
-            .collect(),
-        total,
-    )
+            .map(|(_, item)| describe(item))
+            .collect();
+        self.match_count += matches.len();
+        self.best_url = Some(results[0].link.href.clone());
+        self.sections.push(Section::table(id, title, table(results)).note(note));
+    }
 }
 
 pub(super) fn show(view: &View<'_>) -> PageResult {
     let (model, requested) = (view.model, view.query.get("q").unwrap_or_default().trim());
     if requested.is_empty() {
-        let heading = Heading::new(
-            "Search",
-            "Enter any part of the name or id of an agent, task, framework or role.",
-        );
-        return PageContent {
-            heading,
-            ..PageContent::default()
-        }
-        .into();
+        let line = "Enter any part of the name or id of an agent, task, framework or role.";
+        return PageContent::new(Heading::new("Search", line), Vec::new()).into();
     }
-    let needle = requested.to_lowercase();
-    let mut sections = Vec::new();
-    let mut match_count = 0;
-    let mut add = |id, title: &str, results: Vec<SearchResult>, total: usize| {
-        match_count += total;
-        if !results.is_empty() {
-            let note = if total > results.len() {
-                format!("{} of {}", results.len(), count(total as u64))
-            } else {
-                String::new()
-            };
-            sections.push(Section::new(id, title, Body::Table(table(results))).note(note));
-        }
+    let mut search = Search {
+        needle: requested.to_lowercase(),
+        ..Search::default()
     };
-    let (agents, total) = best_matches(
-        model.agents.iter(),
-        |agent| vec![agent.host.as_str(), agent.id.as_str()],
-        &needle,
+    search.add(
+        ("agents", "Agents"),
+        &model.agents,
+        |agent| vec![&agent.host, &agent.id],
+        |agent| SearchResult {
+            link: Link::new(name(&agent.host), links::agent(&agent.id)),
+            state: Some(state_labels::agent(agent.state)),
+            details: name(&agent.id),
+        },
     );
-    let result = |agent: &&crate::model::Agent| SearchResult {
-        link: Link::new(name(&agent.host), links::agent(&agent.id)),
-        state: Some(state_labels::agent(agent.state)),
-        details: name(&agent.id),
-    };
-    add("agents", "Agents", agents.iter().map(result).collect(), total);
-    let (frameworks, total) = best_matches(
-        model.frameworks.iter(),
-        |framework| vec![framework.name.as_str(), framework.id.as_str()],
-        &needle,
+    search.add(
+        ("frameworks", "Frameworks"),
+        &model.frameworks,
+        |framework| vec![&framework.name, &framework.id],
+        |framework| SearchResult {
+            link: Link::new(name(&framework.name), links::framework(&framework.id)),
+            state: Some(state_labels::framework(framework.state)),
+            details: name(&framework.id),
+        },
     );
-    let result = |framework: &&crate::model::Framework| SearchResult {
-        link: Link::new(name(&framework.name), links::framework(&framework.id)),
-        state: Some(state_labels::framework(framework.state)),
-        details: name(&framework.id),
-    };
-    add(
-        "frameworks",
-        "Frameworks",
-        frameworks.iter().map(result).collect(),
-        total,
+    search.add(
+        ("subjects", "Services and jobs"),
+        &model.workloads,
+        |workload| vec![&workload.name],
+        |workload| SearchResult {
+            link: Link::new(name(&workload.name), links::workload(workload)),
+            state: Some((state_labels::condition(workload.condition), "")),
+            details: plain(&workload.text),
+        },
     );
-    let (workloads, total) = best_matches(model.workloads.iter(), |workload| vec![workload.name.as_str()], &needle);
-    let result = |workload: &&crate::model::Workload| SearchResult {
-        link: Link::new(name(&workload.name), links::workload(workload)),
-        state: Some((state_labels::condition(workload.condition), "")),
-        details: plain(&workload.text),
-    };
-    add(
-        "subjects",
-        "Services and jobs",
-        workloads.iter().map(result).collect(),
-        total,
+    search.add(
+        ("roles", "Roles"),
+        model.roles.keys(),
+        |role| vec![role],
+        |role| Link::new(name(role), links::role(role)).into(),
     );
-    let names: Vec<&String> = model.roles.keys().collect();
-    let (roles, total) = best_matches(names.iter(), |role| vec![role.as_str()], &needle);
-    let result = |role: &&&String| SearchResult {
-        link: Link::new(name(role), links::role(role)),
-        state: None,
-        details: String::new(),
-    };
-    add("roles", "Roles", roles.iter().map(result).collect(), total);
-    let (tasks, total) = best_matches(
+    search.add(
+        ("tasks", "Tasks"),
         model.tasks.iter(),
-        |task| vec![task.id.as_str(), task.name.as_str()],
-        &needle,
+        |task| vec![&task.id, &task.name],
+        |task| SearchResult {
+            link: Link::new(name(&task.id), links::task(&task.framework_id, &task.id)),
+            state: Some(state_labels::task(task.state)),
+            details: task
+                .framework
+                .map_or_else(String::new, |at| name(&model.frameworks[at].name)),
+        },
     );
-    let result = |task: &&crate::model::Task| SearchResult {
-        link: Link::new(name(&task.id), links::task(&task.framework_id, &task.id)),
-        state: Some(state_labels::task(task.state)),
-        details: task
-            .framework
-            .map_or_else(String::new, |at| name(&model.frameworks[at].name)),
-    };
-    add("tasks", "Tasks", tasks.iter().map(result).collect(), total);
-    let (commands, total) = best_matches(COMMANDS.iter(), |command| vec![command.0], &needle);
-    let result = |(text, href): &&(&str, &str)| SearchResult {
-        link: Link::new(*text, *href),
-        state: None,
-        details: String::new(),
-    };
-    add(
-        "commands",
-        "Commands and pages",
-        commands.iter().map(result).collect(),
-        total,
+    search.add(
+        ("commands", "Commands and pages"),
+        &COMMANDS,
+        |(text, _)| vec![text],
+        |(text, href)| Link::new(*text, *href).into(),
     );
-    let title = match match_count {
-        0 => format!("No results for {}", name(requested)),
-        1 => format!("1 result for {}", name(requested)),
-        match_count => format!("{} results for {}", count(match_count as u64), name(requested)),
+    let heading = match (search.match_count, search.best_url) {
+        (_, None) => Heading::new(
+            format!("No results for {}", name(requested)),
+            "Tasks that completed long ago are no longer listed.",
+        ),
+        (1, Some(url)) => return PageResult::Redirect(url),
+        (total, _) => Heading::new(format!("{} results for {}", count(total as u64), name(requested)), ""),
     };
-    let line = match match_count {
-        0 => "Tasks that completed long ago are no longer listed.".to_owned(),
-        _ => String::new(),
-    };
-    // Redirect straight to a single result.
-    let only = sections.iter().find_map(|section| match &section.body {
-        Body::Table(table) if match_count == 1 => table.rows.first(),
-        _ => None,
-    });
-    if let Some(Cell::Link(link)) = only.and_then(|row| row.cells.get(1)).map(|placed| &placed.cell) {
-        return PageResult::Redirect(link.href.clone());
-    }
-    PageContent::new(Heading::new(title, line), sections).into()
+    PageContent::new(heading, search.sections).into()
 }
 
 fn table(results: Vec<SearchResult>) -> Table {
-    let row = |result: SearchResult| Row {
-        key: result.link.href.clone(),
-        cells: vec![
-            table_cell(
-                "",
-                result
-                    .state
-                    .map_or_else(Cell::none, |(icon, label)| Cell::State(icon, label.to_owned())),
-            ),
-            table_cell("", Cell::Link(result.link)),
-            table_cell("long", Cell::Muted(result.details)),
-        ],
+    let row = |result: SearchResult| {
+        let key = result.link.href.clone();
+        let state = result.state.map(|(icon, label)| Cell::State(icon, label.to_owned()));
+        let state = state.unwrap_or_else(Cell::none);
+        (key, [state, Cell::Link(result.link), Cell::Muted(result.details)])
     };
-    let headers = [("State", ""), ("Name", ""), ("Details", "")];
-    Table::new(&headers, results.into_iter().map(row), "")
+    let headers = [("State", ""), ("Name", ""), ("Details", "long")];
+    Table::new(headers, results.into_iter().map(row), "")
 }
 
 /// Builds the list of keyboard shortcuts.
@@ -214,9 +196,8 @@ pub(super) fn keys() -> PageContent {
             "go to the cluster, agents, tasks, services, batch jobs, streaming jobs, frameworks, roles, offers",
         ),
     ];
-    let pair = |(key, description): (&str, &str)| (key.to_owned(), Cell::Text(description.to_owned()));
-    let pairs = Body::Pairs(keys.map(pair).into());
-    let line = "Shortcuts are disabled while you type, and with Ctrl, Alt or Meta.".to_owned();
+    let pairs = Body::pairs(keys.map(|(key, description)| (key, Cell::Text(description.to_owned()))));
+    let line = "Shortcuts are disabled while you type, and with Ctrl, Alt or Meta.";
     let heading = Heading::new("Keyboard shortcuts", line);
     PageContent::new(heading, vec![Section::new("keys", "", pairs)])
 }

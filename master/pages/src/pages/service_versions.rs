@@ -4,8 +4,8 @@
 
 use serde_json::Value;
 
-use super::View;
-use crate::components::{Body, Cell, Link, Row, Section, Table, table_cell};
+use super::{View, items};
+use crate::components::{Body, Cell, Link, Section, Table};
 use crate::output::Span;
 use crate::text::{count, name, plain};
 
@@ -20,13 +20,9 @@ pub(super) fn sections(view: &View<'_>) -> Vec<Section> {
         Some(Ok(response)) => response,
     };
     let versions: Vec<&Value> = std::iter::once(response)
-        .chain(list(&response["history"]).iter().rev())
+        .chain(items(&response["history"]).iter().rev())
         .collect();
-    let mut sections = vec![Section::new(
-        "versions",
-        "Versions",
-        Body::Table(history(view, &versions)),
-    )];
+    let mut sections = vec![Section::table("versions", "Versions", history(view, &versions))];
     let selected = versions.iter().position(|version| version["yaml"].is_string());
     match (selected, view.query.get("version")) {
         (Some(at), _) => sections.extend(describe(versions[at], versions.get(at + 1).copied())),
@@ -38,10 +34,6 @@ pub(super) fn sections(view: &View<'_>) -> Vec<Section> {
         (None, None) => {}
     }
     sections
-}
-
-fn list(value: &Value) -> &[Value] {
-    value.as_array().map_or(&[], Vec::as_slice)
 }
 
 fn number(version: &Value) -> u64 {
@@ -69,16 +61,14 @@ fn history(view: &View<'_>, versions: &[&Value]) -> Table {
         let key = number(version).to_string();
         let href = format!("{}#specification", view.query.with(&[("version", &key)]));
         let created = version["at_ms"].as_i64().filter(|at| *at > 0);
-        Row {
-            cells: vec![
-                table_cell("", Cell::Link(Link::new(format!("Version {key}"), href))),
-                table_cell("", Cell::Text(status.to_owned())),
-                table_cell("num", Cell::time(created, view.now)),
-                table_cell("", Cell::Text(name(version["by"].as_str().unwrap_or_default()))),
-                table_cell("message", Cell::Text(summary(version))),
-            ],
-            key,
-        }
+        let cells = [
+            Cell::Link(Link::new(format!("Version {key}"), href)),
+            Cell::Text(status.to_owned()),
+            Cell::time(created, view.now),
+            Cell::Text(name(version["by"].as_str().unwrap_or_default())),
+            Cell::Text(summary(version)),
+        ];
+        (key, cells)
     };
     let headers = [
         ("Version", ""),
@@ -87,7 +77,7 @@ fn history(view: &View<'_>, versions: &[&Value]) -> Table {
         ("By", ""),
         ("Changes", "message"),
     ];
-    Table::new(&headers, versions.iter().enumerate().map(row), "")
+    Table::new(headers, versions.iter().enumerate().map(row), "")
 }
 
 /// Summarizes how a version differs from the one before it.
@@ -126,13 +116,13 @@ fn describe(version: &Value, previous: Option<&Value>) -> Vec<Section> {
     let Some(previous) = previous else {
         return vec![specification];
     };
-    let body = match list(&version["differences"]) {
+    let body = match items(&version["differences"]) {
         [] => Body::note("No visible field has changed."),
         differences => Body::Code(differences.iter().flat_map(diff_lines).collect()),
     };
     let note = format!("from version {} to {}", number(previous), number(version));
     let changes = Section::new("changes", "Changes", body).note(note);
-    vec![specification.wide("c6"), changes.wide("c6")]
+    vec![specification.width("c6"), changes.width("c6")]
 }
 
 /// Formats the change of one field like a unified diff.
@@ -148,7 +138,7 @@ fn diff_lines(difference: &Value) -> Vec<Span> {
     };
     let field = plain(difference["field"].as_str().unwrap_or_default());
     let mut spans = vec![Span::new("bold", &format!("{field}\n"))];
-    match list(&difference["lines"]) {
+    match items(&difference["lines"]) {
         [] => {
             for (sign, value) in [('-', &difference["from"]), ('+', &difference["to"])] {
                 if !value.is_null() {

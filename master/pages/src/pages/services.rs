@@ -3,14 +3,14 @@
 //! A service is a `Workload`: the status that the services scheduler publishes to the master, with named metrics such
 //! as `ready` and `wanted`.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use proffer_proto::v1::scheduler::subject::Condition;
 use serde_json::Value;
 
-use super::{PageContent, PageResult, View, service_versions, with_empty_text, workloads};
+use super::{PageContent, PageResult, View, service_versions, workloads};
 use crate::actions::{Action, WorkloadAction};
-use crate::components::{Bar, Body, Cell, Link, Row, Section, Stat, Table, TableCell, table_cell};
+use crate::components::{Bar, Body, Cell, Link, Section, Stat, Table};
 use crate::links;
 use crate::model::{Instance, SERVICE, Task, Workload, is_failed};
 use crate::pagination::Key;
@@ -18,9 +18,7 @@ use crate::state_labels;
 use crate::text::{amount, clock, count, name, plain, pluralize};
 
 pub(super) fn list(view: &View<'_>) -> PageContent {
-    let workloads: Vec<&Workload> = view.model.workloads_of_kind(SERVICE).collect();
-    let mut columns = workloads::first_columns("Service");
-    columns.extend([
+    let columns = vec![
         workloads::Col::text(
             "part",
             "Ready",
@@ -45,14 +43,9 @@ pub(super) fn list(view: &View<'_>) -> PageContent {
         ),
         workloads::metric("version", "Version"),
         workloads::metric("restarts", "Restarts"),
-    ]);
-    columns.extend(workloads::last_columns(view));
-    let heading = workloads::headline(&workloads, "service");
-    let number = workloads.len() as u64;
-    let table = workloads::table(columns, workloads, view.query);
+    ];
     let empty_text = "No services. `proffer services --service web.yaml` starts the scheduler with one.";
-    let table = with_empty_text(table, number, "services", empty_text, view.query);
-    PageContent::table(heading, table)
+    workloads::list(view, SERVICE, columns, empty_text)
 }
 
 pub(super) fn detail(view: &View<'_>, framework: &str, id: &str) -> PageResult {
@@ -80,7 +73,7 @@ pub(super) fn detail(view: &View<'_>, framework: &str, id: &str) -> PageResult {
         true => format!("{} of them, the worst first", count(listed)),
         false => count(listed),
     };
-    sections.push(Section::new("instances", "Instances", Body::Table(instances(view, service))).note(note));
+    sections.push(Section::table("instances", "Instances", instances(view, service)).note(note));
     let scaling = view.extras.service.as_ref().and_then(|status| scaling(view, status));
     let has_fixed_count = scaling.is_none();
     sections.extend(scaling);
@@ -96,11 +89,8 @@ pub(super) fn detail(view: &View<'_>, framework: &str, id: &str) -> PageResult {
             action("Stop…", WorkloadAction::Remove),
         ]);
     }
-    PageContent::new(
-        workloads::heading(view, service, Link::new("Services", "/ui/services"), actions),
-        sections,
-    )
-    .into()
+    let heading = workloads::heading(view, service, Link::new("Services", "/ui/services"), actions);
+    PageContent::new(heading, sections).into()
 }
 
 /// Builds the section on how the number of instances is chosen, unless it is fixed.
@@ -119,11 +109,8 @@ fn scaling(view: &View<'_>, status: &Value) -> Option<Section> {
     let bounds = format!("{} to {} instances, by {source}", policy["min"], policy["max"]);
     let measured = load(&state["value"]).zip(load(&state["target"]));
     let changed = decision["at_ms"].as_i64().map(|at| {
-        let (from, to, load) = (
-            &decision["from"],
-            &decision["to"],
-            load(&decision["value"]).unwrap_or_default(),
-        );
+        let (from, to) = (&decision["from"], &decision["to"]);
+        let load = load(&decision["value"]).unwrap_or_default();
         format!(
             "{}: from {from} to {to} instances at a load of {load}",
             clock(at, view.now)
@@ -139,10 +126,8 @@ fn scaling(view: &View<'_>, status: &Value) -> Option<Section> {
         ("Missing sample", state["sample_error"].as_str().map(plain)),
         ("Last change", changed),
     ];
-    let pairs = pairs
-        .into_iter()
-        .filter_map(|(title, text)| Some((title.to_owned(), Cell::Text(text?))));
-    Some(section(Body::Pairs(pairs.collect())))
+    let known = |(title, text): (_, Option<String>)| Some((title, Cell::Text(text?)));
+    Some(section(Body::pairs(pairs.into_iter().filter_map(known))))
 }
 
 fn instances(view: &View<'_>, service: &Workload) -> Table {
@@ -152,7 +137,7 @@ fn instances(view: &View<'_>, service: &Workload) -> Table {
     let reported: HashMap<String, &Value> = reported.map(|status| (status["index"].to_string(), status)).collect();
     let rows = service.instances.iter().map(|instance| {
         let task = tasks.get(instance.task.as_str()).copied();
-        let ports = task.map(|task| endpoints(view, task)).unwrap_or_default();
+        let ports = Cell::Text(task.map(|task| endpoints(view, task)).unwrap_or_default());
         let reported = reported.get(&instance.name).copied().unwrap_or(&Value::Null);
         let version = match reported["version"].as_u64() {
             Some(version) if status["instance_version"] == version => Cell::Text(count(version)),
@@ -176,19 +161,11 @@ fn instances(view: &View<'_>, service: &Workload) -> Table {
             true => Cell::Text(message),
             false => Cell::Muted(plain(&message)),
         };
-        let mut cells = instance_cells(view, service, instance, task);
-        // Next to the state, where a narrow screen shows it.
-        cells.insert(2, table_cell("", previous));
-        cells.extend([
-            table_cell("", version),
-            table_cell("", Cell::Text(ports)),
-            table_cell("num", Cell::time(task.and_then(|task| task.update_time()), view.now)),
-            table_cell("message", message),
-        ]);
-        Row {
-            key: instance.name.clone(),
-            cells,
-        }
+        let [index, state, task_link, agent] = instance_cells(view, service, instance, task);
+        let since = Cell::time(task.and_then(|task| task.update_time()), view.now);
+        // The last exit is next to the state, where a narrow screen shows it.
+        let cells = [index, state, previous, task_link, agent, version, ports, since, message];
+        (instance.name.clone(), cells)
     });
     let headers = [
         ("Instance", "num"),
@@ -201,7 +178,7 @@ fn instances(view: &View<'_>, service: &Workload) -> Table {
         ("Since", "num"),
         ("Message", "message"),
     ];
-    Table::new(&headers, rows, "The service has no instances.")
+    Table::new(headers, rows, "The service has no instances.")
 }
 
 /// Returns the main task of each instance that terminated last, by instance such as `web.2`.
@@ -222,22 +199,10 @@ fn last_terminated<'a>(view: &View<'a>, service: &Workload) -> HashMap<&'a str, 
 
 /// Returns the tasks of a workload's instances, by id.
 pub(super) fn instance_tasks<'a>(view: &View<'a>, workload: &'a Workload) -> HashMap<&'a str, &'a Task> {
-    let mut tasks: HashMap<&str, Option<&Task>> = workload
-        .instances
-        .iter()
-        .map(|instance| (instance.task.as_str(), None))
-        .collect();
-    for task in view
-        .model
-        .tasks
-        .iter()
-        .filter(|task| task.framework_id == workload.framework_id)
-    {
-        if let Some(slot) = tasks.get_mut(task.id.as_str()) {
-            *slot = Some(task);
-        }
-    }
-    tasks.into_iter().filter_map(|(id, task)| Some((id, task?))).collect()
+    let ids: HashSet<&str> = workload.instances.iter().map(|instance| &*instance.task).collect();
+    let tasks = view.model.tasks.iter();
+    let tasks = tasks.filter(|task| task.framework_id == workload.framework_id && ids.contains(&*task.id));
+    tasks.map(|task| (&*task.id, task)).collect()
 }
 
 /// Returns the cells with an instance's name, state, task and agent.
@@ -246,25 +211,16 @@ pub(super) fn instance_cells(
     workload: &Workload,
     instance: &Instance,
     task: Option<&Task>,
-) -> Vec<TableCell> {
+) -> [Cell; 4] {
     let agent = task.and_then(|task| task.agent).map(|at| &view.model.agents[at]);
-    vec![
-        table_cell("num", Cell::Text(name(&instance.name))),
-        table_cell(
-            "",
-            Cell::State(state_labels::condition(instance.condition), name(&instance.state)),
-        ),
-        table_cell(
-            "",
-            match instance.task.as_str() {
-                "" => Cell::none(),
-                id => Cell::named(id, links::task(&workload.framework_id, id)),
-            },
-        ),
-        table_cell(
-            "",
-            agent.map_or_else(Cell::none, |agent| Cell::named(&agent.host, links::agent(&agent.id))),
-        ),
+    [
+        Cell::Text(name(&instance.name)),
+        Cell::State(state_labels::condition(instance.condition), name(&instance.state)),
+        match instance.task.as_str() {
+            "" => Cell::none(),
+            id => Cell::named(id, links::task(&workload.framework_id, id)),
+        },
+        Cell::agent(agent),
     ]
 }
 

@@ -6,10 +6,10 @@
 use serde_json::Value;
 
 use super::services::{instance_cells, instance_tasks};
-use super::{PageContent, PageResult, View, with_empty_text, workloads};
+use super::{PageContent, PageResult, View, items, workloads};
 use crate::actions::{Action, WorkloadAction};
 use crate::chart::{Chart, Line, Unit};
-use crate::components::{Body, Cell, Link, Row, Section, Stat, Table, TableCell, table_cell};
+use crate::components::{Body, Cell, Link, Section, Stat, Table};
 use crate::dataflow::{Flow, Step};
 use crate::model::{Instance, JOB, Millis, Workload};
 use crate::output::Span;
@@ -20,19 +20,14 @@ use crate::text::{bytes, count, duration, name, plain};
 const BOTTLENECK_PERCENT: u64 = 80;
 
 pub(super) fn list(view: &View<'_>) -> PageContent {
-    let workloads: Vec<&Workload> = view.model.workloads_of_kind(JOB).collect();
-    let mut columns = workloads::first_columns("Job");
-    columns.extend([
+    let columns = vec![
         workloads::Col::number(
             "behind",
             "Lag",
             |job| Key::Number((job.metric("behind").unwrap_or_default() * 1000.0) as i64),
-            |job| {
-                let lag = job.metrics.iter().find(|metric| metric.name == "behind");
-                let divisor = lag.map(|lag| [Some(workloads::format_metric(lag)), trend(job)]);
-                divisor.map_or_else(Cell::none, |divisor| {
-                    Cell::Text(divisor.into_iter().flatten().collect::<Vec<_>>().join(", "))
-                })
+            |job| match (workloads::formatted_metric(job, "behind"), trend(job)) {
+                (Some(lag), Some(trend)) => Cell::Text(format!("{lag}, {trend}")),
+                (lag, _) => lag.map_or_else(Cell::none, Cell::Text),
             },
         ),
         workloads::metric("read", "Read"),
@@ -40,15 +35,10 @@ pub(super) fn list(view: &View<'_>) -> PageContent {
         workloads::metric("snapshot-age", "Snapshot"),
         workloads::metric("workers", "Workers"),
         workloads::metric("restarts", "Restarts"),
-    ]);
-    columns.extend(workloads::last_columns(view));
-    let heading = workloads::headline(&workloads, "job");
-    let number = workloads.len() as u64;
-    let table = workloads::table(columns, workloads, view.query);
+    ];
     let empty_text =
         "No streaming jobs. `proffer streaming` starts the scheduler, and `proffer stream run clicks.sql` a job.";
-    let table = with_empty_text(table, number, "jobs", empty_text, view.query);
-    PageContent::table(heading, table)
+    workloads::list(view, JOB, columns, empty_text)
 }
 
 pub(super) fn detail(view: &View<'_>, framework: &str, id: &str) -> PageResult {
@@ -57,21 +47,20 @@ pub(super) fn detail(view: &View<'_>, framework: &str, id: &str) -> PageResult {
         Err(result) => return *result,
     };
     let mut sections = vec![Section::new("figures", "", Body::Stats(stats(job)))];
-    let steps = job.details["steps"].as_array().map_or(&[][..], Vec::as_slice);
+    let steps = items(&job.details["steps"]);
     if !steps.is_empty() {
         let note = "line width shows the row rate";
         sections.push(Section::new("flow", "Dataflow", Body::Flow(flow(steps))).note(note));
-        sections.push(Section::new("steps", "Steps", Body::Table(table(steps))));
+        sections.push(Section::table("steps", "Steps", table(steps)));
     }
     sections.extend(history_charts(view, job));
-    let failure = job.details["last_failure"].as_str();
-    if let Some(failure) = failure {
+    if let Some(failure) = job.details["last_failure"].as_str() {
         let body = Body::Paragraph(vec![Cell::Text(plain(failure))]);
         sections.push(Section::new("failure", "Last failure", body));
     }
-    sections.push(Section::new("workers", "Workers", Body::Table(workers(view, job))));
+    sections.push(Section::table("workers", "Workers", workers(view, job)));
     sections.extend(snapshots(view, job));
-    let savepoints = job.details["savepoints"].as_array().map_or(&[][..], Vec::as_slice);
+    let savepoints = items(&job.details["savepoints"]);
     if !savepoints.is_empty() {
         let pair = |savepoint: &Value| {
             let at = savepoint["at_ms"].as_i64();
@@ -95,39 +84,27 @@ pub(super) fn detail(view: &View<'_>, framework: &str, id: &str) -> PageResult {
             ]);
         }
     }
-    PageContent::new(
-        workloads::heading(view, job, Link::new("Streaming", "/ui/streaming"), actions),
-        sections,
-    )
-    .into()
+    let heading = workloads::heading(view, job, Link::new("Streaming", "/ui/streaming"), actions);
+    PageContent::new(heading, sections).into()
 }
 
 fn stats(job: &Workload) -> Vec<Stat> {
-    let formatted = |name: &str| {
-        let metric = job.metrics.iter().find(|metric| metric.name == name);
-        metric.map(workloads::format_metric)
-    };
-    let mut facts = Vec::new();
+    let formatted = |name| workloads::formatted_metric(job, name);
+    let mut stats = Vec::new();
     let mut add = |title, metric: Option<String>, remark: String| {
-        facts.extend(metric.map(|metric| Stat::new(title, metric, remark)));
+        stats.extend(metric.map(|metric| Stat::new(title, metric, remark)));
     };
     add("Lag", formatted("behind"), trend(job).unwrap_or_default());
     add("Read", formatted("read"), String::new());
     add("Written", formatted("written"), String::new());
     let took = formatted("snapshot-took").map(|took| format!("ago, took {took}"));
     add("Snapshot", formatted("snapshot-age"), took.unwrap_or_default());
-    add(
-        "Workers",
-        formatted("workers"),
-        format!("of {}", count(job.number("wanted"))),
-    );
+    let of_wanted = format!("of {}", count(job.number("wanted")));
+    add("Workers", formatted("workers"), of_wanted);
     let attempt = job.details["attempt"].as_u64();
-    add(
-        "Restarted",
-        formatted("restarts"),
-        attempt.map_or_else(String::new, |attempt| format!("times, attempt {attempt}")),
-    );
-    facts
+    let attempt = attempt.map(|attempt| format!("times, attempt {attempt}"));
+    add("Restarted", formatted("restarts"), attempt.unwrap_or_default());
+    stats
 }
 
 /// Builds the charts of the last 30 minutes from the scheduler's history.
@@ -146,14 +123,14 @@ fn history_charts(view: &View<'_>, job: &Workload) -> Vec<Section> {
     let formatted = charts.into_iter().filter_map(|(id, title, metric, divisor, unit)| {
         let points = history(job, metric).map(|(at, value)| (at, value / divisor));
         let chart = Chart::of(vec![Line::new(title, points)], None, unit, view.now)?;
-        Some(Section::new(id, title, Body::Chart(chart)).wide("c4"))
+        Some(Section::new(id, title, Body::Chart(chart)).width("c4"))
     });
     formatted.collect()
 }
 
 /// Returns the time series of a metric.
 fn history<'a>(job: &'a Workload, metric: &str) -> impl Iterator<Item = (Millis, f64)> + 'a {
-    let list = |name: &str| job.details["history"][name].as_array().map_or(&[][..], Vec::as_slice);
+    let list = |name: &str| items(&job.details["history"][name]);
     let times = list("at_s").iter().filter_map(Value::as_i64);
     times
         .map(|at| at.saturating_mul(1000))
@@ -213,24 +190,19 @@ fn table(steps: &[Value]) -> Table {
             .iter()
             .filter_map(|at| steps[*at]["name"].as_str())
             .map(name);
-        Row {
-            key: step["name"].as_str().map(plain).unwrap_or_default(),
-            cells: vec![
-                table_cell("", Cell::Text(step["name"].as_str().map(name).unwrap_or_default())),
-                table_cell("", Cell::Muted(input_steps.collect::<Vec<_>>().join(", "))),
-                table_cell("num", Cell::Text(number(step, "in"))),
-                table_cell("num", Cell::Text(number(step, "out"))),
-                table_cell("num", Cell::Text(format!("{} %", number(step, "busy")))),
-                table_cell("num", Cell::Text(format!("{} %", number(step, "held_back")))),
-                table_cell("num", lag(step)),
-                table_cell(
-                    "num",
-                    Cell::Text(bytes(step["state_bytes"].as_u64().unwrap_or_default())),
-                ),
-                table_cell("num", Cell::Text(number(step, "late"))),
-                table_cell("num", Cell::Text(number(step, "rejected"))),
-            ],
-        }
+        let cells = [
+            Cell::Text(step["name"].as_str().map(name).unwrap_or_default()),
+            Cell::Muted(input_steps.collect::<Vec<_>>().join(", ")),
+            Cell::Text(number(step, "in")),
+            Cell::Text(number(step, "out")),
+            Cell::Text(format!("{} %", number(step, "busy"))),
+            Cell::Text(format!("{} %", number(step, "held_back"))),
+            lag(step),
+            Cell::Text(bytes(step["state_bytes"].as_u64().unwrap_or_default())),
+            Cell::Text(number(step, "late")),
+            Cell::Text(number(step, "rejected")),
+        ];
+        (step["name"].as_str().map(plain).unwrap_or_default(), cells)
     };
     let headers = [
         ("Step", ""),
@@ -244,7 +216,7 @@ fn table(steps: &[Value]) -> Table {
         ("Late", "num"),
         ("Rejected", "num"),
     ];
-    Table::new(&headers, steps.iter().map(row), "")
+    Table::new(headers, steps.iter().map(row), "")
 }
 
 /// Formats the lag of a step or a worker.
@@ -254,9 +226,9 @@ fn lag(metrics: &Value) -> Cell {
 }
 
 /// Formats a published number, or a dash.
-fn number_cell(value: &Value, format: fn(u64) -> String) -> TableCell {
+fn number_cell(value: &Value, format: fn(u64) -> String) -> Cell {
     let number = value.as_f64().map(|number| Cell::Text(format(number as u64)));
-    table_cell("num", number.unwrap_or_else(Cell::none))
+    number.unwrap_or_else(Cell::none)
 }
 
 fn workers(view: &View<'_>, job: &Workload) -> Table {
@@ -264,20 +236,21 @@ fn workers(view: &View<'_>, job: &Workload) -> Table {
     let row = |worker: &Instance| {
         let task = tasks.get(worker.task.as_str()).copied();
         let metrics = &job.details["workers"][worker.name.parse().unwrap_or(usize::MAX)];
-        let mut cells = instance_cells(view, job, worker, task);
-        cells.extend([
+        let [index, state, task_link, agent] = instance_cells(view, job, worker, task);
+        let cells = [
+            index,
+            state,
+            task_link,
+            agent,
             number_cell(&metrics["read"], count),
             number_cell(&metrics["written"], count),
             number_cell(&metrics["busy"], |busy| format!("{busy} %")),
-            table_cell("num", lag(metrics)),
+            lag(metrics),
             number_cell(&metrics["state_bytes"], bytes),
             number_cell(&metrics["memory_bytes"], bytes),
-            table_cell("message", Cell::Text(plain(&worker.text))),
-        ]);
-        Row {
-            key: worker.name.clone(),
-            cells,
-        }
+            Cell::Text(plain(&worker.text)),
+        ];
+        (worker.name.clone(), cells)
     };
     let headers = [
         ("Worker", "num"),
@@ -292,7 +265,7 @@ fn workers(view: &View<'_>, job: &Workload) -> Table {
         ("Memory", "num"),
         ("Message", "message"),
     ];
-    Table::new(&headers, job.instances.iter().map(row), "The job has no workers.")
+    Table::new(headers, job.instances.iter().map(row), "The job has no workers.")
 }
 
 /// Builds the table of recent snapshots, newest first.
@@ -303,16 +276,14 @@ fn snapshots(view: &View<'_>, job: &Workload) -> Option<Section> {
             u64::MAX => "final".to_owned(),
             epoch => count(epoch),
         };
-        Row {
-            key: epoch.clone(),
-            cells: vec![
-                table_cell("", Cell::Text(epoch)),
-                table_cell("num", Cell::time(snapshot["at_ms"].as_i64(), view.now)),
-                number_cell(&snapshot["took_ms"], |took| duration(took.cast_signed())),
-                number_cell(&snapshot["bytes"], bytes),
-                number_cell(&snapshot["new_bytes"], bytes),
-            ],
-        }
+        let cells = [
+            Cell::Text(epoch.clone()),
+            Cell::time(snapshot["at_ms"].as_i64(), view.now),
+            number_cell(&snapshot["took_ms"], |took| duration(took.cast_signed())),
+            number_cell(&snapshot["bytes"], bytes),
+            number_cell(&snapshot["new_bytes"], bytes),
+        ];
+        (epoch, cells)
     };
     let headers = [
         ("Epoch", ""),
@@ -321,8 +292,8 @@ fn snapshots(view: &View<'_>, job: &Workload) -> Option<Section> {
         ("Size", "num"),
         ("New data", "num"),
     ];
-    let table = Table::new(&headers, snapshots.iter().rev().map(row), "");
-    Some(Section::new("snapshots", "Recent snapshots", Body::Table(table)))
+    let table = Table::new(headers, snapshots.iter().rev().map(row), "");
+    Some(Section::table("snapshots", "Recent snapshots", table))
 }
 
 /// Builds the section with the job's SQL, from which the scheduler has removed the credentials.

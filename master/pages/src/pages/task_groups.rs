@@ -6,13 +6,13 @@ use crate::model::{Millis, Task, is_failed};
 
 /// The terminated tasks of an instance that a row stands for, besides its own.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Earlier {
+pub(super) struct EarlierTasks {
     pub(super) tasks: u64,
     pub(super) failed: u64,
 }
 
 /// The earlier tasks of each row that has any, by framework id and task id.
-pub(super) type EarlierByTask<'a> = HashMap<(&'a str, &'a str), Earlier>;
+pub(super) type EarlierByTask<'a> = HashMap<(&'a str, &'a str), EarlierTasks>;
 
 /// The framework id, the instance and the sidecar.
 type GroupKey<'a> = (&'a str, &'a str, Option<&'a str>);

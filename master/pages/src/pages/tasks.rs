@@ -5,10 +5,10 @@ use std::rc::Rc;
 
 use proffer_proto::v1::TaskState;
 
-use super::task_groups::{self, Earlier, EarlierByTask};
+use super::task_groups::{self, EarlierByTask, EarlierTasks};
 use super::{
-    PageContent, PageResult, View, contains_ignoring_case, filter_chips, find, frameworks, not_found, removable_filter,
-    with_empty_text, workloads,
+    PageContent, PageResult, View, contains_ignoring_case, filter_chips, find, frameworks, not_found_among,
+    removable_filter, with_empty_text, workloads,
 };
 use crate::actions::Action;
 use crate::components::{self, Body, Cell, FeedEntry, Filter, Heading, Link, Section, Stat, Table};
@@ -76,13 +76,8 @@ pub(super) fn list(view: &View<'_>) -> PageContent {
         choices: chips,
         ..table(view, rows, query, OmittedColumn::Nothing)
     };
-    let table = with_empty_text(
-        table,
-        total,
-        "tasks",
-        "No task has run yet. Run one with `proffer run -- echo hello`.",
-        query,
-    );
+    let empty_text = "No task has run yet. Run one with `proffer run -- echo hello`.";
+    let table = with_empty_text(table, total, "tasks", empty_text, query);
     let title = match (model.running(), failed) {
         (0, 0) => "No tasks are running".to_owned(),
         (1, 0) => "1 task is running".to_owned(),
@@ -120,23 +115,19 @@ pub(super) fn table<'a>(view: &View<'a>, mut rows: Vec<&'a Task>, query: &Query,
     let mut columns = vec![
         // Worst first, then most recent.
         Col::state(|task| rank(task), |task| state_labels::task(task.state)),
-        Col::text(
+        Col::link(
             "task",
             "Task",
-            |task| Key::Text(&task.id),
-            |task| Cell::named(&task.id, links::task(&task.framework_id, &task.id)),
+            |task| &task.id,
+            |task| links::task(&task.framework_id, &task.id),
         ),
     ];
     if query.get("instance").is_none() {
         columns.extend(earlier_column(task_groups::group(&mut rows)));
     }
     if omitted != OmittedColumn::Framework {
-        columns.push(Col::text(
-            "framework",
-            "Framework",
-            move |task| Key::Text(framework(task)),
-            move |task| Cell::named(framework(task), links::framework(&task.framework_id)),
-        ));
+        let url = |task: &&Task| links::framework(&task.framework_id);
+        columns.push(Col::link("framework", "Framework", move |task| framework(task), url));
     }
     if omitted != OmittedColumn::Agent {
         columns.push(Col::text(
@@ -209,7 +200,7 @@ fn earlier_column<'a>(earlier: EarlierByTask<'a>) -> Option<Col<'a>> {
     let of = move |task: &'a Task| earlier.get(&(task.framework_id.as_str(), task.id.as_str())).copied();
     let order = of.clone();
     let cell = move |task: &&'a Task| {
-        let Some((Earlier { tasks, failed }, instance)) = of(task).zip(task.instance()) else {
+        let Some((EarlierTasks { tasks, failed }, instance)) = of(task).zip(task.instance()) else {
             return Cell::Text(String::new());
         };
         let text = match failed {
@@ -243,9 +234,8 @@ pub(super) fn detail(view: &View<'_>, framework: &str, id: &str) -> PageResult {
         Ok(task) if task.id == id && task.framework_id == framework => task,
         Ok(task) => return PageResult::Redirect(links::task(&task.framework_id, &task.id)),
         Err(similar) => {
-            let table = table(view, similar.clone(), view.query, OmittedColumn::Nothing);
-            let similar = (!similar.is_empty()).then(|| Section::new("alike", "Tasks", Body::Table(table)));
-            let mut content = not_found(format!("There is no task {}", name(id)), similar.into_iter().collect());
+            let table = |rows| table(view, rows, view.query, OmittedColumn::Nothing);
+            let mut content = not_found_among(format!("There is no task {}", name(id)), "Tasks", similar, table);
             if let Some(owner_info) = model.framework(framework) {
                 let owner = name(&owner_info.name);
                 content.heading.line = format!("It completed long ago, or {owner} has not launched it yet.");
@@ -261,11 +251,8 @@ pub(super) fn detail(view: &View<'_>, framework: &str, id: &str) -> PageResult {
     };
     let mut sections = vec![Section::new("figures", "", Body::Stats(stats(view, task)))];
     if let Some(command) = &view.extras.command {
-        sections.push(Section::new(
-            "command",
-            "Command",
-            Body::Code(vec![Span::new("", command)]),
-        ));
+        let command = Body::Code(vec![Span::new("", command)]);
+        sections.push(Section::new("command", "Command", command));
     }
     sections.extend(history_charts(view, task));
     match &view.extras.log {
@@ -280,8 +267,8 @@ pub(super) fn detail(view: &View<'_>, framework: &str, id: &str) -> PageResult {
         None => {}
     }
     let history = task.statuses.iter().map(|status| status_line(view, status)).collect();
-    sections.push(Section::new("life", "Status history", Body::Feed(history)).wide("c5"));
-    sections.push(Section::new("about", "Details", Body::Pairs(details(view, task))).wide("c7"));
+    sections.push(Section::new("life", "Status history", Body::Feed(history)).width("c5"));
+    sections.push(Section::new("about", "Details", Body::Pairs(details(view, task))).width("c7"));
     PageContent::new(heading(view, task), sections).into()
 }
 
@@ -294,19 +281,17 @@ fn history_charts(view: &View<'_>, task: &Task) -> Vec<Section> {
     let titles = [("lately-cpus", "cpus in use"), ("lately-memory", "Memory in use")];
     let sections = titles.into_iter().zip(charts);
     let sections =
-        sections.filter_map(|((id, title), chart)| Some(Section::new(id, title, Body::Chart(chart?)).wide("c6")));
+        sections.filter_map(|((id, title), chart)| Some(Section::new(id, title, Body::Chart(chart?)).width("c6")));
     sections.collect()
 }
 
 fn heading(view: &View<'_>, task: &Task) -> Heading {
     let (icon, label) = state_labels::task(task.state);
     let (display_name, reason) = (name(&task.id), state_labels::reason(task));
-    let at = task
-        .update_time()
-        .map_or_else(String::new, |at| format!(" at {}", short_clock(at, view.now)));
-    let elapsed = task
-        .update_time()
-        .map_or_else(String::new, |at| format!(" for {}", duration(view.now - at)));
+    let (at, elapsed) = task.update_time().map_or_else(Default::default, |at| {
+        let (time, elapsed) = (short_clock(at, view.now), duration(view.now - at));
+        (format!(" at {time}"), format!(" for {elapsed}"))
+    });
     let title = match task.state {
         TaskState::TaskRunning => format!("{display_name} has been running{elapsed}"),
         TaskState::TaskStaging | TaskState::TaskStarting => format!("{display_name} is starting"),
@@ -329,16 +314,15 @@ fn heading(view: &View<'_>, task: &Task) -> Heading {
         };
         actions.extend(view.button("Kill…", &action));
     }
-    let breadcrumbs = match (workloads::of_task(view, task), task.framework) {
-        (Some(workload), _) => Link::new(name(&workload.name), links::workload(workload)),
-        (None, Some(at)) => Link::new(
-            name(&view.model.frameworks[at].name),
-            links::framework(&task.framework_id),
-        ),
-        (None, None) => Link::new(name(&task.framework_id), links::framework(&task.framework_id)),
+    let framework = task
+        .framework
+        .map_or(&task.framework_id, |at| &view.model.frameworks[at].name);
+    let owner = match workloads::of_task(view, task) {
+        Some(workload) => Link::new(name(&workload.name), links::workload(workload)),
+        None => Link::new(name(framework), links::framework(&task.framework_id)),
     };
     Heading {
-        breadcrumbs: vec![Link::new("Tasks", "/ui/tasks"), breadcrumbs],
+        breadcrumbs: vec![Link::new("Tasks", "/ui/tasks"), owner],
         icon: Some(icon),
         title,
         line: (task.refused_binds.as_ref()).map_or_else(String::new, |binds| format!("It {}.", plain(binds))),
@@ -382,24 +366,15 @@ fn stats(view: &View<'_>, task: &Task) -> Vec<Stat> {
         .find(|status| status.state == TaskState::TaskRunning)
         .and_then(|status| status.at);
     if let Some(started) = running_since {
-        let end = if task.state.is_terminal() {
-            task.update_time().unwrap_or(view.now)
-        } else {
-            view.now
-        };
-        let label = if task.state.is_terminal() {
-            "Ran for"
-        } else {
-            "Running for"
+        let (label, end) = match task.state.is_terminal() {
+            true => ("Ran for", task.update_time().unwrap_or(view.now)),
+            false => ("Running for", view.now),
         };
         stats.push(Stat::new(label, duration(end - started), ""));
     }
     if let Some(healthy) = task.statuses.iter().rev().find_map(|status| status.healthy) {
-        stats.push(Stat::new(
-            "Health check",
-            if healthy { "succeeds" } else { "fails" },
-            "",
-        ));
+        let result = if healthy { "succeeds" } else { "fails" };
+        stats.push(Stat::new("Health check", result, ""));
     }
     stats
 }
@@ -445,22 +420,18 @@ fn details(view: &View<'_>, task: &Task) -> Vec<(String, Cell)> {
         pair("Instance", Cell::named(&format!("all tasks of {instance}"), href));
     }
     if task.state == TaskState::TaskRunning && view.viewer.may_exec(view.model, task) {
-        pair(
-            "Shell",
-            Cell::Mono(format!("proffer exec -it {} -- sh", quoted(&task.id))),
-        );
+        let command = format!("proffer exec -it {} -- sh", quoted(&task.id));
+        pair("Shell", Cell::Mono(command));
     }
     if let Some(at) = task.framework {
+        let framework = &view.model.frameworks[at].name;
         pair(
             "Framework",
-            Cell::named(&view.model.frameworks[at].name, links::framework(&task.framework_id)),
+            Cell::named(framework, links::framework(&task.framework_id)),
         );
     }
     match task.agent {
-        Some(at) => pair(
-            "Agent",
-            Cell::named(&view.model.agents[at].host, links::agent(&task.agent_id)),
-        ),
+        Some(at) => pair("Agent", Cell::agent(Some(&view.model.agents[at]))),
         None => pair("Agent", Cell::Mono(plain(&task.agent_id))),
     }
     if !task.role.is_empty() {

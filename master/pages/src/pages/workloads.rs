@@ -1,19 +1,18 @@
 //! Helpers shared by the pages of workloads. A workload is a service, a job or another object whose status a
 //! scheduler publishes to the master.
 
-use super::{PageResult, View, not_found};
+use super::{PageContent, PageResult, View, not_found, with_empty_text};
 use crate::components::{Body, Cell, Filter, Heading, Link, Section, Table};
 use crate::links;
 use crate::model::{FrameworkState, SERVICE, Task, Workload, WorkloadMetric};
 use crate::pagination::{Column, Key, List};
-use crate::query::Query;
 use crate::state_labels::{self, Icon};
-use crate::text::{bytes, clock, count, duration, name, plain, pluralize};
+use crate::text::{bytes, count, duration, name, plain, pluralize};
 
 pub(super) type Col<'a> = Column<'a, &'a Workload>;
 
 /// Returns the leading columns of a workload table.
-pub(super) fn first_columns<'a>(title: &'static str) -> Vec<Col<'a>> {
+fn first_columns<'a>(title: &'static str) -> Vec<Col<'a>> {
     vec![
         // Worst first.
         Col::text(
@@ -22,17 +21,17 @@ pub(super) fn first_columns<'a>(title: &'static str) -> Vec<Col<'a>> {
             |workload| Key::Number(state_labels::condition(workload.condition) as i64),
             |workload| Cell::State(state_labels::condition(workload.condition), name(&workload.state)),
         ),
-        Col::text(
+        Col::link(
             "name",
             title,
-            |workload| Key::Text(&workload.name),
-            |workload| Cell::named(&workload.name, links::workload(workload)),
+            |workload| &workload.name,
+            |workload| links::workload(workload),
         ),
     ]
 }
 
 /// Returns the trailing columns of a workload table.
-pub(super) fn last_columns<'a>(view: &View<'a>) -> Vec<Col<'a>> {
+fn last_columns<'a>(view: &View<'a>) -> Vec<Col<'a>> {
     let now = view.now;
     vec![
         Col::role("role", |workload| &workload.role),
@@ -46,15 +45,18 @@ pub(super) fn metric<'a>(key: &'static str, title: &'static str) -> Col<'a> {
         key,
         title,
         move |workload| workload.number(key).into(),
-        move |workload| {
-            let metric = workload.metrics.iter().find(|metric| metric.name == key);
-            metric.map_or_else(Cell::none, |metric| Cell::Text(format_metric(metric)))
-        },
+        move |workload| formatted_metric(workload, key).map_or_else(Cell::none, Cell::Text),
     )
 }
 
+/// Formats the metric with this name, if the workload has it.
+pub(super) fn formatted_metric(workload: &Workload, name: &str) -> Option<String> {
+    let metric = workload.metrics.iter().find(|metric| metric.name == name);
+    metric.map(format_metric)
+}
+
 /// Formats a metric with its unit.
-pub(super) fn format_metric(metric: &WorkloadMetric) -> String {
+fn format_metric(metric: &WorkloadMetric) -> String {
     let rounded = metric.value.max(0.0) as u64;
     match metric.unit.as_str() {
         "" if metric.value.fract() == 0.0 => count(rounded),
@@ -71,29 +73,38 @@ pub(super) fn seconds(seconds: f64) -> String {
     duration((seconds * 1000.0).round() as i64)
 }
 
-/// Builds a workload table with a name filter.
-pub(super) fn table<'a>(columns: Vec<Col<'a>>, rows: Vec<&'a Workload>, query: &Query) -> Table {
-    let needle = query.get("q").unwrap_or_default().to_lowercase();
-    let matches_filter = |workload: &&Workload| workload.name.to_lowercase().contains(&needle);
+/// Builds the page that lists the workloads of a kind, with a name filter and the columns specific to that kind.
+pub(super) fn list<'a>(view: &View<'a>, kind: &'a str, specific: Vec<Col<'a>>, empty_text: &str) -> PageContent {
+    let (title, noun) = if kind == SERVICE {
+        ("Service", "service")
+    } else {
+        ("Job", "job")
+    };
+    let mut rows: Vec<&Workload> = view.model.workloads_of_kind(kind).collect();
+    let (heading, total) = (headline(&rows, noun), rows.len() as u64);
+    let needle = view.query.get("q").unwrap_or_default().to_lowercase();
+    rows.retain(|workload| workload.name.to_lowercase().contains(&needle));
+    let columns = [first_columns(title), specific, last_columns(view)];
     let list = List {
-        columns,
+        columns: columns.into_iter().flatten().collect(),
         id: |workload| (&workload.name, &workload.framework_id),
         order: "state",
     };
-    Table {
-        filter: Some(Filter::new(query, "Name")),
-        ..list.table(rows.into_iter().filter(matches_filter).collect(), query)
-    }
+    let table = Table {
+        filter: Some(Filter::new(view.query, "Name")),
+        ..list.table(rows, view.query)
+    };
+    let table = with_empty_text(table, total, &format!("{noun}s"), empty_text, view.query);
+    PageContent::table(heading, table)
 }
 
 /// Returns the heading of a workload list.
-pub(super) fn headline(workloads: &[&Workload], noun: &str) -> Heading {
+fn headline(workloads: &[&Workload], noun: &str) -> Heading {
     let unhealthy = workloads
         .iter()
         .filter(|workload| state_labels::condition(workload.condition) <= Icon::Warn);
     let title = match (workloads.len() as u64, unhealthy.count()) {
         (0, _) => format!("No {noun}s"),
-        (1, 0) => format!("1 {noun}"),
         (workloads, 0) => pluralize(workloads, noun),
         (workloads, 1) => format!("1 of {} needs attention", pluralize(workloads, noun)),
         (workloads, unhealthy) => format!("{unhealthy} of {} need attention", pluralize(workloads, noun)),
@@ -122,9 +133,7 @@ pub(super) fn find<'a>(
         Some(workload) => Err(Box::new(PageResult::Redirect(links::workload(workload)))),
         None => {
             let noun = if kind == SERVICE { "service" } else { "job" };
-            Err(Box::new(
-                not_found(format!("There is no {noun} {}", name(id)), Vec::new()).into(),
-            ))
+            Err(Box::new(not_found(format!("There is no {noun} {}", name(id))).into()))
         }
     }
 }
@@ -158,23 +167,13 @@ pub(super) fn heading(view: &View<'_>, workload: &Workload, breadcrumbs: Link, a
 
 /// Builds the details section.
 pub(super) fn details(view: &View<'_>, workload: &Workload) -> Section {
-    let pairs = vec![
-        (
-            "Framework".to_owned(),
-            Cell::named(&workload.framework, links::framework(&workload.framework_id)),
-        ),
-        (
-            "Role".to_owned(),
-            Cell::named(&workload.role, links::role(&workload.role)),
-        ),
-        (
-            "In this state since".to_owned(),
-            workload.since.map_or_else(Cell::none, |since| {
-                Cell::Time(clock(since, view.now), crate::text::timestamp(since))
-            }),
-        ),
+    let framework = Cell::named(&workload.framework, links::framework(&workload.framework_id));
+    let pairs = [
+        ("Framework", framework),
+        ("Role", Cell::named(&workload.role, links::role(&workload.role))),
+        ("In this state since", Cell::time(workload.since, view.now)),
     ];
-    Section::new("about", "Details", Body::Pairs(pairs))
+    Section::new("about", "Details", Body::pairs(pairs))
 }
 
 /// Builds the table of all workloads of a framework.
@@ -216,5 +215,5 @@ pub(super) fn of_framework<'a>(view: &View<'a>, framework_id: &'a str) -> Option
         order: "state",
     };
     let table = list.table(workloads, view.query);
-    Some(Section::new("runs", "Workloads", Body::Table(table)).note(number))
+    Some(Section::table("runs", "Workloads", table).note(number))
 }

@@ -231,7 +231,7 @@ async fn each_caller_sees_and_changes_only_what_its_permissions_allow() -> anyho
     for hidden in [
         download(&ledger),
         links::task(&framework, &ledger),
-        links::service(&framework, "ledger"),
+        links::workload_of_kind("service", &framework, "ledger"),
     ] {
         ensure!(annas.get(&hidden).await?.status == 404, "{hidden}");
     }
