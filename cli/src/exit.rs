@@ -27,7 +27,8 @@ impl FailureKind {
 }
 
 /// A failed command: a message and an exit code.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
 pub struct Failure {
     pub kind: FailureKind,
     /// What went wrong and, where it helps, what to do.
@@ -72,14 +73,6 @@ impl Failure {
         ExitCode::from(self.kind.code())
     }
 }
-
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)
-    }
-}
-
-impl std::error::Error for Failure {}
 
 impl From<std::io::Error> for Failure {
     fn from(error: std::io::Error) -> Self {

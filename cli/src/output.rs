@@ -67,33 +67,33 @@ pub(crate) fn yes_or_no(value: bool) -> &'static str {
 ///
 /// It is an enum so that it serializes with a tag, which [`resolve`] looks for.
 #[derive(Debug, Clone, Serialize)]
-pub(crate) enum Dual<T> {
+pub(crate) enum Formatted<T> {
     /// The typed value, and the string.
-    Dual(T, String),
+    Formatted(T, String),
 }
 
-impl<T> Dual<T> {
+impl<T> Formatted<T> {
     pub(crate) fn new(value: T, text: impl Into<String>) -> Self {
-        Self::Dual(value, text.into())
+        Self::Formatted(value, text.into())
     }
 }
 
 /// An absent value is null in the typed form, and empty in the string form.
-impl<T: fmt::Display> From<Option<T>> for Dual<Option<T>> {
+impl<T: fmt::Display> From<Option<T>> for Formatted<Option<T>> {
     fn from(value: Option<T>) -> Self {
         let text = value.as_ref().map(T::to_string).unwrap_or_default();
         Self::new(value, text)
     }
 }
 
-impl<T> fmt::Display for Dual<T> {
+impl<T> fmt::Display for Formatted<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self::Dual(_, text) = self;
+        let Self::Formatted(_, text) = self;
         f.write_str(text)
     }
 }
 
-pub(crate) type OptionalText = Dual<Option<String>>;
+pub(crate) type OptionalText = Formatted<Option<String>>;
 
 /// A string that is absent if it is empty.
 pub(crate) fn optional(text: impl Into<String>) -> OptionalText {
@@ -230,10 +230,10 @@ fn tree(format: Format, value: &impl Serialize) -> io::Result<Value> {
     Ok(resolve(tree, matches!(format, Format::Jsonl | Format::Yaml)))
 }
 
-/// Replaces each [`Dual`] with one of its forms, and each other enum variant with an object, as in JSON.
+/// Replaces each [`Formatted`] with one of its forms, and each other enum variant with an object, as in JSON.
 fn resolve(value: Value, is_typed: bool) -> Value {
     match value {
-        Value::Tagged(mut tagged) if tagged.tag == "Dual" => {
+        Value::Tagged(mut tagged) if tagged.tag == "Formatted" => {
             let form = &mut tagged.value[usize::from(!is_typed)];
             resolve(std::mem::take(form), is_typed)
         }

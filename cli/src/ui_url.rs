@@ -7,8 +7,8 @@ pub(crate) fn address(master: &str, code: Option<&str>) -> String {
     let Some(code) = code else {
         return format!("http://{master}/ui/");
     };
-    let host = master.rsplit_once(':').map_or(master, |(host, _)| host);
-    let address = host.trim_matches(['[', ']']).parse::<IpAddr>();
+    let host = crate::credentials::host(master);
+    let address = host.parse::<IpAddr>();
     let is_local = host == "localhost" || address.is_ok_and(|ip| ip.is_loopback() || ip.is_unspecified());
     // Use TLS for remote hosts, where the code could be intercepted.
     let scheme = if is_local { "http" } else { "https" };

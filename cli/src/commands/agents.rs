@@ -10,11 +10,11 @@ use proffer_sdk::operator::OperatorClient;
 pub(crate) use proffer_sdk::operator::agent_address as address;
 use serde::Serialize;
 
-use super::maintenance_guard::{is_ordered, names};
+use super::maintenance_guard::is_ordered;
 use super::resources::{self, Range, ResourcesField, Totals, TypedValue};
-use super::{ClusterArgs, OrFail, OutputArgs, print_list};
+use super::{ClusterArgs, OrFail, OutputArgs, describe_ambiguity, list_first, print_list};
 use crate::exit::{Failure, FailureKind};
-use crate::output::{Dual, OptionalText, columns, optional};
+use crate::output::{Formatted, OptionalText, columns, optional};
 use crate::times::format_time;
 
 #[derive(Debug, clap::Subcommand)]
@@ -64,7 +64,7 @@ struct AgentRow {
     version: OptionalText,
     /// The part of `total` that is reserved, by role.
     reserved: BTreeMap<String, Totals>,
-    attributes: BTreeMap<String, Dual<TypedValue>>,
+    attributes: BTreeMap<String, Formatted<TypedValue>>,
     /// Unix time in milliseconds.
     unreachable_since_ms: Option<i64>,
     /// The agent starts no tasks, because its disk is full.
@@ -128,26 +128,21 @@ async fn wait_until_drained(cluster: &ClusterArgs, operator: &mut OperatorClient
     // Only a hint, so an error is ignored.
     let tasks = operator.get_tasks().await.map(|tasks| tasks.tasks).unwrap_or_default();
     let members = tasks.iter().filter(|task| task.agent_id == *id && is_ordered(task));
-    if let Some(members) = names(members.map(|task| task.task_id.as_str())) {
+    if let Some(members) = list_first(members.map(|task| task.task_id.as_str())) {
         eprintln!("members stop one at a time, and `proffer why SERVICE` shows what they wait for: {members}");
     }
     loop {
         let agents = operator.get_agents().await.or_fail(cluster)?;
         let is_recovering = agents.recovered_agents.iter().any(|info| info.id.as_ref() == Some(id));
+        let interrupted = |event: &str| format!("agent {id} {event} before it was drained");
         match registered(&agents, id).map(|agent| agent.drain_info) {
             Some(Some(drain)) if drain.state() == DrainState::Drained => {
                 eprintln!("agent {id} is drained");
                 return Ok(());
             }
-            Some(None) => {
-                return Err(Failure::rejected(format!(
-                    "agent {id} was reactivated before it was drained"
-                )));
-            }
+            Some(None) => return Err(Failure::rejected(interrupted("was reactivated"))),
             None if unreachable(&agents).any(|info| info.id.as_ref() == Some(id)) => {
-                return Err(Failure::failed(format!(
-                    "agent {id} became unreachable before it was drained"
-                )));
+                return Err(Failure::failed(interrupted("became unreachable")));
             }
             None if !is_recovering => {
                 eprintln!("agent {id} is gone");
@@ -192,29 +187,24 @@ pub(crate) fn find_any(agents: &GetAgents, text: &str) -> Result<AgentId, Failur
 
 /// Resolves an id, id prefix or host name among `agents`.
 fn choose<'a>(agents: impl Iterator<Item = &'a AgentInfo>, text: &str) -> Result<AgentId, Failure> {
-    let all: Vec<&AgentInfo> = agents.collect();
-    let id_of = |info: &&AgentInfo| info.id.clone().unwrap_or_default();
-    let exact = all.iter().copied().find(|info| id_of(info).value == text);
-    let matching: Vec<&AgentInfo> = match exact {
-        Some(agent) => vec![agent],
-        None => {
-            let matching = |info: &&AgentInfo| info.hostname == text || id_of(info).value.starts_with(text);
-            all.into_iter().filter(matching).collect()
+    let mut matching = Vec::new();
+    for info in agents {
+        let id = info.id.clone().unwrap_or_default();
+        if id.value == text {
+            return Ok(id);
         }
-    };
+        if info.hostname == text || id.value.starts_with(text) {
+            matching.push(id);
+        }
+    }
     match &matching[..] {
-        [agent] => Ok(id_of(agent)),
+        [id] => Ok(id.clone()),
         [] => Err(Failure::not_found(format!(
             "no agent is named `{text}`; `proffer agents` lists them"
         ))),
         ambiguous => {
-            let ids: Vec<String> = ambiguous.iter().take(8).map(|info| id_of(info).value).collect();
-            let text = format!(
-                "`{text}` matches {} agents: {}; use an id",
-                ambiguous.len(),
-                ids.join(", ")
-            );
-            Err(Failure::usage(text))
+            let problem = describe_ambiguity(text, "agents", ambiguous.iter().map(AgentId::to_string));
+            Err(Failure::usage(format!("{problem}; use an id")))
         }
     }
 }
@@ -222,12 +212,8 @@ fn choose<'a>(agents: impl Iterator<Item = &'a AgentInfo>, text: &str) -> Result
 pub(crate) async fn list(cluster: &ClusterArgs, output: &OutputArgs) -> Result<(), Failure> {
     let mut operator = cluster.operator();
     let agents = operator.get_agents().await.or_fail(cluster)?;
-    let mut rows: Vec<AgentRow> = agents
-        .agents
-        .iter()
-        .chain(&agents.unreachable_agents)
-        .map(row)
-        .collect();
+    let listed = agents.agents.iter().chain(&agents.unreachable_agents);
+    let mut rows: Vec<AgentRow> = listed.map(row).collect();
     rows.extend(agents.recovered_agents.iter().map(|info| AgentRow {
         address: optional(""),
         ..row(&Agent {
@@ -271,13 +257,13 @@ fn row(agent: &Agent) -> AgentRow {
 }
 
 /// Converts attributes to typed values that display in the syntax of `--attributes`.
-fn attributes(attributes: &[Attribute]) -> BTreeMap<String, Dual<TypedValue>> {
+fn attributes(attributes: &[Attribute]) -> BTreeMap<String, Formatted<TypedValue>> {
     let value = |attribute: &Attribute| match (&attribute.text, &attribute.scalar, &attribute.set) {
-        (Some(text), ..) => Dual::new(TypedValue::Text(text.value.clone()), &text.value),
-        (_, Some(scalar), _) => Dual::new(TypedValue::Scalar(scalar.value), scalar.value.to_string()),
+        (Some(text), ..) => Formatted::new(TypedValue::Text(text.value.clone()), &text.value),
+        (_, Some(scalar), _) => Formatted::new(TypedValue::Scalar(scalar.value), scalar.value.to_string()),
         (.., Some(set)) => {
             let text = format!("{{{}}}", set.item.join(","));
-            Dual::new(TypedValue::Set(set.item.iter().cloned().collect()), text)
+            Formatted::new(TypedValue::Set(set.item.iter().cloned().collect()), text)
         }
         _ => {
             let ranges = attribute.ranges.iter().flat_map(|ranges| &ranges.range);
@@ -285,7 +271,7 @@ fn attributes(attributes: &[Attribute]) -> BTreeMap<String, Dual<TypedValue>> {
             let (ranges, texts): (Vec<Range>, Vec<String>) = ranges
                 .map(|(begin, end)| (Range { begin, end }, format!("{begin}-{end}")))
                 .unzip();
-            Dual::new(TypedValue::Ranges(ranges), format!("[{}]", texts.join(",")))
+            Formatted::new(TypedValue::Ranges(ranges), format!("[{}]", texts.join(",")))
         }
     };
     let pairs = attributes

@@ -9,11 +9,10 @@ use proffer_units::unix_time;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::ClusterArgs;
 use super::session::stdio::{self, BROKEN_PIPE_CODE};
 use super::session::{self, TargetArgs, agent_failure};
 use super::terminal::{self, RawTerminal};
-use crate::commands::name_and_value;
+use super::{ClusterArgs, name_and_value};
 use crate::exit::Failure;
 use crate::platform;
 

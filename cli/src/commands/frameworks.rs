@@ -9,7 +9,7 @@ use proffer_proto::v1::{FrameworkId, FrameworkInfo};
 use serde::Serialize;
 
 use super::resources::{self, ResourcesField};
-use super::{ClusterArgs, OrFail, OutputArgs, all_tasks, is_active, print_list, warn_incomplete};
+use super::{ClusterArgs, OrFail, OutputArgs, all_tasks, describe_ambiguity, is_active, print_list, warn_incomplete};
 use crate::exit::Failure;
 use crate::output::{self, columns};
 
@@ -104,13 +104,8 @@ pub(crate) fn find(frameworks: &GetFrameworks, text: &str) -> Result<Option<Fram
         [] => Ok(None),
         [id] => Ok(Some(id.clone())),
         ambiguous => {
-            let ids: Vec<&str> = ambiguous.iter().take(8).map(|id| id.value.as_str()).collect();
-            let text = format!(
-                "`{text}` matches {} frameworks: {}; use an id",
-                ambiguous.len(),
-                ids.join(", ")
-            );
-            Err(Failure::usage(text))
+            let problem = describe_ambiguity(text, "frameworks", ambiguous.iter().map(FrameworkId::to_string));
+            Err(Failure::usage(format!("{problem}; use an id")))
         }
     }
 }
@@ -118,19 +113,9 @@ pub(crate) fn find(frameworks: &GetFrameworks, text: &str) -> Result<Option<Fram
 pub(crate) async fn list(cluster: &ClusterArgs, output: &OutputArgs, all: bool) -> Result<(), Failure> {
     let mut operator = cluster.operator();
     let frameworks = operator.get_frameworks().await.or_fail(cluster)?;
-    let mut rows: Vec<FrameworkRow> = frameworks
-        .frameworks
-        .iter()
-        .map(|framework| row(framework, false))
-        .collect();
-    if all {
-        rows.extend(
-            frameworks
-                .completed_frameworks
-                .iter()
-                .map(|framework| row(framework, true)),
-        );
-    }
+    let current = frameworks.frameworks.iter().map(|framework| row(framework, false));
+    let completed = frameworks.completed_frameworks.iter().filter(|_| all);
+    let rows: Vec<FrameworkRow> = current.chain(completed.map(|framework| row(framework, true))).collect();
     print_list(output, &rows, &operator)
 }
 

@@ -42,22 +42,11 @@ pub(crate) async fn login(selection: &ClusterSelection) -> Result<(), Failure> {
     let until = identity
         .ends_ms
         .map(|expiry_ms| format!(" until {}", format_timestamp(expiry_ms / 1000)));
+    let (user, until) = (identity.name(), until.unwrap_or_default());
     let file = credentials::file().unwrap_or_default();
-    let lines = [
-        format!(
-            "logged in as {}{}; the token is in {}",
-            identity.name(),
-            until.unwrap_or_default(),
-            file.display()
-        ),
-        format!(
-            "permissions of {}: {}",
-            identity.name(),
-            access::grants::show(&identity.grants)
-        ),
-        format!("the current context is `{name}`, with the masters {addresses}"),
-    ];
-    eprintln!("{}", lines.join("\n"));
+    eprintln!("logged in as {user}{until}; the token is in {}", file.display());
+    eprintln!("permissions of {user}: {}", access::grants::show(&identity.grants));
+    eprintln!("the current context is `{name}`, with the masters {addresses}");
     if administrators::find(&[DEFAULT_MASTER.to_owned()]).is_some() {
         eprintln!("`proffer context use {LOCAL}` switches back to the administrator of the master on this machine");
     }
@@ -102,15 +91,13 @@ fn read() -> Result<String, Failure> {
 
 /// Deletes the token of a context. The context keeps its masters for the next login.
 pub(crate) fn logout(selection: &ClusterSelection) -> Result<(), Failure> {
-    let Some(name) = selection
-        .stored(&Contexts::load()?)?
-        .map(|context| context.name.clone())
-    else {
+    let contexts = Contexts::load()?;
+    let Some(Context { name, .. }) = selection.stored(&contexts)? else {
         let text = "not logged in to that cluster; `proffer context ls` lists the contexts";
         return Err(Failure::not_found(text));
     };
     Contexts::update(|contexts| {
-        let context = contexts.get_mut(&name)?;
+        let context = contexts.get_mut(name)?;
         (context.token, context.expires) = (None, None);
         Ok(())
     })?;

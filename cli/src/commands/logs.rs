@@ -93,16 +93,9 @@ impl From<Failure> for CopyError {
 
 /// Returns true if the task's sandbox is nested in that of a pod.
 fn is_in_pod(task: &Task) -> bool {
-    let mut statuses = task
-        .statuses
-        .iter()
-        .filter_map(|status| status.container_status.as_ref());
-    statuses.any(|status| {
-        status
-            .container_id
-            .as_ref()
-            .is_some_and(|container| container.parent.is_some())
-    })
+    let statuses = task.statuses.iter().flat_map(|status| &status.container_status);
+    let mut containers = statuses.flat_map(|status| &status.container_id);
+    containers.any(|container| container.parent.is_some())
 }
 
 pub(crate) async fn run(cluster: &ClusterArgs, args: &LogsArgs) -> Result<(), Failure> {

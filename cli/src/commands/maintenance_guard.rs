@@ -7,11 +7,8 @@ use proffer_proto::v1::master::response::GetAgents;
 use proffer_proto::v1::master::response::get_agents::Agent;
 use proffer_proto::v1::{AgentInfo, MachineId, Task};
 
-use super::{ClusterArgs, OrFail, all_tasks, is_active};
+use super::{ClusterArgs, OrFail, all_tasks, is_active, list_first};
 use crate::exit::Failure;
-
-/// Maximum number of tasks or volumes that a message names.
-const NAMES_MAX: usize = 5;
 
 /// Fails if taking the machines down would kill members of a service or lose persistent volumes.
 pub(super) async fn check(cluster: &ClusterArgs, machines: &[MachineId]) -> Result<(), Failure> {
@@ -51,10 +48,10 @@ fn risks(machines: &[MachineId], listed: &GetAgents, tasks: &[Task]) -> Vec<Stri
         let members = tasks
             .iter()
             .filter(|task| Some(&task.agent_id) == id && is_ordered(task));
-        if let Some(names) = names(members.map(|task| task.task_id.as_str())) {
+        if let Some(names) = list_first(members.map(|task| task.task_id.as_str())) {
             risks.push(format!("{host} runs members that must stop one at a time: {names}"));
         }
-        if let Some(names) = names(volumes(agent)) {
+        if let Some(names) = list_first(volumes(agent)) {
             risks.push(format!("{host} has persistent volumes that would be lost: {names}"));
         }
     }
@@ -85,15 +82,6 @@ fn volumes(agent: &Agent) -> impl Iterator<Item = &str> {
         .iter()
         .filter_map(|resource| resource.disk.as_ref());
     disks.filter_map(|disk| Some(disk.persistence.as_ref()?.id.as_str()))
-}
-
-/// Lists the first names; `None` if there are none.
-pub(super) fn names<'a>(mut all: impl Iterator<Item = &'a str>) -> Option<String> {
-    let first = all.by_ref().take(NAMES_MAX).collect::<Vec<_>>().join(", ");
-    match all.count() {
-        0 => (!first.is_empty()).then_some(first),
-        more => Some(format!("{first} and {more} more")),
-    }
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use proffer_proto::masters::{Master, MastersList, master::Role};
 use proffer_sdk::operator::GroupClient;
 use serde::Serialize;
 
-use super::{ClusterArgs, ListArgs, OutputArgs};
+use super::{ClusterArgs, ListArgs, OrFail, OutputArgs};
 use crate::cluster_selection::AddressRefresh;
 use crate::exit::Failure;
 use crate::output::{self, columns, or_dash, yes_or_no};
@@ -148,7 +148,7 @@ pub(crate) async fn run(command: MastersCommand) -> Result<(), Failure> {
             (change.cluster, change.output, transferred)
         }
     };
-    let list = result.map_err(|error| cluster.group_failure(error))?;
+    let list = result.or_fail(&cluster)?;
     AddressRefresh::now().await;
     if list.leader.is_none() {
         eprintln!("no master leads at the moment; this list is from a follower");

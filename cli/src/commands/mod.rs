@@ -56,6 +56,7 @@ use clap::error::ErrorKind;
 use proffer_proto::access::Me;
 use proffer_proto::v1::{Resource, Task, TaskState, master};
 use proffer_sdk::operator::{AccessClient, GroupClient, GroupError, OperatorClient};
+use proffer_sdk::state::{State, StateError};
 use proffer_sdk::{CallError, Masters};
 
 use crate::cluster_selection::ClusterSelection;
@@ -193,6 +194,14 @@ impl ClusterArgs {
         GroupClient::new(self.master.clone()).timeout(Duration::from_secs(self.timeout))
     }
 
+    pub(crate) fn state(&self, namespace: impl Into<String>) -> State {
+        State::of(self.master.clone(), namespace.into()).timeout(Duration::from_secs(self.timeout))
+    }
+
+    pub(crate) fn has_credential(&self) -> bool {
+        matches!(self.master.credential(), Ok(Some(_)))
+    }
+
     /// The caller's name and permissions.
     pub(crate) async fn whoami(&self) -> Result<Me, Failure> {
         self.access().whoami().await.or_fail(self)
@@ -237,15 +246,6 @@ impl ClusterArgs {
         }
     }
 
-    /// Converts the error of a membership call to a failure.
-    pub(crate) fn group_failure(&self, error: GroupError) -> Failure {
-        match error {
-            GroupError::Rejected(text) | GroupError::Refused(text) => Failure::rejected(text),
-            GroupError::Unavailable(text) => self.unreachable(text),
-            uncertain @ GroupError::Uncertain(_) => Failure::failed(format!("{uncertain}; see `proffer masters ls`")),
-        }
-    }
-
     /// Builds the failure for when no leading master of the credential's cluster responded.
     pub(crate) fn unreachable(&self, cause: impl std::fmt::Display) -> Failure {
         if self.master.have_key_mismatch() {
@@ -273,6 +273,26 @@ pub(crate) trait OrFail<T> {
 impl<T> OrFail<T> for Result<T, CallError> {
     fn or_fail(self, cluster: &ClusterArgs) -> Result<T, Failure> {
         self.map_err(|error| cluster.failure(error))
+    }
+}
+
+impl<T> OrFail<T> for Result<T, GroupError> {
+    fn or_fail(self, cluster: &ClusterArgs) -> Result<T, Failure> {
+        self.map_err(|error| match error {
+            GroupError::Rejected(text) | GroupError::Refused(text) => Failure::rejected(text),
+            GroupError::Unavailable(text) => cluster.unreachable(text),
+            GroupError::Uncertain(_) => Failure::failed(format!("{error}; see `proffer masters ls`")),
+        })
+    }
+}
+
+impl<T> OrFail<T> for Result<T, StateError> {
+    fn or_fail(self, cluster: &ClusterArgs) -> Result<T, Failure> {
+        self.map_err(|error| match error {
+            StateError::Unavailable(text) => cluster.unreachable(text),
+            StateError::Unknown(_) => Failure::failed(error),
+            _ => Failure::rejected(error),
+        })
     }
 }
 
@@ -316,11 +336,6 @@ pub(crate) fn executor_id(task: &Task) -> &str {
     task.executor_id.as_ref().map_or(&task.task_id.value, |id| &id.value)
 }
 
-/// Formats resources for display.
-pub(crate) fn show(resources: &[Resource]) -> String {
-    resources::field(resources).to_string()
-}
-
 /// Returns the state without its prefix: `RUNNING` for `TASK_RUNNING`.
 pub(crate) fn state_name(state: TaskState) -> &'static str {
     state.as_str_name().trim_start_matches("TASK_")
@@ -344,17 +359,11 @@ pub(crate) fn all_tasks(tasks: master::response::GetTasks) -> Vec<Task> {
 /// Finds a task by its id or a unique prefix, preferring active tasks.
 pub(crate) fn find_task(tasks: &[Task], text: &str, framework: Option<&str>) -> Result<Task, Failure> {
     let in_framework = |task: &&Task| framework.is_none_or(|id| task.framework_id.value == id);
-    let exact: Vec<&Task> = tasks
-        .iter()
-        .filter(in_framework)
-        .filter(|task| task.task_id.value == text)
-        .collect();
-    let by_prefix: Vec<&Task> = tasks
-        .iter()
-        .filter(in_framework)
-        .filter(|task| task.task_id.value.starts_with(text))
-        .collect();
-    let found = if exact.is_empty() { by_prefix } else { exact };
+    let mut found: Vec<&Task> = tasks.iter().filter(in_framework).collect();
+    found.retain(|task| task.task_id.value.starts_with(text));
+    if found.iter().any(|task| task.task_id.value == text) {
+        found.retain(|task| task.task_id.value == text);
+    }
     let active: Vec<&Task> = found.iter().copied().filter(|task| is_active(task)).collect();
     match (&found[..], &active[..]) {
         ([], _) => Err(Failure::not_found(format!(
@@ -362,18 +371,27 @@ pub(crate) fn find_task(tasks: &[Task], text: &str, framework: Option<&str>) -> 
         ))),
         ([only], _) | (_, [only]) => Ok((*only).clone()),
         (ambiguous, _) => {
-            let names: Vec<String> = ambiguous
-                .iter()
-                .take(8)
-                .map(|task| format!("{} (framework {})", task.task_id, task.framework_id))
-                .collect();
-            let text = format!(
-                "`{text}` matches {} tasks: {}; add --framework or more of the id",
-                ambiguous.len(),
-                names.join(", ")
-            );
-            Err(Failure::not_found(text))
+            let describe = |task: &&Task| format!("{} (framework {})", task.task_id, task.framework_id);
+            let problem = describe_ambiguity(text, "tasks", ambiguous.iter().map(describe));
+            Err(Failure::not_found(format!(
+                "{problem}; add --framework or more of the id"
+            )))
         }
+    }
+}
+
+/// Returns the message for a name or id prefix that matches several objects. It lists the first eight.
+fn describe_ambiguity(text: &str, objects: &str, matches: impl ExactSizeIterator<Item = String>) -> String {
+    let (count, first) = (matches.len(), Vec::from_iter(matches.take(8)));
+    format!("`{text}` matches {count} {objects}: {}", first.join(", "))
+}
+
+/// Lists the first five names, and counts the others. Returns `None` if there are none.
+fn list_first<'a>(mut names: impl Iterator<Item = &'a str>) -> Option<String> {
+    let first = names.by_ref().take(5).collect::<Vec<_>>().join(", ");
+    match names.count() {
+        0 => (!first.is_empty()).then_some(first),
+        more => Some(format!("{first} and {more} more")),
     }
 }
 

@@ -31,16 +31,11 @@ columns!(row: OfferRow {
 pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs) -> Result<(), Failure> {
     let mut operator = cluster.operator();
     let frameworks = operator.get_frameworks().await.or_fail(cluster)?;
-    let rows: Vec<OfferRow> = frameworks
-        .frameworks
-        .iter()
-        .flat_map(|framework| {
-            framework
-                .offers
-                .iter()
-                .map(|offer| row(offer, &framework.framework_info.name))
-        })
-        .collect();
+    let mut rows = Vec::new();
+    for framework in &frameworks.frameworks {
+        let name = &framework.framework_info.name;
+        rows.extend(framework.offers.iter().map(|offer| row(offer, name)));
+    }
     print_list(output, &rows, &operator)
 }
 

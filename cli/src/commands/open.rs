@@ -4,8 +4,7 @@ use std::process::{Command, Stdio};
 
 use proffer_sdk::CallError;
 
-use super::ClusterArgs;
-use crate::commands::OrFail;
+use super::{ClusterArgs, OrFail};
 use crate::exit::Failure;
 use crate::{output, platform, ui_url};
 

@@ -16,17 +16,14 @@ pub(super) async fn role(cluster: &ClusterArgs, chosen: Option<&str>) -> Result<
     if let Some(role) = chosen {
         return Ok(role.to_owned());
     }
-    if !has_credential(cluster) {
+    if !cluster.has_credential() {
         return Ok(roles::ANY.to_owned());
     }
     let identity = cluster.whoami().await?;
     let granted: Vec<&str> = identity.grants.roles(Right::Run).collect();
     if granted.len() > 1 && !identity.grants.may(Right::Run, roles::ANY) {
-        let text = format!(
-            "{} has the roles {}; choose one with --role",
-            identity.name(),
-            granted.join(", ")
-        );
+        let (name, roles) = (identity.name(), granted.join(", "));
+        let text = format!("{name} has the roles {roles}; choose one with --role");
         return Err(Failure::usage(text));
     }
     Ok(identity.grants.only_role().unwrap_or(roles::ANY).to_owned())
@@ -34,7 +31,7 @@ pub(super) async fn role(cluster: &ClusterArgs, chosen: Option<&str>) -> Result<
 
 pub(super) fn framework(cluster: &ClusterArgs, name: &str, role: &str, user: Option<&str>) -> Framework {
     let framework = Framework::new(name).role(role);
-    let default = match (has_credential(cluster), platform::is_root()) {
+    let default = match (cluster.has_credential(), platform::is_root()) {
         // The master fills in the Unix user of the credential.
         (true, _) => Some(""),
         (false, true) => Some(UNPRIVILEGED_USER),
@@ -44,8 +41,4 @@ pub(super) fn framework(cluster: &ClusterArgs, name: &str, role: &str, user: Opt
         Some(user) => framework.user(user),
         None => framework,
     }
-}
-
-fn has_credential(cluster: &ClusterArgs) -> bool {
-    matches!(cluster.master.credential(), Ok(Some(_)))
 }

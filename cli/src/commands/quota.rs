@@ -264,17 +264,13 @@ async fn update(cluster: &ClusterArgs, change: &ChangeArgs, configs: Vec<QuotaCo
     };
     let rows: Vec<ViolationRow> = violations.iter().map(row).collect();
     output::print(change.output.output, &rows)?;
-    match violations.iter().filter(|violation| !violation.forcible).count() {
-        _ if violations.is_empty() => Ok(()),
-        0 => Err(Failure::rejected(format!(
-            "the quota has {} violations; --force sets it anyway",
-            violations.len()
-        ))),
-        _ => Err(Failure::rejected(format!(
-            "the quota has {} violations, and --force cannot override all of them",
-            violations.len()
-        ))),
-    }
+    let advice = match violations.iter().all(|violation| violation.forcible) {
+        _ if violations.is_empty() => return Ok(()),
+        true => "; --force sets it anyway",
+        false => ", and --force cannot override all of them",
+    };
+    let count = violations.len();
+    Err(Failure::rejected(format!("the quota has {count} violations{advice}")))
 }
 
 #[cfg(test)]

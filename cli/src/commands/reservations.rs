@@ -4,9 +4,7 @@ use proffer_proto::resources::{Key, Reservation, Resources};
 use proffer_proto::v1::master::call::{ReserveResources, Type, UnreserveResources};
 use proffer_proto::v1::master::{Call, response::get_agents::Agent};
 
-use super::ClusterArgs;
-use super::agents;
-use crate::commands::OrFail;
+use super::{ClusterArgs, OrFail, agents};
 use crate::exit::Failure;
 
 /// Arguments of `proffer reserve`.
@@ -115,11 +113,8 @@ pub(super) fn reserved(agent: Option<&Agent>, role: &str, id: Option<&str>) -> R
 fn match_reservations(reserved: &Resources, wanted: &Resources) -> Result<Resources, Failure> {
     let mut matched = Resources::new();
     for entry in wanted {
-        let keys: Vec<&Key> = reserved
-            .iter()
-            .filter(|candidate| candidate.name() == entry.name())
-            .map(|candidate| candidate.key())
-            .collect();
+        let same_name = reserved.iter().filter(|candidate| candidate.name() == entry.name());
+        let keys: Vec<&Key> = same_name.map(|candidate| candidate.key()).collect();
         let [key] = keys[..] else {
             let problem = if keys.is_empty() {
                 "no reservation"
@@ -136,7 +131,7 @@ fn match_reservations(reserved: &Resources, wanted: &Resources) -> Result<Resour
 }
 
 pub(super) fn parse(text: &str) -> Result<Resources, Failure> {
-    Resources::parse(text).map_err(|rejection| Failure::usage(rejection.to_string()))
+    Resources::parse(text).map_err(Failure::usage)
 }
 
 #[cfg(test)]

@@ -6,11 +6,11 @@ use proffer_proto::resources::{Quantity, Resources};
 use proffer_proto::v1::Resource;
 use serde::Serialize;
 
-use crate::output::Dual;
+use crate::output::Formatted;
 
 /// An output field for resources. JSON Lines and YAML get a map by resource name; tables and JSON get a string such as
 /// `cpus:4;ports:[31000-32000]`.
-pub(super) type ResourcesField = Dual<Totals>;
+pub(super) type ResourcesField = Formatted<Totals>;
 
 /// Resources by name, summed over reservations.
 pub(super) type Totals = BTreeMap<String, TypedValue>;
@@ -34,8 +34,8 @@ pub(super) struct Range {
 
 pub(super) fn field(resources: &[Resource]) -> ResourcesField {
     match Resources::from_wire(resources).map(Resources::unallocate) {
-        Ok(resources) => Dual::new(totals(&resources), resources.to_string()),
-        Err(rejection) => Dual::new(Totals::new(), format!("unreadable: {rejection}")),
+        Ok(resources) => Formatted::new(totals(&resources), resources.to_string()),
+        Err(rejection) => Formatted::new(Totals::new(), format!("unreadable: {rejection}")),
     }
 }
 
@@ -43,11 +43,8 @@ pub(super) fn field(resources: &[Resource]) -> ResourcesField {
 pub(super) fn reserved(resources: &[Resource]) -> BTreeMap<String, Totals> {
     let all = Resources::from_wire(resources).unwrap_or_default();
     let roles: BTreeSet<&str> = all.iter().filter_map(|entry| entry.key().reservation_role()).collect();
-    let role_totals = |role| totals(&all.filter(|entry| entry.key().reservation_role() == Some(role)));
-    roles
-        .into_iter()
-        .map(|role| (role.to_owned(), role_totals(role)))
-        .collect()
+    let role_totals = |role: &str| (role.to_owned(), totals(&all.reserved_for(role)));
+    roles.into_iter().map(role_totals).collect()
 }
 
 fn totals(resources: &Resources) -> Totals {

@@ -1,8 +1,6 @@
 //! `proffer roles`: lists roles with their weights, quotas and resources.
 
-use std::collections::BTreeMap;
-
-use proffer_proto::v1::quota::QuotaConfig;
+use proffer_proto::v1::Role;
 use serde::Serialize;
 
 use super::quota::{Amounts, amounts_of, show_amounts};
@@ -35,24 +33,17 @@ pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs) -> Result<()
     let mut operator = cluster.operator();
     let roles = operator.get_roles().await.or_fail(cluster)?;
     let status = operator.get_quota().await.or_fail(cluster)?;
-    let quotas: BTreeMap<&str, &QuotaConfig> = status
-        .configs
-        .iter()
-        .map(|config| (config.role.as_str(), config))
-        .collect();
-    let rows: Vec<RoleRow> = roles
-        .iter()
-        .map(|role| {
-            let quota = quotas.get(role.name.as_str());
-            RoleRow {
-                role: role.name.clone(),
-                weight: role.weight,
-                frameworks: role.frameworks.iter().map(|id| id.value.clone()).collect(),
-                resources: resources::field(&role.resources),
-                guarantees: quota.map(|quota| amounts_of(&quota.guarantees)).unwrap_or_default(),
-                limits: quota.map(|quota| amounts_of(&quota.limits)).unwrap_or_default(),
-            }
-        })
-        .collect();
+    let row = |role: &Role| {
+        let quota = status.configs.iter().find(|config| config.role == role.name);
+        RoleRow {
+            role: role.name.clone(),
+            weight: role.weight,
+            frameworks: role.frameworks.iter().map(|id| id.value.clone()).collect(),
+            resources: resources::field(&role.resources),
+            guarantees: quota.map(|quota| amounts_of(&quota.guarantees)).unwrap_or_default(),
+            limits: quota.map(|quota| amounts_of(&quota.limits)).unwrap_or_default(),
+        }
+    };
+    let rows: Vec<RoleRow> = roles.iter().map(row).collect();
     print_list(output, &rows, &operator)
 }

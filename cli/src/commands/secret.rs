@@ -6,8 +6,7 @@ use proffer_proto::secrets::{BYTES_MAX, NAMESPACE};
 use proffer_sdk::state::Key;
 use serde::Serialize;
 
-use super::state::{failure, state};
-use super::{ClusterArgs, ListArgs};
+use super::{ClusterArgs, ListArgs, OrFail};
 use crate::exit::Failure;
 use crate::output::{self, columns};
 
@@ -45,14 +44,13 @@ columns!(row: SecretRow {
 pub(crate) async fn run(command: SecretCommand) -> Result<(), Failure> {
     match command {
         SecretCommand::Put { cluster, name } => {
-            let put = state(&cluster, NAMESPACE.to_owned()).put(name.as_str(), read()?).await;
-            let version = put.map_err(failure(&cluster))?;
+            let put = cluster.state(NAMESPACE).put(name.as_str(), read()?).await;
+            let version = put.or_fail(&cluster)?;
             eprintln!("{name} is stored as version {version}");
             Ok(())
         }
         SecretCommand::Ls(ListArgs { cluster, output }) => {
-            let keys = state(&cluster, NAMESPACE.to_owned()).keys("").await;
-            let keys = keys.map_err(failure(&cluster))?;
+            let keys = cluster.state(NAMESPACE).keys("").await.or_fail(&cluster)?;
             let row = |key: Key| SecretRow {
                 name: key.name,
                 version: key.version,
@@ -61,13 +59,12 @@ pub(crate) async fn run(command: SecretCommand) -> Result<(), Failure> {
             Ok(output::print(output.output, &rows)?)
         }
         SecretCommand::Rm { cluster, name } => {
-            let secrets = state(&cluster, NAMESPACE.to_owned());
-            let existing = secrets.get(name.as_str()).await.map_err(failure(&cluster))?;
+            let secrets = cluster.state(NAMESPACE);
+            let existing = secrets.get(name.as_str()).await.or_fail(&cluster)?;
             if existing.is_none() {
                 return Err(Failure::not_found(format!("there is no secret `{name}`")));
             }
-            let removed = secrets.delete(name).await;
-            removed.map_err(failure(&cluster))
+            secrets.delete(name).await.or_fail(&cluster)
         }
     }
 }

@@ -1,12 +1,11 @@
 //! `proffer state`: reads and writes the replicated state of frameworks.
 
 use std::io::{self, IsTerminal as _, Read};
-use std::time::Duration;
 
-use proffer_sdk::state::{Change, Entry, Key, Outcome, State, StateError};
+use proffer_sdk::state::{Change, Entry, Key, Outcome};
 use serde::Serialize;
 
-use super::{ClusterArgs, OutputArgs};
+use super::{ClusterArgs, OrFail, OutputArgs};
 use crate::exit::Failure;
 use crate::output::{self, Format, columns};
 
@@ -139,12 +138,12 @@ pub(crate) async fn run(command: StateCommand) -> Result<(), Failure> {
             namespace,
             prefix,
         } => {
-            let keys = state(&cluster, namespace).keys(prefix).await;
+            let keys = cluster.state(namespace).keys(prefix).await;
             let row = |key: Key| KeyRow {
                 key: key.name,
                 version: key.version,
             };
-            let rows: Vec<KeyRow> = keys.map_err(failure(&cluster))?.into_iter().map(row).collect();
+            let rows: Vec<KeyRow> = keys.or_fail(&cluster)?.into_iter().map(row).collect();
             Ok(output::print(output.output, &rows)?)
         }
         StateCommand::Get {
@@ -153,8 +152,8 @@ pub(crate) async fn run(command: StateCommand) -> Result<(), Failure> {
             namespace,
             key,
         } => {
-            let entry = state(&cluster, namespace).get(key.as_str()).await;
-            let entry = entry.map_err(failure(&cluster))?;
+            let entry = cluster.state(namespace).get(key.as_str()).await;
+            let entry = entry.or_fail(&cluster)?;
             let entry = entry.ok_or_else(|| Failure::not_found(format!("there is no key `{key}`")))?;
             match output.output {
                 Format::Table if io::stdout().is_terminal() => {
@@ -176,16 +175,12 @@ pub(crate) async fn run(command: StateCommand) -> Result<(), Failure> {
                 "-" => read_input()?,
                 _ => value.into_bytes(),
             };
-            let state = state(&cluster, namespace);
-            let version = match condition.expect {
-                None => state.put(key, value).await.map_err(failure(&cluster))?,
-                Some(version) => written_version(
-                    state
-                        .compare_and_set(key, version, value)
-                        .await
-                        .map_err(failure(&cluster))?,
-                )?,
+            let state = cluster.state(namespace);
+            let outcome = match condition.expect {
+                None => state.put(key, value).await.map(|version| Outcome::Done { version }),
+                Some(version) => state.compare_and_set(key, version, value).await,
             };
+            let version = written_version(outcome.or_fail(&cluster)?)?;
             eprintln!("written as version {version}");
             Ok(())
         }
@@ -195,17 +190,11 @@ pub(crate) async fn run(command: StateCommand) -> Result<(), Failure> {
             key,
             condition,
         } => {
-            let state = state(&cluster, namespace);
-            match condition.expect {
-                None => state.delete(key).await.map_err(failure(&cluster)),
-                Some(version) => written_version(
-                    state
-                        .compare_and_delete(key, version)
-                        .await
-                        .map_err(failure(&cluster))?,
-                )
-                .map(drop),
-            }
+            let state = cluster.state(namespace);
+            let Some(version) = condition.expect else {
+                return state.delete(key).await.or_fail(&cluster);
+            };
+            written_version(state.compare_and_delete(key, version).await.or_fail(&cluster)?).map(drop)
         }
         StateCommand::Watch {
             cluster,
@@ -217,16 +206,16 @@ pub(crate) async fn run(command: StateCommand) -> Result<(), Failure> {
 }
 
 async fn watch(cluster: &ClusterArgs, output: &OutputArgs, namespace: String, prefix: String) -> Result<(), Failure> {
-    let mut watch = state(cluster, namespace).watch(prefix);
+    let mut watch = cluster.state(namespace).watch(prefix);
     loop {
-        let object = match watch.next().await.map_err(failure(cluster))? {
+        let object = match watch.next().await.or_fail(cluster)? {
             Change::Put(entry) => EntryObject::from_entry(entry),
             Change::Deleted { key, version } => EntryObject::deleted(key, version),
             Change::Current => continue,
         };
         let is_open = match output.output {
             Format::Table => {
-                let version = object.version.map_or("-".to_owned(), |version| version.to_string());
+                let version = output::or_dash(object.version);
                 let value = match &object {
                     EntryObject { deleted: true, .. } => "(deleted)",
                     EntryObject { value: Some(text), .. } => text,
@@ -242,10 +231,6 @@ async fn watch(cluster: &ClusterArgs, output: &OutputArgs, namespace: String, pr
     }
 }
 
-pub(super) fn state(cluster: &ClusterArgs, namespace: String) -> State {
-    State::of(cluster.master.clone(), namespace).timeout(Duration::from_secs(cluster.timeout))
-}
-
 /// Returns the new version, or a failure for a conflict or an unknown outcome.
 fn written_version(outcome: Outcome) -> Result<u64, Failure> {
     let describe_current = |present: Option<Entry>| match present {
@@ -256,20 +241,10 @@ fn written_version(outcome: Outcome) -> Result<u64, Failure> {
         Outcome::Done { version } => Ok(version),
         Outcome::Conflict { present } => Err(Failure::rejected(describe_current(present))),
         Outcome::Unknown { present } => {
-            let text = format!(
-                "the response was lost, so the change may have been applied; {} now",
-                describe_current(present)
-            );
+            let current = describe_current(present);
+            let text = format!("the response was lost, so the change may have been applied; {current} now");
             Err(Failure::failed(text))
         }
-    }
-}
-
-pub(super) fn failure(cluster: &ClusterArgs) -> impl Fn(StateError) -> Failure {
-    |error| match error {
-        StateError::Unavailable(text) => cluster.unreachable(text),
-        unknown @ StateError::Unknown(_) => Failure::failed(unknown),
-        rejection => Failure::rejected(rejection),
     }
 }
 

@@ -76,8 +76,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs, args: &Stats
     let mut operator = cluster.operator();
     // The masters issue a token for a whole agent only to callers with the permission `list` for every role. Other
     // callers need one token for each task.
-    let has_credential = matches!(cluster.master.credential(), Ok(Some(_)));
-    let needs_task_tokens = has_credential && !cluster.whoami().await?.grants.may_all(Right::List);
+    let needs_task_tokens = cluster.has_credential() && !cluster.whoami().await?.grants.may_all(Right::List);
     let mut tasks = Vec::new();
     if args.task.is_some() || needs_task_tokens {
         tasks = all_tasks(operator.get_tasks().await.or_fail(cluster)?);

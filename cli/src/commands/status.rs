@@ -7,6 +7,7 @@ use std::time::Duration;
 use proffer_pages::Model;
 use proffer_pages::findings::{IgnoreRule, Report, Severity};
 use proffer_pages::model_builder::Responses;
+use proffer_pages::text::plain;
 use proffer_proto::masters::MastersList;
 use proffer_proto::v1::master::Call;
 use proffer_proto::v1::master::call::Type;
@@ -52,7 +53,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &StatusArgs) -> Result<Exit
 
 /// Asks the leader for the report. Without a leader, or if its version differs too much, the report is computed here.
 async fn report(cluster: &ClusterArgs, ignore: &[IgnoreRule]) -> Result<Report, Failure> {
-    let masters = list_masters(cluster).await?;
+    let masters = cluster.group().list().await.or_fail(cluster)?;
     if masters.leader.is_some() {
         let rules: Vec<String> = ignore.iter().map(IgnoreRule::to_string).collect();
         let report = cluster.operator().status(&rules).await.or_fail(cluster)?;
@@ -72,11 +73,11 @@ pub(super) fn format_report(report: &Report) -> String {
             Severity::Warn => '▲',
             Severity::Note => '○',
         };
-        let sentence = proffer_pages::text::plain(&finding.sentence);
-        let reason = proffer_pages::text::plain(&finding.reason);
+        let sentence = plain(&finding.sentence);
+        let reason = plain(&finding.reason);
         text += format!("\n{sign} {sentence} {reason}").trim_end();
         let command = suggestion::command(&finding.command);
-        text += &format!("\n  {}\n", proffer_pages::text::plain(&command));
+        text += &format!("\n  {}\n", plain(&command));
     }
     match report.ignored {
         0 => {}
@@ -88,16 +89,11 @@ pub(super) fn format_report(report: &Report) -> String {
 
 /// Fetches the data that findings are computed from. Without a leader, only the list of masters is available.
 pub(super) async fn read(cluster: &ClusterArgs) -> Result<Model, Failure> {
-    read_model(cluster, list_masters(cluster).await?).await
-}
-
-async fn list_masters(cluster: &ClusterArgs) -> Result<MastersList, Failure> {
-    let masters = cluster.group().list().await;
-    masters.map_err(|error| cluster.group_failure(error))
+    read_model(cluster, cluster.group().list().await.or_fail(cluster)?).await
 }
 
 async fn read_model(cluster: &ClusterArgs, masters: MastersList) -> Result<Model, Failure> {
-    let at = i64::try_from(unix_time::now().as_millis()).unwrap_or(i64::MAX);
+    let at = unix_time::milliseconds(unix_time::now());
     if masters.leader.is_none() {
         return Ok(Model::from_masters(at, &masters));
     }

@@ -134,26 +134,18 @@ fn rows(claim: &Claim) -> Vec<ReasonRow> {
         agents: reason.agents,
         largest: resources::field(&reason.largest),
         largest_agent_id: reason.largest_agent_id.as_ref().map(|id| id.value.clone()),
-        seconds: seconds_left(reason),
+        seconds: reason.until.and_then(seconds_until),
         detail: detail(reason),
     };
     claim.reasons.iter().map(row).collect()
 }
 
-fn seconds_left(reason: &Reason) -> Option<f64> {
-    seconds_until(reason.until?)
-}
-
 pub(super) fn seconds_until(time: TimeInfo) -> Option<f64> {
-    Some(since_epoch(time)?.saturating_sub(unix_time::now()).as_secs_f64())
-}
-
-fn since_epoch(time: TimeInfo) -> Option<Duration> {
-    Some(Duration::from_nanos(time.nanoseconds.try_into().ok()?))
+    let since_epoch = Duration::from_nanos(time.nanoseconds.try_into().ok()?);
+    Some(since_epoch.saturating_sub(unix_time::now()).as_secs_f64())
 }
 
 /// Describes a reason as a sentence.
 pub(super) fn detail(reason: &Reason) -> String {
-    let now = i64::try_from(unix_time::now().as_millis()).unwrap_or(i64::MAX);
-    proffer_pages::explain::detail(reason, now)
+    proffer_pages::explain::detail(reason, unix_time::milliseconds(unix_time::now()))
 }

@@ -7,7 +7,7 @@ use proffer_proto::v1::{TaskId, TaskState, TaskStatus};
 use proffer_sdk::offers::Matcher;
 use proffer_sdk::{Context, Framework, Masters, Offers, Options, Scheduler, Task};
 
-use super::{Step, is_success, with_timeout};
+use super::{Step, with_timeout};
 use crate::exit::Failure;
 
 /// Maximum number of concurrent launches.
@@ -72,7 +72,7 @@ impl Scheduler for Burst {
         if !proffer_sdk::is_terminal(state) {
             return;
         }
-        if !is_success(state) {
+        if state != TaskState::TaskFinished {
             let _ = self
                 .launch_us
                 .send(Err(format!("{} {state:?}: {}", status.task_id, status.message())));

@@ -37,11 +37,6 @@ pub(crate) struct DemoCluster {
     streaming: Option<proffer_streaming::scheduler::Handle>,
 }
 
-/// The live addresses of the web service's instances.
-pub(crate) struct WebService {
-    pub(crate) addresses: watch::Receiver<Vec<String>>,
-}
-
 impl DemoCluster {
     pub(crate) async fn start(directory: Option<PathBuf>) -> Result<Self, Failure> {
         let (name, is_rootless) = (format!("demo-{}", std::process::id()), preflight::is_rootless());
@@ -110,8 +105,8 @@ impl DemoCluster {
         self.cluster.masters()
     }
 
-    /// Deploys the web service and waits until all its instances run.
-    pub(crate) async fn deploy_web(&mut self) -> Result<WebService, Failure> {
+    /// Deploys the web service and waits until all its instances run. Returns their live addresses.
+    pub(crate) async fn deploy_web(&mut self) -> Result<watch::Receiver<Vec<String>>, Failure> {
         let mut config = proffer_services::Config::new(self.masters(), self.directory.join("services"));
         config.program.user = Some(USER.to_owned());
         config.program.own_user_only = self.is_rootless;
@@ -135,9 +130,7 @@ impl DemoCluster {
             "service `{SERVICE}`: {INSTANCES} instances at {}",
             catalogue.addresses(SERVICE, "http").join(" ")
         ));
-        Ok(WebService {
-            addresses: follow_addresses(remote.watch()),
-        })
+        Ok(follow_addresses(remote.watch()))
     }
 
     /// Deploys the service that runs from an image.
@@ -247,9 +240,8 @@ fn agent(first_port: u16, directory: &Path) -> AgentOptions {
 /// Finds `count` consecutive free ports below the ephemeral range, and returns the first.
 fn free_ports(count: u16) -> Result<u16, Failure> {
     let start = 20_000 + (std::process::id() % 200) as u16 * 50;
-    let candidates = (0..200).map(|step| 20_000 + (start - 20_000 + step * 50) % 10_000);
+    let mut candidates = (0..200).map(|step| 20_000 + (start - 20_000 + step * 50) % 10_000);
     candidates
-        .into_iter()
         .find(|&first| (first..first + count).all(|port| TcpListener::bind(("0.0.0.0", port)).is_ok()))
         .ok_or_else(|| Failure::failed(format!("no {count} consecutive free ports in 20000-30000")))
 }

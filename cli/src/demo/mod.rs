@@ -18,7 +18,6 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use proffer_examples::load::{self, Load};
-use proffer_proto::v1::TaskState;
 use proffer_sdk::operator::OperatorClient;
 use proffer_services::catalogue::State;
 use proffer_streaming::scheduler::Outcome;
@@ -95,7 +94,7 @@ async fn run_scenario(demo: &mut DemoCluster, args: &DemoArgs) -> Result<Summary
         "{BURST_TASKS} short tasks: each ran, launched within {} µs (p50)",
         summary::percentile(&mut launch_us, 0.5)
     ));
-    let web = demo.deploy_web().await?;
+    let addresses = demo.deploy_web().await?;
     let image_service = demo.deploy_image().await?;
     let job = demo.start_job().await?;
     let started = Instant::now();
@@ -103,16 +102,16 @@ async fn run_scenario(demo: &mut DemoCluster, args: &DemoArgs) -> Result<Summary
     let mut config = load::Config::requests(args.requests, &prefix);
     // At least ten seconds of traffic, so that there are several windows and the failures happen under load.
     config.rate = Some((args.requests as f64 / 10.0).min(5_000.0));
-    let load = Load::start(config, web.addresses.clone());
+    let load = Load::start(config, addresses);
 
     progress_until(&load, &job, args.requests / 4).await?;
     let failover_report = failover::kill_leader(demo, &load).await?;
     progress_until(&load, &job, args.requests / 2).await?;
-    let victim = kill_instance(demo).await?;
+    let killed = kill_instance(demo).await?;
     progress_until(&load, &job, args.requests * 5 / 8).await?;
     let worker_gap_ms = kill_worker(demo, &job).await?;
     progress_until(&load, &job, args.requests * 3 / 4).await?;
-    let replacement_ms = wait_for_replacement(demo, &victim).await?;
+    let replacement_ms = wait_for_replacement(demo, &killed).await?;
     let denied = match demo.is_rootless {
         true => Binds::default(),
         false => try_forbidden_ports(demo).await?,
@@ -199,15 +198,14 @@ async fn progress_until(load: &Load, job: &Job, answered: u64) -> Result<(), Fai
     }
 }
 
-/// An instance that was killed, and when.
-struct Victim {
+struct KilledInstance {
     task_id: String,
     index: u32,
     at: Instant,
 }
 
 /// Kills the process of an instance, as a crash would.
-async fn kill_instance(demo: &mut DemoCluster) -> Result<Victim, Failure> {
+async fn kill_instance(demo: &mut DemoCluster) -> Result<KilledInstance, Failure> {
     let endpoint = demo
         .web_endpoints()
         .into_iter()
@@ -215,7 +213,7 @@ async fn kill_instance(demo: &mut DemoCluster) -> Result<Victim, Failure> {
         .ok_or_else(|| Failure::failed("no instance of the service is running"))?;
     let (task_id, index) = (endpoint.task_id, endpoint.index);
     kill_task(demo, &format!("instance {index}"), &task_id).await?;
-    Ok(Victim {
+    Ok(KilledInstance {
         task_id,
         index,
         at: Instant::now(),
@@ -253,33 +251,30 @@ async fn kill_task(demo: &mut DemoCluster, what: &str, task_id: &str) -> Result<
 }
 
 /// Waits until the killed instance is replaced, and returns the milliseconds that it took, including backoff.
-async fn wait_for_replacement(demo: &DemoCluster, victim: &Victim) -> Result<f64, Failure> {
+async fn wait_for_replacement(demo: &DemoCluster, killed: &KilledInstance) -> Result<f64, Failure> {
     let replacement = demo.remote().wait_for(|catalogue| {
         let web = catalogue.services.get(SERVICE);
         let instances = web.into_iter().flat_map(|service| &service.instances);
         instances
-            .filter(|instance| instance.index == victim.index && instance.state == State::Running)
-            .any(|instance| instance.task_id.as_deref() != Some(&victim.task_id))
+            .filter(|instance| instance.index == killed.index && instance.state == State::Running)
+            .any(|instance| instance.task_id.as_deref() != Some(&killed.task_id))
     });
     let catalogue = with_timeout("the instance to be replaced", replacement)
         .await?
         .step("wait for the service")?;
-    let instance = catalogue
-        .services
-        .get(SERVICE)
-        .into_iter()
-        .flat_map(|service| &service.instances)
-        .find(|instance| instance.index == victim.index)
-        .cloned();
-    let since = instance.as_ref().and_then(|instance| instance.running_since_ms);
+    let web = catalogue.services.get(SERVICE);
+    let instance = web.and_then(|web| web.instances.iter().find(|instance| instance.index == killed.index));
+    let since = instance.and_then(|instance| instance.running_since_ms);
     let elapsed = match since {
-        Some(since) => (since as f64 - unix_ms(victim.at)).max(0.0),
-        None => victim.at.elapsed().as_secs_f64() * 1e3,
+        Some(since) => (since as f64 - unix_ms(killed.at)).max(0.0),
+        None => killed.at.elapsed().as_secs_f64() * 1e3,
     };
-    let task = instance.and_then(|instance| instance.task_id).unwrap_or_default();
+    let task = instance
+        .and_then(|instance| instance.task_id.as_deref())
+        .unwrap_or_default();
     announce(format!(
         "instance {} was replaced by task {task} after {elapsed:.0} ms",
-        victim.index
+        killed.index
     ));
     Ok(elapsed)
 }
@@ -346,8 +341,4 @@ fn failed(what: &str, error: impl std::fmt::Display) -> Failure {
 /// Prints progress on standard error; only the summary goes to standard output.
 fn announce(text: impl std::fmt::Display) {
     eprintln!("demo: {text}");
-}
-
-fn is_success(state: TaskState) -> bool {
-    state == TaskState::TaskFinished
 }

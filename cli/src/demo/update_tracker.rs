@@ -82,7 +82,7 @@ impl Scheduler for Observer {
 
     async fn update(&mut self, context: &mut Context<()>, status: TaskStatus) {
         let state = status.state();
-        let has_failed = proffer_sdk::is_terminal(state) && !super::is_success(state);
+        let has_failed = proffer_sdk::is_terminal(state) && state != TaskState::TaskFinished;
         if state == TaskState::TaskRunning || proffer_sdk::is_terminal(state) {
             self.started.insert(status.task_id.clone());
         }

@@ -1,14 +1,11 @@
 //! Credentials for the schedulers of a local cluster.
 
 use proffer_proto::access::{Grant, Grants, Right};
+use proffer_proto::permissions::{ALL, ROOT};
 use proffer_sdk::Masters;
 use proffer_sdk::operator::AccessClient;
 
 use crate::exit::Failure;
-
-/// The wildcard for every role, every user but root, and every namespace.
-const ALL: &str = "all";
-const ROOT: &str = "root";
 
 /// Creates a principal for each scheduler name, and returns the tokens. The schedulers' tasks run as `user` by default;
 /// with `None` they may also run as root. The tokens are empty if the cluster does not require authentication (it is

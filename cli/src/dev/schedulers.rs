@@ -61,13 +61,7 @@ struct Scheduler {
 impl Schedulers {
     /// Starts the schedulers and waits until they have subscribed.
     pub(super) async fn start(masters: &Masters, options: SchedulerOptions<'_>) -> Result<Self, Failure> {
-        let SchedulerOptions {
-            program,
-            directory,
-            user,
-            dns,
-            is_rootless,
-        } = options;
+        let (directory, user, is_rootless) = (options.directory, options.user, options.is_rootless);
         let mut started = Vec::new();
         let tokens = access::tokens(masters, NAMES, user).await?;
         for (name, token) in NAMES.iter().copied().zip(tokens) {
@@ -75,7 +69,7 @@ impl Schedulers {
             args.extend(user.map(|user| format!("--user={user}")));
             if name == "services" {
                 args.push(format!("--role={SERVICES_ROLE}"));
-                args.extend(dns.map(|dns| format!("--dns={dns}")));
+                args.extend(options.dns.map(|dns| format!("--dns={dns}")));
             }
             if name == "streaming" && is_rootless {
                 let store = std::path::absolute(directory.join("streams"))?;
@@ -85,17 +79,17 @@ impl Schedulers {
             if name == "jobs" {
                 args.push(format!("--work-dir={}", directory.join(name).display()));
             }
-            let process = LocalProcess::start_in_own_group(ProcessSpec {
+            let spec = ProcessSpec {
                 name: name.to_owned(),
-                program: program.to_owned(),
+                program: options.program.to_owned(),
                 args,
                 environment: vec![
                     (CREDENTIAL_VARIABLE.to_owned(), token),
                     (Config::OWN_USER_ONLY_VARIABLE.to_owned(), is_rootless.to_string()),
                 ],
                 directory: directory.join(name),
-            })?;
-            started.push((name, process));
+            };
+            started.push((name, LocalProcess::start_in(spec, true)?));
         }
         let mut schedulers = Vec::new();
         for (name, mut process) in started {

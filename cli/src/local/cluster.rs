@@ -46,12 +46,6 @@ pub struct ClusterOptions {
     pub own_process_group: bool,
 }
 
-impl ClusterOptions {
-    fn start(&self, spec: ProcessSpec) -> Result<LocalProcess, LocalError> {
-        LocalProcess::start_in(spec, self.own_process_group)
-    }
-}
-
 #[derive(Debug, Clone, Default)]
 pub struct AgentOptions {
     /// The loopback address of the agent and its tasks; 127.0.0.1 when unset.
@@ -96,7 +90,7 @@ impl LocalCluster {
             let mut spec = master_spec(&options, index, &master_addresses);
             spec.environment
                 .push((LOGIN_CODE_VARIABLE.to_owned(), login_code.clone()));
-            masters.push(options.start(spec)?);
+            masters.push(LocalProcess::start_in(spec, options.own_process_group)?);
         }
         let mut cluster = LocalCluster {
             options,
@@ -120,8 +114,8 @@ impl LocalCluster {
     /// Agents start after the election, so that their first attempt finds a leader.
     async fn start_agents(&mut self) -> Result<(), LocalError> {
         for index in 0..self.options.agents.len() {
-            let spec = self.agent_spec(index)?;
-            self.agents.push(self.options.start(spec)?);
+            let agent = self.start_agent(index)?;
+            self.agents.push(agent);
         }
         for agent in &mut self.agents {
             self.agent_addresses.push(agent.address(READY_TIMEOUT).await?);
@@ -197,14 +191,13 @@ impl LocalCluster {
     pub async fn add_agent(&mut self, agent: AgentOptions) -> Result<usize, LocalError> {
         self.options.agents.push(agent);
         let index = self.agents.len();
-        let spec = self.agent_spec(index)?;
-        let mut process = self.options.start(spec)?;
+        let mut process = self.start_agent(index)?;
         self.agent_addresses.push(process.address(READY_TIMEOUT).await?);
         self.agents.push(process);
         Ok(index)
     }
 
-    fn agent_spec(&mut self, index: usize) -> Result<ProcessSpec, LocalError> {
+    fn start_agent(&mut self, index: usize) -> Result<LocalProcess, LocalError> {
         // A restarted agent must keep its address.
         let ip = self.options.agents[index].address.unwrap_or(Ipv4Addr::LOCALHOST);
         let port = ReservedPort::consecutive(&format!("{ip}:0"), 1)?.remove(0);
@@ -222,13 +215,14 @@ impl LocalCluster {
                 environment.insert(0, (name.to_owned(), String::new()));
             }
         }
-        Ok(ProcessSpec {
+        let spec = ProcessSpec {
             name: format!("agent-{index}"),
             program: self.options.program.clone(),
             args: agent_args(&self.options, index, &self.master_addresses, &address),
             environment,
             directory: agent_directory(&self.options.directory, index),
-        })
+        };
+        LocalProcess::start_in(spec, self.options.own_process_group)
     }
 
     pub fn master_work_directory(&self, index: usize) -> PathBuf {
@@ -319,8 +313,8 @@ fn share_key(options: &ClusterOptions) -> Result<(), LocalError> {
     Ok(())
 }
 
-/// Reads the cluster key; `None` for older masters.
-fn authority(options: &ClusterOptions) -> Result<Option<Authority>, LocalError> {
+/// Issues a join token for the agents. Returns `None` for older masters, which have no cluster key.
+fn join_token(options: &ClusterOptions) -> Result<Option<String>, LocalError> {
     let path = key_file(options, 0);
     let text = match std::fs::read_to_string(&path) {
         Ok(text) => text,
@@ -328,14 +322,7 @@ fn authority(options: &ClusterOptions) -> Result<Option<Authority>, LocalError> 
         Err(error) => return Err(LocalError::file("read", &path)(error)),
     };
     let authority = Authority::from_pem(&text).map_err(std::io::Error::other);
-    authority.map(Some).map_err(LocalError::file("read", &path))
-}
-
-/// Issues a join token for the agents.
-fn join_token(options: &ClusterOptions) -> Result<Option<String>, LocalError> {
-    let Some(authority) = authority(options)? else {
-        return Ok(None);
-    };
+    let authority = authority.map_err(LocalError::file("read", &path))?;
     let expiry = SystemTime::now() + AGENT_TOKEN_TTL;
     let token = JoinToken::new(Kind::Agent, Some(expiry), None).sign(&authority);
     Ok(Some(token.to_string()))

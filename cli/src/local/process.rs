@@ -17,7 +17,6 @@ pub enum LocalError {
     Start {
         name: String,
         program: String,
-        #[source]
         source: std::io::Error,
     },
     #[error("{name} exited ({status}) before it was ready; the end of its log {log}:\n{tail}")]
@@ -50,16 +49,11 @@ pub enum LocalError {
         wanted: usize,
     },
     #[error("cannot reserve the address {address}")]
-    Port {
-        address: String,
-        #[source]
-        source: std::io::Error,
-    },
+    Port { address: String, source: std::io::Error },
     #[error("cannot {action} {path}")]
     File {
         action: &'static str,
         path: String,
-        #[source]
         source: std::io::Error,
     },
 }
@@ -100,12 +94,8 @@ impl LocalProcess {
         Self::start_in(spec, false)
     }
 
-    /// Starts the process in its own process group, so that Ctrl-C in a terminal reaches only its parent.
-    pub fn start_in_own_group(spec: ProcessSpec) -> Result<Self, LocalError> {
-        Self::start_in(spec, true)
-    }
-
-    pub(super) fn start_in(spec: ProcessSpec, own_process_group: bool) -> Result<Self, LocalError> {
+    /// Like [`Self::start`], optionally in its own process group, where Ctrl-C in a terminal does not reach it.
+    pub(crate) fn start_in(spec: ProcessSpec, own_process_group: bool) -> Result<Self, LocalError> {
         // The directory must be public, because the sandboxes of tasks are below it.
         modes::create_directory(&spec.directory, modes::PUBLIC_DIRECTORY)
             .map_err(LocalError::file("create", &spec.directory))?;

@@ -8,7 +8,7 @@ use super::*;
 #[derive(Serialize)]
 struct Pair {
     name: &'static str,
-    count: Dual<Option<u32>>,
+    count: Formatted<Option<u32>>,
 }
 
 impl Row for Pair {
@@ -65,8 +65,8 @@ fn json_is_that_of_serde_json() {
     };
     let value = (
         [Variant::Unit, Variant::Newtype(Some(Box::new(inner)))],
-        BTreeMap::from([("!Dual", [1, 2])]),
-        json!({ "Dual": [1, "1"] }),
+        BTreeMap::from([("!Formatted", [1, 2])]),
+        json!({ "Formatted": [1, "1"] }),
     );
     let expected = serde_json::to_string_pretty(&value).unwrap() + "\n";
     assert_eq!(encode(Format::Json, &value).unwrap(), expected);

@@ -34,15 +34,11 @@ fn entry(key: &Value, value: &Value) -> Vec<String> {
         Value::Sequence(items) if !items.is_empty() => (format!("{key}:"), lines(value)),
         Value::Mapping(entries) if !entries.is_empty() => (format!("{key}:"), indented("  ", value)),
         Value::String(text) if is_literal(text) => {
-            let indent = |line: &str| {
-                if line.is_empty() {
-                    String::new()
-                } else {
-                    format!("  {line}")
-                }
-            };
             let chomping = if text.ends_with('\n') { "" } else { "-" };
-            (format!("{key}: |{chomping}"), text.lines().map(indent).collect())
+            (
+                format!("{key}: |{chomping}"),
+                text.lines().map(|line| prefixed("  ", line)).collect(),
+            )
         }
         other => (format!("{key}: {}", scalar(other)), Vec::new()),
     };
@@ -54,14 +50,15 @@ fn entry(key: &Value, value: &Value) -> Vec<String> {
 fn indented(marker: &str, value: &Value) -> Vec<String> {
     let prefixes = std::iter::once(marker).chain(std::iter::repeat("  "));
     let lines = prefixes.zip(lines(value));
-    let indent = |(prefix, line): (&str, String)| {
-        if line.is_empty() {
-            line
-        } else {
-            format!("{prefix}{line}")
-        }
-    };
-    lines.map(indent).collect()
+    lines.map(|(prefix, line)| prefixed(prefix, &line)).collect()
+}
+
+/// Prefixes a line, unless it is empty.
+fn prefixed(prefix: &str, line: &str) -> String {
+    match line {
+        "" => String::new(),
+        line => format!("{prefix}{line}"),
+    }
 }
 
 /// A scalar or an empty collection.

@@ -14,7 +14,7 @@ use crate::command_line;
 use crate::commands::OutputArgs;
 use crate::exit::{Failure, FailureKind};
 use crate::multicall::PROGRAMS;
-use crate::output::{self, Dual, columns};
+use crate::output::{self, Formatted, columns};
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum ConfigCommand {
@@ -104,7 +104,7 @@ fn failure(error: proffer_settings::Error) -> Failure {
 #[derive(Debug, Serialize)]
 struct SettingRow {
     setting: String,
-    value: Dual<Value>,
+    value: Formatted<Value>,
     from: String,
 }
 
@@ -161,7 +161,7 @@ fn show(output: &OutputArgs, program: &str, flags: Vec<OsString>) -> Result<(), 
         let flag = proffer_settings::settings(&command).find(|flag| flag.get_long() == Some(&setting.name))?;
         Some(SettingRow {
             setting: setting.name.clone(),
-            value: Dual::new(typed(flag, &matches, setting), &setting.value),
+            value: Formatted::new(typed(flag, &matches, setting), &setting.value),
             from: setting.from.clone(),
         })
     };

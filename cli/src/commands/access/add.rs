@@ -7,8 +7,7 @@ use proffer_proto::permissions::DEFAULT_USER;
 use proffer_settings::OrNever;
 
 use super::{ALL, grants};
-use crate::commands::ClusterArgs;
-use crate::commands::OrFail;
+use crate::commands::{ClusterArgs, OrFail};
 use crate::exit::Failure;
 use crate::output;
 

@@ -3,8 +3,7 @@
 use proffer_proto::access::{Grant, Grants, Right};
 
 use super::{ALL, grants};
-use crate::commands::ClusterArgs;
-use crate::commands::OrFail;
+use crate::commands::{ClusterArgs, OrFail};
 use crate::exit::Failure;
 
 #[derive(Debug, clap::Args)]

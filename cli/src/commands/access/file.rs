@@ -33,7 +33,8 @@ pub(super) async fn export(cluster: &ClusterArgs, format: Format) -> Result<(), 
 }
 
 pub(super) async fn apply(cluster: &ClusterArgs, args: &ApplyArgs) -> Result<(), Failure> {
-    let text = read(&args.file)?;
+    let unreadable = |error| Failure::usage(format!("cannot read {}: {error}", args.file.display()));
+    let text = read_file_or_stdin(&args.file).map_err(unreadable)?;
     let entries = parse(&args.file, &text)?;
     let names: Vec<String> = entries.keys().cloned().collect();
     let principals = entries.into_iter().map(|(name, entry)| NamedGrants {
@@ -63,11 +64,6 @@ pub(super) async fn apply(cluster: &ClusterArgs, args: &ApplyArgs) -> Result<(),
         eprintln!("new principals have no token yet; `proffer access renew NAME` issues one");
     }
     Ok(())
-}
-
-fn read(file: &Path) -> Result<String, Failure> {
-    let read = read_file_or_stdin(file);
-    read.map_err(|error| Failure::usage(format!("cannot read {}: {error}", file.display())))
 }
 
 fn parse(file: &Path, text: &str) -> Result<PrincipalsFile, Failure> {

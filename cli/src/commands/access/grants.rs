@@ -8,7 +8,7 @@ use proffer_proto::permissions::ALL;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::output::Dual;
+use crate::output::{Formatted, dash_if_empty};
 
 const PERMISSIONS: [Right; 8] = [
     Right::List,
@@ -23,7 +23,7 @@ const PERMISSIONS: [Right; 8] = [
 
 /// An output field that maps each permission to its roles, or to `true` for a cluster-wide permission. Tables show it
 /// as `list=all read=web`.
-pub(in crate::commands) type PermissionsField = Dual<BTreeMap<String, Value>>;
+pub(in crate::commands) type PermissionsField = Formatted<BTreeMap<String, Value>>;
 
 /// Parses the name of a permission.
 pub(super) fn right(text: &str) -> Result<Right, String> {
@@ -115,20 +115,18 @@ impl From<&Grants> for PrincipalEntry {
 
 impl From<PrincipalEntry> for Grants {
     fn from(mut entry: PrincipalEntry) -> Self {
-        let is_granted = |right: Right, entry: &PrincipalEntry| match right {
-            Right::Operate => entry.operate,
-            Right::Metrics => entry.metrics,
-            _ => entry.admin,
-        };
         let mut rights = Vec::new();
         for right in PERMISSIONS {
-            let granted = is_granted(right, &entry);
-            let roles = entry.roles(right).map(std::mem::take);
-            if roles.as_ref().map_or(granted, |roles| !roles.is_empty()) {
-                rights.push(Grant {
-                    right: right.into(),
-                    roles: roles.unwrap_or_default(),
-                });
+            let roles = entry.roles(right).map(std::mem::take).unwrap_or_default();
+            let is_granted = match right {
+                Right::Operate => entry.operate,
+                Right::Admin => entry.admin,
+                Right::Metrics => entry.metrics,
+                _ => !roles.is_empty(),
+            };
+            if is_granted {
+                let right = right.into();
+                rights.push(Grant { right, roles });
             }
         }
         Grants {
@@ -148,7 +146,7 @@ pub(in crate::commands) fn field(grants: &Grants) -> PermissionsField {
         };
         (grant.right().name(), roles)
     });
-    Dual::new(rights.collect(), show(grants))
+    Formatted::new(rights.collect(), show(grants))
 }
 
 /// Formats permissions on one line: `list=all read=web operate`.
@@ -158,10 +156,7 @@ pub(in crate::commands) fn show(grants: &Grants) -> String {
         false => format!("{}={}", grant.right().name(), grant.roles.join(",")),
     };
     let all: Vec<String> = grants.rights.iter().map(format_grant).collect();
-    match all.is_empty() {
-        true => "-".to_owned(),
-        false => all.join(" "),
-    }
+    dash_if_empty(all.join(" "))
 }
 
 #[cfg(test)]

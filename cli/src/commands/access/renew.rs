@@ -5,8 +5,7 @@ use std::time::Duration;
 use proffer_settings::OrNever;
 
 use super::add::print_token;
-use crate::commands::ClusterArgs;
-use crate::commands::OrFail;
+use crate::commands::{ClusterArgs, OrFail};
 use crate::exit::Failure;
 
 #[derive(Debug, clap::Args)]

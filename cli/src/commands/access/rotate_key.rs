@@ -2,8 +2,7 @@
 
 use proffer_sdk::CallError;
 
-use crate::commands::ClusterArgs;
-use crate::commands::OrFail;
+use crate::commands::{ClusterArgs, OrFail};
 use crate::exit::Failure;
 use crate::{credentials, output, suggestion};
 

@@ -35,13 +35,8 @@ pub(super) fn duration(job: &JobStatus) -> Option<String> {
 }
 
 pub(super) fn next_times(schedule: &ScheduleStatus) -> String {
-    schedule
-        .next_ms
-        .iter()
-        .copied()
-        .map(time)
-        .collect::<Vec<_>>()
-        .join(", ")
+    let times: Vec<String> = schedule.next_ms.iter().copied().map(time).collect();
+    times.join(", ")
 }
 
 pub(super) fn show(format: Format, job: &JobStatus) -> Result<(), Failure> {
@@ -51,8 +46,7 @@ pub(super) fn show(format: Format, job: &JobStatus) -> Result<(), Failure> {
     let by = job
         .submitted_by
         .as_ref()
-        .map(|name| format!(" by {name}"))
-        .unwrap_or_default();
+        .map_or(String::new(), |name| format!(" by {name}"));
     let mut lines = vec![
         format!("{}: {}", job.id, job.state),
         field("role", format!("{}, priority {}", job.role, job.priority)),
@@ -107,20 +101,14 @@ fn step_lines(step: &StepStatus, has_state: bool) -> Vec<String> {
         false => format!("step {}: {}", step.name, tasks(step.tasks.total)),
     };
     let mut lines = vec![String::new(), title];
-    lines.extend(
-        step.dependencies
-            .iter()
-            .map(|(name, steps)| field(name, steps.join(", "))),
-    );
+    for (name, steps) in &step.dependencies {
+        lines.push(field(name, steps.join(", ")));
+    }
     lines.extend(step.image.iter().map(|image| field("image", image)));
     let names = std::iter::once("command").chain(std::iter::repeat(""));
     lines.extend(names.zip(step.command.lines()).map(|(name, line)| field(name, line)));
-    let resources: Vec<String> = step
-        .resources
-        .iter()
-        .map(|(name, amount)| format!("{name}:{amount}"))
-        .collect();
-    lines.push(field("resources", resources.join(";")));
+    let resources = step.resources.iter().map(|(name, amount)| format!("{name}:{amount}"));
+    lines.push(field("resources", Vec::from_iter(resources).join(";")));
     lines.extend(step.reason.iter().map(|reason| field("waiting", reason)));
     lines
 }
@@ -128,19 +116,10 @@ fn step_lines(step: &StepStatus, has_state: bool) -> Vec<String> {
 pub(super) fn failure_lines(group: &FailureGroup) -> Vec<String> {
     let mut lines = vec![format!("  {}: {} ({})", group.cause, tasks(group.count), group.indices)];
     if let Some(example) = &group.example {
-        let item = example
-            .item
-            .as_ref()
-            .map(|item| format!(" ({item})"))
-            .unwrap_or_default();
+        let item = example.item.as_ref().map_or(String::new(), |item| format!(" ({item})"));
         lines.push(format!("    task {}{item}: {}", example.index, example.message));
-        lines.extend(
-            example
-                .output
-                .iter()
-                .flat_map(|output| output.lines())
-                .map(|line| format!("    | {line}")),
-        );
+        let output = example.output.iter().flat_map(|output| output.lines());
+        lines.extend(output.map(|line| format!("    | {line}")));
     }
     lines
 }

@@ -35,10 +35,8 @@ pub(crate) struct LogsArgs {
 /// Prints one task after another. With `--follow`, it prints all attempts as they run, until the run has finished.
 pub(super) async fn run(target: &Target, args: &LogsArgs) -> Result<(), Failure> {
     let mut status = target.run().await?;
-    if let Some(name) = args
-        .step
-        .as_ref()
-        .filter(|name| status.steps.iter().all(|step| step.name != **name))
+    if let Some(name) = &args.step
+        && status.steps.iter().all(|step| step.name != *name)
     {
         return Err(Failure::not_found(format!("{} has no step `{name}`", status.id)));
     }

@@ -15,7 +15,6 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::archive::Archive;
-use super::workload::client::SchedulerClient;
 use super::workload::{SchedulerArgs, percent_encoded};
 use super::{ClusterArgs, FormatArgs, OutputArgs};
 use crate::exit::Failure;
@@ -114,6 +113,16 @@ pub(crate) struct Target {
 }
 
 impl JobScheduler {
+    /// Selects the default scheduler, for commands without its flags.
+    fn default_of(cluster: &ClusterArgs) -> Self {
+        let control = std::env::var(CONTROL_VARIABLE).ok();
+        Self {
+            cluster: cluster.clone(),
+            framework: DEFAULT_FRAMEWORK.to_owned(),
+            control: control.filter(|address| !address.is_empty()),
+        }
+    }
+
     fn args(&self) -> SchedulerArgs {
         SchedulerArgs {
             cluster: self.cluster.clone(),
@@ -125,12 +134,7 @@ impl JobScheduler {
     }
 
     async fn request<T: DeserializeOwned>(&self, method: &str, path: &str, body: Option<Value>) -> Result<T, Failure> {
-        decode(
-            SchedulerClient::find(&self.args())
-                .await?
-                .request(method, path, body)
-                .await?,
-        )
+        decode(self.args().request(method, path, body).await?)
     }
 }
 
@@ -204,14 +208,7 @@ pub(crate) async fn submit_command(
     fields: [Value; 2],
     flags: &TaskFlags,
 ) -> Result<(), Failure> {
-    let scheduler = JobScheduler {
-        cluster: cluster.clone(),
-        framework: DEFAULT_FRAMEWORK.to_owned(),
-        control: std::env::var(CONTROL_VARIABLE)
-            .ok()
-            .filter(|address| !address.is_empty()),
-    };
-    submit(&scheduler, flags.to_job(fields)?, false).await
+    submit(&JobScheduler::default_of(cluster), flags.to_job(fields)?, false).await
 }
 
 async fn submit(scheduler: &JobScheduler, LocalJob { spec, archive }: LocalJob, wait: bool) -> Result<(), Failure> {

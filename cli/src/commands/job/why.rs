@@ -23,12 +23,7 @@ columns!(row: ReasonRow {
 });
 
 pub(crate) async fn why(cluster: &ClusterArgs, output: &OutputArgs, id: &str) -> Result<(), Failure> {
-    let scheduler = JobScheduler {
-        cluster: cluster.clone(),
-        framework: "jobs".to_owned(),
-        control: std::env::var("PROFFER_JOBS").ok(),
-    };
-    let client = SchedulerClient::find_registered(&scheduler.args()).await?;
+    let client = SchedulerClient::find_registered(&JobScheduler::default_of(cluster).args()).await?;
     let job: JobStatus = decode(client.request("GET", &path(id), None).await?)?;
     let mut rows = Vec::new();
     for step in job.steps.iter().filter(|_| job.run.is_some()) {

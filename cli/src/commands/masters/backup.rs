@@ -8,7 +8,7 @@ use proffer_proto::masters::BackupHead;
 use proffer_proto::registry::Registry;
 use serde::Serialize;
 
-use crate::commands::{ClusterArgs, OutputArgs};
+use crate::commands::{ClusterArgs, OrFail, OutputArgs};
 use crate::exit::Failure;
 use crate::output::{self, columns};
 use crate::platform::work_directory;
@@ -52,11 +52,7 @@ pub(super) async fn create(
 ) -> Result<(), Failure> {
     let bytes = match work_dir {
         Some(directory) => work_directory::back_up(directory)?,
-        None => cluster
-            .group()
-            .backup()
-            .await
-            .map_err(|error| cluster.group_failure(error))?,
+        None => cluster.group().backup().await.or_fail(cluster)?,
     };
     // Validate now, so that a truncated backup is not first noticed during a restore.
     let (head, registry) = backup_file::decode(bytes.clone().into())

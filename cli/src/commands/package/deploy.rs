@@ -6,11 +6,11 @@ use proffer_services::ServiceSpec;
 
 use super::installation::Installation;
 use super::{load, remove, with_line};
+use crate::commands::name_and_value;
 use crate::commands::service::manifests::{Manifests, combined};
-use crate::commands::service::{ChangeArgs, apply, listing, run};
+use crate::commands::service::{apply, listing, run};
 use crate::commands::workload::SchedulerArgs;
 use crate::commands::workload::client::SchedulerClient;
-use crate::commands::{OutputArgs, name_and_value};
 use crate::exit::Failure;
 use crate::output::{self, Format};
 
@@ -92,13 +92,12 @@ pub(super) async fn install(scheduler: &SchedulerArgs, args: &InstallArgs) -> Re
                  `proffer package upgrade {name}` and --set or --from, or choose another --name"
             )));
         }
-        let Deployment {
-            name,
-            package,
-            overrides,
-            ..
-        } = deployment;
-        deployment = Deployment::render(name, package, overrides, Some(&previous))?;
+        deployment = Deployment::render(
+            deployment.name,
+            deployment.package,
+            deployment.overrides,
+            Some(&previous),
+        )?;
         deployment.set_role(Some(role));
     }
     deployment.apply(&client, existing.as_ref(), &args.deploy).await
@@ -226,19 +225,15 @@ impl Deployment {
             return Ok(());
         }
 
-        let rollouts = apply::submit_all(client, &manifests, |id| Some(version_of(id))).await;
+        let rollouts = apply::submit_each(client, &manifests.services, |id| Some(version_of(id))).await;
         let repeat = format!("`{name}` is incomplete; repeat the command to finish it");
         let rollouts = rollouts.map_err(|failure| with_line(failure, &repeat))?;
         for (id, service) in obsolete {
             let removed = remove::service(client, id, service, false).await;
             removed.map_err(|failure| with_line(failure, &repeat))?;
         }
-        let change = ChangeArgs {
-            if_version: None,
-            wait: args.wait,
-        };
         let show = format!("`proffer package show {name}`");
-        let ready = run::wait(client, rollouts, &change).await;
+        let ready = run::wait(client, rollouts, args.wait).await;
         ready.map_err(|failure| with_line(failure, &format!("`{name}` stays installed; {show} has its state")))?;
         let connect = match args.wait {
             Some(_) => Installation::get(client, name).await?.connect()?,
@@ -270,19 +265,12 @@ async fn print_plan(
         ))
     };
     combined(taken.map(conflict).collect())?;
-    let table = OutputArgs {
-        output: Format::Table,
-        watch: None,
-    };
     for (spec, plan) in specs().zip(&mut plans) {
         if let Some(differences) = plan["differences"].as_array_mut() {
-            differences.retain(|difference| {
-                !difference["field"]
-                    .as_str()
-                    .is_some_and(|field| field.starts_with("annotations"))
-            });
+            let is_annotation = |field: &str| field.starts_with("annotations");
+            differences.retain(|difference| !difference["field"].as_str().is_some_and(is_annotation));
         }
-        listing::plan(&table, spec, plan)?;
+        listing::plan(Format::Table, spec, plan)?;
     }
     Ok(())
 }

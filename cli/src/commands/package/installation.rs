@@ -8,6 +8,7 @@ use proffer_services::ServiceSpec;
 use serde_json::Value;
 
 use crate::commands::workload::client::SchedulerClient;
+use crate::commands::workload::items;
 use crate::exit::Failure;
 
 #[derive(Debug)]
@@ -234,8 +235,4 @@ fn address(location: &Value, port: &str) -> Option<String> {
         true => format!("[{host}]:{port}"),
         false => format!("{host}:{port}"),
     })
-}
-
-pub(super) fn items(value: &Value) -> impl Iterator<Item = &Value> {
-    value.as_array().into_iter().flatten()
 }

@@ -10,6 +10,7 @@ use std::path::Path;
 use proffer_packages::{Error, Package, suggestion};
 
 use crate::commands::FormatArgs;
+use crate::commands::service::OnScheduler;
 use crate::commands::workload::SchedulerArgs;
 use crate::exit::Failure;
 
@@ -39,26 +40,11 @@ pub(crate) enum PackageCommand {
         built_in: bool,
     },
     /// Run the services of a package.
-    Install {
-        #[command(flatten)]
-        scheduler: SchedulerArgs,
-        #[command(flatten)]
-        args: deploy::InstallArgs,
-    },
+    Install(OnScheduler<deploy::InstallArgs>),
     /// Change the options or the templates of an installed package.
-    Upgrade {
-        #[command(flatten)]
-        scheduler: SchedulerArgs,
-        #[command(flatten)]
-        args: deploy::UpgradeArgs,
-    },
+    Upgrade(OnScheduler<deploy::UpgradeArgs>),
     /// Stop and delete the services of an installed package, and keep their data.
-    Remove {
-        #[command(flatten)]
-        scheduler: SchedulerArgs,
-        #[command(flatten)]
-        args: remove::RemoveArgs,
-    },
+    Remove(OnScheduler<remove::RemoveArgs>),
 }
 
 pub(crate) async fn run(command: PackageCommand) -> Result<(), Failure> {
@@ -74,9 +60,9 @@ pub(crate) async fn run(command: PackageCommand) -> Result<(), Failure> {
             package,
             built_in,
         } => listing::show((!built_in).then_some(&scheduler), format.output, &package).await,
-        PackageCommand::Install { scheduler, args } => deploy::install(&scheduler, &args).await,
-        PackageCommand::Upgrade { scheduler, args } => deploy::upgrade(&scheduler, &args).await,
-        PackageCommand::Remove { scheduler, args } => remove::run(&scheduler, &args).await,
+        PackageCommand::Install(OnScheduler { scheduler, args }) => deploy::install(&scheduler, &args).await,
+        PackageCommand::Upgrade(OnScheduler { scheduler, args }) => deploy::upgrade(&scheduler, &args).await,
+        PackageCommand::Remove(OnScheduler { scheduler, args }) => remove::run(&scheduler, &args).await,
     }
 }
 

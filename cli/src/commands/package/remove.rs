@@ -6,11 +6,11 @@ use proffer_proto::permissions::shell_word;
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::installation::{Installation, items};
+use super::installation::Installation;
 use super::with_line;
 use crate::commands::service::path;
-use crate::commands::workload::SchedulerArgs;
 use crate::commands::workload::client::SchedulerClient;
+use crate::commands::workload::{SchedulerArgs, items};
 use crate::exit::{Failure, FailureKind};
 use crate::output;
 
@@ -102,16 +102,13 @@ pub(super) async fn service(
         let path = format!("{}?version={}", path(id), stored["version"]);
         client.request("PUT", &path, Some(spec)).await?;
     }
-    let deleted = client.request("DELETE", &path(id), None).await;
-    deleted
-        .map(drop)
-        .map_err(|failure| match needs_policy(status, destroy_data) {
-            true => with_line(
-                failure,
-                &format!("`{id}` now has persistence.scale_down: {}", policy(destroy_data)),
-            ),
-            false => failure,
-        })
+    match client.request("DELETE", &path(id), None).await {
+        Err(failure) if needs_policy(status, destroy_data) => {
+            let note = format!("`{id}` now has persistence.scale_down: {}", policy(destroy_data));
+            Err(with_line(failure, &note))
+        }
+        deleted => deleted.map(drop),
+    }
 }
 
 fn policy(destroy_data: bool) -> &'static str {

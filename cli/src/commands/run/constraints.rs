@@ -85,14 +85,9 @@ pub(super) fn has_network(attributes: &[Attribute], network: &str) -> bool {
 }
 
 fn has_attribute(attributes: &[Attribute], name: &str, value: &str) -> bool {
-    attributes
-        .iter()
-        .filter(|attribute| attribute.name == name)
-        .any(|attribute| {
-            attribute.text.as_ref().is_some_and(|text| text.value == value)
-                || attribute
-                    .scalar
-                    .as_ref()
-                    .is_some_and(|scalar| scalar.value.to_string() == value)
-        })
+    let mut named = attributes.iter().filter(|attribute| attribute.name == name);
+    named.any(|Attribute { text, scalar, .. }| {
+        text.as_ref().is_some_and(|text| text.value == value)
+            || scalar.as_ref().is_some_and(|scalar| scalar.value.to_string() == value)
+    })
 }

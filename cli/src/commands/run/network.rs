@@ -1,7 +1,7 @@
 //! The container network of a `proffer run` task: `--network`, `--publish` and `--port`.
 
 use proffer_proto::networks::IF_EXPOSED_LABEL;
-use proffer_proto::v1::{Attribute, ContainerInfo, Label, Labels, NetworkInfo, container_info, network_info};
+use proffer_proto::v1::{Attribute, Label, Labels, NetworkInfo, network_info};
 
 use super::constraints::has_network;
 
@@ -112,15 +112,6 @@ fn to_infos(network: Option<&str>, published: &[PublishedPort], ports: &[u16]) -
         port_mappings: mapped.collect(),
         ..NetworkInfo::default()
     }]
-}
-
-/// Sets the networks of a container and keeps its other fields.
-pub(super) fn with_networks(container: Option<Box<ContainerInfo>>, networks: Vec<NetworkInfo>) -> Box<ContainerInfo> {
-    Box::new(ContainerInfo {
-        r#type: container_info::Type::Mesos.into(),
-        network_infos: networks,
-        ..container.map(|container| *container).unwrap_or_default()
-    })
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::constraints::Constraints;
 use crate::commands::session::stdio::warn;
-use crate::commands::{ClusterArgs, show, why};
+use crate::commands::{ClusterArgs, resources, why};
 use crate::exit::Failure;
 
 /// Delay before the first report, because most tasks are placed at once.
@@ -93,7 +93,7 @@ pub(crate) fn reason(explained: &Explain) -> String {
                 1 => "1 agent".to_owned(),
                 agents => format!("{agents} agents"),
             };
-            let largest = match show(&reason.largest) {
+            let largest = match resources::field(&reason.largest).to_string() {
                 free if free.is_empty() => free,
                 free => format!(" (free: {free})"),
             };

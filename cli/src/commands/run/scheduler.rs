@@ -7,15 +7,15 @@ use proffer_proto::lifecycle::REFUSED_BINDS_LABEL;
 use proffer_proto::v1::command_info::Uri;
 use proffer_proto::v1::scheduler::Call;
 use proffer_proto::v1::{
-    AgentId, ContainerId, ContainerInfo, DurationInfo, FrameworkId, KillPolicy, Offer, TaskId, TaskState, TaskStatus,
-    TtyInfo, container_info, task_status,
+    AgentId, ContainerId, ContainerInfo, DurationInfo, FrameworkId, KillPolicy, Offer, TaskId, TaskInfo, TaskState,
+    TaskStatus, TtyInfo, container_info, task_status,
 };
 use proffer_sdk::offers::{Matcher, is_conflict};
 use proffer_sdk::{Context, Offers, Scheduler, Task, is_over};
 use tokio::sync::mpsc;
 
 use super::constraints::has_network;
-use super::network::{self, Network};
+use super::network::Network;
 
 /// The task's grace period after the user's first interrupt. It is so long that in practice the task runs until it
 /// exits, or until a second interrupt kills it.
@@ -137,19 +137,14 @@ impl Scheduler for RunScheduler {
             command.uris.splice(..0, self.upload.clone());
         }
         if self.has_input || self.terminal.is_some() {
-            let container = task.container.get_or_insert_with(|| {
-                Box::new(ContainerInfo {
-                    r#type: container_info::Type::Mesos.into(),
-                    ..ContainerInfo::default()
-                })
-            });
+            let container = container_of(&mut task);
             container.stdin = self.terminal.is_none().then_some(true);
             container.tty_info = self.terminal;
         }
         let attributes = offer.map_or(&[][..], |offer| &offer.attributes);
         let networks = self.network.to_infos(attributes, &location.ports);
         if !networks.is_empty() {
-            task.container = Some(network::with_networks(task.container.take(), networks));
+            container_of(&mut task).network_infos = networks;
         }
         for (published, port) in self.network.published.iter().zip(&location.ports) {
             self.emit(Event::Notice(published.describe(&location.hostname, *port)));
@@ -219,4 +214,11 @@ impl Scheduler for RunScheduler {
             TaskControl::Teardown => context.teardown(),
         }
     }
+}
+
+/// Returns the task's container, which is added if it has none.
+fn container_of(task: &mut TaskInfo) -> &mut ContainerInfo {
+    let container = task.container.get_or_insert_default();
+    container.set_type(container_info::Type::Mesos);
+    container
 }

@@ -7,7 +7,6 @@ use serde_json::Value;
 use super::manifests::{Manifests, Service, combined};
 use super::run::{Rollout, change as submit_change, submit, wait};
 use super::{ChangeArgs, RoleArgs, listing, path};
-use crate::commands::OutputArgs;
 use crate::commands::workload::SchedulerArgs;
 use crate::commands::workload::client::SchedulerClient;
 use crate::exit::{Failure, FailureKind};
@@ -61,12 +60,9 @@ pub(super) async fn run(scheduler: &SchedulerArgs, args: &ManifestArgs, change: 
     let mut remaining = services;
     for stage in services.chunk_by(|left, right| left.stage == right.stage) {
         remaining = &remaining[stage.len()..];
-        let change = ChangeArgs {
-            if_version: change.if_version,
-            wait: change.wait.or((!remaining.is_empty()).then_some(STAGE_TIMEOUT_SECONDS)),
-        };
+        let timeout = change.wait.or((!remaining.is_empty()).then_some(STAGE_TIMEOUT_SECONDS));
         let deployed = match submit_each(&client, stage, |_| change.if_version).await {
-            Ok(rollouts) => wait(&client, rollouts, &change).await,
+            Ok(rollouts) => wait(&client, rollouts, timeout).await,
             Err(failure) => Err(failure),
         };
         deployed.or_else(|failure| with_skipped(failure, remaining))?;
@@ -83,26 +79,15 @@ fn with_skipped(failure: Failure, skipped: &[Service]) -> Result<(), Failure> {
 }
 
 /// Submits the services in order, each only if it has the version that `if_version` returns for its id.
-pub(crate) async fn submit_all(
-    client: &SchedulerClient,
-    manifests: &Manifests,
-    if_version: impl Fn(&str) -> Option<u64>,
-) -> Result<Vec<Rollout>, Failure> {
-    submit_each(client, &manifests.services, if_version).await
-}
-
-async fn submit_each(
+pub(crate) async fn submit_each(
     client: &SchedulerClient,
     services: &[Service],
     if_version: impl Fn(&str) -> Option<u64>,
 ) -> Result<Vec<Rollout>, Failure> {
     let mut rollouts = Vec::new();
     for (index, service) in services.iter().enumerate() {
-        let change = ChangeArgs {
-            if_version: if_version(&service.spec.id),
-            wait: None,
-        };
-        match submit(client, &service.spec.id, "PUT", "", Some(body(service)?), &change).await {
+        let id = &service.spec.id;
+        match submit(client, id, "PUT", "", Some(body(service)?), if_version(id)).await {
             Ok(rollout) => rollouts.push(rollout),
             Err(failure) => with_skipped(service.describe(failure), &services[index + 1..])?,
         }
@@ -111,17 +96,17 @@ async fn submit_each(
 }
 
 /// Prints the plan of each service. Each assumes that the others stay as they are.
-pub(super) async fn plan(scheduler: &SchedulerArgs, args: &ManifestArgs, output: &OutputArgs) -> Result<(), Failure> {
+pub(super) async fn plan(scheduler: &SchedulerArgs, args: &ManifestArgs, format: Format) -> Result<(), Failure> {
     let manifests = args.read()?;
     let mut plans = dry_run(&SchedulerClient::find(scheduler).await?, &manifests).await?;
     let services = manifests.services.iter();
-    if output.output == Format::Table || manifests.single().is_some() {
-        return { services.zip(&plans) }.try_for_each(|(service, plan)| listing::plan(output, &service.spec, plan));
+    if format == Format::Table || manifests.single().is_some() {
+        return { services.zip(&plans) }.try_for_each(|(service, plan)| listing::plan(format, &service.spec, plan));
     }
     for (service, plan) in services.zip(plans.iter_mut().filter_map(Value::as_object_mut)) {
         plan.insert("id".to_owned(), service.spec.id.as_str().into());
     }
-    Ok(output::document(output.output, &plans)?)
+    Ok(output::document(format, &plans)?)
 }
 
 /// Returns the plan of each service, or all rejections.

@@ -7,7 +7,6 @@ use serde::Serialize;
 use super::path;
 use crate::commands::FormatArgs;
 use crate::commands::workload::SchedulerArgs;
-use crate::commands::workload::client::SchedulerClient;
 use crate::exit::Failure;
 use crate::output::{self, Format, columns};
 
@@ -34,16 +33,12 @@ columns!(row: GeneratedRow {
 
 pub(super) async fn run(scheduler: &SchedulerArgs, args: &GeneratedArgs) -> Result<(), Failure> {
     let path = format!("{}/generated", path(&args.id));
-    let client = SchedulerClient::find(scheduler).await?;
-    let response = client.request("GET", &path, None).await?;
+    let response = scheduler.request("GET", &path, None).await?;
     let values: BTreeMap<String, String> = serde_json::from_value(response).map_err(anyhow::Error::from)?;
     let format = args.format.output;
     let Some(name) = &args.name else {
-        let rows: Vec<_> = values
-            .into_iter()
-            .map(|(name, value)| GeneratedRow { name, value })
-            .collect();
-        return Ok(output::print(format, &rows)?);
+        let rows = values.into_iter().map(|(name, value)| GeneratedRow { name, value });
+        return Ok(output::print(format, &rows.collect::<Vec<_>>())?);
     };
     let Some(value) = values.get(name) else {
         let names: Vec<&str> = values.keys().map(String::as_str).collect();

@@ -9,7 +9,6 @@ use serde_yaml_ng::Mapping;
 use super::path;
 use crate::commands::FormatArgs;
 use crate::commands::workload::SchedulerArgs;
-use crate::commands::workload::client::SchedulerClient;
 use crate::exit::Failure;
 use crate::output::{self, Format};
 
@@ -117,8 +116,7 @@ async fn get(
         .filter_map(|(name, value)| value.map(|value| format!("{name}={value}")))
         .collect();
     let path = format!("{}/{resource}?{}", path(id), query.join("&"));
-    let client = SchedulerClient::find(scheduler).await?;
-    client.request("GET", path.trim_end_matches('?'), None).await
+    scheduler.request("GET", path.trim_end_matches('?'), None).await
 }
 
 #[cfg(test)]

@@ -6,11 +6,12 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::listing::wait_reasons;
-use super::local::print;
 use super::{ChangeArgs, path};
 use crate::commands::workload::client::SchedulerClient;
 use crate::commands::workload::instances::InstanceSelector;
+use crate::commands::workload::items;
 use crate::exit::Failure;
+use crate::output;
 
 /// Polling interval for the status of an instance.
 const INTERVAL: Duration = Duration::from_millis(200);
@@ -34,7 +35,7 @@ pub(super) async fn restart(client: &SchedulerClient, id: &str, index: u32, args
     let accepted = client
         .request("POST", &route(id, index, "restart", false, args), None)
         .await?;
-    print(&format!("{id}.{index}: restart requested\n"))?;
+    output::text(&format!("{id}.{index}: restart requested\n"))?;
     wait(client, id, index, &accepted, args).await
 }
 
@@ -46,10 +47,10 @@ pub(super) async fn replace(client: &SchedulerClient, args: &ReplaceArgs) -> Res
     let route = route(id, index, "replace", args.destroy_volumes, &args.change);
     if args.cancel {
         client.request("DELETE", &route, None).await?;
-        return print(&format!("{id}.{index}: replacement cancelled\n"));
+        return Ok(output::text(&format!("{id}.{index}: replacement cancelled\n"))?);
     }
     let accepted = client.request("POST", &route, None).await?;
-    print(&format!("{id}.{index}: replacement requested\n"))?;
+    output::text(&format!("{id}.{index}: replacement requested\n"))?;
     wait(client, id, index, &accepted, &args.change).await
 }
 
@@ -67,12 +68,11 @@ async fn wait(client: &SchedulerClient, id: &str, index: u32, old: &Value, args:
     let started = Instant::now();
     loop {
         let service = client.request("GET", &path(id), None).await?;
-        let mut instances = service["instances"].as_array().into_iter().flatten();
-        let Some(instance) = instances.find(|instance| instance["index"] == index) else {
+        let Some(instance) = items(&service["instances"]).find(|instance| instance["index"] == index) else {
             return Err(Failure::failed(format!("{id}.{index} was removed by a scale-down")));
         };
         if has_completed(instance, old) {
-            return print(&format!("{id}.{index}: ready\n"));
+            return Ok(output::text(&format!("{id}.{index}: ready\n"))?);
         }
         if started.elapsed() >= Duration::from_secs(seconds) {
             let why: String = wait_reasons(&service).iter().map(|why| format!("; {why}")).collect();

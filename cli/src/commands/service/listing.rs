@@ -1,8 +1,8 @@
 //! Output of `proffer service ls`, `show`, `versions` and `plan`, built from the JSON responses of the services
 //! scheduler.
 //!
-//! A [`Dual`] field has two forms: a string for the output formats `table` and `json`, and a typed value for JSON Lines
-//! and YAML.
+//! A [`Formatted`] field has two forms: a string for the output formats `table` and `json`, and a typed value for
+//! JSON Lines and YAML.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,15 +15,16 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::history::diff_lines;
-use crate::commands::OutputArgs;
+use crate::commands::workload::items;
+use crate::commands::{OutputArgs, list_first};
 use crate::exit::Failure;
-use crate::output::{Dual, Format, OptionalText, columns, document, lines, optional, print, printable, yes_or_no};
+use crate::output::{Format, Formatted, OptionalText, columns, document, lines, optional, print, printable, yes_or_no};
 
-/// Maximum number of instances that one line names.
-const NAMES_MAX: usize = 5;
+/// Maximum number of instances whose check output or refused binds are shown.
+const INSTANCES_MAX: usize = 5;
 
 /// A number that may be absent.
-type Count = Dual<Option<u64>>;
+type Count = Formatted<Option<u64>>;
 
 #[derive(Serialize)]
 struct ServiceRow {
@@ -49,15 +50,11 @@ columns!(row: ServiceRow {
 });
 
 pub(super) fn services(output: &OutputArgs, all: &Value) -> Result<(), Failure> {
-    if let Some(outage) = all
-        .as_object()
-        .into_iter()
-        .flatten()
-        .find_map(|(_, service)| outage(service))
-    {
+    let services = || all.as_object().into_iter().flatten();
+    if let Some(outage) = services().find_map(|(_, service)| outage(service)) {
         eprintln!("{outage}");
     }
-    let rows = all.as_object().into_iter().flatten().map(|(id, service)| ServiceRow {
+    let rows = services().map(|(id, service)| ServiceRow {
         id: id.clone(),
         version: service["version"].as_u64().into(),
         wanted: wanted(service).into(),
@@ -77,7 +74,7 @@ pub(super) fn services(output: &OutputArgs, all: &Value) -> Result<(), Failure> 
 struct InstanceRow<'a> {
     index: Count,
     /// The state. Its string form also mentions a crash loop.
-    state: Dual<String>,
+    state: Formatted<String>,
     crash_looping: bool,
     /// True if the instance's agent does not respond.
     #[serde(rename = "silent")]
@@ -85,13 +82,13 @@ struct InstanceRow<'a> {
     ready: bool,
     version: Count,
     host: OptionalText,
-    ports: Dual<BTreeMap<String, Option<u64>>>,
+    ports: Formatted<BTreeMap<String, Option<u64>>>,
     task: OptionalText,
     #[serde(rename = "last_end")]
     last_exit: OptionalText,
     /// Seconds since the instance last ended.
     #[serde(rename = "last_end_ago")]
-    last_exit_ago: Dual<Option<u64>>,
+    last_exit_ago: Formatted<Option<u64>>,
     waits_for: OptionalText,
     check_output: OptionalText,
     refused_binds: OptionalText,
@@ -125,7 +122,7 @@ pub(super) fn instances(output: &OutputArgs, service: &Value) -> Result<(), Fail
         let last_exit_ago = seconds_since(&instance["last_end_ms"]);
         InstanceRow {
             index: instance["index"].as_u64().into(),
-            state: Dual::new(
+            state: Formatted::new(
                 state.clone(),
                 state + if is_crash_looping { " (crash loop)" } else { "" },
             ),
@@ -134,10 +131,10 @@ pub(super) fn instances(output: &OutputArgs, service: &Value) -> Result<(), Fail
             ready: instance["ready"].as_bool() == Some(true),
             version: instance["version"].as_u64().into(),
             host: optional(text(&instance["host"])),
-            ports: Dual::new(numbers.collect(), ports.collect::<Vec<_>>().join(",")),
+            ports: Formatted::new(numbers.collect(), ports.collect::<Vec<_>>().join(",")),
             task: optional(text(&instance["task_id"])),
             last_exit: optional(text(&instance["last_end"])),
-            last_exit_ago: Dual::new(
+            last_exit_ago: Formatted::new(
                 last_exit_ago.map(|seconds| seconds as u64),
                 last_exit_ago.map(compact_ago).unwrap_or_default(),
             ),
@@ -187,20 +184,20 @@ fn role(service: &Value) -> Vec<String> {
 fn check_outputs(service: &Value) -> Vec<String> {
     let instances = items(&service["instances"]);
     let lines = instances.filter_map(|instance| {
-        let (id, index) = (text(&service["spec"]["id"]), &instance["index"]);
+        let name = instance_name(service, instance);
         let output = printable(instance["check_output"].as_str()?);
-        Some(format!("the last failed check of {id}.{index} printed: {output}"))
+        Some(format!("the last failed check of {name} printed: {output}"))
     });
-    lines.take(NAMES_MAX).collect()
+    lines.take(INSTANCES_MAX).collect()
 }
 
 /// Describes the refused binds of the first few instances.
 fn refused_binds(service: &Value) -> Vec<String> {
     let lines = items(&service["instances"]).filter_map(|instance| {
-        let (id, index) = (text(&service["spec"]["id"]), &instance["index"]);
-        Some(format!("{id}.{index} {}", plain(instance["refused_binds"].as_str()?)))
+        let name = instance_name(service, instance);
+        Some(format!("{name} {}", plain(instance["refused_binds"].as_str()?)))
     });
-    lines.take(NAMES_MAX).collect()
+    lines.take(INSTANCES_MAX).collect()
 }
 
 /// Describes an outage in which most agents do not respond.
@@ -221,22 +218,16 @@ pub(crate) fn wait_reasons(service: &Value) -> Vec<String> {
         let Some(why) = instance["waits_for"].as_str() else {
             continue;
         };
-        let name = format!("{id}.{}", instance["index"]);
+        let name = instance_name(service, instance);
         match reasons.iter_mut().find(|(existing, _)| existing == why) {
             Some((_, names)) => names.push(name),
             None => reasons.push((why.to_owned(), vec![name])),
         }
     }
     let lines = reasons.into_iter().map(|(why, names)| {
-        let more = names.len().saturating_sub(NAMES_MAX);
-        let more = if more > 0 {
-            format!(" and {more} more")
-        } else {
-            String::new()
-        };
         let verb = if names.len() == 1 { "waits" } else { "wait" };
-        let names: Vec<String> = names.into_iter().take(NAMES_MAX).collect();
-        format!("{}{more} {verb}: {}", names.join(", "), plain(&why))
+        let names = list_first(names.iter().map(String::as_str)).unwrap_or_default();
+        format!("{names} {verb}: {}", plain(&why))
     });
     let of_service = service["waits_for"].as_str();
     let of_service = of_service.map(|why| format!("{id} waits: {}", plain(why)));
@@ -259,7 +250,7 @@ pub(super) fn why(output: &OutputArgs, service: &Value) -> Result<(), Failure> {
     let id = text(&service["spec"]["id"]);
     let row = |instance: &Value, field: &str| {
         Some(WaitReasonRow {
-            instance: format!("{id}.{}", instance["index"]),
+            instance: instance_name(service, instance),
             why: instance[field].as_str()?.to_owned(),
         })
     };
@@ -334,8 +325,7 @@ fn sidecars(service: &Value) -> Vec<String> {
         let sidecars = instance["sidecars"].as_array()?.iter();
         let states = sidecars.map(|item| format!("{} {}", text(&item["name"]), text(&item["state"])));
         let states = states.collect::<Vec<_>>().join(", ");
-        let (id, index) = (text(&service["spec"]["id"]), &instance["index"]);
-        Some(format!("{id}.{index} has sidecars: {states}"))
+        Some(format!("{} has sidecars: {states}", instance_name(service, instance)))
     });
     lines.collect()
 }
@@ -396,9 +386,9 @@ pub(super) fn versions(output: &OutputArgs, versions: &Value) -> Result<(), Fail
 }
 
 /// Prints the plan for a specification.
-pub(crate) fn plan(output: &OutputArgs, spec: &ServiceSpec, plan: &Value) -> Result<(), Failure> {
-    if output.output != Format::Table {
-        return Ok(document(output.output, plan)?);
+pub(crate) fn plan(format: Format, spec: &ServiceSpec, plan: &Value) -> Result<(), Failure> {
+    if format != Format::Table {
+        return Ok(document(format, plan)?);
     }
     let mut text = vec![match plan["version"].as_u64() {
         Some(version) => format!("{} has version {version}", spec.id),
@@ -424,8 +414,7 @@ pub(crate) fn plan(output: &OutputArgs, spec: &ServiceSpec, plan: &Value) -> Res
     if plan["without_place"] != 0 {
         let why = plan["obstacles"]
             .as_str()
-            .map(|why| format!(": {why}"))
-            .unwrap_or_default();
+            .map_or(String::new(), |why| format!(": {why}"));
         text.push(format!("cannot place {} instances now{why}", plan["without_place"]));
     } else if let Some(why) = plan["obstacles"].as_str() {
         text.push(format!("starts no instance: {}", plain(why)));
@@ -455,9 +444,9 @@ fn side_effects(plan: &Value) -> Vec<String> {
             "adds {more} {resource} to the role {role}, which uses {used}{of_limit}{over_limit}"
         ));
     }
-    for recall in items(&plan["recalls"]) {
-        let tasks = items(&recall["tasks"]).map(text);
-        let (host, tasks) = (text(&recall["host"]), tasks.collect::<Vec<_>>().join(", "));
+    for preemption in items(&plan["recalls"]) {
+        let tasks = items(&preemption["tasks"]).map(text);
+        let (host, tasks) = (text(&preemption["host"]), tasks.collect::<Vec<_>>().join(", "));
         effects.push(match tasks.is_empty() {
             true => format!("preempts revocable resources on {host}"),
             false => format!("preempts revocable tasks on {host}: {tasks}"),
@@ -466,9 +455,9 @@ fn side_effects(plan: &Value) -> Vec<String> {
     effects
 }
 
-/// Iterates over a JSON array; any other value has no items.
-fn items(value: &Value) -> std::slice::Iter<'_, Value> {
-    value.as_array().map(Vec::as_slice).unwrap_or_default().iter()
+/// Returns the name of an instance, such as `web.2`.
+fn instance_name(service: &Value, instance: &Value) -> String {
+    format!("{}.{}", text(&service["spec"]["id"]), instance["index"])
 }
 
 /// Formats a JSON value for display; null becomes empty.

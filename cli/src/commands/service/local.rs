@@ -23,54 +23,36 @@ pub(super) fn check(path: &Path, format: Format) -> Result<(), Failure> {
 /// or writes one file for each application into a directory.
 pub(super) fn convert(file: &Path, into: Option<&Path>, format: Format) -> Result<(), Failure> {
     let converted = marathon::read(&read_text(file)?).map_err(|rejection| rejected(file, &rejection))?;
-    let unsupported = converted
-        .applications
-        .iter()
-        .flat_map(|application| &application.unsupported);
+    let applications = || converted.applications.iter();
+    let unsupported = applications().flat_map(|application| &application.unsupported);
     for setting in converted.unsupported.iter().chain(unsupported) {
-        eprintln!("left out: {}", output::printable(&setting.to_string()));
+        eprintln!("left out: {setting}");
     }
-    for application in converted
-        .applications
-        .iter()
-        .filter(|application| application.has_dependencies())
-    {
-        let id = output::printable(&application.id);
+    for application in applications().filter(|application| application.has_dependencies()) {
+        let id = &application.id;
         eprintln!("left out: the `dependencies` of {id}; \"proffer service run\" follows those of a Marathon file");
     }
-    let invalid = converted
-        .applications
-        .iter()
-        .filter(|application| !application.invalid.is_empty());
-    let invalid: Vec<_> = invalid
-        .inspect(|application| {
-            application
-                .invalid
-                .iter()
-                .for_each(|invalid| eprintln!("invalid: {invalid}"))
-        })
-        .collect();
-    let drafts: Vec<_> = converted
-        .applications
-        .iter()
-        .map(marathon::Application::draft)
-        .collect();
+    for problem in applications().flat_map(|application| &application.invalid) {
+        eprintln!("invalid: {problem}");
+    }
+    let drafts: Vec<_> = applications().map(marathon::Application::draft).collect();
     match (into, drafts.as_slice()) {
         (Some(directory), _) => {
             for draft in drafts.iter().filter(|draft| !draft.id.is_empty()) {
                 let path = directory.join(&draft.id).with_extension("json");
                 write_private(&path, output::encode(Format::Json, draft)?)
                     .map_err(|error| Failure::failed(format!("{}: {error}", path.display())))?;
-                print(&format!("{}\n", path.display()))?;
+                output::text(&format!("{}\n", path.display()))?;
             }
         }
         (None, [application]) => output::document(format, application)?,
         (None, drafts) => output::document(format, &drafts)?,
     }
-    if invalid.is_empty() {
+    let invalid = applications().filter(|application| !application.invalid.is_empty());
+    let ids: Vec<_> = invalid.map(|application| application.id.as_str()).collect();
+    if ids.is_empty() {
         return Ok(());
     }
-    let ids: Vec<_> = invalid.iter().map(|application| application.id.as_str()).collect();
     let text = format!("{} has errors that must be corrected first", ids.join(", "));
     Err(rejected(file, &text))
 }
@@ -79,12 +61,7 @@ pub(super) fn convert(file: &Path, into: Option<&Path>, format: Format) -> Resul
 pub(super) fn schema(format: Format) -> Result<(), Failure> {
     let schema: serde_yaml_ng::Value = serde_json::from_str(SCHEMA).map_err(anyhow::Error::from)?;
     match format {
-        Format::Table | Format::Json => print(SCHEMA),
+        Format::Table | Format::Json => Ok(output::text(SCHEMA)?),
         _ => Ok(output::document(format, &schema)?),
     }
-}
-
-/// Prints a text unchanged.
-pub(super) fn print(text: &str) -> Result<(), Failure> {
-    Ok(output::text(text)?)
 }

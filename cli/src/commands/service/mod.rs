@@ -57,51 +57,17 @@ pub(crate) enum ServiceCommand {
         output: OutputArgs,
     },
     /// Show a service and its instances.
-    Show {
-        #[command(flatten)]
-        scheduler: SchedulerArgs,
-        #[command(flatten)]
-        output: OutputArgs,
-        /// Id of the service.
-        id: String,
-    },
+    Show(ShowArgs),
     /// List the versions of a service.
-    Versions {
-        #[command(flatten)]
-        scheduler: SchedulerArgs,
-        #[command(flatten)]
-        output: OutputArgs,
-        /// Id of the service.
-        id: String,
-    },
+    Versions(ShowArgs),
     /// Print the specification of a service, as YAML by default, in a form that `run` accepts.
-    Inspect {
-        #[command(flatten)]
-        scheduler: SchedulerArgs,
-        #[command(flatten)]
-        args: history::InspectArgs,
-    },
+    Inspect(OnScheduler<history::InspectArgs>),
     /// Compare two versions of a service.
-    Diff {
-        #[command(flatten)]
-        scheduler: SchedulerArgs,
-        #[command(flatten)]
-        args: history::DiffArgs,
-    },
+    Diff(OnScheduler<history::DiffArgs>),
     /// Print the generated values of a service, such as its password. Needs `run` for its role.
-    Generated {
-        #[command(flatten)]
-        scheduler: SchedulerArgs,
-        #[command(flatten)]
-        args: generated::GeneratedArgs,
-    },
+    Generated(OnScheduler<generated::GeneratedArgs>),
     /// Change individual fields of a service, or replace its specification from a file.
-    Update {
-        #[command(flatten)]
-        scheduler: SchedulerArgs,
-        #[command(flatten)]
-        args: update::UpdateArgs,
-    },
+    Update(OnScheduler<update::UpdateArgs>),
     /// Print the output of one instance or of all instances.
     Logs {
         #[command(flatten)]
@@ -151,12 +117,7 @@ pub(crate) enum ServiceCommand {
         change: ChangeArgs,
     },
     /// Replace one instance with one that has empty volumes, possibly on another agent.
-    Replace {
-        #[command(flatten)]
-        scheduler: SchedulerArgs,
-        #[command(flatten)]
-        args: instance::ReplaceArgs,
-    },
+    Replace(OnScheduler<instance::ReplaceArgs>),
     /// Roll back to an earlier version.
     Rollback {
         #[command(flatten)]
@@ -177,12 +138,7 @@ pub(crate) enum ServiceCommand {
         id: String,
     },
     /// Render a template with the addresses of instances, such as a proxy configuration.
-    Render {
-        #[command(flatten)]
-        scheduler: SchedulerArgs,
-        #[command(flatten)]
-        args: render::RenderArgs,
-    },
+    Render(OnScheduler<render::RenderArgs>),
     /// Print a built-in template: `haproxy` or `nginx`.
     Template {
         /// Name of the template.
@@ -210,6 +166,25 @@ pub(crate) enum ServiceCommand {
     },
 }
 
+/// The arguments of a command, and the scheduler that it is sent to.
+#[derive(Debug, clap::Args)]
+pub(crate) struct OnScheduler<A: clap::Args> {
+    #[command(flatten)]
+    pub(super) scheduler: SchedulerArgs,
+    #[command(flatten)]
+    pub(super) args: A,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct ShowArgs {
+    #[command(flatten)]
+    scheduler: SchedulerArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+    /// Id of the service.
+    id: String,
+}
+
 /// The role of a service.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct RoleArgs {
@@ -231,10 +206,10 @@ impl RoleArgs {
 pub(crate) struct ChangeArgs {
     /// Change the service only if it has this version; 0 means that it must not exist.
     #[arg(long, value_name = "VERSION")]
-    pub(super) if_version: Option<u64>,
+    if_version: Option<u64>,
     /// Wait until the affected instances are ready, for at most this number of seconds.
     #[arg(long, value_name = "SECONDS")]
-    pub(super) wait: Option<u64>,
+    wait: Option<u64>,
 }
 
 pub(crate) async fn run(command: ServiceCommand) -> Result<ExitCode, Failure> {
@@ -247,7 +222,7 @@ pub(crate) async fn run(command: ServiceCommand) -> Result<ExitCode, Failure> {
             token_file,
             program,
         } => return exec_in(&scheduler, &instance, &sidecar, token_file, &program).await,
-        ServiceCommand::Update { scheduler, args } => {
+        ServiceCommand::Update(OnScheduler { scheduler, args }) => {
             update::run(&SchedulerClient::find(&scheduler).await?, &args).await
         }
         ServiceCommand::Logs {
@@ -265,32 +240,19 @@ pub(crate) async fn run(command: ServiceCommand) -> Result<ExitCode, Failure> {
             scheduler,
             output,
             manifests,
-        } => apply::plan(&scheduler, &manifests, &output).await,
-        ServiceCommand::Inspect { scheduler, args } => history::inspect(&scheduler, &args).await,
-        ServiceCommand::Diff { scheduler, args } => history::diff(&scheduler, &args).await,
-        ServiceCommand::Generated { scheduler, args } => generated::run(&scheduler, &args).await,
+        } => apply::plan(&scheduler, &manifests, output.output).await,
+        ServiceCommand::Inspect(OnScheduler { scheduler, args }) => history::inspect(&scheduler, &args).await,
+        ServiceCommand::Diff(OnScheduler { scheduler, args }) => history::diff(&scheduler, &args).await,
+        ServiceCommand::Generated(OnScheduler { scheduler, args }) => generated::run(&scheduler, &args).await,
         ServiceCommand::Ls { scheduler, output } => {
-            let all = SchedulerClient::find(&scheduler)
-                .await?
-                .request("GET", "/v1/services", None)
-                .await?;
-            listing::services(&output, &all)
+            listing::services(&output, &scheduler.request("GET", "/v1/services", None).await?)
         }
-        ServiceCommand::Show { scheduler, output, id } => {
-            let path = path(&id);
-            let service = SchedulerClient::find(&scheduler)
-                .await?
-                .request("GET", &path, None)
-                .await?;
-            listing::instances(&output, &service)
+        ServiceCommand::Show(ShowArgs { scheduler, output, id }) => {
+            listing::instances(&output, &scheduler.request("GET", &path(&id), None).await?)
         }
-        ServiceCommand::Versions { scheduler, output, id } => {
+        ServiceCommand::Versions(ShowArgs { scheduler, output, id }) => {
             let path = format!("{}/versions", path(&id));
-            let versions = SchedulerClient::find(&scheduler)
-                .await?
-                .request("GET", &path, None)
-                .await?;
-            listing::versions(&output, &versions)
+            listing::versions(&output, &scheduler.request("GET", &path, None).await?)
         }
         ServiceCommand::Scale {
             scheduler,
@@ -313,7 +275,7 @@ pub(crate) async fn run(command: ServiceCommand) -> Result<ExitCode, Failure> {
                 None => run::change(&client, &instance.service, "POST", "/restart", None, &change).await,
             }
         }
-        ServiceCommand::Replace { scheduler, args } => {
+        ServiceCommand::Replace(OnScheduler { scheduler, args }) => {
             instance::replace(&SchedulerClient::find(&scheduler).await?, &args).await
         }
         ServiceCommand::Rollback {
@@ -326,12 +288,8 @@ pub(crate) async fn run(command: ServiceCommand) -> Result<ExitCode, Failure> {
             let body: Option<Value> = to.map(|version| json!({ "version": version }));
             run::change(&client, &id, "POST", "/rollback", body, &change).await
         }
-        ServiceCommand::Stop { scheduler, id } => {
-            let client = SchedulerClient::find(&scheduler).await?;
-            client.request("DELETE", &path(&id), None).await?;
-            Ok(())
-        }
-        ServiceCommand::Render { scheduler, args } => render::run(&scheduler, &args).await,
+        ServiceCommand::Stop { scheduler, id } => scheduler.request("DELETE", &path(&id), None).await.map(drop),
+        ServiceCommand::Render(OnScheduler { scheduler, args }) => render::run(&scheduler, &args).await,
         ServiceCommand::Template { name } => render::show(&name),
         ServiceCommand::Schema(format) => local::schema(format.output),
         ServiceCommand::Check { format, file } => local::check(&file, format.output),
@@ -366,16 +324,10 @@ async fn exec_in(
     program: &ProgramArgs,
 ) -> Result<ExitCode, Failure> {
     let tasks = instances::tasks(scheduler, selector, sidecar).await?;
-    let task = match &tasks.iter().collect::<Vec<_>>()[..] {
-        [(_, task)] => *task,
-        several => {
-            let names: Vec<_> = several
-                .iter()
-                .map(|(index, _)| format!("{}.{index}", selector.service))
-                .collect();
-            let text = format!("the service has several instances; name one of {}", names.join(", "));
-            return Err(Failure::not_found(text));
-        }
+    let [task] = tasks.values().collect::<Vec<_>>()[..] else {
+        let names = Vec::from_iter(tasks.keys().map(|index| format!("{}.{index}", selector.service)));
+        let text = format!("the service has several instances; name one of {}", names.join(", "));
+        return Err(Failure::not_found(text));
     };
     let target = TargetArgs {
         task: task.task_id.value.clone(),

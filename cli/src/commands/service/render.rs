@@ -10,12 +10,11 @@ use proffer_services::proxy_config::{
 };
 use serde_json::Value;
 
-use super::local::print;
 use crate::commands::name_and_value;
 use crate::commands::workload::client::SchedulerClient;
 use crate::commands::workload::{SchedulerArgs, percent_encoded};
 use crate::exit::Failure;
-use crate::platform;
+use crate::{output, platform};
 
 /// Timeout of one long poll for changes.
 const POLL_TIMEOUT: Duration = Duration::from_secs(50);
@@ -67,7 +66,7 @@ fn seconds(text: &str) -> Result<Duration, String> {
 /// Prints a built-in template.
 pub(super) fn show(name: &str) -> Result<(), Failure> {
     match BUILT_IN.iter().find(|(built_in, _)| *built_in == name) {
-        Some((_, source)) => print(source),
+        Some((_, source)) => Ok(output::text(source)?),
         None => {
             let built_in = BUILT_IN.map(|(built_in, _)| built_in).join(", ");
             Err(Failure::not_found(format!(
@@ -97,23 +96,18 @@ pub(super) async fn run(scheduler: &SchedulerArgs, args: &RenderArgs) -> Result<
 async fn render_once(scheduler: &SchedulerArgs, args: &RenderArgs, template: Template) -> Result<(), Failure> {
     // The request waits for discovery data that is newer than the given index. With 0 it waits only if the scheduler
     // has just started and has no data yet.
-    let discovery = discovery(
-        &SchedulerClient::find(scheduler).await?,
-        args,
-        Some(0),
-        Duration::from_secs(20),
-    )
-    .await?;
+    let client = SchedulerClient::find(scheduler).await?;
+    let discovery = discovery(&client, args, 0, Duration::from_secs(20)).await?;
     if args.out == Path::new("-") {
         let rendered = template.make(&discovery).map_err(|error| template_failure(&error))?;
-        OmissionReporter::default().report(rendered.warnings);
-        return print(&rendered.text);
+        Reporter::default().report(rendered.warnings);
+        return Ok(output::text(&rendered.text)?);
     }
     let mut renderer = renderer(args, template);
     let updated = renderer.update(&discovery).await;
-    OmissionReporter::default().report(renderer.warnings());
+    Reporter::default().report(renderer.warnings());
     if updated.map_err(render_failure)? == Installed::Changed {
-        print(&format!("{} changed\n", args.out.display()))?;
+        output::text(&format!("{} changed\n", args.out.display()))?;
     }
     Ok(())
 }
@@ -125,19 +119,27 @@ async fn watch(scheduler: &SchedulerArgs, args: &RenderArgs, template: Template)
     // A previous process may have changed the file and died before the reload.
     renderer.require_reload();
     let mut is_up_to_date = false;
-    let mut errors = ErrorDeduplicator::default();
-    let mut warnings = OmissionReporter::default();
+    let (mut errors, mut warnings) = (Reporter::default(), Reporter::default());
     loop {
         let wait = if is_up_to_date {
             POLL_TIMEOUT
         } else {
             RETRY_POLL_TIMEOUT
         };
-        let discovery = match ask(scheduler, args, &mut client, index, wait).await {
+        let polled = async {
+            let connected = match client.take() {
+                Some(connected) => connected,
+                None => SchedulerClient::find(scheduler).await?,
+            };
+            let discovery = discovery(&connected, args, index.unwrap_or(0), wait).await?;
+            // After a failure the client is dropped, so that the scheduler is located again.
+            client = Some(connected);
+            Ok::<_, Failure>(discovery)
+        };
+        let discovery = match polled.await {
             Ok(discovery) => discovery,
             Err(failure) => {
-                client = None;
-                errors.report(&failure.to_string());
+                errors.report(vec![failure.message]);
                 tokio::time::sleep(RETRY_DELAY).await;
                 continue;
             }
@@ -150,31 +152,11 @@ async fn watch(scheduler: &SchedulerArgs, args: &RenderArgs, template: Template)
         let rendered = renderer.update(&discovery).await.map_err(render_failure);
         warnings.report(renderer.warnings());
         is_up_to_date = rendered.is_ok() && !renderer.wants_retry();
-        match rendered {
-            Ok(Installed::Same) => errors.reset(),
-            Ok(Installed::Changed) => {
-                errors.reset();
-                let _ = print(&format!("{} changed\n", args.out.display()));
-            }
-            Err(failure) => errors.report(&failure.to_string()),
+        if matches!(rendered, Ok(Installed::Changed)) {
+            let _ = output::text(&format!("{} changed\n", args.out.display()));
         }
+        errors.report(Vec::from_iter(rendered.err().map(|failure| failure.message)));
         tokio::time::sleep(args.interval).await;
-    }
-}
-
-async fn ask(
-    scheduler: &SchedulerArgs,
-    args: &RenderArgs,
-    client: &mut Option<SchedulerClient>,
-    index: Option<u64>,
-    wait: Duration,
-) -> Result<Value, Failure> {
-    if client.is_none() {
-        *client = Some(SchedulerClient::find(scheduler).await?);
-    }
-    match client {
-        Some(client) => discovery(client, args, index.or(Some(0)), wait).await,
-        None => unreachable!("the client was set above"),
     }
 }
 
@@ -186,48 +168,21 @@ fn workers(args: &RenderArgs) -> Option<Workers> {
     args.pid_file.clone().or(default_path).map(Workers::of)
 }
 
-/// Prints each omitted entry once.
+/// Prints messages, except those that the previous report had too.
 #[derive(Default)]
-struct OmissionReporter(Vec<String>);
+struct Reporter(Vec<String>);
 
-impl OmissionReporter {
-    fn report(&mut self, omitted: Vec<String>) {
-        for text in omitted.iter().filter(|text| !self.0.contains(text)) {
+impl Reporter {
+    fn report(&mut self, messages: Vec<String>) {
+        for text in messages.iter().filter(|text| !self.0.contains(text)) {
             eprintln!("proffer: {text}");
         }
-        self.0 = omitted;
+        self.0 = messages;
     }
 }
 
-/// Suppresses consecutive repeats of an error message.
-#[derive(Default)]
-struct ErrorDeduplicator {
-    last: Option<String>,
-}
-
-impl ErrorDeduplicator {
-    fn report(&mut self, text: &str) {
-        if self.last.as_deref() != Some(text) {
-            eprintln!("proffer: {text}");
-            self.last = Some(text.to_owned());
-        }
-    }
-
-    fn reset(&mut self) {
-        self.last = None;
-    }
-}
-
-async fn discovery(
-    client: &SchedulerClient,
-    args: &RenderArgs,
-    index: Option<u64>,
-    wait: Duration,
-) -> Result<Value, Failure> {
-    let mut path = format!("/v1/discovery?wait={}", wait.as_secs());
-    if let Some(index) = index {
-        path.push_str(&format!("&index={index}"));
-    }
+async fn discovery(client: &SchedulerClient, args: &RenderArgs, index: u64, wait: Duration) -> Result<Value, Failure> {
+    let mut path = format!("/v1/discovery?wait={}&index={index}", wait.as_secs());
     if !args.services.is_empty() {
         let ids: Vec<String> = args.services.iter().map(|id| percent_encoded(id)).collect();
         path.push_str(&format!("&service={}", ids.join(",")));

@@ -6,11 +6,12 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::listing::{wait_reasons, wanted};
-use super::local::print;
 use super::manifests::combined;
 use super::{ChangeArgs, path};
 use crate::commands::workload::client::SchedulerClient;
+use crate::commands::workload::items;
 use crate::exit::{Failure, FailureKind};
+use crate::output;
 
 /// Polling interval for the status of an update.
 const INTERVAL: Duration = Duration::from_millis(200);
@@ -33,8 +34,8 @@ pub(super) async fn change(
     body: Option<Value>,
     args: &ChangeArgs,
 ) -> Result<(), Failure> {
-    let rollout = submit(client, id, method, path_suffix, body, args).await?;
-    wait(client, vec![rollout], args).await
+    let rollout = submit(client, id, method, path_suffix, body, args.if_version).await?;
+    wait(client, vec![rollout], args.wait).await
 }
 
 /// Submits a change and prints the new version.
@@ -44,16 +45,16 @@ pub(super) async fn submit(
     method: &str,
     path_suffix: &str,
     body: Option<Value>,
-    args: &ChangeArgs,
+    if_version: Option<u64>,
 ) -> Result<Rollout, Failure> {
-    let query = args.if_version.map(|version| format!("?version={version}"));
+    let query = if_version.map(|version| format!("?version={version}"));
     let path = format!("{}{path_suffix}{}", path(id), query.unwrap_or_default());
     let accepted = client.request(method, &path, body).await?;
     let version = accepted["version"].as_u64().unwrap_or_default();
     let same_as = accepted["again"]
         .as_u64()
         .map(|same_as| format!(", the same as version {same_as}"));
-    print(&format!("{id}: version {version}{}\n", same_as.unwrap_or_default()))?;
+    output::text(&format!("{id}: version {version}{}\n", same_as.unwrap_or_default()))?;
     Ok(Rollout {
         id: id.to_owned(),
         version,
@@ -62,13 +63,13 @@ pub(super) async fn submit(
     })
 }
 
-/// With `--wait`, waits until every rollout has finished or failed. They share one timeout.
+/// If there is a timeout, waits until every rollout has finished or failed. They share that timeout.
 pub(crate) async fn wait(
     client: &SchedulerClient,
     mut pending: Vec<Rollout>,
-    args: &ChangeArgs,
+    timeout_seconds: Option<u64>,
 ) -> Result<(), Failure> {
-    let Some(timeout) = args.wait.map(Duration::from_secs) else {
+    let Some(timeout) = timeout_seconds.map(Duration::from_secs) else {
         return Ok(());
     };
     let (started, mut failures) = (Instant::now(), Vec::new());
@@ -109,7 +110,8 @@ impl Rollout {
                 None => failed(format!("version {version} was superseded by version {current}")),
             },
             Some("done") if is_settled(service) && !has_pending_step(service) => {
-                print(&format!("{id}: {0} of {0} ready\n", service["ready"])).map(|()| true)
+                output::text(&format!("{id}: {0} of {0} ready\n", service["ready"]))?;
+                Ok(true)
             }
             Some("paused") => failed(format!("the update is paused: {}", update["reason"])),
             _ if elapsed >= timeout => {
@@ -134,8 +136,7 @@ impl Rollout {
 
 /// Returns true if an `after_ready` step has not succeeded yet.
 fn has_pending_step(service: &Value) -> bool {
-    let mut pending = service["pending"].as_array().into_iter().flatten();
-    pending.any(|action| action["kind"] == "after_ready")
+    items(&service["pending"]).any(|action| action["kind"] == "after_ready")
 }
 
 /// Returns true if exactly the wanted number of instances exist and are ready. The update's state is not enough,

@@ -6,6 +6,8 @@ use proffer_pages::text::plain;
 use proffer_units::{format_duration, unix_time};
 use serde_json::Value;
 
+use crate::commands::workload::items;
+
 /// Describes how the number of instances is chosen, unless it is fixed.
 pub(super) fn notes(service: &Value) -> Vec<String> {
     match service["spec"]["instances"].is_string() {
@@ -15,15 +17,14 @@ pub(super) fn notes(service: &Value) -> Vec<String> {
 }
 
 fn per_agent(service: &Value) -> Vec<String> {
-    let instances = service["instances"].as_array().into_iter().flatten();
-    let parked = instances.filter(|instance| instance["assignment"]["schedulable"] == false);
-    let parked = parked.map(|instance| {
+    let unschedulable = items(&service["instances"]).filter(|instance| instance["assignment"]["schedulable"] == false);
+    let unschedulable = unschedulable.map(|instance| {
         let (id, host) = (text(&service["spec"]["id"]), text(&instance["host"]));
         let index = &instance["index"];
         format!("{id}.{index} is not updated or restarted while its agent {host} is deactivated or unreachable")
     });
     let summary = format!("one instance on each matching agent: {} wanted", service["wanted"]);
-    std::iter::once(summary).chain(parked).collect()
+    std::iter::once(summary).chain(unschedulable).collect()
 }
 
 fn autoscale(service: &Value) -> Vec<String> {

@@ -6,7 +6,7 @@ use proffer_streaming::scheduler::{JobPhase, JobStatus, Outcome};
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::listing::print;
+use super::listing::{print, read};
 use crate::commands::workload::client::SchedulerClient;
 use crate::exit::{Failure, FailureKind};
 use crate::output::printable;
@@ -115,8 +115,7 @@ fn report_outcome(name: &str, outcome: &Outcome) -> Result<(), Failure> {
 }
 
 async fn status(client: &SchedulerClient, name: &str) -> Result<JobStatus, Failure> {
-    let value = client.request("GET", &super::job_path(name), None).await?;
-    serde_json::from_value(value).map_err(|error| anyhow::Error::from(error).into())
+    read(&client.request("GET", &super::job_path(name), None).await?)
 }
 
 /// Formats a job's status on one line.
@@ -135,13 +134,11 @@ fn line(status: &JobStatus) -> String {
     if let Some(shortfall) = &status.shortfall {
         line.push_str(&format!("; missing {shortfall}"));
     }
-    for trouble in troubles(status) {
-        line.push_str(&format!("; trouble: {trouble}"));
+    for problem in current_problems(status) {
+        line.push_str(&format!("; trouble: {problem}"));
     }
-    if let Some(failure) = status
-        .last_failure
-        .as_ref()
-        .filter(|_| status.phase != JobPhase::Running)
+    if let Some(failure) = &status.last_failure
+        && status.phase != JobPhase::Running
     {
         line.push_str(&format!("; last failure: {failure}"));
     }
@@ -149,7 +146,7 @@ fn line(status: &JobStatus) -> String {
 }
 
 /// Returns a job's current, possibly transient, problems, as reported by the scheduler and the workers.
-pub(super) fn troubles(status: &JobStatus) -> impl Iterator<Item = String> {
+pub(super) fn current_problems(status: &JobStatus) -> impl Iterator<Item = String> {
     // A job that has ended has no current problems.
     let is_active = status.outcome.is_none();
     let reported = status.report.iter().flat_map(|report| &report.troubles);

@@ -4,15 +4,14 @@ use std::time::Duration;
 
 use proffer_stream_engine::sql::PlannerVersion;
 use proffer_streaming::scheduler::{JobPhase, JobStatus, Outcome};
-use proffer_units::format_duration;
-use proffer_units::unix_time;
+use proffer_units::{format_duration, unix_time};
 use serde::{Deserialize as _, Serialize};
 use serde_json::Value;
 
 use super::follow;
 use crate::commands::OutputArgs;
 use crate::exit::Failure;
-use crate::output::{self, Dual, Format, columns, print as rows};
+use crate::output::{self, Format, Formatted, columns};
 
 /// Prints untrusted text with control characters escaped.
 pub(super) fn print(text: &str) -> Result<(), Failure> {
@@ -29,7 +28,7 @@ struct JobRow {
     name: String,
     phase: String,
     /// The number of workers. Tables and JSON show a string such as `1 of 3` while some are missing.
-    workers: Dual<usize>,
+    workers: Formatted<usize>,
     workers_wanted: usize,
     version: u64,
     attempt: u64,
@@ -70,7 +69,7 @@ pub(super) fn jobs(output: &OutputArgs, all: &Value) -> Result<(), Failure> {
         job_rows.push(JobRow {
             name: job.name().to_owned(),
             phase,
-            workers: Dual::new(job.workers(), workers),
+            workers: Formatted::new(job.workers(), workers),
             workers_wanted: job.workers_wanted,
             version: job.versions.version,
             attempt: job.attempt.as_ref().map_or(0, |attempt| attempt.number),
@@ -81,7 +80,7 @@ pub(super) fn jobs(output: &OutputArgs, all: &Value) -> Result<(), Failure> {
             role: job.versions.spec.role.clone(),
         });
     }
-    Ok(rows(output.output, &job_rows)?)
+    Ok(output::print(output.output, &job_rows)?)
 }
 
 /// Returns a job's problems, most important first.
@@ -92,7 +91,10 @@ fn problems(job: &JobStatus) -> impl Iterator<Item = String> {
         Some(Outcome::Failed(reason)) => Some(reason.clone()),
         _ => None,
     };
-    shortfall.into_iter().chain(follow::troubles(job)).chain(failure)
+    shortfall
+        .into_iter()
+        .chain(follow::current_problems(job))
+        .chain(failure)
 }
 
 /// Returns the last committed epoch, which is the number of the job's last completed snapshot. A job that has read all
@@ -171,7 +173,7 @@ pub(super) fn job(output: &OutputArgs, value: &Value) -> Result<(), Failure> {
         line("snapshot", snapshot);
         line("memory", Some(format!("{} MiB", report.memory_bytes >> 20)));
     }
-    follow::troubles(&job).for_each(|trouble| line("trouble", Some(trouble)));
+    follow::current_problems(&job).for_each(|problem| line("trouble", Some(problem)));
     output::lines(lines)?;
     let attempt = job.attempt.iter().filter(|attempt| !attempt.over);
     let workers = attempt.flat_map(|attempt| attempt.workers.iter().enumerate());
@@ -182,7 +184,7 @@ pub(super) fn job(output: &OutputArgs, value: &Value) -> Result<(), Failure> {
         agent: worker.agent_id.clone(),
         task: worker.task_id.clone(),
     });
-    Ok(rows(output.output, &workers.collect::<Vec<_>>())?)
+    Ok(output::print(output.output, &workers.collect::<Vec<_>>())?)
 }
 
 #[derive(Serialize)]
@@ -215,7 +217,7 @@ pub(super) fn why(output: &OutputArgs, value: &Value) -> Result<(), Failure> {
             ),
         });
     }
-    Ok(rows(output.output, &reasons)?)
+    Ok(output::print(output.output, &reasons)?)
 }
 
 #[derive(Serialize)]
@@ -238,7 +240,7 @@ pub(super) fn savepoints(output: &OutputArgs, value: &Value) -> Result<(), Failu
         at_ms: savepoint.at_ms,
         manifest: savepoint.manifest,
     });
-    Ok(rows(output.output, &savepoints.collect::<Vec<_>>())?)
+    Ok(output::print(output.output, &savepoints.collect::<Vec<_>>())?)
 }
 
 /// Formats a duration in milliseconds. A lag is negative if event time is ahead of the clock.

@@ -121,7 +121,7 @@ struct RunMonitor<'a> {
     is_resumable: bool,
     reported_count: usize,
     /// The current problem of each step (source, operator or sink), by the step's name.
-    troubles: BTreeMap<String, String>,
+    problems: BTreeMap<String, String>,
     /// The number of rows processed, and when it last changed.
     progress: (u64, Instant),
     interrupted: Option<Instant>,
@@ -137,7 +137,7 @@ impl<'a> RunMonitor<'a> {
             connectors,
             is_resumable,
             reported_count: 0,
-            troubles: BTreeMap::new(),
+            problems: BTreeMap::new(),
             progress: (0, Instant::now()),
             interrupted: None,
             fatal_problem: None,
@@ -171,26 +171,23 @@ impl<'a> RunMonitor<'a> {
 
     /// Prints problems that are new or resolved.
     fn report_problems(&mut self) {
-        let troubles = self.handle.troubles();
-        for (step, trouble) in &troubles[self.reported_count..] {
+        let problems = self.handle.problems();
+        for (step, problem) in &problems[self.reported_count..] {
             // A stalled watermark is no reason to give up: rows are still read.
             if step.starts_with(STALL_PREFIX) {
-                eprintln!(
-                    "{step}: {}",
-                    printable(trouble.as_deref().unwrap_or("no longer stalled"))
-                );
+                eprintln!("{step}: {}", problem.as_deref().unwrap_or("no longer stalled"));
                 continue;
             }
-            let (previous, text) = match trouble {
-                Some(trouble) => (self.troubles.insert(step.clone(), trouble.clone()), trouble.as_str()),
-                None => (self.troubles.remove(step), "recovered"),
+            let (previous, text) = match problem {
+                Some(problem) => (self.problems.insert(step.clone(), problem.clone()), problem.as_str()),
+                None => (self.problems.remove(step), "recovered"),
             };
             // An ongoing problem is reported repeatedly; print it once.
-            if previous.as_deref() != trouble.as_deref() {
-                eprintln!("{step}: {}", printable(text));
+            if previous.as_deref() != problem.as_deref() {
+                eprintln!("{step}: {text}");
             }
         }
-        self.reported_count = troubles.len();
+        self.reported_count = problems.len();
     }
 
     /// Stops the run if all row limits are reached, a problem is permanent, or a problem has blocked progress for too
@@ -212,7 +209,7 @@ impl<'a> RunMonitor<'a> {
             self.has_reached_limits = true;
             self.handle.stop();
         }
-        if self.troubles.is_empty() || rows != self.progress.0 {
+        if self.problems.is_empty() || rows != self.progress.0 {
             self.progress = (rows, Instant::now());
         }
         let has_read_rows = |step: &String| {
@@ -220,24 +217,24 @@ impl<'a> RunMonitor<'a> {
             let found = measures.iter().find(|(name, _)| name == step);
             is_source && found.is_some_and(|(_, measures)| measures.rows_in + measures.rejected > 0)
         };
-        let permanent = self.handle.lasting_trouble();
+        let permanent = self.handle.permanent_problem();
         // An unbounded source may still recover.
         let may_recover = || {
-            self.troubles
+            self.problems
                 .keys()
                 .any(|step| self.connectors.unbounded.contains(step))
         };
         let stuck = || {
             let is_interrupted = self.interrupted.is_some();
             let is_overdue = self.progress.1.elapsed() >= STALL_TIMEOUT && (is_interrupted || !may_recover());
-            let mut troubles = self.troubles.iter();
-            let stuck = troubles.find(|(step, _)| is_overdue || is_interrupted && !has_read_rows(step));
-            stuck.map(|(step, trouble)| (step.clone(), trouble.clone()))
+            let mut problems = self.problems.iter();
+            let stuck = problems.find(|(step, _)| is_overdue || is_interrupted && !has_read_rows(step));
+            stuck.map(|(step, problem)| (step.clone(), problem.clone()))
         };
         if self.fatal_problem.is_none()
-            && let Some((step, trouble)) = permanent.or_else(stuck)
+            && let Some((step, problem)) = permanent.or_else(stuck)
         {
-            self.fatal_problem = Some(format!("{step}: {trouble}"));
+            self.fatal_problem = Some(format!("{step}: {problem}"));
             self.handle.stop();
         }
     }

@@ -54,14 +54,7 @@ pub(crate) enum StreamCommand {
         output: OutputArgs,
     },
     /// Show a job: workers, snapshots, problems and the last failure.
-    Show {
-        #[command(flatten)]
-        target: StreamingArgs,
-        #[command(flatten)]
-        output: OutputArgs,
-        /// Name of the job.
-        name: String,
-    },
+    Show(ShowArgs),
     /// Print the output of one worker or of all workers of a job.
     Logs {
         #[command(flatten)]
@@ -102,14 +95,7 @@ pub(crate) enum StreamCommand {
         name: String,
     },
     /// List the savepoints of a job.
-    Savepoints {
-        #[command(flatten)]
-        target: StreamingArgs,
-        #[command(flatten)]
-        output: OutputArgs,
-        /// Name of the job.
-        name: String,
-    },
+    Savepoints(ShowArgs),
     /// Restart a job from its latest snapshot, also after it failed or was stopped.
     Restart {
         #[command(flatten)]
@@ -132,23 +118,9 @@ pub(crate) enum StreamCommand {
         wait: WaitArgs,
     },
     /// Process the input that is available now, then finish the job.
-    Drain {
-        #[command(flatten)]
-        target: StreamingArgs,
-        /// Name of the job.
-        name: String,
-        #[command(flatten)]
-        wait: WaitArgs,
-    },
+    Drain(StopArgs),
     /// Take a savepoint and stop a job; `restart` resumes it.
-    Stop {
-        #[command(flatten)]
-        target: StreamingArgs,
-        /// Name of the job.
-        name: String,
-        #[command(flatten)]
-        wait: WaitArgs,
-    },
+    Stop(StopArgs),
     /// Cancel a job immediately. Committed results are kept, and `restart` resumes from them.
     Cancel {
         #[command(flatten)]
@@ -172,6 +144,26 @@ pub(crate) struct StreamingArgs {
     /// Address of the scheduler's control API; by default the masters are asked for it.
     #[arg(long, env = "PROFFER_STREAMING", value_name = "HOST:PORT")]
     control: Option<String>,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct ShowArgs {
+    #[command(flatten)]
+    target: StreamingArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+    /// Name of the job.
+    name: String,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct StopArgs {
+    #[command(flatten)]
+    target: StreamingArgs,
+    /// Name of the job.
+    name: String,
+    #[command(flatten)]
+    wait: WaitArgs,
 }
 
 /// Option to wait for a change.
@@ -198,7 +190,7 @@ impl StreamingArgs {
     }
 
     async fn job(&self, name: &str) -> Result<Value, Failure> {
-        self.find().await?.request("GET", &job_path(name), None).await
+        self.scheduler().request("GET", &job_path(name), None).await
     }
 }
 
@@ -218,17 +210,19 @@ pub(crate) async fn run(command: StreamCommand) -> Result<(), Failure> {
         StreamCommand::Peek { input, options } => local::peek(&input, &options),
         StreamCommand::Try(args) => local::run(&args).await,
         StreamCommand::Ls { target, output } => {
-            let all = target.find().await?.request("GET", "/v1/jobs", None).await?;
+            let all = target.scheduler().request("GET", "/v1/jobs", None).await?;
             listing::jobs(&output, &all)
         }
-        StreamCommand::Show { target, output, name } => listing::job(&output, &target.job(&name).await?),
+        StreamCommand::Show(ShowArgs { target, output, name }) => listing::job(&output, &target.job(&name).await?),
         StreamCommand::Logs {
             target,
             worker,
             options,
         } => logs::run(&target.scheduler(), &worker, &SidecarArgs::default(), &options).await,
         StreamCommand::Top { target, output, name } => top::run(&target.find().await?, &output, name.as_deref()).await,
-        StreamCommand::Savepoints { target, output, name } => listing::savepoints(&output, &target.job(&name).await?),
+        StreamCommand::Savepoints(ShowArgs { target, output, name }) => {
+            listing::savepoints(&output, &target.job(&name).await?)
+        }
         StreamCommand::Savepoint { target, format, name } => {
             let client = target.find().await?;
             let path = format!("{}/savepoint", job_path(&name));
@@ -262,16 +256,12 @@ pub(crate) async fn run(command: StreamCommand) -> Result<(), Failure> {
             let accepted = client.request("PUT", &path, Some(json!(spec))).await?;
             follow::wait_for_change(&client, &spec.name, &accepted, wait.wait).await
         }
-        StreamCommand::Drain { target, name, wait } => change(&target, &name, "drain", None, &wait).await,
-        StreamCommand::Stop { target, name, wait } => change(&target, &name, "stop", None, &wait).await,
+        StreamCommand::Drain(StopArgs { target, name, wait }) => change(&target, &name, "drain", None, &wait).await,
+        StreamCommand::Stop(StopArgs { target, name, wait }) => change(&target, &name, "stop", None, &wait).await,
         StreamCommand::Cancel { target, name, forget } => {
-            let client = target.find().await?;
-            let path = job_path(&name);
-            match forget {
-                true => client.request("DELETE", &path, None).await?,
-                false => client.request("POST", &format!("{path}/cancel"), None).await?,
-            };
-            Ok(())
+            let (method, suffix) = if forget { ("DELETE", "") } else { ("POST", "/cancel") };
+            let path = job_path(&name) + suffix;
+            target.scheduler().request(method, &path, None).await.map(drop)
         }
     }
 }

@@ -11,7 +11,7 @@ use super::listing::{format_millis, jobs, read};
 use crate::commands::OutputArgs;
 use crate::commands::workload::client::SchedulerClient;
 use crate::exit::Failure;
-use crate::output::{Format, columns, print as rows, text};
+use crate::output::{self, Format, columns};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The escape sequence that clears the screen.
@@ -39,7 +39,7 @@ pub(super) async fn run(client: &SchedulerClient, output: &OutputArgs, name: Opt
         let path = name.map_or("/v1/jobs".to_owned(), super::job_path);
         let value = client.request("GET", &path, None).await?;
         if is_live {
-            text(CLEAR)?;
+            output::text(CLEAR)?;
         }
         match name {
             Some(_) => steps(output, &value)?,
@@ -55,5 +55,5 @@ pub(super) async fn run(client: &SchedulerClient, output: &OutputArgs, name: Opt
 fn steps(output: &OutputArgs, value: &Value) -> Result<(), Failure> {
     let job = read(value)?;
     let vertices = job.report.into_iter().flat_map(|report| report.vertices);
-    Ok(rows(output.output, &vertices.map(Step).collect::<Vec<_>>())?)
+    Ok(output::print(output.output, &vertices.map(Step).collect::<Vec<_>>())?)
 }

@@ -16,6 +16,7 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use super::{SchedulerArgs, scheduler_choice};
+use crate::commands::OrFail;
 use crate::exit::{Failure, FailureKind};
 use crate::platform;
 
@@ -87,10 +88,8 @@ impl Response {
             Err(_) => Some(String::from_utf8_lossy(&self.body).trim().to_owned()),
         };
         let fallback = || format!("status {} for {}", self.status, self.request);
-        Err(Failure::new(
-            kind,
-            text.filter(|text| !text.is_empty()).unwrap_or_else(fallback),
-        ))
+        let text = text.filter(|text| !text.is_empty()).unwrap_or_else(fallback);
+        Err(Failure::new(kind, text))
     }
 
     /// Like [`Self::bytes`], for JSON. An empty body becomes null.
@@ -100,6 +99,13 @@ impl Response {
             body if body.is_empty() => Ok(Value::Null),
             body => serde_json::from_slice(&body).map_err(unexpected),
         }
+    }
+}
+
+impl SchedulerArgs {
+    /// Finds the scheduler, and sends it one request.
+    pub(crate) async fn request(&self, method: &str, path: &str, body: Option<Value>) -> Result<Value, Failure> {
+        SchedulerClient::find(self).await?.request(method, path, body).await
     }
 }
 
@@ -172,7 +178,7 @@ impl SchedulerClient {
                 match request_through_masters(&mut operator, framework, timeout, method, path, body.as_ref()).await {
                     // A standby scheduler may be taking over. A GET request is safe to repeat.
                     Err(CallError::Rejected(_)) if method == "GET" => self.relocate_and_get(timeout, path).await?,
-                    response => response.map_err(|error| self.args.cluster.failure(error))?,
+                    response => response.or_fail(&self.args.cluster)?,
                 }
             }
             Route::Control(address) => {
@@ -194,7 +200,7 @@ impl SchedulerClient {
             Route::Masters(operator, framework) => {
                 let mut operator = operator.into_inner();
                 let response = request_through_masters(&mut operator, &framework, timeout, "GET", path, None).await;
-                response.map_err(|error| self.args.cluster.failure(error))
+                response.or_fail(&self.args.cluster)
             }
             Route::Control(address) => self.request_control_port(&address, timeout, "GET", path, None).await,
         }
@@ -210,20 +216,20 @@ impl SchedulerClient {
     ) -> Result<(u16, Vec<u8>), Failure> {
         // The control port does not prove its identity, and may belong to another cluster than the current context.
         let withholds_token = self.args.control.is_some() && self.args.cluster.is_implicitly_remote();
-        let ask = async |address: &str| {
+        let send = async |address: &str| {
             // The connection is not encrypted, so send the token only over loopback.
             let credential = self.args.cluster.master.credential().ok().flatten();
             let credential = credential.filter(|_| is_loopback(address) && !withholds_token);
             let token = credential.map(|credential| credential.token());
             request(timeout, address, token.as_deref(), method, path, body).await
         };
-        let mut response = ask(address).await;
+        let mut response = send(address).await;
         if let Ok((307, reply)) = &response
             && let Ok(reply) = serde_json::from_slice::<Value>(reply)
             && let Some(active) = reply["active"].as_str()
         {
             // A standby redirects to the active scheduler.
-            response = ask(active).await;
+            response = send(active).await;
         }
         if withholds_token && matches!(response, Ok((401, _))) {
             let text =
@@ -243,8 +249,7 @@ async fn locate(args: &SchedulerArgs, timeout: Duration) -> Result<(Route, Optio
     // Both timers start at a response of the masters, so that the wait for a leader is not included.
     let (mut first_response, mut subscribed) = (None, None);
     let (framework, distrust_reason) = loop {
-        let frameworks = operator.get_frameworks().await;
-        let mut candidates = frameworks.map_err(|error| args.cluster.failure(error))?.frameworks;
+        let mut candidates = operator.get_frameworks().await.or_fail(&args.cluster)?.frameworks;
         candidates.retain(|framework| scheduler_choice::is_named(framework, &args.framework));
         if caller.is_none() && scheduler_choice::depends_on_caller(&candidates) {
             caller = Some(args.cluster.whoami().await?);
@@ -322,7 +327,7 @@ async fn request_through_masters(
     path: &str,
     body: Option<&Body>,
 ) -> Result<(u16, Vec<u8>), CallError> {
-    let ask = call::Ask {
+    let request = call::Ask {
         framework_id: framework.clone(),
         method: method.to_owned(),
         path: path.to_owned(),
@@ -332,11 +337,9 @@ async fn request_through_masters(
         }),
         ..call::Ask::default()
     };
-    let reply = operator.ask(ask, timeout).await?;
-    Ok((
-        u16::try_from(reply.status).unwrap_or_default(),
-        reply.body.unwrap_or_default(),
-    ))
+    let reply = operator.ask(request, timeout).await?;
+    let status = u16::try_from(reply.status).unwrap_or_default();
+    Ok((status, reply.body.unwrap_or_default()))
 }
 
 fn is_loopback(address: &str) -> bool {
@@ -357,7 +360,7 @@ fn with_author(method: &str, path: &str) -> String {
 
 /// Returns the author of a change as `USER@HOST`.
 fn author() -> Option<String> {
-    let author = format!("{}@{}", platform::user_name()?, platform::host_name());
+    let author = format!("{}@{}", platform::user_name()?, proffer_sdk::host_name());
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "@._-".contains(c);
     author.chars().all(is_plain).then_some(author)
 }

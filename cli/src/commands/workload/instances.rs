@@ -7,8 +7,7 @@ use std::str::FromStr;
 use proffer_proto::v1::Task;
 
 use super::{SchedulerArgs, scheduler_choice};
-use crate::commands::OrFail;
-use crate::commands::{all_tasks, is_active};
+use crate::commands::{OrFail, all_tasks, is_active};
 use crate::exit::Failure;
 
 /// Selects a service or job (`web`), or one of its instances (`web.2`).
@@ -23,20 +22,12 @@ impl FromStr for InstanceSelector {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let (service, index) = match text.split_once('.') {
-            Some((service, index)) => (
-                service,
-                Some(
-                    index
-                        .parse()
-                        .map_err(|_| "expected a name such as web, or an instance such as web.2")?,
-                ),
-            ),
-            None => (text, None),
+            Some((service, index)) => (service.to_owned(), Some(index)),
+            None => (text.to_owned(), None),
         };
-        Ok(Self {
-            service: service.to_owned(),
-            index,
-        })
+        let index = index.map(str::parse).transpose();
+        let index = index.map_err(|_| "expected a name such as web, or an instance such as web.2")?;
+        Ok(Self { service, index })
     }
 }
 
@@ -127,12 +118,8 @@ fn select(
 pub(crate) fn latest(tasks: Vec<(u32, Task)>) -> BTreeMap<u32, Task> {
     let mut found: BTreeMap<u32, Task> = BTreeMap::new();
     let rank = |task: &Task| {
-        let last = task
-            .statuses
-            .iter()
-            .filter_map(|status| status.timestamp)
-            .max_by(f64::total_cmp);
-        (is_active(task), last.unwrap_or_default())
+        let times = task.statuses.iter().filter_map(|status| status.timestamp);
+        (is_active(task), times.max_by(f64::total_cmp).unwrap_or_default())
     };
     for (index, task) in tasks {
         match found.get(&index) {

@@ -46,13 +46,8 @@ pub(crate) async fn run(
             .index
             .is_none()
             .then(|| format!("{}.{index}", selector.service));
-        copies.spawn(copy_task(
-            scheduler.clone(),
-            task,
-            options.clone(),
-            name,
-            active.subscribe(),
-        ));
+        let (scheduler, options) = (scheduler.clone(), options.clone());
+        copies.spawn(copy_task(scheduler, task, options, name, active.subscribe()));
     };
     let mut copies = JoinSet::new();
     let mut seen = SeenTasks::default();

@@ -35,3 +35,9 @@ pub(crate) fn percent_encoded(name: &str) -> String {
     });
     encoded.collect()
 }
+
+/// Iterates over a JSON array in a scheduler's response. Any other value has no items.
+#[cfg(feature = "services")]
+pub(crate) fn items(value: &serde_json::Value) -> std::slice::Iter<'_, serde_json::Value> {
+    value.as_array().map(Vec::as_slice).unwrap_or_default().iter()
+}
