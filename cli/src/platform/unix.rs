@@ -36,14 +36,6 @@ pub(crate) fn user_name() -> Option<String> {
     names.find_map(|name| std::env::var(name).ok().filter(|user| !user.is_empty()))
 }
 
-#[cfg_attr(
-    not(any(feature = "services", feature = "jobs", feature = "streaming")),
-    allow(dead_code)
-)]
-pub(crate) fn host_name() -> String {
-    rustix::system::uname().nodename().to_string_lossy().into_owned()
-}
-
 /// Returns the user's directory for configuration files.
 pub(crate) fn config_directory() -> Option<PathBuf> {
     path_from_env("XDG_CONFIG_HOME").or_else(|| path_from_env("HOME").map(|home| home.join(".config")))

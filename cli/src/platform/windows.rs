@@ -40,10 +40,6 @@ pub(crate) fn user_name() -> Option<String> {
     std::env::var("USERNAME").ok()
 }
 
-pub(crate) fn host_name() -> String {
-    std::env::var("COMPUTERNAME").unwrap_or_default()
-}
-
 /// Returns the user's directory for configuration files. Its access control list keeps other users from reading the
 /// credentials, so `XDG_CONFIG_HOME` cannot move it. Unlike `APPDATA`, it is not copied to a profile server.
 pub(crate) fn config_directory() -> Option<PathBuf> {
