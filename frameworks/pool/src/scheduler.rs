@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use proffer_proto::v1::scheduler::OfferConstraints;
-use proffer_proto::v1::{FrameworkId, InverseOffer, Task, TaskId, TaskState, TaskStatus};
+use proffer_proto::v1::{FrameworkId, InverseOffer, OfferId, Task, TaskId, TaskState, TaskStatus};
 use proffer_sdk::offer_constraints::{self, Attribute};
 use proffer_sdk::{Context, Offers, Scheduler};
 use proffer_units::unix_time;
 
 use crate::config::Config;
 use crate::held_offers::HeldOffers;
-use crate::pool::{Demand, Effect, Input, Launched, Pool};
+use crate::pool::{Demand, Effect, Input, Launched, Millis, Pool};
 use crate::stdio::Output;
 use crate::{monitor, recovery};
 
