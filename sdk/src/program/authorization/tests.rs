@@ -53,12 +53,7 @@ impl Port {
         let mut request = Request::builder().method(method).uri(path);
         if let Some(identity) = caller {
             let entry = (Instant::now(), identity.clone());
-            self.guard
-                .0
-                .credential_cache
-                .lock()
-                .unwrap()
-                .insert("pfr_x".to_owned(), entry);
+            self.guard.0.credential_cache.lock().insert("pfr_x".to_owned(), entry);
             request = request.header(header::AUTHORIZATION, "Bearer pfr_x");
         }
         let handler = async |caller: Caller| {
