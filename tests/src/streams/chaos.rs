@@ -36,8 +36,10 @@ const INPUT_FILES: u64 = 5;
 const BIDS_PER_LOT: u64 = 50;
 /// The file of that table.
 const LOTS: &str = "lots";
-/// The size of the disk for snapshots and output.
-const DISK: &str = "size=48m";
+/// The size of the disk for one job's snapshots and output. Each rescale keeps a savepoint, of up to 5 MB with a pattern.
+const DISK: &str = "size=128m";
+/// The directory of the snapshots on that disk.
+const STORE: &str = "store";
 
 /// Parameters of a chaos run.
 #[derive(Clone, Copy, Debug)]
@@ -106,7 +108,7 @@ pub async fn run(cluster: Builder, campaign: Campaign) -> anyhow::Result<(Cluste
         Query::Database => Some(Database::start(&mut cluster).await?),
         Query::Windows | Query::Updating => None,
     };
-    let streams = Streams::start(cluster, campaign.agents, 2, &disk.path("store")).await?;
+    let streams = Streams::start(cluster, campaign.agents, 2, &disk.path(STORE)).await?;
     let mut world = ChaosRun {
         streams,
         campaign,
@@ -213,6 +215,10 @@ impl ChaosRun {
         self.streams.ask("DELETE", &path, "").await?;
         for directory in [out, input].iter().filter(|directory| directory.exists()) {
             fs::remove_dir_all(directory)?;
+        }
+        // Snapshots outlive their job. A paused worker may still write, and the next job removes what it leaves.
+        for snapshots in fs::read_dir(self.disk.path(STORE))? {
+            let _ = fs::remove_dir_all(snapshots?.path());
         }
         Ok(())
     }
