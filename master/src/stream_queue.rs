@@ -206,6 +206,13 @@ impl<T> Drop for Outbox<T> {
     }
 }
 
+impl<T> Reader<T> {
+    /// Returns the total size of the queued messages.
+    pub fn queued_bytes(&self) -> usize {
+        self.state.lock().bytes
+    }
+}
+
 impl<T> Stream for Reader<T> {
     type Item = Result<T, Status>;
 

@@ -79,7 +79,7 @@ impl hyper::body::Body for EncodedBody {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        let mut chunk = Vec::new();
+        let mut chunk = Vec::with_capacity(self.reader.queued_bytes().min(CHUNK_BYTES));
         while matches!(self.phase, Phase::Open) && chunk.len() < CHUNK_BYTES {
             match Pin::new(&mut self.reader).poll_next(context) {
                 Poll::Ready(Some(Ok(EncodedEvent(message)))) => match u32::try_from(message.len()) {
