@@ -55,6 +55,7 @@ mod streaming;
 mod streaming_autoscaling;
 mod streaming_chaos;
 mod streaming_kafka;
+mod streaming_models;
 mod streaming_sql;
 mod systemd;
 mod teams;

@@ -87,7 +87,7 @@ async fn the_image_can_be_pushed_and_its_client_reaches_a_cluster() -> anyhow::R
     );
     let command = ["run", "--master", &masters, "--cpus", "0.1", "--", "echo", "hello"];
     assert_eq!(registry.podman(&image, &[&token], &command)?, "hello\n");
-    Ok(())
+    cluster.stop().await
 }
 
 /// Starts all units and a service. The program is that of the last release if `PROFFER_RELEASED` names one.

@@ -41,6 +41,11 @@ fn load(library: &Path) -> Result<Environment, RuntimeError> {
     if let Some(environment) = &*loaded {
         return Ok(environment.clone());
     }
+    if cfg!(all(target_os = "linux", target_feature = "crt-static")) {
+        let message = "this program is statically linked, so it cannot load ONNX Runtime; to run models, install a \
+                       program that is built for glibc: cargo build --profile dist --package proffer";
+        return Err(RuntimeError(message.to_owned()));
+    }
     if env::var_os(TELEMETRY_VARIABLE).is_none_or(|value| value != "1") {
         return Err(RuntimeError(format!(
             "ONNX Runtime would send telemetry to its vendor; set {TELEMETRY_VARIABLE}=1 in the job's environment"
