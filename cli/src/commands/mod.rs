@@ -54,7 +54,7 @@ use std::time::Duration;
 
 use clap::error::ErrorKind;
 use proffer_proto::access::Me;
-use proffer_proto::v1::{Resource, Task, TaskState, master};
+use proffer_proto::v1::{Task, TaskState, master};
 use proffer_sdk::operator::{AccessClient, GroupClient, GroupError, OperatorClient};
 use proffer_sdk::state::{State, StateError};
 use proffer_sdk::{CallError, Masters};

@@ -99,7 +99,9 @@ async fn render_once(scheduler: &SchedulerArgs, args: &RenderArgs, template: Tem
     let client = SchedulerClient::find(scheduler).await?;
     let discovery = discovery(&client, args, 0, Duration::from_secs(20)).await?;
     if args.out == Path::new("-") {
-        let rendered = template.make(&discovery).map_err(|error| template_failure(&error))?;
+        let rendered = template
+            .render_with_warnings(&discovery)
+            .map_err(|error| template_failure(&error))?;
         Reporter::default().report(rendered.warnings);
         return Ok(output::text(&rendered.text)?);
     }
