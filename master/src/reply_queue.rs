@@ -1,9 +1,9 @@
 //! The reply queue of a batched call stream: a gRPC stream on which a client sends many numbered calls in each message.
 //! The master's event loop (the driver) queues the replies, and the connection sends them.
 //!
-//! Each call has a [`Ticket`] for exactly one reply; dropping the ticket means that the master is stopping. Replies are
-//! batched into one message when the driver flushes. A call holds a permit from when it is read until the connection
-//! takes its reply. This backpressure stops reading from a client that does not read its replies.
+//! Each call has a [`Ticket`], the handle for its single reply; dropping the ticket means that the master is stopping.
+//! Replies are batched into one message when the driver flushes. A call holds a permit from when it is read until the
+//! connection takes its reply. This backpressure stops reading from a client that does not read its replies.
 
 use std::collections::VecDeque;
 use std::pin::Pin;

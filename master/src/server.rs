@@ -1,9 +1,8 @@
 //! Startup and shutdown of a master: the listener, the work directory, the bootstrap of the group, and the event loop
 //! (the driver).
 //!
-//! The listener serves from the start. A master that has a cluster, or creates one alone, already has its driver by
-//! then. A master that waits for peers serves only the bootstrap calls ([`crate::formation`]) until its group is
-//! formed.
+//! A master that has a cluster, or creates one alone, starts its driver before it accepts connections. A master that
+//! waits for peers serves only the bootstrap calls ([`crate::formation`]) until its group is formed.
 
 use std::io::IsTerminal as _;
 use std::net::SocketAddr;
@@ -456,7 +455,7 @@ impl Startup {
         Ok(directory)
     }
 
-    /// Starts the driver and serves all routes. A founder also announces the new group.
+    /// Starts the driver and serves all routes. The master that created a new group also announces it to the others.
     async fn open(
         self,
         directory: WorkDirectory,
@@ -553,7 +552,8 @@ impl Startup {
         }))
     }
 
-    /// Returns the highest level that this master supports. Levels with authentication need a key.
+    /// Returns the highest level (registry format version) that this master supports. Levels with authentication need a
+    /// key.
     fn level(&self) -> u32 {
         match self.authority {
             Some(_) => self.config.core.level,
@@ -603,7 +603,7 @@ async fn supervise(running: driver::Running, mut stopped: watch::Receiver<bool>)
     };
     match result {
         Ok(result) => result.context("the master stopped on a fatal error"),
-        Err(_) => anyhow::bail!("the driver's thread panicked"),
+        Err(_) => anyhow::bail!("the master's event loop panicked"),
     }
 }
 

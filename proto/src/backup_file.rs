@@ -3,7 +3,8 @@
 //! ```text
 //! magic 8 | length of the head u32 | head | registry | crc32c of all before u32      (numbers little-endian)
 //! ```
-//! The head and the registry are the protobuf messages [`BackupHead`] and [`Registry`].
+//! The head (the file's header) and the registry (the masters' replicated state) are the protobuf messages
+//! [`BackupHead`] and [`Registry`].
 
 use bytes::Bytes;
 use prost::Message as _;

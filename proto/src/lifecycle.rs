@@ -28,7 +28,8 @@ pub const INSTANCE_LABEL: &str = "proffer/instance";
 pub const GROWS_VOLUME_LABEL: &str = "proffer/grows-volume";
 
 /// The variable of a task's environment with a shell line that runs in its container before the stop signal, within
-/// the grace period. It is not a label because labels are listed, and a variable can be a secret.
+/// the grace period. It is a variable because a variable can be a secret, whereas everyone who may list the task sees
+/// its labels.
 pub const BEFORE_STOP_VARIABLE: &str = "PROFFER_BEFORE_STOP";
 
 /// The variable in which the before-stop command gets the [`StopReason`].
@@ -38,9 +39,9 @@ pub const STOP_REASON_VARIABLE: &str = "STOP_REASON";
 /// scheduler sets it if the real one has a secret or a wrapper.
 pub const COMMAND_LINE_VARIABLE: &str = "PROFFER_COMMAND_LINE";
 
-/// The label of status updates that describes the binds that the agent has refused to the task or its task group, as in
-/// `tried to bind port 6066, which is not among its ports`. The agent sends a `TASK_RUNNING` update when the ports
-/// change or the number of attempts has doubled.
+/// The label of status updates that describes the `bind(2)` calls of the task or its task group that the agent has
+/// denied, as in `tried to bind port 6066, which is not among its ports`. The agent sends a `TASK_RUNNING` update when
+/// the ports change or the number of attempts has doubled.
 pub const REFUSED_BINDS_LABEL: &str = "proffer/refused-binds";
 
 /// The executor ID of requests and replies.

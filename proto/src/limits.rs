@@ -12,7 +12,8 @@ pub const DESCRIPTION_BYTES_MAX: usize = 4 << 20;
 /// A task or executor with at most this much metadata does not count towards the limit on the total metadata of its
 /// agent, and is not truncated when it terminates.
 pub const SMALL_METADATA_BYTES_MAX: usize = 64 << 10;
-/// The maximum number of shapes in a framework's demand. The master checks every shape against every agent.
+/// The maximum number of shapes (resource requests) in the demand that a framework declares. The master checks every
+/// shape against every agent.
 pub const SHAPES_MAX: usize = 64;
 
 /// The paths of the gRPC methods whose request is a stream. Their bodies have no timeout.

@@ -1,9 +1,9 @@
-//! Agent attributes that report container networks, and the task label for joining one conditionally.
+//! Agent attributes that report container networks, and the label with which a task joins such a network conditionally.
 
 use crate::v1::Attribute;
 
-/// The start of the agents' default port range. Lower ports are the last choice for a port without a fixed number, because an
-/// agent offers them for tasks that request them by number.
+/// The start of the agents' default port range. A task that accepts any port gets a lower one only as a last choice,
+/// because lower ports are meant for tasks that request them by number.
 pub const FIRST_DYNAMIC_PORT: u16 = 31_000;
 
 /// The attribute, a set, that lists an agent's networks.

@@ -189,7 +189,7 @@ impl Grants {
         own_roles.any(|role| served.iter().any(|served| covers(role, served) || covers(served, role)))
     }
 
-    /// Writes the permissions over workloads into a request for a scheduler.
+    /// Writes the permissions over workloads into an `Ask`, the event that carries an HTTP request to a scheduler.
     pub fn write_to(&self, ask: &mut Ask) {
         let roles = |right| self.roles(right).map(str::to_owned).collect();
         ask.roles = roles(Right::Run);
@@ -202,8 +202,8 @@ impl Grants {
 
     /// Reads the permissions over workloads from a request.
     ///
-    /// An older master sends only the roles for `run`. It has checked `list` for every role of the framework, and does
-    /// not restrict users.
+    /// An older master sends only the roles for `run`. Such a master has already checked `list` for every role of the
+    /// framework, and does not restrict users.
     pub fn read_from(ask: &Ask) -> Self {
         let all = || vec![ALL.to_owned()];
         let ask::Permissions { list, read, users } = ask.permissions.clone().unwrap_or_else(|| ask::Permissions {

@@ -9,13 +9,13 @@ pub const RECORD_BYTES_MAX: usize = 64 << 20;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FramingError {
     /// The bytes before the line feed are not a length.
-    #[error("a record begins with {seen:?}; accepted: its length in decimal digits and a line feed")]
+    #[error("a RecordIO record begins with {seen:?}; accepted: its length in decimal digits and a line feed")]
     Length {
         /// The first few offending bytes.
         seen: String,
     },
     /// The record is empty or exceeds the size limit.
-    #[error("a record is {length} bytes long; accepted: 1 to {maximum}")]
+    #[error("a RecordIO record is {length} bytes long; accepted: 1 to {maximum}")]
     Size {
         /// The length that was announced.
         length: u64,

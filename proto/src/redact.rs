@@ -134,7 +134,7 @@ pub fn task(task: &mut v1::Task) {
     health_check.as_deref_mut().into_iter().for_each(redact_check);
 }
 
-/// Reduces an executor to what `list` shows.
+/// Redacts an executor for callers that may only list tasks.
 #[allow(deprecated, reason = "every field is named")]
 pub fn executor(executor: &mut v1::ExecutorInfo) {
     secrets::hide_in_executor(executor);

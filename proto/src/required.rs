@@ -2,7 +2,8 @@
 //!
 //! The check scans the wire format without decoding, guided by a generated table of the fields that are required or
 //! contain required fields. A singular message field may occur several times on the wire, and is then checked as the
-//! merge of its occurrences. A fast path ([`fast_path`]) handles the usual complete message without repeats.
+//! merge of its occurrences. A fast path ([`fast_path`]) handles the usual case: a complete message in which each
+//! singular field occurs once.
 
 mod fast_path;
 

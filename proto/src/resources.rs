@@ -467,7 +467,7 @@ impl Resources {
         })
     }
 
-    /// Returns the results of operations: dynamic reservations and persistent volumes.
+    /// Returns the resources that offer operations have created: dynamic reservations and persistent volumes.
     #[must_use]
     pub fn converted(&self) -> Self {
         self.filter(|entry| entry.key.is_converted())

@@ -1,4 +1,5 @@
-//! The events that share one call of `Scheduler::flush`.
+//! Batching of a scheduler's events, if `Options::batch_updates` is set. A batch is the status updates and offers that
+//! share one call of `Scheduler::flush`.
 
 use std::time::Duration;
 
@@ -6,7 +7,7 @@ use proffer_proto::v1::scheduler::Call;
 use proffer_proto::v1::{Offer, OfferId};
 use tokio::time::Instant;
 
-/// The pause between two batches, as a multiple of the time that the first one took. Slow commits are a sign of load,
+/// The pause between two batches, as a multiple of the time that the first one took. A slow batch is a sign of load,
 /// under which larger batches cost less for each task.
 const LINGER_FACTOR: u32 = 3;
 const LINGER_MAX: Duration = Duration::from_millis(40);

@@ -1,8 +1,9 @@
 //! The count of a connection's unanswered calls, from which the SDK derives backpressure.
 //!
-//! Queueing a call never waits, because handlers queue calls synchronously. Instead, the inputs that cause calls are
-//! paused while the backlog is full. This cannot deadlock: background tasks send calls and read responses whatever the
-//! framework does, and one unread HTTP/2 stream never takes the whole window of its connection.
+//! Queueing a call never waits, because handlers queue calls synchronously. Instead, the inputs that cause calls, such
+//! as events and messages, are paused while the backlog is full. This cannot deadlock: background tasks send calls and
+//! read responses whatever the framework does, and one unread HTTP/2 stream never takes the whole window of its
+//! connection.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -11,10 +12,11 @@ use std::sync::atomic::Ordering::SeqCst;
 
 use tokio::sync::Notify;
 
-/// The number of unanswered calls at which inputs are paused. A master reads as many from one stream before it answers.
+/// The number of unanswered calls at which inputs are paused. It equals the number of unanswered calls that a master
+/// accepts on one stream.
 pub(crate) const CALLS_MAX: usize = 8192;
 
-/// Clones share the count.
+/// The number of unanswered calls. Clones share the count.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct CallBacklog(Arc<Shared>);
 

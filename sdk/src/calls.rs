@@ -169,8 +169,8 @@ impl Calls {
         self.finish(pending)
     }
 
-    /// Queues a call after the earlier ones. A call for which [`Calls::may_reorder`] is true may only be sent by
-    /// [`Calls::finish`].
+    /// Queues a call after the earlier ones. A call for which [`Calls::may_reorder`] is true is possibly not sent until
+    /// [`Calls::finish`] is awaited.
     pub(crate) fn begin(&self, mut call: Call) -> PendingCall {
         call.framework_id = Some(self.framework_id.clone());
         let call = Box::new(call);

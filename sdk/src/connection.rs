@@ -248,7 +248,8 @@ impl Events {
         Ok(event)
     }
 
-    /// Waits while too many calls are unanswered. Heartbeats are not read meanwhile, so responses stand in for them.
+    /// Waits while too many calls are unanswered. Heartbeats are not read meanwhile, so responses to calls prove
+    /// instead that the master is alive.
     async fn wait_for_room(&mut self) -> Result<(), Disconnected> {
         while self.backlog.is_full() {
             let (progress, now) = (self.backlog.progress(), Instant::now());
@@ -258,7 +259,9 @@ impl Events {
             };
             if deadline <= now {
                 let seconds = self.heartbeat_timeout.as_secs_f64();
-                return Err(Disconnected(format!("no call was answered in {seconds} seconds")));
+                return Err(Disconnected(format!(
+                    "the master answered no call in {seconds} seconds"
+                )));
             }
             self.stall = Some((progress, deadline));
             // The loop checks the deadline.

@@ -268,7 +268,7 @@ impl Lease {
     }
 }
 
-/// Checks that a scheduler is still the active one.
+/// A fencing check: it verifies that a scheduler still holds the lease, and so is still the active one.
 #[derive(Clone, Debug)]
 pub struct Fence {
     state: State,

@@ -221,7 +221,8 @@ pub struct AgentClient {
 }
 
 impl AgentClient {
-    /// Connects to the agent at `host:port` without a credential. In a closed cluster only the health check is allowed.
+    /// Connects to the agent at `host:port` without a credential. If the cluster requires authentication, only the
+    /// health check is allowed.
     pub async fn connect(address: &str) -> Result<Self, CallError> {
         let channel = open(address, "agent", CONNECT_TIMEOUT, None).await;
         channel

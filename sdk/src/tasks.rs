@@ -1,4 +1,4 @@
-//! The driver's table of non-terminal tasks.
+//! The scheduler driver's table of non-terminal tasks. It also deduplicates status updates, and tracks pending kills.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 

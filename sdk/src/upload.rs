@@ -3,7 +3,7 @@
 //! 1. The scheduler launches a task with [`artifact`] among its URIs.
 //! 2. Unless the archive is in its cache, the agent reports `TASK_STARTING`, and repeats that every 10 seconds while no
 //!    data arrives.
-//! 3. The scheduler answers each such update with [`Destination::send`]. A failed transfer resumes with the next one.
+//! 3. The scheduler answers each such update with [`Destination::send`]. A failed transfer resumes at the next update.
 //! 4. The agent verifies the checksum, and extracts the archive into the sandbox. The task fails to start after two
 //!    minutes without data.
 

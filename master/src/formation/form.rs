@@ -192,7 +192,8 @@ async fn poll_peer(dial: Dial, peer: String, introduction: Introduction, input_s
     }
 }
 
-/// Announces the founded group to one master. There is no retry, because that master keeps polling until it knows.
+/// Announces the founded group to one master. There is no retry, because that master keeps sending introductions, and
+/// each one triggers another announcement.
 ///
 /// # Errors
 /// The master is unreachable or rejects the announcement.

@@ -38,7 +38,7 @@ pub enum Input {
     /// A master announced that the group is founded.
     Founding {
         founding: Founding,
-        /// Identifies the reply.
+        /// A request id, which the matching [`Effect::Reply`] repeats.
         ticket: u64,
     },
     /// The requested write is durable.
@@ -192,7 +192,7 @@ impl Formation {
             self.misconfigured.remove(&peer);
             self.introductions.insert(peer, introduction);
         } else if !introduction.peers.is_empty() && self.misconfigured.len() < MISCONFIGURED_MAX {
-            // It lists this master as a peer. That blocks nothing, but is reported.
+            // A master outside the peer list names this master as a peer. That is reported, but blocks nothing.
             let list = self.list(&peer, &introduction);
             self.misconfigured.insert(peer, list);
         }

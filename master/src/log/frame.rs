@@ -12,10 +12,10 @@
 //! All numbers are little-endian. Both checksums (CRC-32C) also cover the segment's random id and the frame's offset,
 //! so a frame is valid only at its own position.
 //!
-//! Each frame is synced before the next is written, so a crash can tear only the last one. Sectors of 512 bytes are
-//! written atomically, and unwritten sectors read as zeros. The payload is XORed with a constant so that a written
-//! sector is never all zeros. That lets [`read`] distinguish a torn frame, which was never acknowledged, from a corrupt
-//! one.
+//! The log is a series of segment files, each a sequence of frames. Each frame is synced before the next is written, so
+//! a crash can tear only the last one. Sectors of 512 bytes are written atomically, and unwritten sectors read as
+//! zeros. The payload is XORed with a constant so that a written sector is never all zeros. That lets [`read`]
+//! distinguish a torn frame, which was never acknowledged, from a corrupt one.
 
 use proffer_replication::eraftpb::{Entry, EntryType, HardState};
 
@@ -27,6 +27,7 @@ pub(super) const SECTOR: usize = 512;
 /// Longer frames are never written, so a longer length indicates corruption.
 pub(super) const LENGTH_MAX: usize = 256 << 20;
 const MAGIC: u32 = 0x57a1_f7a3;
+/// The constant with which each payload byte is XORed.
 const WHITENING: u8 = 0xa5;
 
 /// The random id of a segment.

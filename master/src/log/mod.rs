@@ -42,7 +42,7 @@ pub struct Batch<'a> {
 pub struct Recovered {
     /// The last hard state.
     pub hard_state: HardState,
-    /// The last snapshot marker.
+    /// The position of the last snapshot that the log references.
     pub snapshot: Position,
     /// Every entry after the snapshot.
     pub entries: Vec<Entry>,

@@ -1,5 +1,8 @@
 //! Crash recovery of the write-ahead log.
 //!
+//! The log is a series of segment files. A frame is the checksummed unit of one write, and is "torn" if a crash
+//! interrupted that write.
+//!
 //! 1. The log consists of the segments with the highest consecutive sequence numbers. Older ones are left over from an
 //!    interrupted compaction.
 //! 2. Every frame is replayed. A torn frame is allowed only at the end of the last segment, with no valid frame after
@@ -11,9 +14,6 @@
 //! The last segment is rewritten because its data may exist only in the page cache: after a failed write, the kernel
 //! marks the pages clean and reports the error once (fsync(2)). A master that exited on that error must not treat them
 //! as durable after a restart. Earlier segments were synced before the last one was created.
-//!
-//! The log is a series of segment files. A frame is the checksummed unit of one write, and is "torn" if a crash
-//! interrupted that write.
 
 use std::collections::VecDeque;
 

@@ -1,8 +1,8 @@
 //! Snapshot files: `<index>-<term>.snapshot`, each `magic 8 | crc u32 | eraftpb.Snapshot`.
 //!
-//! A file is written under a temporary name, synced and renamed before the log's snapshot marker references it. At
-//! startup the referenced file must be intact, because the entries that it covers are gone. Any other file is left over
-//! from a crash, and is removed.
+//! A file is written under a temporary name, synced and renamed before the raft log references it. At startup the
+//! referenced file must be intact, because the entries that it covers are gone. Any other file is left over from a
+//! crash, and is removed.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};

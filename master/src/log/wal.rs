@@ -176,7 +176,7 @@ impl<D: Disk> Wal<D> {
         if length > LENGTH_MAX {
             let source = io::Error::new(
                 io::ErrorKind::FileTooLarge,
-                format!("a batch of {length} bytes is too large"),
+                format!("a write of {length} bytes exceeds the frame size limit"),
             );
             return Err(io_error("write", &self.active.name)(source));
         }

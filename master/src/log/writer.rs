@@ -2,8 +2,8 @@
 //! blocks on the disk.
 //!
 //! It uses group commit: all queued writes share one sync. A write that needs no sync is briefly deferred to join the
-//! next. Local snapshots are saved on their own threads while the log continues, and are referenced by the log only
-//! afterwards.
+//! next. A snapshot that this master takes is saved on its own thread, while log writes continue. The log references
+//! the snapshot only once it is saved.
 //!
 //! Each write has a number, and the driver learns of durability by polling the number of the last synced write.
 
@@ -213,7 +213,7 @@ impl Drop for Writer {
 struct PendingWrites {
     writes: Vec<Write>,
     bytes: usize,
-    /// When the first of them was received.
+    /// When the oldest pending write was received.
     since: Option<Instant>,
 }
 

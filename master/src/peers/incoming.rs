@@ -38,7 +38,7 @@ impl Incoming {
         &self.shared.me
     }
 
-    /// Also looks for other members at these addresses, until the leader is known.
+    /// Looks for other members at these addresses, in addition to those in the registry, until the leader is known.
     pub fn seek(&self, addresses: Vec<String>) {
         tokio::spawn(introduce::at_addresses(self.shared.clone(), addresses));
     }
@@ -90,7 +90,9 @@ impl Incoming {
             let sender = (envelope.from, envelope.from_address.clone());
             if last_sender.as_ref() != Some(&sender) {
                 if !self.shared.book.record_address(sender.0, &sender.1) {
-                    return Ok(rejection("too many unknown masters are sending to this one".to_owned()));
+                    return Ok(rejection(
+                        "too many unregistered masters are sending raft messages".to_owned(),
+                    ));
                 }
                 guard.get_or_insert_with(|| StreamGuard {
                     shared: &self.shared,
@@ -294,7 +296,8 @@ fn rejection(reason: String) -> StreamEnd {
     StreamEnd { refusal: Some(reason) }
 }
 
-/// Reserves space for a piece. Memory grows with the data received, not with the declared size, and never exceeds that.
+/// Reserves space for a piece. Memory grows with the data received, not with the declared size, and never exceeds the
+/// declared size.
 fn reserve(data: &mut Vec<u8>, piece: usize, declared: usize) -> bool {
     let needed = data.len() + piece;
     if needed <= data.capacity() {

@@ -1,7 +1,8 @@
 //! Detection of the leader's exit, so that the election need not wait for a timeout.
 //!
 //! When the leader's stream to this master closes, this master probes the leader's port. Only a refused connection
-//! counts as an exit. The report follows the stream's last message in the driver's queue.
+//! counts as an exit. The exit is reported to the master's event loop as `Event::Down`, after the stream's last
+//! message.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,8 +45,8 @@ pub(super) fn run(shared: Arc<Shared>) -> impl Future<Output = ()> {
     }
 }
 
-/// Returns true once a connection is refused. An accepted one proves nothing: the kernel closes the sockets of a dying
-/// process one by one, and until the listener's turn it completes handshakes, which it then resets.
+/// Returns true once a connection is refused. An accepted connection proves nothing, because the kernel closes the
+/// sockets of a dying process one by one. Until it closes the listening socket, it still completes handshakes.
 async fn is_down(shared: &Shared, address: &str) -> bool {
     for probe in 0..PROBES_MAX {
         if tokio::time::timeout(PROBE_TIMEOUT, shared.dial.is_refused(address)).await == Ok(true) {

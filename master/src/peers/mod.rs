@@ -137,8 +137,8 @@ impl Drop for AbortOnDrop {
 }
 
 impl Peers {
-    /// Starts with no peers. Outbound traffic has its own thread, because a heartbeat queued behind ten thousand agents
-    /// would cost the leadership. `events` is the driver's queue; senders wait while it is full.
+    /// Starts with no peers. Outbound traffic has its own thread, because a heartbeat that waits behind the traffic of
+    /// ten thousand agents could cause an election. `events` is the driver's queue; senders wait while it is full.
     ///
     /// # Errors
     /// The thread cannot be started.

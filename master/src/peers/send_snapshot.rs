@@ -1,7 +1,7 @@
 //! Snapshot transfer to one peer: one at a time, in chunks, on a separate connection so that messages are not delayed.
 //!
-//! A transfer is a head, which describes the snapshot, followed by pieces of data. The result goes to the driver, the
-//! thread that runs raft.
+//! A transfer is a header (`SnapshotHead`), which describes the snapshot, followed by chunks ("pieces") of data. The
+//! result goes to the driver, the thread that runs raft.
 
 use std::sync::Arc;
 

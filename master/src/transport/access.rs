@@ -34,7 +34,7 @@ pub(super) struct Service {
 }
 
 impl Service {
-    /// Lists the agents whose certificates were signed by a previous key.
+    /// Lists the agents whose certificates were signed by a previous cluster key.
     async fn outdated(&self) -> Vec<OutdatedAgent> {
         let (Some(authority), Ok(Some(view))) = (&self.authority, self.handle.view().await) else {
             return Vec::new();

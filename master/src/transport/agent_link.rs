@@ -4,8 +4,9 @@
 //! confines backpressure to the affected agent. An agent that floods the master is throttled, because only a limited
 //! number of its messages can be queued for the event loop.
 //!
-//! The driver must see the registration, then the messages, then the end of the stream. Messages and the end share one
-//! queue. The registration has another, so the link reads nothing more until the driver has taken it.
+//! The driver must see the registration, then the messages, then the end of the stream. The messages and the end share
+//! one queue, but the registration uses a different one. Nothing more is therefore read from the agent until the driver
+//! has taken the registration.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -181,6 +182,6 @@ impl Link {
     /// Waits until the agent may queue this many messages.
     async fn acquire(&self, messages: u32) -> OwnedSemaphorePermit {
         let permit = self.permits.clone().acquire_many_owned(messages).await;
-        permit.expect("the semaphore is never closed")
+        permit.expect("an agent link's semaphore is never closed")
     }
 }

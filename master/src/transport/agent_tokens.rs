@@ -1,5 +1,5 @@
-//! Authorization of the master's requests to agents, which fetch task files and usage for the web UI. They carry scoped
-//! tokens like any other client's.
+//! Authorization of the requests with which the master fetches task files and resource usage from agents for the web
+//! UI. These requests carry scoped tokens, as those of any other client do.
 //!
 //! A scoped token is a short-lived token that authorizes one caller on one agent; the protocol calls it a pass.
 

@@ -186,7 +186,7 @@ fn check_path(handle: &Handle, caller: &Caller, path: &str) -> Result<(), Refusa
     let route = path.strip_prefix("/master").unwrap_or(path);
     let required = match method(path) {
         Some(RequiredPermission::Master | RequiredPermission::Agent) => return check_machine_only_call(handle, caller),
-        // Only a caller who may run frameworks can have a stream.
+        // Only a caller who may run frameworks can have a scheduler's event stream.
         Some(RequiredPermission::Stream) => RequiredPermission::Run,
         Some(required) => required,
         None if is_health_check(path) || route.starts_with("/api/") => RequiredPermission::Public,
@@ -198,7 +198,8 @@ fn check_path(handle: &Handle, caller: &Caller, path: &str) -> Result<(), Refusa
     check(handle, caller, required)
 }
 
-/// Authorizes a machine-only call without a certificate. Only a full administrator, who could issue one, may make it.
+/// Authorizes a machine-only call without a certificate. Only a full administrator may make such a call, because an
+/// administrator could issue a certificate anyway.
 fn check_machine_only_call(handle: &Handle, caller: &Caller) -> Result<(), Refusal> {
     let access = handle.access();
     match Permissions::of(&access, caller) {

@@ -14,8 +14,8 @@ use crate::backup;
 use crate::driver::{self, Handle};
 use crate::peers::LocalMember;
 
-/// The size of one message of a backup.
-const PIECE_BYTES: usize = 1 << 20;
+/// The size of one chunk of a backup.
+const CHUNK_BYTES: usize = 1 << 20;
 
 #[derive(Debug)]
 pub(super) struct Service {
@@ -31,7 +31,7 @@ impl Iterator for Chunks {
     type Item = Result<BackupPiece, Status>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let length = self.0.len().min(PIECE_BYTES);
+        let length = self.0.len().min(CHUNK_BYTES);
         let data = self.0.split_to(length);
         (!data.is_empty()).then_some(Ok(BackupPiece { data: data.into() }))
     }

@@ -1,8 +1,8 @@
-//! gRPC response streams of messages that the driver has already encoded.
+//! gRPC response streams of messages that the master's event loop (the driver) has already encoded.
 //!
 //! The driver encodes each message while it is in the processor's cache, and frees it on the thread that allocated it.
-//! Generated services can only return decoded messages. So a handler returns an empty stream with the real one as an
-//! extension, and the middleware [`install_body`] swaps them.
+//! Generated services can only return decoded messages. So a handler returns an empty stream and attaches the encoded
+//! stream as a response extension. The middleware [`install_body`] then makes the encoded stream the response body.
 
 use std::convert::Infallible;
 use std::pin::Pin;

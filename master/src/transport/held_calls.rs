@@ -1,8 +1,8 @@
 //! Middleware that holds calls during an election, so that callers need not poll for the new leader.
 //!
-//! A call that needs the leader waits while this master knows none. Then its handler serves, forwards or redirects it
-//! as usual. The timeout runs from the loss of the leader, not from the call's arrival, so a master without a quorum
-//! soon responds immediately.
+//! A call that needs the leader waits while this master knows no leader. Afterwards the call is served, forwarded or
+//! redirected as usual. The timeout runs from the loss of the leader, not from the call's arrival, so a master that
+//! stays without a quorum soon stops holding calls.
 
 use std::sync::Arc;
 use std::time::Duration;

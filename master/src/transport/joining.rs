@@ -1,4 +1,4 @@
-//! The gRPC `Joining` service, through which machines join with a token.
+//! The gRPC `Joining` service, through which new agents and masters join the cluster with a join token.
 //!
 //! A joining agent gets a certificate, and a joining master gets the cluster key. "Spending" a limited-use token
 //! commits a registry change that counts one use.

@@ -58,7 +58,8 @@ impl Keys for Service {
         }
     }
 
-    /// Like `renew`, requires a certificate even if authentication is optional.
+    /// Stages the next cluster key on this master. Like `renew`, this call requires a certificate even if
+    /// authentication is optional.
     async fn stage(&self, request: Request<StageKey>) -> Result<Response<Done>, Status> {
         if !matches!(machine(&request), Some(Machine::Master { .. })) {
             return Err(Status::permission_denied("this call requires a master certificate"));

@@ -19,7 +19,7 @@ impl Service {
     }
 }
 
-/// Sends a membership call to the driver, and returns the resulting list.
+/// Sends a membership call to the master's event loop, and returns the resulting list of masters.
 pub(super) async fn list(handle: &Handle, call: MastersCall) -> Result<MastersList, Status> {
     let response = status::send(handle, |reply| driver::Request::Masters { call, reply }).await?;
     response.map_err(|error| refusal(handle, error))

@@ -13,7 +13,8 @@ use tower::util::MapRequest;
 
 use super::operator_http;
 
-/// The routes that have aliases, without the prefix `/master`. Paths of the web UI may end in a file's name.
+/// The routes that have aliases, without the prefix `/master`. The web UI has no aliases, because its paths may end in
+/// a file name such as `a.json`.
 static ROUTES: LazyLock<HashSet<&str>> =
     LazyLock::new(|| operator_http::paths().chain(["/api/v1/scheduler"]).collect());
 

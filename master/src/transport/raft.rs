@@ -161,8 +161,8 @@ impl Raft for Service {
     }
 }
 
-/// Caps an introduction's level unless its certificate proves that it has the cluster key, which the levels with
-/// authentication require.
+/// Caps the level (registry format version) that a peer reports, unless the peer's certificate proves that it has the
+/// cluster key. The levels with authentication require that key.
 fn cap_unproven_level(peer: Introduction, machine: Option<Machine>) -> Introduction {
     match machine {
         Some(Machine::Master { member }) if member == peer.member => peer,

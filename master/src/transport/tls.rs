@@ -17,7 +17,7 @@ use tokio_rustls::server::TlsStream;
 pub type Certificates = watch::Receiver<Option<Arc<server::Server>>>;
 
 /// True while this master is the leader. The value is sent again on each message from another leader, which shows that
-/// this leader is alive.
+/// the other leader is alive.
 type LeadershipWatch = watch::Receiver<bool>;
 
 /// How long a client that wants the leader waits for an election. After that it is accepted, and gets this master's

@@ -2,7 +2,8 @@
 //!
 //! With vectored writes, the HTTP/2 implementation writes each message above 256 bytes separately; without them, it
 //! copies messages of up to 1 KiB into one buffer. It also writes as soon as one stream has data, even if other streams
-//! are about to run. At thousands of messages a second, a copy and a yield are cheaper than a write.
+//! are about to run. This module therefore disables vectored writes, and yields before each write. At thousands of
+//! messages a second, a copy and a yield are cheaper than an extra system call.
 
 use std::io;
 use std::pin::Pin;

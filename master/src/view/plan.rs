@@ -1,4 +1,4 @@
-//! The plan of a response: ready bytes, and list entries that are encoded on demand.
+//! The plan of a response: bytes that are already encoded, and list entries that are encoded on demand.
 //!
 //! An `Entry` refers to one task, agent or framework in a `View`, which is an immutable snapshot of the cluster's
 //! state.

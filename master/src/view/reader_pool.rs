@@ -18,7 +18,7 @@ pub(super) const THREADS_MAX: usize = 2;
 static PERMITS: Semaphore = Semaphore::const_new(THREADS_MAX);
 
 /// The nice value that is added for the pool's threads. Under CPU contention, the master's other threads then get nine
-/// times their share.
+/// times as much CPU time as a pool thread.
 const NICENESS: i32 = 10;
 
 /// Only this runtime's blocking pool is used. Its threads exit when idle.

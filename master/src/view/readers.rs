@@ -62,7 +62,7 @@ struct Started {
 }
 
 impl Readers {
-    /// Creates the read path for a driver.
+    /// Creates the read path. `handle` fetches views from the master's event loop.
     pub fn new(handle: Handle) -> Self {
         let state = State {
             permits: Arc::new(Semaphore::new(CONCURRENT_MAX)),

@@ -12,8 +12,9 @@
 //!
 //! Directories have mode 0700 and files 0600, because the log contains the environments and files of all services.
 //!
-//! The identity is written twice: with the member id before that is announced, and with the cluster id once the log and
-//! the first snapshot are durable. After a crash between the two, the log and the snapshot are recreated.
+//! The `identity` file is written twice. The first write stores the member id, before other masters learn it. The
+//! second adds the cluster id, once the log and the first snapshot are durable. After a crash between the two writes,
+//! the log and the snapshot are recreated.
 //!
 //! A pin is the fingerprint by which clients recognize a cluster key.
 
@@ -165,8 +166,8 @@ impl WorkDirectory {
         self.initialize(&bootstrap(&voters, registry.encoded()), cluster_id, cluster, founders)
     }
 
-    /// Durably records membership in an existing cluster. The log is empty and starts before every founder's, so the
-    /// leader must send a snapshot.
+    /// Durably records membership in an existing cluster. The log is empty and starts at a lower index than the log of
+    /// any initial member, so the leader must send a snapshot.
     ///
     /// # Errors
     /// The master has no id or already has a cluster, or the file system failed.

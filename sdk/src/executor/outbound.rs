@@ -120,7 +120,7 @@ impl Outbound {
         self.updates.is_empty() && self.messages.is_empty()
     }
 
-    /// Returns true if an executor without a subscription must be paused.
+    /// Returns true if so many updates and messages are queued that a disconnected executor must be paused.
     pub(super) fn is_full(&self) -> bool {
         self.updates.len() + self.messages.len() >= CALLS_MAX
     }

@@ -189,8 +189,7 @@ pub(super) async fn drive<P: Program>(
 fn classify(error: RunError, has_election: bool) -> Error {
     match (&error, error.is_removed()) {
         (RunError::Rejected(_), true) => Error::Removed,
-        // The master tells the older of two subscribers that it was replaced. If this process still holds the lease, it
-        // starts a new term.
+        // The master ends the older of two subscriptions. This process returns to standby, and may be elected again.
         (RunError::Ended(why), false) if has_election => {
             tracing::warn!(why, "another scheduler has taken over the subscription");
             Error::Replaced

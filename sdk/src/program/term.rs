@@ -91,7 +91,7 @@ impl LeadershipTerm {
 /// Retries a framework state operation for as long as no master responds. The operation must be idempotent.
 ///
 /// # Errors
-/// Returns the first error that has another cause.
+/// Returns the first error that is not caused by unavailable masters.
 pub async fn retry_while_unavailable<T, E, F>(attempt: impl Fn() -> F) -> Result<T, E>
 where
     E: Error + 'static,

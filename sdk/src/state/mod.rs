@@ -163,7 +163,7 @@ pub enum StateError {
     #[error("refused: {0}")]
     Refused(String),
     /// The total size limit for all frameworks is reached. Nothing was written.
-    #[error("the state is full: {0}")]
+    #[error("the framework state is full: {0}")]
     Full(String),
     /// The masters are too old to support framework state.
     #[error("these masters do not support framework state: {0}")]

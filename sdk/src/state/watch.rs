@@ -37,8 +37,8 @@ pub enum Change {
 /// changed several times in between is reported once, with its final value. A key that was created and deleted again is
 /// not reported. The reported versions of each key strictly increase.
 ///
-/// The watch keeps every key's name and version in memory. If a master disconnects it for reading too slowly, it
-/// recovers in the same way.
+/// The watch keeps every key's name and version in memory. If a master disconnects a watch that reads too slowly, the
+/// watch also reconnects and reports the difference.
 ///
 /// ```no_run
 /// # async fn example(state: proffer_sdk::state::State) -> anyhow::Result<()> {

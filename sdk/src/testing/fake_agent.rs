@@ -47,7 +47,7 @@ struct Shared(Arc<Mutex<State>>);
 struct State {
     stream: Option<mpsc::UnboundedSender<Result<Event, Status>>>,
     /// If set, SUBSCRIBE fails with this status.
-    away: Option<Status>,
+    subscribe_error: Option<Status>,
     received: mpsc::UnboundedSender<Call>,
 }
 
@@ -59,7 +59,7 @@ impl FakeAgent {
         let (received, calls) = mpsc::unbounded_channel();
         let state = Shared(Arc::new(Mutex::new(State {
             stream: None,
-            away: None,
+            subscribe_error: None,
             received,
         })));
         let server = tonic::transport::Server::builder()
@@ -83,19 +83,19 @@ impl FakeAgent {
             "MESOS_EXECUTOR_AUTHENTICATION_TOKEN" => Some(TOKEN.into()),
             _ => None,
         };
-        Options::from_variables(variable).expect("all that is required is there")
+        Options::from_variables(variable).expect("all required executor variables are set")
     }
 
     /// Breaks the stream, and rejects SUBSCRIBE with this status until [`FakeAgent::come_back`].
     pub fn go_away(&self, status: Status) {
         let mut state = self.state.lock();
-        state.away = Some(status);
+        state.subscribe_error = Some(status);
         state.stream = None;
     }
 
     /// Accepts subscriptions again.
     pub fn come_back(&self) {
-        self.state.lock().away = None;
+        self.state.lock().subscribe_error = None;
     }
 
     /// Sends any event. Does nothing if no executor is subscribed.
@@ -199,8 +199,8 @@ fn of(kind: event::Type) -> Event {
 }
 
 fn check_token(metadata: &tonic::metadata::MetadataMap) -> Result<(), Status> {
-    let shown = metadata.get("authorization").and_then(|value| value.to_str().ok());
-    match shown.and_then(|shown| shown.strip_prefix("Bearer ")) {
+    let presented = metadata.get("authorization").and_then(|value| value.to_str().ok());
+    match presented.and_then(|presented| presented.strip_prefix("Bearer ")) {
         Some(TOKEN) => Ok(()),
         _ => Err(Status::unauthenticated("the token is not this executor's")),
     }
@@ -214,7 +214,7 @@ impl Executor for Shared {
         check_token(request.metadata())?;
         let call = request.into_inner();
         let mut state = self.lock();
-        if let Some(status) = &state.away {
+        if let Some(status) = &state.subscribe_error {
             return Err(status.clone());
         }
         let (stream, events) = mpsc::unbounded_channel();

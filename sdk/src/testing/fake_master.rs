@@ -87,10 +87,10 @@ struct State {
     /// Errors to return for the next calls of each type.
     refusals: Vec<(call::Type, Status)>,
     operator_answers: HashMap<i32, master::Response>,
-    kept: FakeState,
-    takes_no_streams: bool,
+    state_store: FakeState,
+    lacks_call_streams: bool,
     /// True while agents are still reregistering, so that no task is reported as unknown.
-    recovers: bool,
+    is_recovering: bool,
 }
 
 impl FakeMaster {
@@ -101,11 +101,11 @@ impl FakeMaster {
 
     /// Starts another master of the same cluster. Both share one [`State`](crate::State).
     pub async fn start_beside(&self) -> Self {
-        let kept = self.state.lock().kept.clone();
-        Self::start_with(kept).await
+        let state_store = self.state.lock().state_store.clone();
+        Self::start_with(state_store).await
     }
 
-    async fn start_with(kept: FakeState) -> Self {
+    async fn start_with(state_store: FakeState) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("a bound listener has an address");
         let (received, calls) = mpsc::unbounded_channel();
@@ -117,9 +117,9 @@ impl FakeMaster {
             received,
             refusals: Vec::new(),
             operator_answers: HashMap::new(),
-            kept,
-            takes_no_streams: false,
-            recovers: false,
+            state_store,
+            lacks_call_streams: false,
+            is_recovering: false,
         })));
         let server = tonic::transport::Server::builder()
             .add_service(SchedulerServer::new(state.clone()))
@@ -150,7 +150,7 @@ impl FakeMaster {
         let mut state = self.state.lock();
         state.follows = Some(leader.map(|leader| leader.to_string()));
         state.stream = None;
-        state.kept.break_watches();
+        state.state_store.break_watches();
     }
 
     /// Becomes the leader again.
@@ -170,29 +170,29 @@ impl FakeMaster {
 
     /// Rejects the next [`State`](crate::State) call. Repeated uses queue up.
     pub fn refuse_state(&self, status: Status) {
-        self.state.lock().kept.plan(Mishap::Refused(status));
+        self.state.lock().state_store.plan(Mishap::Refused(status));
     }
 
     /// Applies the next [`State`](crate::State) write, but responds as if the master had failed.
     pub fn lose_state_answer(&self) {
-        self.state.lock().kept.plan(Mishap::AnswerLost);
+        self.state.lock().state_store.plan(Mishap::AnswerLost);
     }
 
     /// Disables call streams for schedulers and for the [`State`](crate::State), like an older master.
     pub fn take_no_streams(&self) {
-        self.state.lock().takes_no_streams = true;
+        self.state.lock().lacks_call_streams = true;
     }
 
-    /// Simulates a new leader whose agents have not all reregistered. While this is on, a scheduler that failed over
-    /// does not become [reconciled](crate::Context::is_reconciled). While it is off, that happens as soon as the
-    /// scheduler asks, so send its tasks' updates first.
-    pub fn recover(&self, recovers: bool) {
-        self.state.lock().recovers = recovers;
+    /// Simulates a new leader whose agents have not all reregistered. With `true`, a scheduler that failed over does
+    /// not become [reconciled](crate::Context::is_reconciled). With `false`, the scheduler becomes reconciled as soon
+    /// as it asks, so send the updates of its tasks first.
+    pub fn recover(&self, is_recovering: bool) {
+        self.state.lock().is_recovering = is_recovering;
     }
 
     /// Ends every [`State`](crate::State) watch.
     pub fn break_watches(&self) {
-        self.state.lock().kept.break_watches();
+        self.state.lock().state_store.break_watches();
     }
 
     /// Sets the response for operator calls of this type.
@@ -301,13 +301,14 @@ impl FakeMaster {
     /// Waits for an ACKNOWLEDGE_OPERATION_STATUS.
     pub async fn acknowledge_operation(&mut self) -> call::AcknowledgeOperationStatus {
         let call = self.call(call::Type::AcknowledgeOperationStatus).await;
-        call.acknowledge_operation_status.expect("it has its field")
+        call.acknowledge_operation_status
+            .expect("an ACKNOWLEDGE_OPERATION_STATUS has its field")
     }
 
     /// Waits for a RECONCILE_OPERATIONS.
     pub async fn reconcile_operations(&mut self) -> call::ReconcileOperations {
         let call = self.call(call::Type::ReconcileOperations).await;
-        call.reconcile_operations.expect("it has its field")
+        call.reconcile_operations.expect("a RECONCILE_OPERATIONS has its field")
     }
 
     /// Waits for a KILL.
@@ -338,7 +339,7 @@ fn update_event(status: TaskStatus) -> Event {
 }
 
 /// Returns the probe's task id, if the call is the driver's reconciliation probe.
-fn question(call: &Call) -> Option<&TaskId> {
+fn probe_task_id(call: &Call) -> Option<&TaskId> {
     let [task] = call.reconcile.as_ref()?.tasks.as_slice() else {
         return None;
     };
@@ -352,7 +353,7 @@ impl Shared {
 }
 
 impl State {
-    fn check_leads(&self) -> Result<(), Status> {
+    fn check_is_leader(&self) -> Result<(), Status> {
         let Some(leader) = &self.follows else { return Ok(()) };
         let mut status = Status::unavailable("this master does not lead");
         if let Some(leader) = leader {
@@ -371,7 +372,7 @@ impl State {
 
     /// Handles any call except SUBSCRIBE.
     fn take(&mut self, stream_id: Option<&str>, call: Call) -> Result<(), Status> {
-        self.check_leads()?;
+        self.check_is_leader()?;
         let open = self.stream.as_ref().filter(|(_, events)| !events.is_closed());
         let current = open.map(|(id, _)| id.as_str());
         if current.is_none() || stream_id != current {
@@ -379,8 +380,8 @@ impl State {
                 "`{STREAM_ID_METADATA}` is not that of a subscription"
             )));
         }
-        if let Some(question) = question(&call) {
-            self.answer(question);
+        if let Some(probe_task_id) = probe_task_id(&call) {
+            self.answer(probe_task_id);
             return Ok(());
         }
         let refused = self.check_refused(call.r#type());
@@ -389,10 +390,10 @@ impl State {
     }
 
     /// Answers the driver's reconciliation probe.
-    fn answer(&self, question: &TaskId) {
-        if let Some((_, events)) = self.stream.as_ref().filter(|_| !self.recovers) {
+    fn answer(&self, probe_task_id: &TaskId) {
+        if let Some((_, events)) = self.stream.as_ref().filter(|_| !self.is_recovering) {
             let status = TaskStatus {
-                task_id: question.clone(),
+                task_id: probe_task_id.clone(),
                 state: TaskState::TaskUnknown.into(),
                 reason: Some(task_status::Reason::Reconciliation.into()),
                 ..Default::default()
@@ -415,7 +416,7 @@ impl Scheduler for Shared {
 
     async fn subscribe(&self, request: Request<Call>) -> Result<Response<Self::SubscribeStream>, Status> {
         let mut state = self.lock();
-        state.check_leads()?;
+        state.check_is_leader()?;
         let call = request.into_inner();
         let subscribe = call.subscribe.as_ref();
         let subscribe = subscribe.ok_or_else(|| Status::invalid_argument("`subscribe` is missing"))?;
@@ -456,7 +457,7 @@ impl Scheduler for Shared {
         &self,
         request: Request<Streaming<calls::Calls>>,
     ) -> Result<Response<Self::SubmitManyStream>, Status> {
-        if self.lock().takes_no_streams {
+        if self.lock().lacks_call_streams {
             return Err(Status::unimplemented("there is no such method"));
         }
         let stream_id = stream_id(request.metadata());
@@ -488,7 +489,7 @@ impl Operator for Shared {
 
     async fn submit(&self, request: Request<master::Call>) -> Result<Response<master::Response>, Status> {
         let state = self.lock();
-        state.check_leads()?;
+        state.check_is_leader()?;
         let kind = request.into_inner().r#type();
         let answer = state.operator_answers.get(&kind.into()).cloned();
         let unknown = || Status::invalid_argument(format!("`type`: the test has no answer to {}", kind.as_str_name()));
@@ -507,23 +508,25 @@ impl state_server::State for Shared {
 
     async fn submit(&self, request: Request<wire::Call>) -> Result<Response<wire::Answer>, Status> {
         let state = self.lock();
-        state.check_leads()?;
-        state.kept.submit(request.into_inner()).map(Response::new)
+        state.check_is_leader()?;
+        state.state_store.submit(request.into_inner()).map(Response::new)
     }
 
     async fn submit_many(
         &self,
         request: Request<Streaming<wire::Calls>>,
     ) -> Result<Response<Self::SubmitManyStream>, Status> {
-        if self.lock().takes_no_streams {
+        if self.lock().lacks_call_streams {
             return Err(Status::unimplemented("there is no such method"));
         }
         let state = self.clone();
         let answers = request.into_inner().map(move |calls| {
             let state = state.lock();
             let answer = |call: wire::NumberedCall| {
-                let answered = state.check_leads().and_then(|()| state.kept.submit(call.call));
-                answered_in_many(call.number, answered)
+                let answered = state
+                    .check_is_leader()
+                    .and_then(|()| state.state_store.submit(call.call));
+                numbered_response(call.number, answered)
             };
             let answers = calls?.calls.into_iter().map(answer).collect();
             Ok(wire::Answers { answers })
@@ -533,14 +536,14 @@ impl state_server::State for Shared {
 
     async fn watch(&self, request: Request<wire::Watch>) -> Result<Response<Self::WatchStream>, Status> {
         let state = self.lock();
-        state.check_leads()?;
-        let events = state.kept.watch(request.into_inner())?;
+        state.check_is_leader()?;
+        let events = state.state_store.watch(request.into_inner())?;
         Ok(Response::new(Box::pin(UnboundedReceiverStream::new(events))))
     }
 }
 
 /// Wraps a response for a call stream.
-fn answered_in_many(number: u64, answered: Result<wire::Answer, Status>) -> wire::NumberedAnswer {
+fn numbered_response(number: u64, answered: Result<wire::Answer, Status>) -> wire::NumberedAnswer {
     let body = match answered {
         Ok(answer) => wire::numbered_answer::Body::Answer(answer),
         Err(status) => wire::numbered_answer::Body::Refusal(refusal(&status)),

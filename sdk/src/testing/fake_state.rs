@@ -1,4 +1,4 @@
-//! An in-memory implementation of the framework state.
+//! An in-memory implementation of the masters' key-value store (the framework state), for the fake master.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -20,16 +20,16 @@ type EventSender = mpsc::UnboundedSender<Result<Event, Status>>;
 
 /// Shared by the masters of one cluster.
 #[derive(Debug, Clone, Default)]
-pub(super) struct FakeState(Arc<Mutex<Inside>>);
+pub(super) struct FakeState(Arc<Mutex<Store>>);
 
 #[derive(Debug, Default)]
-struct Inside {
+struct Store {
     /// By namespace and key.
     entries: BTreeMap<(String, String), (Bytes, u64)>,
     version: u64,
     watchers: Vec<Watcher>,
     /// Faults to inject into the next calls.
-    mishaps: VecDeque<Mishap>,
+    faults: VecDeque<Mishap>,
 }
 
 #[derive(Debug)]
@@ -48,12 +48,12 @@ pub(super) enum Mishap {
 }
 
 impl FakeState {
-    fn lock(&self) -> MutexGuard<'_, Inside> {
+    fn lock(&self) -> MutexGuard<'_, Store> {
         self.0.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 
     pub(super) fn plan(&self, mishap: Mishap) {
-        self.lock().mishaps.push_back(mishap);
+        self.lock().faults.push_back(mishap);
     }
 
     pub(super) fn break_watches(&self) {
@@ -61,18 +61,18 @@ impl FakeState {
     }
 
     pub(super) fn submit(&self, call: Call) -> Result<Answer, Status> {
-        let mut inside = self.lock();
+        let mut store = self.lock();
         check_namespace(&call.namespace)?;
         let body = call.body.ok_or_else(|| Status::invalid_argument("`body` is missing"))?;
         let writes = matches!(body, call::Body::Put(_) | call::Body::Delete(_));
-        let mishap = match inside.mishaps.front() {
+        let mishap = match store.faults.front() {
             Some(Mishap::AnswerLost) if !writes => None,
-            _ => inside.mishaps.pop_front(),
+            _ => store.faults.pop_front(),
         };
         if let Some(Mishap::Refused(status)) = mishap {
             return Err(status);
         }
-        let answer = inside.carry_out(call.namespace, body)?;
+        let answer = store.execute(call.namespace, body)?;
         match mishap {
             Some(Mishap::AnswerLost) => Err(Status::unavailable(
                 "the fake master dropped the response, as the test requested",
@@ -83,21 +83,21 @@ impl FakeState {
 
     pub(super) fn watch(&self, watch: Watch) -> Result<mpsc::UnboundedReceiver<Result<Event, Status>>, Status> {
         check_namespace(&watch.namespace)?;
-        let mut inside = self.lock();
+        let mut store = self.lock();
         let (events, receiver) = mpsc::unbounded_channel();
         let watcher = Watcher { watch, events };
-        let entries = inside.range(&watcher.watch.namespace, watcher.watch.prefix());
+        let entries = store.range(&watcher.watch.namespace, watcher.watch.prefix());
         for entry in entries {
-            watcher.tell(event::Body::Put(entry));
+            watcher.notify(event::Body::Put(entry));
         }
-        watcher.tell(event::Body::Current(Current {}));
-        inside.watchers.push(watcher);
+        watcher.notify(event::Body::Current(Current {}));
+        store.watchers.push(watcher);
         Ok(receiver)
     }
 }
 
-impl Inside {
-    fn carry_out(&mut self, namespace: String, body: call::Body) -> Result<answer::Body, Status> {
+impl Store {
+    fn execute(&mut self, namespace: String, body: call::Body) -> Result<answer::Body, Status> {
         match body {
             call::Body::Get(get) => {
                 check_key(&get.key)?;
@@ -143,10 +143,10 @@ impl Inside {
             }
         };
         if let Some(body) = body {
-            let concerned =
+            let is_affected =
                 |watcher: &&Watcher| watcher.watch.namespace == namespace && key.starts_with(watcher.watch.prefix());
-            for watcher in self.watchers.iter().filter(concerned) {
-                watcher.tell(body.clone());
+            for watcher in self.watchers.iter().filter(is_affected) {
+                watcher.notify(body.clone());
             }
         }
         answer::Body::Done(Done { version })
@@ -192,15 +192,15 @@ impl Inside {
 }
 
 impl Watcher {
-    fn tell(&self, body: event::Body) {
+    fn notify(&self, body: event::Body) {
         // The watcher may have disconnected.
         let _ = self.events.send(Ok(Event { body: Some(body) }));
     }
 }
 
 fn check_namespace(namespace: &str) -> Result<(), Status> {
-    let good = |byte: u8| byte.is_ascii_alphanumeric() || b"._-/".contains(&byte);
-    if (1..=NAMESPACE_BYTES_MAX).contains(&namespace.len()) && namespace.bytes().all(good) {
+    let is_valid = |byte: u8| byte.is_ascii_alphanumeric() || b"._-/".contains(&byte);
+    if (1..=NAMESPACE_BYTES_MAX).contains(&namespace.len()) && namespace.bytes().all(is_valid) {
         return Ok(());
     }
     let text =

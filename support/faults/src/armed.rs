@@ -2,8 +2,8 @@
 //! `name=action@hit`, with `;` between entries.
 //!
 //! The actions are `end` (kill the process with SIGKILL), `error(28)` (return this errno) and `wait(50)` (sleep for
-//! this many milliseconds). `@hit` is a number: the action fires only when the failpoint is reached for that time,
-//! counted from 1. Without `@hit` it fires every time.
+//! this many milliseconds). `@hit` is a number: with `@3`, the action fires only the third time that the failpoint is
+//! reached. Without `@hit` it fires every time.
 
 use std::io;
 use std::path::PathBuf;

@@ -24,7 +24,7 @@ const RECONNECT_JITTER: Duration = Duration::from_millis(100);
 /// The delay after a round whose redirects did not lead to the leader. The leader is probably changing: one follower
 /// still named the old leader, or the new one was tried just before its election.
 const FAST_RETRY_DELAY: Duration = Duration::from_millis(10);
-/// The number of such rounds in one search, before the backoff applies.
+/// The maximum number of rounds in one search that end with [`FAST_RETRY_DELAY`]. After that the backoff applies.
 const FAST_RETRIES_MAX: u32 = 3;
 
 /// The backoff settings of a search, which trade finding the leader quickly against load on the masters.
@@ -205,7 +205,8 @@ impl LeaderSearch {
             return Duration::ZERO;
         }
         if std::mem::take(&mut self.leader_only) {
-            // The followers refused the handshake, and the leader may be unconfigured: ask for a redirect now.
+            // The followers refused the handshake, and the leader may not be in the configured list: ask for a redirect
+            // now.
             self.tried.clear();
             return Duration::ZERO;
         }

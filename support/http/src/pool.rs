@@ -1,4 +1,4 @@
-//! An HTTP/1.1 client with a connection pool, for servers outside the cluster such as registries and webhooks.
+//! An HTTP/1.1 client with a connection pool, for servers outside the cluster such as image registries and webhooks.
 //!
 //! hyper-util provides the pool and Happy Eyeballs (RFC 8305). This module adds proxies, TLS, timeouts, and errors that tell
 //! the caller whether to retry.

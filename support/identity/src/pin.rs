@@ -37,7 +37,7 @@ impl fmt::Debug for Pin {
 
 /// The text is not a valid pin.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("invalid pin: expected 26 characters of a-z and 2-7")]
+#[error("invalid pin (cluster key fingerprint): expected 26 characters of a-z and 2-7")]
 pub struct NotAPin;
 
 impl FromStr for Pin {

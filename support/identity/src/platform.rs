@@ -1,5 +1,5 @@
-//! The well-known paths that this platform has. On Windows any user may create `\etc` or `\var`, so files there are not
-//! trusted.
+//! Constants that say whether this platform has the well-known Unix paths of tokens and CA certificates. On Windows any
+//! user may create `\etc` or `\var`, so files there are not trusted.
 
 /// True if a master can run on this machine, and so leave its administrator token.
 pub(crate) const HAS_MASTERS: bool = cfg!(target_os = "linux");

@@ -1,4 +1,4 @@
-//! Verification of servers outside the cluster, such as registries and Kafka brokers.
+//! Verification of servers outside the cluster, such as image registries and Kafka brokers.
 //!
 //! The verifier accepts every certificate that the web PKI rules accept. Like OpenSSL, it also accepts two more kinds:
 //! - A certificate that is itself in the trusted list. `openssl req -x509` marks a self-signed one as a CA, which the web
@@ -173,9 +173,9 @@ pub fn refusal(error: &io::Error, host: &str, setting: &str) -> Option<String> {
         }
         (_, Some(cause)) => cause.to_string(),
         (CertificateError::UnknownIssuer, _) => format!("its issuer is unknown; name its CA in {setting}"),
-        (CertificateError::Expired, _) => "it expired before it became valid".to_owned(),
+        (CertificateError::Expired, _) => "its validity period ends before it starts".to_owned(),
         (CertificateError::BadSignature, _) => {
-            format!("a trusted CA has the name of its issuer, but another key; name its CA in {setting}")
+            format!("a trusted CA has its issuer's name, but a different key; name its CA in {setting}")
         }
         // The text may quote names from the certificate.
         (error, _) => error.to_string().replace(char::is_control, "?"),
@@ -297,7 +297,7 @@ mod tests {
         assert!(check(&end_entity, &[&twin], "a.test").contains("name the certificate itself in SETTING"));
         let signed = issue("signed", &["a.test"], Some(&end_entity), leaf);
         assert_eq!(check(&signed, &[&signed], "a.test"), "");
-        assert!(check(&twin, &[&signed], "a.test").contains("but another key"));
+        assert!(check(&twin, &[&signed], "a.test").contains("but a different key"));
         let other = issue("other", &[], None, ca);
         assert!(check(&other, &[&signed], "a.test").contains("its issuer is unknown; name its CA in SETTING"));
         let expired = issue("own", &["a.test"], None, |params| {

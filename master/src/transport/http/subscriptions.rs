@@ -77,8 +77,8 @@ impl Subscriptions {
     }
 }
 
-/// Converts an executor's exit code, or negated signal, to the wait(2) status that Mesos reports. Returns `None` if it
-/// never started.
+/// Converts an executor's exit code, or negated signal, to the wait(2) status that Mesos reports. Returns `None` if the
+/// executor never started.
 fn to_wait_status(status: i32) -> Option<i32> {
     match status {
         -1 => None,

@@ -35,7 +35,7 @@ impl Context {
         authentication::check(&self.handle, &self.caller, operator_permission(kind))
     }
 
-    /// Returns the caller's current visibility filter.
+    /// Returns the caller's current visibility filter: the objects that it may list.
     pub(in crate::transport) fn visibility(&self) -> Visibility {
         Visibility::of(&self.handle.access(), &self.caller)
     }

@@ -39,7 +39,7 @@ const QUEUE_LIMITS: QueueLimits = QueueLimits {
     messages: 1 << 16,
     bytes: WAITING_BYTES_MAX,
 };
-/// A larger initial state is streamed.
+/// The largest initial state that is sent as one chunk. A larger one is streamed.
 const INLINE_BYTES_MAX: usize = 1 << 20;
 
 /// The events after the initial state, with heartbeats.

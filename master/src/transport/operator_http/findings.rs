@@ -1,7 +1,8 @@
 //! The endpoint `/status`: the cluster's health findings, as `proffer status` prints them.
 //!
-//! An operator needs this report most when the master is overloaded. So the master computes it, instead of sending all
-//! agents and tasks, and does so at normal priority.
+//! An operator needs this report most when the master is overloaded. So the master computes the report itself, instead
+//! of sending all agents and tasks to the client. The work runs at normal thread priority, unlike other expensive
+//! reads.
 
 use axum::extract::RawQuery;
 use axum::response::{IntoResponse as _, Json};

@@ -19,7 +19,7 @@ use super::{Context, metrics};
 use crate::driver::MastersCall;
 use crate::transport::masters;
 
-/// A view of the cluster, with the facts that it lacks.
+/// A snapshot of the cluster (`View`), plus the metrics and the list of masters, which the snapshot lacks.
 pub(in crate::transport) struct ModelSource {
     pub(in crate::transport) view: Arc<View>,
     metrics: Vec<Metric>,

@@ -32,7 +32,7 @@ const OUTPUT_LINES: usize = 20;
 const OUTPUT_BYTES: u64 = 8 << 10;
 /// The minimum interval between updates of a followed file. Each update is also limited in size.
 const UPDATE_INTERVAL: Duration = Duration::from_millis(250);
-const PIECE_BYTES: usize = 64 << 10;
+const UPDATE_BYTES_MAX: usize = 64 << 10;
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
 /// The directory bit of a file mode.
 const DIRECTORY_MODE: u32 = 0o040_000;
@@ -131,7 +131,7 @@ impl<'a> Sandbox<'a> {
     /// Reads the tail of a file, starting at a line boundary.
     async fn read_tail(&self, path: &str, bytes_max: u64) -> Result<Log, String> {
         let size = self.get_json::<FileChunk>("read", path, "&offset=-1").await?.offset;
-        // Stop at the offset where following resumes.
+        // Read only up to `size`, the offset at which the live updates of the page start.
         let read = |from: u64| async move {
             let range = format!("&offset={from}&length={}", size.saturating_sub(from));
             self.get_json::<FileChunk>("read", path, &range).await
@@ -412,7 +412,7 @@ impl FileFollower {
     fn push(&mut self, chunk: &[u8]) {
         self.offset += chunk.len() as u64;
         self.bytes.extend_from_slice(chunk);
-        let surplus = self.bytes.len().saturating_sub(PIECE_BYTES);
+        let surplus = self.bytes.len().saturating_sub(UPDATE_BYTES_MAX);
         self.skipped += surplus as u64;
         self.bytes.drain(..surplus);
     }

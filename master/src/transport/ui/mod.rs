@@ -93,7 +93,7 @@ async fn root(uri: Uri, headers: HeaderMap) -> Response {
 }
 
 /// Middleware that passes requests through on the leader and forwards them on a follower. Without a leader, it shows a
-/// page that says so.
+/// page that reports the missing leader.
 async fn at_leader(site: Site, request: Request, next: Next) -> Response {
     let is_forwarded = request.headers().contains_key(&FORWARDED_BY);
     let is_stream = request.uri().path() == "/ui/live";

@@ -20,7 +20,7 @@ use crate::transport::operator_http::forward::FORWARDED_BY;
 use crate::view;
 
 const HTML: &str = "text/html; charset=utf-8";
-/// The status of a larger service is too expensive to fetch every second.
+/// The most instances of a service whose status is fetched. For more, a fetch every second is too expensive.
 const STATUS_INSTANCES_MAX: u64 = 2_000;
 
 /// The parts of a request that select and style a page.

@@ -1,9 +1,9 @@
 //! The metrics endpoints: Prometheus at `/metrics`, and Mesos-compatible names at `/metrics/snapshot` and in
 //! GET_METRICS.
 //!
-//! Metrics are computed at most once a second, and at normal priority, so that an overloaded master still reports them.
-//! Cluster totals are the same for every caller. Series for single roles
-//! and frameworks need the `metrics` permission, or a permission for that role.
+//! Metrics are computed at most once a second. The work runs at normal thread priority, unlike other expensive reads,
+//! so that an overloaded master still reports them. Cluster totals are the same for every caller. Series for single
+//! roles and frameworks need the `metrics` permission, or a permission for that role.
 
 mod prometheus;
 mod roles;

@@ -59,7 +59,7 @@ pub(super) fn metrics(
         .collect()
 }
 
-/// Returns the size and the duration of each standing queue delay.
+/// For each request queue with a persistent ("standing") delay, returns the delay and how long it has lasted.
 fn queue_delays(context: &Context) -> Vec<Named> {
     let mut metrics = Vec::new();
     for (queue, delay) in context.handle.queue_delays() {
