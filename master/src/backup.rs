@@ -4,8 +4,8 @@
 //! be backed up too, which is how a group recovers after losing its quorum.
 //!
 //! A restored group keeps the cluster id, so agents and frameworks reconnect to it. The old group may have advanced
-//! after the backup, so all counters jump ahead: the term, which is part of new ids; the log index, which versions
-//! framework state; and the versions of agent layouts.
+//! after the backup, so a restore makes three counters jump ahead. These are the raft term (part of new ids), the log
+//! index (the version of framework state entries) and the version of each agent's layout.
 //!
 //! An agent's layout is the list of its reservations and volumes.
 

@@ -1,5 +1,5 @@
-//! Invariants that hold after every step of the master, or batch of steps. Only tests and the simulator check them, because the checks are
-//! too slow for production.
+//! Invariants that hold after every step of the master, or batch of steps. A *step* handles one input. Only tests and
+//! the simulator check them, because the checks are too slow for production.
 
 use std::collections::BTreeSet;
 
@@ -63,7 +63,7 @@ fn check_pending_writes(leader: &LeaderState) -> Result<(), String> {
     let pending_writes = &leader.state.pending_writes;
     if (count, growth) != (pending_writes.len(), pending_writes.growth) {
         return Err(format!(
-            "{count} pending writes may add {growth} bytes, but {} are recorded",
+            "{count} pending writes to the framework state may add {growth} bytes, but {} bytes are recorded",
             pending_writes.growth
         ));
     }
@@ -321,7 +321,7 @@ fn check_layouts(master: &Master, leader: &LeaderState) -> Result<(), String> {
         .map(|(slot, _)| leader.agent_usage[slot].withheld.len())
         .sum();
     if listed != leader.withheld.len() {
-        return Err("resources that are held for a gang are missing from their agent's list".to_owned());
+        return Err("the agents' lists of withheld resources do not match the leader's table of them".to_owned());
     }
     Ok(())
 }

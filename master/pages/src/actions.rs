@@ -303,8 +303,7 @@ impl Action {
                 let mut consequences = describe_stopped_tasks(model, agent);
                 consequences.extend(drain_capacity::describe_spare_capacity(model, agent));
                 consequences.push("The agent's resources are no longer offered.".to_owned());
-                let hint =
-                    "leave empty to use each task's own; a value also stops the members of a database out of order";
+                let hint = "leave empty to use each task's own; a value is also the deadline of an ordered drain";
                 let grace = Field::new("grace", "Maximum grace period, in seconds", "", hint);
                 Confirmation {
                     consequences,

@@ -1,4 +1,4 @@
-//! Server-sent events with the changed fragments of a page.
+//! Live updates of an open page: server-sent events carry the page's changed HTML fragments to the browser.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};

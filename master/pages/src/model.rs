@@ -47,11 +47,11 @@ pub struct Model {
     pub events: Vec<Event>,
     /// The used and total bytes of framework state.
     pub state_bytes: Option<(u64, u64)>,
-    /// The leader's queues that have a standing delay.
+    /// The leader's request queues that are overloaded.
     pub queue_delays: Vec<QueueDelay>,
 }
 
-/// A standing delay in one of the leader's queues.
+/// A standing delay in one of the leader's request queues: a waiting time that stays high, which shows overload.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct QueueDelay {
     /// The queue's name, such as `agents`.
@@ -352,8 +352,8 @@ impl Task {
         service.or_else(streaming).or_else(batch)
     }
 
-    /// Returns its instance or worker, such as `web.2` for the task `web.2.1f3a`. For a batch job, that is the task
-    /// of which it is an attempt.
+    /// Returns its instance or worker, such as `web.2` for the task `web.2.1f3a`. For a batch job, it returns the job's
+    /// task of which this task is one attempt.
     pub fn instance(&self) -> Option<&str> {
         let (kind, name) = self.workload()?;
         if kind == BATCH {

@@ -163,8 +163,8 @@ struct KeyedRow<'a, T> {
     row: T,
 }
 
-/// Selects the first [`PAGE_SIZE`] rows, unsorted, and returns them with the total count. It keeps few candidates, so they
-/// stay in the CPU cache and most rows take one comparison.
+/// Selects the [`PAGE_SIZE`] rows that sort first, and returns them unsorted, with the total count. Only a few
+/// candidate rows are kept, so that they stay in the CPU cache and most rows take one comparison.
 fn first_page<R>(rows: impl Iterator<Item = R>, order: impl Fn(&R, &R) -> Ordering) -> (Vec<R>, usize) {
     const CANDIDATES_MAX: usize = 8 * PAGE_SIZE;
     let truncate = |candidates: &mut Vec<R>| {

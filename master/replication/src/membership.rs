@@ -32,7 +32,7 @@ pub enum GroupChangeError {
     #[error("member {0} is already a voter")]
     AlreadyVoter(u64),
     /// The learner lags too far behind to vote.
-    #[error("member {id} still lacks {behind} entries; try again when it has caught up")]
+    #[error("member {id} still lacks {behind} raft log entries; try again when it has caught up")]
     Behind {
         id: u64,
         /// The number of entries that it lacks.
@@ -40,8 +40,8 @@ pub enum GroupChangeError {
     },
     /// The group would lose its quorum.
     #[error(
-        "only {reachable} of the {voters} voters after this change are reachable, which is no majority; start \
-         or remove the others first"
+        "only {reachable} of the {voters} voters after this change are reachable, which is not a majority; \
+         start or remove the unreachable voters first"
     )]
     NoMajority {
         /// The number of reachable voters after the change.
@@ -49,6 +49,6 @@ pub enum GroupChangeError {
         /// The number of voters after the change.
         voters: usize,
     },
-    #[error("member {0} is the last voter")]
+    #[error("member {0} is the last voter, and cannot be removed")]
     LastVoter(u64),
 }

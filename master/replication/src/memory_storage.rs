@@ -18,7 +18,7 @@ pub(crate) struct MemoryStorage {
     /// The hard state at startup. Raft reads it once.
     hard_state: HardState,
     conf_state: ConfState,
-    /// Members that need a snapshot but are missing from the current one's configuration.
+    /// Members that need a snapshot, but that the current snapshot's configuration does not list.
     snapshot_waiters: RefCell<Vec<u64>>,
     #[cfg(feature = "planted-bugs")]
     pub(crate) serves_any_snapshot: bool,

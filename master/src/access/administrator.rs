@@ -32,7 +32,7 @@ pub async fn renew(path: PathBuf, authority: Arc<Authority>) -> Option<SystemTim
     Some(now)
 }
 
-/// Registers the file under this master's addresses, so that CLI commands of the same user find it.
+/// Registers the token file under this master's addresses, so that CLI commands of the same Unix user find the token.
 pub async fn publish(path: PathBuf, addresses: Vec<String>) {
     let file = path.clone();
     let result = tokio::task::spawn_blocking(move || administrators::link(&file, &addresses)).await;

@@ -1,9 +1,9 @@
 //! The audit log: one JSON line for each change, each scoped token issued and each denied call of an authenticated
 //! caller.
 //!
-//! The line of a request is written when the request ends. The lines go to the file of `--audit-file`, which also gets launches, or
-//! else to the log with the target `audit`. They hold no bodies, environments or secrets. Unauthenticated calls are only counted,
-//! because they could fill a disk.
+//! The line of a request is written when the request ends. The lines go to the `--audit-file` if there is one, and
+//! otherwise to the master's log with the target `audit`. Task launches are logged only to the file. The lines hold no
+//! bodies, environments or secrets. Unauthenticated calls are only counted, because they could fill a disk.
 //!
 //! In a line, `name` is the caller, `call` the requested action, `object` its target, and `answer` either `ok` or the
 //! reason for the rejection. A scoped token is a short-lived token that authorizes one caller on one agent; the
@@ -180,7 +180,8 @@ impl<A: FnOnce() -> String> InFlightRequest<'_, A> {
         self.address.take().map(|address| address()).unwrap_or_default()
     }
 
-    /// A scheduler's error message may quote the specification, so only its status is logged.
+    /// Logs the event. For a request that was forwarded to a scheduler, only the HTTP status is logged, because the
+    /// scheduler's error message may quote a service's specification.
     fn write(&mut self, recorded: AuditEvent, mut answer: String) {
         let AuditEvent { mut action, status, .. } = recorded;
         if let Some(status) = status {

@@ -48,7 +48,10 @@ pub enum RotationError {
     #[error("a key rotation is already in progress")]
     InProgress,
     /// An external CA has certified the current key.
-    #[error("--ca-cert certifies the current key: replace both manually and restart with --new-key")]
+    #[error(
+        "cannot rotate the cluster key online, because --ca-cert certifies the current key: replace the key and \
+         that certificate manually, and restart with --new-key"
+    )]
     Certified,
     #[error(
         "the master at {address} cannot accept a new key: {reason}. Rotation needs all masters, so repair or \
@@ -137,8 +140,8 @@ impl Rotation {
             reencrypted.ok_or(RotationError::NotLeader)?;
         }
         let others = self.peer_addresses().await?;
-        // A master that leads a rotation itself rejects this, so concurrent rotations cannot overwrite each other's
-        // keys.
+        // A master that is leading its own rotation rejects this request, so concurrent rotations cannot overwrite each
+        // other's keys.
         self.stage_on_peers(&others, None).await?;
         let next = Arc::new(Authority::generate());
         self.stage_locally(next.clone()).await?;

@@ -1,8 +1,8 @@
 //! The file `cluster.key`, which all masters of a cluster share.
 //!
-//! The first master of a cluster generates it. A joining master fetches it with a token; masters that form a group
-//! together need copies beforehand. A work directory from an older release has no key, and its master runs without TLS
-//! until an operator adds one.
+//! The first master of a cluster generates it. A joining master fetches it with a join token. Masters that form a new
+//! group together each need a copy beforehand. A work directory from an older release has no key, and its master runs
+//! without TLS until an operator adds one.
 //!
 //! A pin is the fingerprint by which clients recognize a cluster key.
 

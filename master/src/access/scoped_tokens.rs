@@ -12,8 +12,8 @@ use proffer_units::unix_time;
 
 const TOKEN_TTL: Duration = Duration::from_secs(60);
 
-/// Signs the token that the core has authorized. Returns `None` if its ids are too long, and `response` unchanged if no
-/// token is needed.
+/// Signs the token that the core has authorized. Returns `response` unchanged if no token is needed. Returns `None` if
+/// a name or id, such as the framework id, is too long to fit in a token.
 pub fn issue(
     authority: Option<&Authority>,
     caller: &str,

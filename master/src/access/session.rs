@@ -38,7 +38,8 @@ pub fn cookie(authority: &Authority) -> String {
     format!("proffer-{pin}")
 }
 
-/// Starts a session, and returns the cookie's value and lifetime. Tasks cannot log in.
+/// Starts a session, and returns the cookie's value and lifetime. Returns `None` for a task or an unauthenticated
+/// caller, which cannot log in.
 pub fn begin(authority: &Authority, user: LoginUser, now: SystemTime) -> Option<(String, Duration)> {
     let LoginUser { owner, token } = user;
     let name = match &owner.caller {

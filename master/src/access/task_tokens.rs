@@ -1,4 +1,5 @@
-//! Task tokens. They are stateless: the id encodes the scope, and any master can derive the secret from it.
+//! Task tokens. The masters do not store them: a token's id encodes its scope, and any master can derive the token's
+//! secret from that id and the cluster key.
 //!
 //! A task token lets a task access the framework state store. Its scope is a framework, a namespace and a list of keys.
 

@@ -1,5 +1,5 @@
-//! A write batch for the registry cache, the on-disk copy of the masters' replicated state. It turns committed changes
-//! into the last write of each key, by the same rules as the in-memory registry.
+//! A write batch for the registry cache, the on-disk copy of the masters' replicated state. The batch applies committed
+//! changes by the same rules as the in-memory registry, and keeps only the last write of each key.
 //!
 //! Reads within a batch see its pending writes first, and then the sled database.
 

@@ -21,8 +21,8 @@
 //!
 //! A newer release reads the cache of an older one. An older release discards a cache with unknown records.
 //!
-//! sled panics on some corruption, and those panics are caught. In case opening aborts the process, a marker file
-//! exists while sled opens; if the next start finds it, the cache is discarded.
+//! sled panics on some corruption, and those panics are caught. Opening a corrupt database may also abort the process,
+//! so a marker file exists while sled opens. If the next start finds that marker, it discards the cache.
 //!
 //! A level is a version of the registry's format.
 
@@ -76,7 +76,7 @@ pub enum Error {
     Unusable(&'static str),
 }
 
-/// The applied registry on disk.
+/// The registry cache: the registry on disk, as of the last applied change.
 #[derive(Debug)]
 pub struct AppliedRegistry {
     db: sled::Db,
@@ -335,7 +335,7 @@ impl Contents {
     }
 }
 
-/// Removes the files of an applied registry.
+/// Removes the files of the registry cache.
 pub fn remove(directory: &Path) -> Result<(), Error> {
     for directory in [directory, &values::directory(directory)] {
         if directory.exists() {
@@ -356,7 +356,8 @@ fn all_records(registry: &Registry) -> impl Iterator<Item = (Vec<u8>, Write)> {
         let id = framework.info.id.as_ref()?;
         Some((keys::framework(id), record(framework.encoded())))
     });
-    // Their positions sort before any later log index, because each needed at least one log entry.
+    // The list position stands in for the log index as the sort order. It is lower than any later log index, because
+    // each item took at least one log entry.
     let completed = (0..).zip(&registry.completed_frameworks);
     let completed = completed.filter_map(move |(order, completed)| {
         let id = completed.info.id.as_ref()?;

@@ -1,5 +1,5 @@
-//! Storage of framework state values. sled's files grow without bound when values that are large relative to its
-//! segments are rewritten (measured: 60 times the live data with values of 1 MiB, 13 times with 16 KiB). So each large
+//! Storage of framework state values in the registry cache, a sled database. sled's files grow without bound if large
+//! values are rewritten (measured: 60 times the live data with values of 1 MiB, 13 times with 16 KiB). So each large
 //! value is stored in its own file, named after its unique version.
 //!
 //! ```text

@@ -1,9 +1,9 @@
 //! Coalescing of agents' messages at high rates, like the interrupt coalescing of a network card.
 //!
-//! Agents' messages start the cycle of updates, offers, calls and launches. If the driver takes them in batches, every
-//! later stage is batched too, and shares its wake-ups and system calls. So the driver pauses between two visits of the
-//! agents' queue, for a time that grows with the message rate. It never pauses at low rates, or while there is a
-//! backlog.
+//! Agents' messages start the cycle of status updates, offers, scheduler calls and launches. If the master's event loop
+//! (the driver) takes these messages in batches, every later stage is batched too, and shares its wake-ups and system
+//! calls. So the driver pauses between two reads (*visits*) of the queue of agents' messages, for a time that grows
+//! with the message rate. It never pauses at low rates, or while there is a backlog.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 /// The period over which the rate is measured.
 const WINDOW: Duration = Duration::from_millis(100);
-/// The messages per second below which there is no pause. A task causes three.
+/// The messages per second below which there is no pause. One task causes three messages.
 const RATE_MIN: f64 = 8_000.0;
 /// The messages per second at which the pause reaches [`PAUSE_MAX`].
 const RATE_MAX: f64 = 40_000.0;

@@ -170,7 +170,7 @@ pub enum Request {
     },
     /// Sends a message to all connected agents, bypassing the core.
     BroadcastToAgents(Box<link::MasterMessage>),
-    /// A probe of the driver's own, which advances the offer clock.
+    /// A probe that the driver sends to itself. It advances the clock for offer timeouts.
     Probe,
     /// Shuts the driver down gracefully.
     Stop,
@@ -309,7 +309,8 @@ impl Handle {
         self.requests.closed().await;
     }
 
-    /// Reports a closed stream. It never waits, so that destructors can call it. A stream does so at most twice.
+    /// Reports a closed stream. It never waits, so that destructors can call it. This bypasses the queue's limit, which
+    /// is safe because each stream is reported at most twice.
     pub fn end(&self, ended: ClosedStream) {
         let request = Request::Closed(ended);
         // A stopped driver has no streams.

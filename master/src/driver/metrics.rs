@@ -1,7 +1,7 @@
 //! Collection of the master's metrics and, on the leader, the cluster's.
 //!
-//! The master's event loop (`Driver`) only collects cheap inputs (`PendingMetrics`); the caller counts agents and tasks
-//! on another thread.
+//! The master's event loop (`Driver`) only collects cheap inputs (`PendingMetrics`); the requester counts agents and
+//! tasks on another thread.
 
 use proffer_master_core::metrics::{ClusterMetrics as Cluster, PendingMetrics};
 use proffer_proto::masters::MastersList;

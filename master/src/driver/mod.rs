@@ -99,8 +99,8 @@ pub enum Error {
     UnknownChange { index: u64 },
     /// The registry's level, which is the version of its format, is higher than this master supports.
     #[error(
-        "the registry is at level {level}, but this master supports only level {supported}: upgrade it, raise \
-         --compatibility or, from level 4 on, provide the cluster's `cluster.key`"
+        "the registry is at level {level}, but this master supports only level {supported}: upgrade this master, \
+         raise --compatibility or, from level 4 on, provide the cluster's `cluster.key`"
     )]
     Level {
         level: u32,
@@ -122,7 +122,7 @@ pub enum Error {
     )]
     Removed { member: u64 },
     /// A thread could not be spawned.
-    #[error("failed to start the driver's threads")]
+    #[error("failed to start the threads of the master's event loop")]
     Thread(#[source] std::io::Error),
 }
 
@@ -234,14 +234,15 @@ struct Driver {
     pending_replies: HashMap<RequestId, PendingReply>,
     /// The batched streams that have replies to flush.
     flushers: Vec<Flusher>,
-    /// The readers of streams with new messages. They are woken together, so that the output of one iteration is
-    /// batched.
+    /// The tasks that write streams to their connections (the readers), for streams with new messages. They are woken
+    /// together, so that the output of one iteration is batched.
     readers: Vec<Waker>,
     /// The runtime of those readers. None without a transport.
     transport: Option<tokio::runtime::Handle>,
     agents: HashMap<ConnectionId, Outbox<EncodedEvent>>,
     streams: HashMap<StreamId, Stream>,
-    /// Each stream id with its subscriber, who alone may make calls on the stream.
+    /// For each stream id that a scheduler was given: the stream, and the caller that subscribed. Only that caller may
+    /// make calls on the stream.
     stream_ids: HashMap<String, (StreamId, Caller)>,
     /// Notified by the background threads.
     notify: Arc<Notify>,

@@ -1,4 +1,5 @@
-//! Queue delay: how long the oldest request of a queue has waited when the driver serves that queue.
+//! Queue delay: how long the oldest request of a queue has waited when the master's event loop (the driver) serves that
+//! queue. Each such time is a *visit*.
 //!
 //! As in CoDel, a burst is harmless, and only a *standing* delay shows overload: one that stays above a threshold at
 //! every visit.
@@ -9,7 +10,8 @@ use parking_lot::Mutex;
 use proffer_http::metrics::Histogram;
 use tokio::time::Instant;
 
-/// The alert rule `master-overloaded` has the same threshold.
+/// A delay of at least this length can become a standing delay. The alert rule `master-overloaded` has the same
+/// threshold.
 const THRESHOLD: Duration = Duration::from_millis(250);
 /// A standing delay ends once the queue has been empty for this long.
 const IDLE_MAX: Duration = Duration::from_secs(1);

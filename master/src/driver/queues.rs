@@ -1,8 +1,10 @@
-//! The driver's request queues: one bounded queue for each kind of sender, served by weighted round robin.
+//! The request queues of the master's event loop (the driver): one bounded queue for each kind of sender, served by
+//! weighted round robin.
 //!
-//! A request has a *cost*: about the number of inputs that it makes for the core. In each turn the driver takes up to a
-//! queue's quantum from it, so a backlog in one queue delays the others by one turn at most. Senders wait while their
-//! queue is full, and HTTP/2 flow control passes that backpressure on to the peer.
+//! A request has a *cost*: about the number of inputs that it creates for the master's state machine. In each turn, the
+//! driver takes requests from every queue up to a fixed total cost, the queue's *quantum*. So a backlog in one queue
+//! delays the others by one turn at most. Senders wait while their queue is full, and HTTP/2 flow control passes that
+//! backpressure on to the peer.
 //!
 //! Each queue is FIFO. There is no order between queues.
 
@@ -61,7 +63,7 @@ impl Queue {
 #[error("the master is stopping")]
 pub struct Stopped;
 
-/// The sending end of all queues. The receiver ends when it is dropped.
+/// The sending end of all queues. Dropping it stops the receiver once the queues are empty.
 #[derive(Debug)]
 pub(super) struct Sender<T> {
     shared: Arc<Shared<T>>,

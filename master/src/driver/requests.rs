@@ -201,7 +201,8 @@ impl Driver {
         self.inputs.push_back(input);
     }
 
-    /// Repeats the close of a stream that was closed before the core knew it.
+    /// Reports a disconnect to the core if the client has already closed the stream, possibly before the core knew the
+    /// stream.
     pub(super) fn handle_early_close(&mut self, stream: StreamId) {
         let has_left = match self.streams.get(&stream) {
             Some(Stream::Scheduler(subscriber, _)) => subscriber.has_left(),

@@ -52,8 +52,8 @@ impl SnapshotPolicy {
     }
 
     /// Returns true if the log entries since the last snapshot call for a new one. The log may grow to half the
-    /// registry's size. Two snapshots exist during replacement, so disk use stays below three times the registry, and
-    /// snapshots write about twice as much as the log.
+    /// registry's size. Two snapshots exist while one replaces the other, so disk use stays below three times the
+    /// registry's size. Snapshots write about twice as many bytes as the log.
     fn is_due(&self, entries: u64, bytes: u64) -> bool {
         let by_bytes = bytes >= BYTES_MIN.max(self.last_bytes / 2);
         let by_entries = entries >= self.entries && bytes >= self.last_bytes / 4;

@@ -328,7 +328,7 @@ async fn a_registry_beyond_the_masters_level_is_refused_at_once_and_at_the_next_
     driver_of_two.stop().unwrap();
     drop(driver_of_two);
     let refusal = driver(directory.path(), 2).await.map(drop).unwrap_err();
-    assert!(refusal.to_string().contains("upgrade it"), "{refusal}");
+    assert!(refusal.to_string().contains("upgrade this master"), "{refusal}");
 }
 
 fn newcomer(level: u32) -> Introduction {
@@ -365,7 +365,7 @@ async fn who_must_not_join_is_told_why() {
     let directory = tempfile::tempdir().unwrap();
     let mut driver = driver(directory.path(), 2).await.unwrap();
     let old = join(&mut driver, newcomer(1)).await;
-    assert!(refusal_of(old).contains("upgrade it, or give it the cluster key"));
+    assert!(refusal_of(old).contains("upgrade the new master, or give it the cluster key"));
     let foreign = Introduction {
         cluster_id: Some("another".to_owned()),
         ..newcomer(2)

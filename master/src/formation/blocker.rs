@@ -1,4 +1,4 @@
-//! The reasons why a group cannot form yet, with their messages.
+//! The reasons why a group of masters cannot form yet, with their messages.
 //!
 //! A new group of masters forms only when every master in `--peers` is reachable and has a matching configuration. In
 //! the fields, `peer` is the other master's address, `theirs` is its value, and `ours` is this master's.

@@ -1,4 +1,5 @@
-//! DECLINE: returns offers and installs offer filters.
+//! DECLINE: a scheduler returns offers. An *offer filter* then keeps those resources from being offered to it for a
+//! while.
 
 use std::time::Duration;
 

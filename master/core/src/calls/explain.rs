@@ -312,7 +312,7 @@ struct ReasonSummary {
     holders: BTreeMap<FrameworkRoleSlot, Holding>,
 }
 
-/// The resources that one framework role holds on those agents.
+/// The resources that one framework role holds on the agents that share a reason.
 #[derive(Default)]
 struct Holding {
     offers: u32,
@@ -326,7 +326,8 @@ impl Holding {
         self.offers += 1;
         self.resources += &holder.resources;
         self.since = earlier(self.since, holder.since);
-        // An offer that outlives its contended timeout is protected, so only its deadline counts.
+        // An offer that is still open after its contended timeout has not been rescinded early, so only its deadline
+        // counts.
         let protected_until = holder.rescindable_after.filter(|until| *until > now);
         self.until = earlier(self.until, earlier(protected_until, holder.deadline));
     }

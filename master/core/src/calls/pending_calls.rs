@@ -65,7 +65,7 @@ pub(crate) fn on_committed(
     }
 }
 
-/// Handles a proposed change that was not committed, although this master is still the leader. The caller gets
+/// Handles a proposed change that was not committed, although this master is still the leader. The client gets
 /// `NotLeader`, which makes it retry.
 pub(crate) fn on_dropped(leader: &mut LeaderState, step: &mut Step<'_>, pending: Pending) {
     if let Some(request) = pending.request() {

@@ -84,7 +84,7 @@ pub(crate) fn forward(
     let unavailable = |reason: &str| Answer::Refused(format!("the scheduler of {name} {reason}"));
     let stream = match framework.stream() {
         Some(stream) if framework.takes_requests => stream,
-        Some(_) => return Err(unavailable("takes no requests through the masters")),
+        Some(_) => return Err(unavailable("does not accept requests forwarded by the masters")),
         None => return Err(unavailable("is not connected")),
     };
     let bytes = call.body().len();
@@ -201,7 +201,7 @@ pub(crate) fn fail_disconnected(leader: &mut LeaderState, step: &mut Step<'_>) {
         let current_stream = cluster.frameworks.get(*slot).and_then(|framework| framework.stream());
         let is_connected = current_stream == Some(requests.stream);
         if !is_connected {
-            let reason = "the scheduler left before it answered; a change may have been made";
+            let reason = "the scheduler disconnected before it responded; the request may have taken effect";
             for waiting in requests.waiting.values() {
                 step.effects.answer(waiting.request, Answer::Refused(reason.to_owned()));
             }
@@ -218,7 +218,7 @@ pub(crate) fn expire(leader: &mut LeaderState, step: &mut Step<'_>) {
             .extract_if(.., |_, waiting| waiting.deadline <= step.now);
         for (_, waiting) in expired {
             requests.bytes -= waiting.bytes;
-            let reason = "the scheduler did not answer in time; a change may still be made";
+            let reason = "the request to the scheduler timed out; it may still take effect";
             step.effects.answer(waiting.request, Answer::Refused(reason.to_owned()));
         }
         let first = requests.waiting.values().map(|waiting| waiting.deadline).min();

@@ -4,8 +4,8 @@
 //! service. Both states are stored in the registry (as `Standing`), so they survive failovers and disconnections. An
 //! operator can reactivate the agent at any time.
 //!
-//! A task with [`ORDERED_DRAIN_LABEL`] is left to its scheduler, which stops it when its peers can spare it. The drain
-//! kills such a task only after `max_grace_period`.
+//! A task with [`ORDERED_DRAIN_LABEL`] is left to its scheduler, which stops the task when the other instances of its
+//! service can do without it. The drain kills such a task only after `max_grace_period`.
 //!
 //! ```text
 //! (offered) --DRAIN_AGENT--> draining --tasks and then executors ended, updates acknowledged--> drained [--mark_gone--> gone]
@@ -202,7 +202,8 @@ pub(crate) fn kill_tasks(cluster: &mut Cluster, step: &mut Step<'_>, slot: Agent
     let is_overdue = deadline.is_some_and(|at| at <= step.now);
     let tasks = agent.tasks.iter().map(|task| &cluster.tasks[*task]);
     let tasks: Vec<&Task> = tasks.filter(|task| !task.state().is_terminal()).collect();
-    // The kill of any task of a group kills the whole group, so the label spares all tasks of its executor.
+    // Killing one task of a group kills the whole group, so a task with the ordered drain label protects all tasks of
+    // its executor.
     let executor_of = |task: &Task| (task.framework, task.record.executor());
     let ordered = tasks.iter().filter(|task| !is_overdue && is_ordered(task));
     let spared: BTreeSet<_> = ordered.map(|task| executor_of(task)).collect();

@@ -24,7 +24,7 @@ pub(crate) fn event(step: &Step<'_>, kind: &str, subject: impl Into<String>) -> 
     }
 }
 
-/// Returns the event for a change that is about to be proposed, if it has one.
+/// Returns the event for a change that is about to be proposed, if that kind of change is recorded in the history.
 pub(crate) fn for_proposal(cluster: &Cluster, step: &Step<'_>, body: &Body, proposal: &Proposal) -> Option<Box<Event>> {
     let event = match (body, proposal) {
         (Body::AdmitAgent(admit), _) => Event {

@@ -64,8 +64,7 @@ pub(crate) struct Cluster {
     draining: BTreeMap<AgentSlot, Draining>,
     maintenance: ChangeQueue<MaintenanceRequest>,
     reregistration: ReregistrationCount,
-    /// No agent or framework times out before this time. It gives them time to reconnect after the master process was
-    /// paused.
+    /// No agent or framework times out before this time. This lets them reconnect after the master process was paused.
     timeouts_resume_at: Timestamp,
 }
 

@@ -1,8 +1,9 @@
 //! The status updates that schedulers have not acknowledged, and their retries.
 //!
-//! An agent sends an update once on each connection, so the master keeps it until it is acknowledged. It is sent again
-//! after each subscription, and with backoff to a scheduler that has skipped it or has stalled. A scheduler that is
-//! still acknowledging earlier updates is only behind, and gets no duplicates.
+//! An agent sends a task's status update only once on each connection, so the master keeps the update until the
+//! scheduler acknowledges it. The master resends the update after each subscription. It also retries with backoff if
+//! the scheduler has acknowledged a later update, or has stopped acknowledging. A scheduler that is still acknowledging
+//! earlier updates is only behind, and gets no duplicates.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -50,7 +51,7 @@ struct PendingUpdate {
     uuid: [u8; 16],
     /// The encoded status, which takes one allocation instead of one per string.
     status: Vec<u8>,
-    /// Its sequence number in the framework's backlog, or 0 if it was never sent.
+    /// The update's sequence number among those sent to the framework, or 0 if it was never sent.
     sequence: u64,
     retry_at: Timestamp,
     backoff: Duration,
@@ -258,7 +259,7 @@ pub(crate) fn remove_framework(cluster: &mut Cluster, slot: FrameworkSlot) -> Ve
 pub(crate) fn check(cluster: &Cluster) -> Result<(), String> {
     for (slot, pending) in &cluster.pending_updates {
         let framework = cluster.frameworks.get(*slot);
-        let framework = framework.ok_or("a removed framework has pending updates")?;
+        let framework = framework.ok_or("a removed framework still has unacknowledged status updates")?;
         let awaits_replay = framework.stream().is_none() || cluster.replays.contains_key(slot);
         for (key, update) in &pending.updates {
             let is_current = match key {
@@ -271,14 +272,23 @@ pub(crate) fn check(cluster: &Cluster) -> Result<(), String> {
                     .is_some_and(|agent| agent.connection().is_some()),
             };
             if !is_current {
-                return Err(format!("the pending update {key:?} of {} is stale", framework.id));
+                return Err(format!(
+                    "the unacknowledged status update {key:?} of framework {} has no matching task or agent",
+                    framework.id
+                ));
             }
             if !awaits_replay && !pending.retries.contains(&(update.retry_at, key.clone())) {
-                return Err(format!("the pending update {key:?} of {} has no retry", framework.id));
+                return Err(format!(
+                    "no retry is scheduled for the unacknowledged status update {key:?} of framework {}",
+                    framework.id
+                ));
             }
         }
         if pending.retries.len() > pending.updates.len() {
-            return Err(format!("{} has retries of acknowledged updates", framework.id));
+            return Err(format!(
+                "framework {} has retries scheduled for status updates that it has already acknowledged",
+                framework.id
+            ));
         }
     }
     Ok(())

@@ -2,7 +2,7 @@
 //!
 //! The registry stores the layout. The agent itself reports only its *declared* resources, which have no dynamic
 //! reservations or volumes. Reregistering with different declared resources does not change the layout. Any part of the
-//! layout that no longer fits into them is unavailable until the agent has enough resources again.
+//! layout that no longer fits into the declared resources is unavailable until the agent has enough resources again.
 
 use proffer_proto::link::master_message::Body as ToAgent;
 use proffer_proto::link::{self};

@@ -1,9 +1,10 @@
 //! Task status updates and their acknowledgements.
 //!
 //! An agent's update has a uuid, and must be acknowledged. The master forwards updates to the scheduler, and
-//! acknowledgements to the agent. An agent sends an update once on each connection, and the master retries it: see
-//! [`pending_updates`]. Older agents retry too, but their duplicates are not forwarded. If an agent repeats an update
-//! that the scheduler has already acknowledged, the master acknowledges it itself.
+//! acknowledgements to the agent. An agent sends an update once on each connection, and the master resends it to the
+//! scheduler: see [`pending_updates`]. Agents of older releases resend updates too, but their duplicates are not
+//! forwarded. If an agent repeats an update that the scheduler has already acknowledged, the master sends the
+//! acknowledgement itself.
 //!
 //! Updates that the master generates have no uuid and are sent once; a scheduler that misses one must reconcile.
 

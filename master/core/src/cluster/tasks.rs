@@ -181,7 +181,8 @@ pub(crate) fn reconcile_reported(
 
 /// Updates a known task from the agent's report.
 fn update_from_report(cluster: &mut Cluster, step: &mut Step<'_>, slot: TaskSlot, mut message: v1::Task) {
-    // The agent sends its update in flight next, which after an agent restart may be an older one.
+    // The agent resends the task's unacknowledged update next. After an agent restart, that may be an older update than
+    // the one stored here.
     pending_updates::remove(cluster, cluster.tasks[slot].framework, &UpdateKey::Task(slot));
     let task = &mut cluster.tasks[slot];
     let was_unreachable = task.state() == TaskState::TaskUnreachable;

@@ -22,7 +22,7 @@ pub(crate) struct Agent {
     pub(crate) was_unreachable: bool,
     /// The time at which the agent disconnected, possibly under an earlier leader. Meaningless while it is attached.
     pub(crate) disconnected_since: Timestamp,
-    /// True if the event history needs no further `agent-away` event for the current disconnection.
+    /// True if the current disconnection needs no further entry (`agent-away`) in the event history.
     pub(crate) disconnection_recorded: bool,
     /// True if the agent reported a full disk on its current connection.
     pub(crate) disk_full: bool,
@@ -53,7 +53,7 @@ pub(crate) struct Agent {
     /// The layout version that the agent has applied. `failures` lists the volumes that failed.
     pub(crate) applied_layout_version: u64,
     pub(crate) failures: Vec<link::VolumeFailure>,
-    /// The usage of its containers, from the agent's last reply to a ping.
+    /// The resource usage of the agent's containers, from the agent's last reply to a ping.
     pub(crate) usage: Option<link::Usage>,
 }
 

@@ -1,4 +1,4 @@
-//! Errors of API calls: malformed, or without effect.
+//! Errors of API calls: a call is malformed, or is valid but has no effect.
 
 use std::fmt;
 

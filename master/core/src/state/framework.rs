@@ -40,8 +40,8 @@ pub(crate) struct Framework {
     /// True if the registry records the framework as disconnected. False if it lost its connection only through a
     /// master failover.
     pub(crate) disconnection_recorded: bool,
-    /// The state of the rate limiter for REPORT calls, with which the scheduler adds entries to the event log: the time
-    /// at which the full burst is available again.
+    /// The rate limiter's state for REPORT calls: the time at which a full burst is allowed again. A scheduler uses
+    /// REPORT to add an entry to the event history.
     pub(crate) reports_idle_at: Timestamp,
     /// The services and jobs that its scheduler has published.
     pub(crate) workloads: Arc<Workloads>,

@@ -188,7 +188,8 @@ pub enum Input {
     /// The clock jumped forward or back, so all timers are wrong. A leader closes all streams and rebuilds its state,
     /// as after an election.
     ClockJumped,
-    /// A probe passed through the transport and the request queue, after the delay from `Master::next_probe`.
+    /// A probe has arrived: an empty request that the driver sends to itself through the request queue, after the delay
+    /// from `Master::next_probe`. It advances the clock for offer timeouts.
     Probe,
     /// The last `Effect::Wake` is due. An early or unrequested tick is harmless.
     Tick,

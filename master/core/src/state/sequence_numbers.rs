@@ -1,5 +1,4 @@
-//! Sequence numbers, which restart in each incarnation of a leader. An *incarnation* is one leadership term of a
-//! master, and the prefix of the ids that it creates.
+//! Sequence numbers of offers, withheld resources and gangs. They restart in each leadership term of a master.
 
 /// Identifies an offer, or a copy of an optimistic offer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]

@@ -196,14 +196,16 @@ impl<K: Slot, T> Index<K> for Slots<K, T> {
 
     #[inline]
     fn index(&self, key: K) -> &T {
-        self.get(key).expect("no slot outlives its entry")
+        self.get(key)
+            .expect("a slot index of the master's tables is not used after its entry is removed")
     }
 }
 
 impl<K: Slot, T: Clone> IndexMut<K> for Slots<K, T> {
     #[inline]
     fn index_mut(&mut self, key: K) -> &mut T {
-        self.get_mut(key).expect("no slot outlives its entry")
+        self.get_mut(key)
+            .expect("a slot index of the master's tables is not used after its entry is removed")
     }
 }
 

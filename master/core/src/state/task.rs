@@ -24,7 +24,8 @@ pub(crate) struct Task {
     pub(crate) record: TaskRecord,
     /// True once the agent has reported the task.
     pub(crate) reported_by_agent: bool,
-    /// The sequence number of its launch in the framework's backlog, or 0 if an earlier leader launched it.
+    /// The sequence number of the task's launch among the framework's launches, for admission control. It is 0 if an
+    /// earlier leader launched the task.
     pub(crate) launch_sequence: u64,
     /// The uuid of the last acknowledged update.
     pub(crate) acknowledged: Option<[u8; 16]>,
@@ -35,7 +36,8 @@ pub(crate) struct Task {
     pub(crate) backfill: Option<BackfillState>,
     /// True if the task was killed to preempt its revocable resources.
     pub(crate) preempted: bool,
-    /// The task's gang, if the gang has the option `together`: it is killed as a whole if a member fails to start.
+    /// The task's gang, if the gang has the option `together`. Such a gang is killed as a whole if a member fails to
+    /// start.
     pub(crate) gang: Option<GangNumber>,
 }
 

@@ -36,7 +36,7 @@ fn who_asks_is_told_when_there_will_be_no_answer() {
            answer accepted
            f1 <- subscribed as m1-F0001
          > 1ms operator requests f1 GET /health
-           answer refused: the scheduler of f1 takes no requests through the masters
+           answer refused: the scheduler of f1 does not accept requests forwarded by the masters
          > 2ms f1 publishes asks=yes
            answer accepted
          > 3ms operator requests f1 GET /health timeout=1000
@@ -44,10 +44,10 @@ fn who_asks_is_told_when_there_will_be_no_answer() {
          > 4ms operator requests f1 GET /health timeout=2000
            f1 <- ask #2 GET /health, who reads, runs in [all]
          > 1003ms tick
-           answer refused: the scheduler did not answer in time; a change may still be made
+           answer refused: the request to the scheduler timed out; it may still take effect
          > 1100ms f1 disconnects
            propose away f1 until 11100ms
-           answer refused: the scheduler left before it answered; a change may have been made
+           answer refused: the scheduler disconnected before it responded; the request may have taken effect
          > 1200ms operator requests f1 GET /health
            answer refused: the scheduler of f1 is not connected
          > 1300ms f1 subscribes
@@ -55,7 +55,7 @@ fn who_asks_is_told_when_there_will_be_no_answer() {
            answer accepted
            f1 <- subscribed as m1-F0001
          > 1301ms operator requests f1 GET /health
-           answer refused: the scheduler of f1 takes no requests through the masters
+           answer refused: the scheduler of f1 does not accept requests forwarded by the masters
          > 1302ms operator requests f1 get /health
            answer rejected: `ask.method` is "get"; accepted: an HTTP method, such as GET
          > 1303ms operator requests f1 GET health

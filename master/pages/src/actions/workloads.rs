@@ -95,7 +95,7 @@ impl WorkloadAction {
             Self::CancelRun | Self::RetryRun => format!(".{}", required_number("run")?),
             _ => String::new(),
         };
-        // The scheduler rejects the request if the version has changed since the form was shown.
+        // The scheduler rejects the request if the service's version has changed since the form was shown.
         let version = form
             .get("version")
             .filter(|_| self.kind() == SERVICE && method == "POST");

@@ -1,4 +1,4 @@
-//! Findings about agents: unresponsive, not reregistered, full disk, broken network, or slow drain.
+//! Health findings about agents: unresponsive, not reregistered, full disk, broken network, or slow drain.
 //!
 //! Each `*_GRACE` constant is how long a condition may last, in milliseconds, before it is reported.
 

@@ -1,4 +1,4 @@
-//! Findings about frameworks: disconnected, or throttled for holding offers.
+//! Health findings about frameworks: disconnected, or throttled for holding offers.
 //!
 //! A throttled framework gets fewer offers, or none. Each `*_GRACE` constant is how long a
 //! condition may last, in milliseconds, before it is reported.

@@ -1,4 +1,4 @@
-//! Findings about the masters: no leader, unreachable members, overload, and low state space.
+//! Health findings about the masters: no leader, unreachable members, overload, and low state space.
 //!
 //! State space is the capacity of the key-value store that the masters offer to frameworks.
 

@@ -1,4 +1,4 @@
-//! Findings about roles: below their guarantee, or waiting for resources.
+//! Health findings about roles that are below their quota guarantee, or are waiting for resources.
 
 use super::{Finding, IgnoreFilter, has_lasted};
 use crate::links;

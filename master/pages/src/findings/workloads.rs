@@ -1,4 +1,4 @@
-//! Findings that schedulers report about their services and jobs.
+//! Health findings that schedulers report about their services and jobs.
 //!
 //! A scheduler names the kind of finding in the status that it publishes for a workload.
 

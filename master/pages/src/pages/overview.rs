@@ -1,4 +1,4 @@
-//! The overview page: findings, capacity, agents, roles and recent events.
+//! The overview page: findings (detected health problems), capacity, agents, roles and recent events.
 
 use super::{PageContent, View, agents, events};
 use crate::agent_map::Map;
@@ -13,7 +13,7 @@ use crate::text::{count, percent, pluralize};
 
 /// Up to this many agents are shown as a table instead of a map.
 const AGENT_ROWS_MAX: usize = 12;
-/// The maximum numbers of findings (detected health problems), events and roles on the page.
+/// The maximum numbers of findings, events and roles on the page.
 const FINDINGS_MAX: usize = 12;
 const EVENTS_MAX: usize = 8;
 const ROLES_MAX: usize = 8;

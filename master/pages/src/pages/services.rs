@@ -181,7 +181,7 @@ fn instances(view: &View<'_>, service: &Workload) -> Table {
     Table::new(headers, rows, "The service has no instances.")
 }
 
-/// Returns the main task of each instance that terminated last, by instance such as `web.2`.
+/// Returns the most recently terminated task of each instance, such as `web.2`. Sidecars are left out.
 fn last_terminated<'a>(view: &View<'a>, service: &Workload) -> HashMap<&'a str, &'a Task> {
     let tasks = view.model.tasks.iter().filter(|task| {
         task.state.is_terminal()

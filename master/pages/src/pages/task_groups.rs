@@ -1,10 +1,11 @@
-//! Grouping of task lists by instance, so that a crash loop takes one row.
+//! Grouping of task lists by instance, so that a crash loop takes one row. An *instance*, such as `web.2`, is one
+//! replica of a service or job, and gets a new task each time it restarts.
 
 use std::collections::HashMap;
 
 use crate::model::{Millis, Task, is_failed};
 
-/// The terminated tasks of an instance that a row stands for, besides its own.
+/// The counts of an instance's earlier, terminated tasks. They share the row of its latest task.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct EarlierTasks {
     pub(super) tasks: u64,

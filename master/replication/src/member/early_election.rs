@@ -1,11 +1,12 @@
 //! The early election, which starts when the leader's process has exited, without waiting for the election timeout.
 //!
-//! A follower that learns of the exit forgets the leader, and keeps its term and vote. That ends its *lease*, during
-//! which it ignores vote requests. The remaining voters then take turns to start a pre-vote, ranked by id, until the
-//! term changes or an election timeout has passed. The ordinary election timer keeps running.
+//! A follower that learns of the exit forgets the leader, and keeps its term and vote. That ends the follower's
+//! *lease*: the period after a leader's message in which a follower ignores vote requests. The remaining voters then
+//! take turns to start a pre-vote, ranked by id, until the term changes or an election timeout has passed. The ordinary
+//! election timer keeps running.
 //!
-//! A false report is harmless. A pre-vote changes no term, and succeeds only if a majority has no lease. Reads do not
-//! rely on leases.
+//! A false report of the leader's exit is harmless. A pre-vote changes no term, and succeeds only if a majority has no
+//! lease. Reads do not rely on leases.
 
 use std::cmp::Reverse;
 
@@ -14,7 +15,7 @@ use raft::eraftpb::{Message, MessageType};
 
 use crate::member::Member;
 
-/// The length of a turn. The members' ticks are not aligned, so one tick could end immediately.
+/// The length of a turn. The members' ticks are not aligned, so a turn of one tick could end immediately.
 const TURN_TICKS: usize = 2;
 
 /// An early election in progress.

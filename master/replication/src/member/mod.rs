@@ -192,7 +192,7 @@ impl Member {
         self.contacts.record_message(message.from);
         let is_premature = match message.get_msg_type() {
             MessageType::MsgTimeoutNow => !self.may_campaign(),
-            // The request has not been sent yet, so this cannot be its response.
+            // This member's vote request still waits for a disk write, so this message cannot be the response to it.
             MessageType::MsgRequestVoteResponse => self.disk.is_busy() && !self.skips_durability_wait(),
             MessageType::MsgRequestPreVoteResponse => self.disk.has_pending_log_write(),
             _ => false,
@@ -378,7 +378,7 @@ impl Member {
         status::collect(self)
     }
 
-    /// Returns false, unless a test has planted this bug.
+    /// Returns false, unless a test has enabled the deliberate bug `VoteBeforeDurable`.
     pub(crate) fn skips_durability_wait(&self) -> bool {
         #[cfg(feature = "planted-bugs")]
         if self

@@ -228,8 +228,8 @@ impl Member {
     }
 }
 
-/// Returns false for an inconsistent append. Raft adds entries to an unsent message, and may have rewound in between.
-/// Such a message is treated as lost.
+/// Returns false for an inconsistent append. Raft adds entries to a message that is not sent yet, even if it has
+/// meanwhile moved that follower's next index back. Such a message is treated as lost.
 fn is_consistent(message: &Message) -> bool {
     let first = message.entries.first();
     message.get_msg_type() != MessageType::MsgAppend || first.is_none_or(|entry| entry.index == message.index + 1)

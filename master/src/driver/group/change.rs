@@ -1,8 +1,9 @@
 //! Membership changes: promoting a learner and removing a member.
 //!
 //! Each master is listed in two places: in the raft configuration, and by a record in the replicated registry. An
-//! operation changes raft first and the record second. Its `Goal` holds the request and the reply channel; an
-//! `advance_*` method performs the next step, and returns what the operation waits for, or `None` once it has replied.
+//! operation changes the raft configuration first and the registry record second. The operation's `Goal` holds the
+//! request and the reply channel. An `advance_*` method performs the next step. It returns what the operation waits
+//! for, or `None` once the reply is sent.
 
 use proffer_proto::masters::{AddMaster, RemoveMaster};
 use proffer_proto::registry::RemoveMember;

@@ -56,9 +56,9 @@ impl Driver {
             "the registry is held at level 1, which supports only one master; see --compatibility".to_owned()
         } else if new_member.level < level {
             format!(
-                "the registry is at level {level}, but the new master supports only level {}: upgrade it, or \
-                 give it the cluster key by starting it with the command that `proffer access join --masters` \
-                 prints",
+                "the registry is at level {level}, but the new master supports only level {}: upgrade the new \
+                 master, or give it the cluster key by starting it with the command that \
+                 `proffer access join --masters` prints",
                 new_member.level
             )
         } else {

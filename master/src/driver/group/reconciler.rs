@@ -1,4 +1,4 @@
-//! The leader's reconciliation of the registry's member records and level.
+//! The leader's updates of the registry's level, and of its *member records*: the address and release of each master.
 //!
 //! The level is the newest registry format that all masters support. Each master reports its address, version and
 //! highest level to the leader in a message called an introduction.
@@ -98,8 +98,9 @@ impl Driver {
         }
     }
 
-    /// Returns the highest level that all members support. For the levels with authentication, a record is not enough:
-    /// each member must prove to this leader that it has the same key, which the transport checks.
+    /// Returns the highest level that all members support. To reach the levels with authentication, the level in a
+    /// member's record is not enough. Each member must also introduce itself to this leader, and the transport checks
+    /// that it has the same cluster key.
     fn common_level(&self) -> u32 {
         let status = self.member.status();
         let records = self.master.members();

@@ -22,8 +22,8 @@ use crate::state::step::Step;
 const MEMBERS_MAX: usize = 10_000;
 const WAITING_MAX: usize = 64;
 
-/// Handles an ACCEPT with a gang, which the caller has moved out of `call`. `converted_offers` are the offers that the
-/// caller created for this call from optimistic (shared) offers. They are released if the call is rejected.
+/// Handles an ACCEPT with a gang, which has already been moved out of `call`. `converted_offers` are the exclusive
+/// offers that were created for this ACCEPT from optimistic (shared) offers. They are released if the call is rejected.
 pub(super) fn accept(
     leader: &mut LeaderState,
     step: &mut Step<'_>,

@@ -179,7 +179,8 @@ impl Launcher {
         })
     }
 
-    /// Validates a group. Returns the completed executor, its resources if it is new, and each task's resources.
+    /// Validates a group. Returns the executor with defaults filled in, the executor's resources if it is new, and each
+    /// task's resources.
     fn check_group(
         &self,
         leader: &LeaderState,
@@ -220,7 +221,8 @@ impl Launcher {
         Ok((checked, new_resources, task_resources))
     }
 
-    /// Validates an executor. Returns it completed, with its resources if it is not running yet.
+    /// Validates an executor. Returns its `ExecutorInfo` with the framework id and role filled in, and its resources if
+    /// it is not running yet.
     fn check_executor(
         &self,
         leader: &LeaderState,

@@ -4,8 +4,8 @@
 //! on the resources that the previous one left. Tasks are independent: an invalid one gets TASK_ERROR, and the others
 //! are launched. A task group is launched atomically.
 //!
-//! An operation that reserves resources or changes volumes must be committed to the registry before the next operation
-//! runs. Until then, the remaining offered resources are withheld from other offers. For an ACCEPT with a
+//! An operation that changes reservations or volumes (a *conversion*) must be committed to the registry before the next
+//! operation runs. Until then, the remaining offered resources are withheld from other offers. For an ACCEPT with a
 //! gang, see [`crate::allocation::gangs`].
 
 mod executor;
@@ -58,8 +58,8 @@ pub(crate) fn accept(
     if let Err(rejection) = size_limits::check_accept(leader, step, slot, &mut call) {
         return step.effects.answer(request, Answer::Rejected(rejection));
     }
-    // An optimistic offer shares its resources with other frameworks. Those that the call names must first become
-    // exclusive offers.
+    // An optimistic offer shares its resources with other frameworks. The optimistic offers that the call names must
+    // first become exclusive offers.
     let converted_offers = optimistic::convert_copies(leader, step, slot, &mut call);
     if let Some(gang) = call.gang.take() {
         return gang::accept(leader, step, slot, request, &call, &gang, converted_offers);
@@ -113,8 +113,8 @@ pub(crate) fn accept(
     resume(leader, step, Box::new(pending_accept));
 }
 
-/// Runs the remaining operations of an ACCEPT, until all are done or one must wait for a commit. The caller must have
-/// returned the offered resources to the agent's free resources; each launch then takes its part.
+/// Runs the remaining operations of an ACCEPT, until all are done or one must wait for a commit. The offered resources
+/// must already be back among the agent's free resources; each launch then takes its part.
 pub(crate) fn resume(leader: &mut LeaderState, step: &mut Step<'_>, mut pending_accept: Box<PendingAccept>) {
     if leader.agents[pending_accept.launcher.agent].connection().is_none() {
         return pending_accept::abandon(leader, step, &pending_accept, pending_accept::AGENT_DISCONNECTED);
@@ -252,7 +252,8 @@ fn find_offers(
         }
         if first.backfill != offer.backfill {
             let field = format!("offer_ids[{index}]");
-            let problem = "and the first offer are not both regular offers, or backfill from the same gang";
+            let problem =
+                "differs from the first offer: only one is a backfill offer, or they are from different gangs";
             return Err(Rejection::new(
                 field,
                 problem,

@@ -2,7 +2,7 @@
 //!
 //! Each call is validated against the registry, and proposed as one registry change. Only one change is pending at a
 //! time, so that the next call is validated against its result. Clients generate their own tokens and send only a hash,
-//! so no secret reaches this code.
+//! so no secret reaches this code. In the API, `closed` means that the cluster requires authentication.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
-//! The call tables: the required permission of every gRPC method and of every operator, state and access call, and
-//! the methods that are held during an election.
+//! The call tables: the required permission of every gRPC method and of every operator, state and access call, and the
+//! methods whose calls are *held* (wait for a new leader) during an election.
 //!
 //! The tables are complete: a missing call type fails to compile, and a missing method fails a test.
 
@@ -22,6 +22,7 @@ pub enum DuringElection {
     Serve,
 }
 
+/// Every gRPC method: its path, the permission that it requires, and its handling during an election.
 pub const METHODS: &[(&str, RequiredPermission, DuringElection)] = &[
     ("/proffer.api.v1.Scheduler/Subscribe", Run, Hold),
     // These two need a subscription, which ends with its leader.

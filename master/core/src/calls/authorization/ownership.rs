@@ -130,8 +130,8 @@ pub(super) fn check_subscribe(
     let is_handed_over = principal.grants.namespaces.contains(&namespace);
     let unknown = || Answer::Rejected(frameworks::unknown_framework(id));
     let Some(slot) = leader.framework_ids.get(id) else {
-        // A Mesos scheduler may choose its id. With that of a forgotten framework, it would get scoped tokens for its
-        // sandboxes.
+        // A Mesos scheduler may choose its id. With the id of a removed framework that the registry no longer lists, it
+        // would get scoped tokens for that framework's sandboxes.
         let is_reserved = has_cluster_prefix(leader, id) && !registry.is_completed(id);
         return match is_reserved && !is_handed_over {
             true => Err(unknown()),

@@ -182,7 +182,8 @@ pub fn user_of<'a>(framework: &'a FrameworkInfo, task: &'a TaskInfo) -> Option<&
     }
 }
 
-/// Users inside an image are unrelated to those of the host.
+/// Returns true if the container has an image. Its user needs no authorization, because the users inside an image are
+/// unrelated to the host's users.
 pub(crate) fn has_image(container: Option<&ContainerInfo>) -> bool {
     container.is_some_and(|container| {
         container.docker.is_some() || container.mesos.as_ref().is_some_and(|mesos| mesos.image.is_some())

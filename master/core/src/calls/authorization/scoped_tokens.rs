@@ -35,8 +35,8 @@ pub(super) fn check(
     Ok(build_response(caller, agent))
 }
 
-/// Like `check`, but on a follower. A follower knows no tasks, so it returns `None` if the decision needs them and only
-/// the leader can make it.
+/// Like `check`, but on a follower. A follower knows no tasks, so it returns `None` if the decision depends on tasks.
+/// Only the leader can decide then.
 pub(crate) fn check_on_follower(
     registry: &Registry,
     caller: &Caller,

@@ -59,12 +59,14 @@ impl Watches {
         for (stream, watch) in &self.streams {
             let indexed = self.by_namespace.get(&watch.namespace);
             if indexed.is_some_and(|streams| streams.contains(stream)) != watch.started {
-                return Err(format!("the namespace index disagrees with the watch on {stream}"));
+                return Err(format!(
+                    "the namespace index of framework state watches disagrees with the watch on {stream}"
+                ));
             }
         }
         let indexed: usize = self.by_namespace.values().map(BTreeSet::len).sum();
         if indexed != self.streams.values().filter(|watch| watch.started).count() {
-            return Err("an ended watch is still indexed".to_owned());
+            return Err("a closed watch of the framework state is still in the namespace index".to_owned());
         }
         Ok(())
     }

@@ -29,7 +29,7 @@ type EntryKey = Arc<(String, String)>;
 pub(crate) struct Write {
     pub(crate) request: RequestId,
     name: EntryKey,
-    /// The maximum number of bytes that it adds.
+    /// The maximum number of bytes that the write adds to the framework state.
     pub(crate) growth: u64,
 }
 

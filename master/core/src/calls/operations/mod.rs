@@ -258,7 +258,8 @@ pub(crate) fn on_committed(leader: &mut LeaderState, step: &mut Step<'_>, slot: 
     }
 }
 
-/// Handles a dropped layout, which changes nothing. The caller responds to the request and resumes the agent's queue.
+/// Handles a dropped layout, which changes nothing. The calling function responds to the request and resumes the
+/// agent's queue.
 pub(crate) fn on_dropped(leader: &mut LeaderState, step: &mut Step<'_>, pending: PendingConversion) {
     match pending {
         PendingConversion::Accept {

@@ -134,7 +134,7 @@ impl View {
                 let role = self
                     .record(entry)
                     .and_then(|record| encoded_task::role(record.stored()));
-                // Only a grant for all roles covers the empty name.
+                // An unknown role becomes the empty name, which only a grant for all roles covers.
                 filter.detail(&allocation.frameworks[slot].id, &role.unwrap_or_default())
             }
             EntryKind::Executor(slot, index) => match allocation.agents[slot].executors.iter().nth(index as usize) {

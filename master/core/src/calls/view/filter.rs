@@ -51,8 +51,8 @@ impl<'a> VisibilityFilter<'a> {
     }
 
     /// Returns true if the caller may see the framework. It is visible to its owner, and to callers that may list one
-    /// of its roles. Those include former roles that still have tasks, and the roles in which a shared scheduler runs
-    /// workloads.
+    /// of its roles. Its roles include former roles that still have tasks, and the roles in which a shared scheduler
+    /// runs workloads.
     pub(crate) fn is_visible(&self, info: &FrameworkInfo) -> bool {
         let visibility = self.visibility;
         let slot = info.id.as_ref().and_then(|id| self.allocation.framework_ids.get(id));
@@ -169,7 +169,7 @@ impl<'a> VisibilityFilter<'a> {
         let may = |right| match (event.role.as_deref(), self.info(id)) {
             _ if self.visibility.grants().may_all(right) => true,
             (Some(role), _) => self.may_on_workload(right, id, role),
-            // Only events about the framework itself lack its name.
+            // `framework_name` is missing only in events about the framework itself.
             (None, _) if event.framework_name.is_none() => self.is_id_visible(id),
             (None, Some(info)) if right == Right::List && !is_shared(info) => self.is_visible(info),
             // The event may concern any role of the framework.

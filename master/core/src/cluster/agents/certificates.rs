@@ -2,8 +2,8 @@
 //!
 //! The registry binds a certificate to the id of the first agent that registers with it. After that, a machine with a
 //! different certificate, or with none, cannot register under this id. A machine with a cloned work directory has the
-//! same certificate. It is detected by its different boot id, as long as the original agent is connected. In messages,
-//! `credential` is the id of a certificate.
+//! same certificate. Such a clone is detected by its different boot id, as long as the original agent is connected. In
+//! messages, `credential` is the id of a certificate.
 
 use proffer_proto::v1::AgentId;
 

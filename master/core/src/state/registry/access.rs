@@ -1,5 +1,6 @@
 //! The access control data in the registry: whether authentication is required, principals with their permissions and
-//! tokens, used join tokens, and revoked certificates. A *join token* lets a new machine join the cluster.
+//! tokens, used join tokens, and revoked certificates. A *join token* lets a new machine join the cluster. To *spend*
+//! one is to count one use of it.
 
 use std::sync::Arc;
 
