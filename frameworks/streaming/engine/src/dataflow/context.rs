@@ -19,13 +19,16 @@ use crate::connect::{ConnectError, Sink};
 #[derive(Clone)]
 pub(super) struct WorkerContext {
     pub(super) index: usize,
+    /// The number of workers. `index` is this worker's index among them.
     pub(super) peers: usize,
+    /// Credit-based flow control: sources pause while too many bytes are in flight.
     pub(super) credit: Rc<Credit>,
     pub(super) tracker: Rc<RefCell<SnapshotTracker>>,
     /// The number of operators that are blocked on external I/O. While any is blocked, all others pause too, or their
     /// output would pile up.
     pub(super) blocked: Rc<Cell<usize>>,
-    /// The gates of the asynchronous operators downstream of the vertex that has this clone of the context.
+    /// The backpressure gates of the asynchronous operators downstream. Each vertex has its own list, and pauses while
+    /// any of its gates is closed.
     pub(super) gates: Vec<Rc<Gate>>,
     /// The current epoch: the number of the interval between two snapshots. Sources stamp new rows with it.
     pub(super) epoch: Rc<Cell<u64>>,
@@ -37,6 +40,7 @@ pub(super) struct WorkerContext {
     /// Set by a source that waits for the end of the current epoch.
     pub(super) end_epoch_early: Rc<Cell<bool>>,
     pub(super) meters: Rc<RefCell<Vec<(String, Meter)>>>,
+    /// The counters of dropped or altered rows.
     pub(super) losses: Rc<RefCell<Losses>>,
     pub(super) sinks: Rc<RefCell<Vec<Rc<RefCell<PendingCommits>>>>>,
     /// Used only while the dataflow is built.

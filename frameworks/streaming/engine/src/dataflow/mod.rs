@@ -1,5 +1,5 @@
 //! The runtime of one worker: runs a job's operators on the dataflow library timely. A *coordinator* outside the worker
-//! commits snapshots. It receives [`Event`]s and sends commands, [`Order`]s.
+//! commits snapshots. The coordinator receives [`Event`]s from the worker, and sends it commands ([`Order`]s).
 //!
 //! ```text
 //! sources ── batches, stamped (epoch, watermark) ──▶ stages ── exchanged by key group ──▶ stages ──▶ sinks
@@ -19,7 +19,7 @@
 //!
 //! Each worker starts epochs by its own clock. It runs at most [`Settings::epochs_in_flight_max`] + 1 epochs ahead of
 //! the last committed epoch, unless a command moves it further. So the coordinator can compute an epoch that no worker
-//! has passed yet, and command all workers to end that epoch, as it does for a savepoint.
+//! has passed yet, and command all workers to end that epoch. Savepoints work this way.
 
 mod allocator_tuning;
 mod async_stage;

@@ -167,8 +167,8 @@ impl SourceVertex {
         })
     }
 
-    /// Reads for one time slice. Passes batches to `emit`, with `capability` as their timestamp. Returns the
-    /// delay until the next time slice, or `None` if the source has ended.
+    /// Reads for one time slice. Passes batches to `emit`, stamped with the time of `capability` (timely's permit to
+    /// send at a timestamp). Returns the delay until the next time slice, or `None` if the source has ended.
     pub(super) fn poll(
         &mut self,
         capability: &mut Option<[Capability<Time>; 2]>,
@@ -235,7 +235,8 @@ impl SourceVertex {
         })
     }
 
-    /// Returns true once the lookup tables are loaded, and new rows would be processed after theirs.
+    /// Returns true once the lookup tables are loaded, and this source's rows would be processed after the tables'
+    /// rows.
     fn are_tables_loaded(&mut self, since: Instant) -> bool {
         let source_progress = &self.shared.source_progress;
         let tables = self.dependencies.tables.iter();

@@ -75,7 +75,7 @@ impl Stage {
         shared: WorkerContext,
     ) -> Result<Stage, String> {
         let mut operators = operators.into_iter();
-        let mut operator = operators.next().ok_or("the vertex has no operator")?;
+        let mut operator = operators.next().ok_or("the job graph has a vertex without operators")?;
         operator.owns(match shared.restore.is_finished() {
             true => 0..0,
             false => key::owned(shared.index, shared.peers),
@@ -203,8 +203,8 @@ impl Stage {
 
     /// Stashes a batch for its epoch, or for the next activation.
     fn stash_batch(&mut self, port: usize, time: Time, mut message: BatchMessage) {
-        // A stashed batch uses credit, even a local one. Otherwise sources would keep reading, and the stash would
-        // grow.
+        // A stashed batch uses flow-control credit, even if it came from this worker. Otherwise sources would keep
+        // reading, and the stash would grow.
         if message.size_bytes == 0 {
             message.set_origin(self.shared.index as u32);
             self.shared.credit.sent(message.size_bytes);
@@ -232,7 +232,7 @@ impl Stage {
         }
     }
 
-    /// Notifies the operator, once, of each bounded input that is fully processed.
+    /// Calls the operator's `end_input` once for each bounded input that is fully processed.
     fn end_inputs(&mut self, frontiers: &[MutableAntichain<Time>], emitter: &mut Emitter<'_>) {
         for port in std::mem::take(&mut self.open_bounded_inputs) {
             match frontiers[port].is_empty() && self.stashed().all(|batch| batch.port != port) {
@@ -358,7 +358,7 @@ impl Stage {
     }
 }
 
-/// Emits an operator's output under the capabilities of its vertex.
+/// Emits an operator's output under the capabilities of its vertex: timely's permits to send at a timestamp.
 pub(super) struct Emitter<'a> {
     pub(super) capabilities: &'a mut Vec<Capability<Time>>,
     pub(super) emit: &'a mut dyn FnMut(&Capability<Time>, usize, RecordBatch),

@@ -196,8 +196,8 @@ impl WatermarkGenerator {
         match split.growth {
             _ if split.idle_since.is_none() => Some(own_watermark),
             Growth::Rotated => None,
-            // Only the initial content of other files counts. A file that grows is a log, and this split may be a
-            // slower log beside it.
+            // Advance only as far as the content that other files had when they were first read to their end. A file
+            // that keeps growing is a log, and this split may be a slower log beside it.
             Growth::Complete if next >= own_watermark && next > split.start.unwrap_or(BEGINNING) => {
                 Some(own_watermark.max(self.global_progress.completed_watermark))
             }

@@ -1,4 +1,4 @@
-//! Row-wise access to the values of a batch, for the text encoders.
+//! Row-wise access to the values of a batch, for the encoders. A *cell* is the value of one column in one row.
 
 use arrow_array::cast::AsArray;
 use arrow_array::types::{
@@ -87,7 +87,7 @@ impl<'a> Cells<'a> {
             DataType::Time64(_) => Values::Times(array.as_primitive::<Time64MicrosecondType>()),
             DataType::Binary => Values::Bytes(array.as_binary()),
             DataType::List(_) | DataType::Struct(_) => Values::Nested(array),
-            other => panic!("the planner does not produce the type {other}"),
+            other => panic!("cannot encode a column of the unplanned type {other}"),
         };
         Cells {
             nulls: array.nulls(),

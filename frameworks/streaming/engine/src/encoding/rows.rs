@@ -385,7 +385,7 @@ impl Texts {
     }
 
     fn take(&mut self, nulls: Option<NullBuffer>) -> StringArray {
-        StringArray::try_from_binary(self.take_bytes(nulls)).expect("texts are UTF-8")
+        StringArray::try_from_binary(self.take_bytes(nulls)).expect("decoders append only UTF-8 to a VARCHAR column")
     }
 
     fn take_bytes(&mut self, nulls: Option<NullBuffer>) -> BinaryArray {

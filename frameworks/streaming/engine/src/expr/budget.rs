@@ -100,7 +100,7 @@ pub(crate) fn set_position(location: Location) {
     }
 }
 
-/// Counts memory that stays until planning ends.
+/// Counts memory that stays allocated until planning ends.
 pub(crate) fn retain(bytes: usize) {
     let budget = update(|budget| {
         budget.live_bytes += bytes;

@@ -128,7 +128,8 @@ fn literal_strategy(tokens: &[LikeToken]) -> Option<Strategy> {
 fn compile(pattern: &str) -> Result<Arc<Regex>, String> {
     // The size limit applies only after parsing, where each Unicode class such as `\w` takes some kilobytes.
     let _parsing = Charge::new(256 * pattern.len() + (8 << 10) * pattern.matches('\\').count());
-    // A `Regex` does not report its size. The smallest limit that it fits is what counts for the budget.
+    // A `Regex` does not report its size. So charge the planning budget with the smallest size limit at which it
+    // compiles.
     let mut limit = PATTERN_BYTES_MAX / if budget::is_active() { 64 } else { 1 };
     let regex = loop {
         match RegexBuilder::new(pattern).size_limit(limit).build() {

@@ -29,7 +29,7 @@ pub struct ScalarFunction {
 
 /// The code behind a [`ScalarFunction`].
 pub(crate) trait Implementation: Send + Sync {
-    /// Loads what this thread needs for calls. Without it, the first call does that.
+    /// Loads what this thread needs for calls. If `open` is not called, the first call loads it.
     fn open(&self) -> Result<(), FunctionError> {
         Ok(())
     }

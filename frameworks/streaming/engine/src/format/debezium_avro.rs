@@ -1,4 +1,5 @@
-//! Debezium's records with a schema registry. Avro records are converted to the JSON form, whose decoder has the logic.
+//! Decoding of Debezium change records whose schemas are in a schema registry. Avro records are converted to Debezium's
+//! JSON form, and passed to [`DebeziumDecoder`].
 
 use super::avro::ConnectRecords;
 use super::binary::{JsonText, SchemaCache, SchemaKind};

@@ -1,4 +1,5 @@
-//! Lowering of sources whose records can delete rows: change data capture (CDC), and Kafka topics with tombstones.
+//! Lowering (translation to dataflow operators) of sources whose records can delete rows: change data capture (CDC),
+//! and Kafka topics with tombstones.
 
 use std::sync::Arc;
 
@@ -47,7 +48,7 @@ impl Lowering<'_> {
         let is_row = Expr::compare(Comparison::Equal, is_deletion, Expr::literal(Value::Boolean(false)));
         let columns = (0..schema.fields().len()).filter(|column| *column != deletes);
         let columns = columns.map(|column| Expr::column(schema, column)).collect();
-        let filter = Box::new(Filter(is_row.expect("both are BOOLEAN")));
+        let filter = Box::new(Filter(is_row.expect("the deletion flag is comparable with FALSE")));
         let project = Box::new(Project::new(columns, Arc::clone(&node.schema)));
         let inputs = vec![Edge::here(self.outputs_by_node[&index].vertex)];
         let mut vertex = operator_vertex(node, inputs, vec![filter, project]);

@@ -1,5 +1,5 @@
-//! Lowering of joins with lookup tables. The table has no vertex: each join with it becomes an asynchronous operator,
-//! whose only input is the stream.
+//! Lowering of joins with lookup tables. A lookup table is queried by key in an external system, so it has no dataflow
+//! vertex. Each join with it becomes an asynchronous operator, whose only input is the stream.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::operators::join::async_lookup::{AsyncLookupJoin, REJECTED};
 use crate::operators::stateless::Union;
 use crate::plan::{Kind, LowerError, Node, Plan, SourceSpec};
 
-/// Some columns of a lookup table.
+/// A lookup table, with the columns that the plan selects from it.
 struct LookupTable<'a> {
     spec: &'a SourceSpec,
     /// The index of each column among the declared ones.

@@ -50,7 +50,8 @@ pub(crate) fn declare(
         name,
         parameters: parameters.collect(),
         returns: declaration.returns.clone(),
-        // A new version gives other results, and the last bits of a result can depend on the size of its batch.
+        // A new version of the model gives other results, and the last bits of a result can depend on the size of its
+        // batch.
         is_deterministic: false,
         model_options,
         implementation: Arc::new(Model::new(declaration)),

@@ -13,7 +13,8 @@ use ort::value::{Outlet, PrimitiveTensorElementType, Tensor, TensorElementType, 
 use crate::batch::{DataType, Field, type_name};
 use crate::expr::FunctionError;
 
-/// The inputs of a model, in its order. A single input takes all features. Otherwise each takes the feature of its name.
+/// The input tensors of a model, in the model's order. If there is only one, it takes all features. Otherwise each
+/// input takes the feature with the same name.
 pub(super) struct Inputs(Vec<Input>);
 
 struct Input {

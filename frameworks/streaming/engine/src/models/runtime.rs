@@ -8,8 +8,9 @@ use parking_lot::Mutex;
 
 const PATH_VARIABLE: &str = "ORT_DYLIB_PATH";
 const DEFAULT_LIBRARY: &str = "libonnxruntime.so";
-/// Official builds report to their vendor while they initialize, before their API can turn that off. Only this variable
-/// prevents it, and a process with threads cannot safely set its own environment.
+/// Official builds of ONNX Runtime send telemetry while they initialize, before their API can disable it. Only this
+/// variable prevents that. The user must set it, because a multi-threaded process cannot safely change its own
+/// environment.
 const TELEMETRY_VARIABLE: &str = "ORT_DISABLE_TELEMETRY";
 
 static ENVIRONMENT: Mutex<Option<Environment>> = Mutex::new(None);

@@ -1,5 +1,5 @@
-//! A loaded model. A session of ONNX Runtime cannot be shared, so each worker thread has its own, which computes on
-//! that thread.
+//! A loaded model. A session of ONNX Runtime cannot be shared, so each worker thread has its own session, and runs
+//! inference itself.
 
 use std::collections::HashMap;
 use std::fs;

@@ -20,8 +20,8 @@ impl From<CallError> for OperatorError {
     }
 }
 
-/// Keeps the rows for which an expression is TRUE. The expression may AND an assertion, a condition with an error
-/// message, to its other conditions. A row that violates the assertion fails the job.
+/// Keeps the rows for which an expression is TRUE. One of its conjuncts may be an assertion: a condition with an error
+/// message. A row that violates an assertion fails the job.
 #[derive(Debug)]
 pub struct Filter(pub Expr);
 

@@ -186,7 +186,7 @@ impl<F: FnMut() -> Box<dyn Operator>> Instances<F> {
             }
         }
         let left = |(row, count): (String, i64)| {
-            assert!(count >= 0, "{row} was taken back more often than it was given");
+            assert!(count >= 0, "{row} was retracted more often than it was inserted");
             std::iter::repeat_n(row, count as usize)
         };
         counts.into_iter().flat_map(left).collect()

@@ -14,7 +14,7 @@ use crate::connect::{ConnectError, Options};
 use crate::encoding::json_nested::{Kind, Node};
 use crate::format::{BATCH_BYTES_MAX, Columns, Decoding, WriterSchema, split_header};
 
-/// The sample keeps this many records of each schema, and of this many schemas.
+/// The limits of the sample: the records for each schema, and the number of schemas.
 const RECORDS_MAX: usize = 2_000;
 const SCHEMAS_MAX: usize = 64;
 /// The options that describe the records, and not the connection.
@@ -36,7 +36,7 @@ pub(super) fn input(url: &str, options: &[(String, String)]) -> Result<Input, Pe
         return Err(unsupported("expected kafka://HOST:PORT/TOPIC"));
     };
     if let Some((key, _)) = options.iter().find(|(key, _)| key.ends_with("password")) {
-        let message = format!("{key} would be printed: use {key}_env or {key}_file");
+        let message = format!("{key} would be printed in the generated SQL: use {key}_env or {key}_file");
         return Err(PeekError::Unknown(message));
     }
     let fixed = [("connector", "kafka"), ("brokers", brokers), ("topic", topic)];

@@ -226,7 +226,7 @@ fn replace_end(targets: &[Target], next: &[Target]) -> Vec<Target> {
     }
 }
 
-/// Keeps the first, which is the preferred, of equal targets.
+/// Removes duplicate targets. Keeps the first occurrence, which has the highest preference.
 fn distinct(targets: impl IntoIterator<Item = Target>) -> Vec<Target> {
     let mut seen = [false; STATES_MAX as usize + 1];
     let index = |target: &Target| match target {

@@ -8,8 +8,8 @@ use super::{Aggregate, Changing, Descending, Kind, Step};
 use crate::batch::Field;
 use crate::expr::Expr;
 
-/// A search for a pattern in the rows of each partition. Output: the partition's columns, then the values that the
-/// measures read from the match, then the event time of its last row.
+/// A search for a pattern in the rows of each partition. Output: the partition's columns, then the values that MEASURES
+/// reads from the match, then the event time of the match's last row.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Pattern {
     pub(crate) partition: Vec<usize>,
@@ -17,7 +17,7 @@ pub struct Pattern {
     pub(crate) time: usize,
     /// The sort keys of rows with equal event times.
     pub(crate) order: Vec<(usize, Descending)>,
-    /// The columns that terms read. They are stored for each row.
+    /// The input columns that [`Term`]s read. They are stored for each row.
     pub(crate) arguments: Vec<usize>,
     pub(crate) variables: Vec<Variable>,
     pub(crate) measures: Vec<Term>,
@@ -26,7 +26,7 @@ pub struct Pattern {
     pub(crate) text: String,
 }
 
-/// A pattern variable. A row must satisfy both of its conditions.
+/// A pattern variable. A row must satisfy both its row condition and its match condition, which [`Rules`] defines.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Variable {
     pub(crate) name: String,
@@ -63,7 +63,8 @@ pub(crate) enum Access {
     Aggregate(Aggregate),
 }
 
-/// The `AFTER MATCH SKIP` strategy. The search resumes at the second row if the target is missing or is the first row.
+/// The `AFTER MATCH SKIP` strategy. If the target row is missing or is the first row of the match, the search resumes
+/// at the second row of the match.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Skip {
     PastLastRow,

@@ -32,7 +32,7 @@ pub(super) struct Binder<'a> {
     pub(super) overs: Option<&'a mut OverCalls>,
     /// Collects subqueries to plan later. `None` where they are not allowed.
     pub(super) queries: Option<&'a mut Vec<Subquery>>,
-    /// Collects the values that DEFINE and MEASURES read from a match. `None` outside MATCH_RECOGNIZE.
+    /// Collects the values that the clauses DEFINE and MEASURES of MATCH_RECOGNIZE read from a match. `None` elsewhere.
     pub(super) pattern: Option<&'a mut super::match_recognize::PatternScope>,
 }
 

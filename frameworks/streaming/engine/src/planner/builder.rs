@@ -22,8 +22,8 @@ use crate::expr::{Expr, Function, Value, type_name};
 use crate::plan::{Kind, Node, Plan, SinkSpec, Window};
 
 const NODES_MAX: usize = 2_000;
-/// Limit on how often a SELECT is planned, in total. A subquery can be planned several times, and so can its own
-/// subqueries.
+/// Limit on the total number of times that the SELECTs of a script are planned. A subquery can be planned several
+/// times, and so can its own subqueries.
 const SELECTS_MAX: usize = 10_000;
 /// Limit on the columns of a table or query.
 const COLUMNS_MAX: usize = 1_000;

@@ -145,8 +145,8 @@ impl Expr {
         Ok(Function::Floored(unit).apply(vec![timestamp], EVENT_TIME))
     }
 
-    /// Converts a TIMESTAMP literal at midnight to a DATE. Only planner version 1 needs this, because its DATE literals
-    /// are TIMESTAMPs.
+    /// Converts a TIMESTAMP literal at midnight to a DATE. Only jobs of planner version 1 (see [`compat`]) need this,
+    /// because their DATE literals are TIMESTAMPs.
     pub(crate) fn midnight_to_date(self) -> Expr {
         match self.as_literal() {
             Some(Value::Timestamp(ms)) if ms % 86_400_000 == 0 && compat::is_version_1() => {

@@ -213,7 +213,7 @@ impl Expr {
         library(function, texts, DataType::Utf8)
     }
 
-    /// The local time of a timestamp in a zone, which is the argument `index`.
+    /// Converts a UTC timestamp to local time in `zone`. `index` is the zone's argument position, for errors.
     pub(crate) fn local_time(self, zone: &Expr, index: usize) -> Result<Expr, CallError> {
         match constant_zone(zone, index)? {
             Some(zone) => self.into_local_time(zone),
@@ -221,7 +221,7 @@ impl Expr {
         }
     }
 
-    /// The timestamp of a local time in a zone, which is the argument `index`.
+    /// Converts a local time in `zone` to a UTC timestamp. `index` is the zone's argument position, for errors.
     pub(in crate::expr) fn utc_time(self, zone: &Expr, index: usize) -> Result<Expr, CallError> {
         match constant_zone(zone, index)? {
             Some(zone) => Ok(self.into_utc(zone)),
@@ -235,13 +235,13 @@ impl Expr {
         Ok(library(function, vec![time, zone], EVENT_TIME))
     }
 
-    /// A condition that makes its filter fail with a message where it is not TRUE.
+    /// Turns a condition into an assertion: its filter fails the job with `message` if a row does not satisfy it.
     pub(crate) fn with_assertion(self, message: String) -> Expr {
         library(Library::Assert(message), vec![self], DataType::Boolean)
     }
 
-    /// The message of an assertion among the conjuncts of a condition that a row of the batch violates. The
-    /// caller has evaluated the whole condition, and has reported a failed function.
+    /// Searches the conjuncts of this condition for an assertion that a row of the batch violates, and returns its
+    /// message. Ignores evaluation errors, which the caller has already reported for the whole condition.
     pub(crate) fn failed_assertion(&self, batch: &RecordBatch) -> Option<&str> {
         use arrow_array::cast::AsArray;
         match self.as_call()? {

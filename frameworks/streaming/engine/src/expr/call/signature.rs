@@ -201,8 +201,8 @@ pub(super) static SIGNATURES: &[Signature] = &[
     fixed("LOCALTIMESTAMP", &[], Function::Now, EVENT_TIME),
 ];
 
-/// The SQL name of a function with a fixed signature. Of several names, the first in [`SIGNATURES`] is used. It can be
-/// part of a column name in stored state, so a new alias must come after it.
+/// The SQL name of a function with a fixed signature. Of several names, the first in [`SIGNATURES`] is used. That name
+/// can be part of a column name in stored state, so add a new alias after the existing names.
 pub(in crate::expr) fn signature_name(function: &Function) -> Option<&'static str> {
     let signature = SIGNATURES.iter().find(|signature| signature.function == *function);
     signature.map(|signature| signature.name)

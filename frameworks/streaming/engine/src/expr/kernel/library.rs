@@ -1,4 +1,4 @@
-//! Kernels for [`Library`] functions: base64, arrays and time zones. Those for JSON and URLs have their own files.
+//! Kernels for [`Library`] functions: base64, arrays and time zones. The JSON and URL kernels have their own files.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use crate::expr::zone::Zone;
 pub(super) fn call(function: &Library, operands: &[Operand], rows: usize, data_type: &DataType) -> ArrayRef {
     let text = |index: usize, row: usize| operands[index].texts().get(row);
     match function {
-        Library::Scalar(_) => unreachable!("`Expr` calls the functions that can fail"),
+        Library::Scalar(_) => unreachable!("user functions and models are called by `Expr`, not by a kernel"),
         Library::Assert(_) => operands[0].to_array(rows),
         Library::JsonObject { keeps_nulls } => json::objects(operands, *keeps_nulls, rows),
         Library::JsonArray { keeps_nulls } => json::arrays(operands, *keeps_nulls, rows),

@@ -223,7 +223,7 @@ fn pad(text: &str, length: i64, padding: &str, left: bool, out: &mut String) -> 
     Some(())
 }
 
-/// Returns the characters from `start` to `start + length`. `start` counts from 1 and may be smaller.
+/// Returns the characters from `start` to `start + length`. `start` counts from 1, but may be zero or negative.
 fn substring(text: &str, start: i64, length: i64) -> Option<&str> {
     if length < 0 {
         return None;

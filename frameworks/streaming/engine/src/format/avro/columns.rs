@@ -12,7 +12,7 @@ impl Schema {
         records.flat_map(|id| self.fields(*id, &[], &mut budget)).collect()
     }
 
-    /// `parents` are the enclosing types, which a recursive type is among.
+    /// The columns for a record type. `parents` are the enclosing types, which are used to detect recursion.
     fn fields(&self, id: TypeId, parents: &[TypeId], budget: &mut TypeBudget) -> Vec<Field> {
         let Type::Record(fields) = &self.types[id] else {
             return Vec::new();

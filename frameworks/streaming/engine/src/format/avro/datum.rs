@@ -5,8 +5,8 @@ use crate::encoding::cells::Cell;
 use crate::encoding::varint;
 use crate::format::binary::{DEPTH_MAX, Invalid, JsonText, MICROS_PER_DAY, unscaled};
 
-/// Nulls and empty records take no bytes, so the input's size does not bound their number. A record may have this many
-/// nested values, plus [`VALUES_PER_BYTE`] for each byte.
+/// The limit on the nested values of a record, which grows by [`VALUES_PER_BYTE`] for each byte. Nulls and empty
+/// records take no bytes, so the input's size alone does not bound their number.
 const VALUES_MAX: usize = 65_536;
 const VALUES_PER_BYTE: usize = 8;
 

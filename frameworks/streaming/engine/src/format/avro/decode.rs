@@ -115,7 +115,8 @@ fn steps(schema: &Schema, fields: &[Field], columns: &Columns) -> Result<Vec<Ste
     Ok(steps)
 }
 
-/// An integer column gets the stored count of a temporal value, and a BYTES column the stored bytes of a decimal.
+/// Decides whether a field's logical type is converted. An integer column gets the raw number of a date or time, and a
+/// BYTES column gets the raw bytes of a decimal.
 fn logical(schema: &Schema, id: TypeId, target: &DataType) -> Logical {
     match (schema.non_null(id).map(|id| &schema.types[id]), target) {
         (Some(Type::Int(_) | Type::Long(_)), DataType::Int32 | DataType::Int64) | (_, DataType::Binary) => {

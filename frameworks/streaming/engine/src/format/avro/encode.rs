@@ -37,7 +37,7 @@ impl RecordWriter {
     /// Fails if a column has no field, or if a field without a column needs a value.
     pub(in crate::format) fn new(schema: &Arc<Schema>, columns: &SchemaRef) -> Result<RecordWriter, String> {
         let Type::Record(fields) = &schema.types[schema.root] else {
-            return Err("it is not a record".to_owned());
+            return Err("the top-level Avro type is not a record".to_owned());
         };
         let names: Vec<_> = fields.iter().map(|field| field.name.as_str()).collect();
         let positions = field_of_each_column(columns, &names)?;

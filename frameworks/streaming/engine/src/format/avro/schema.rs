@@ -71,7 +71,7 @@ impl Schema {
         Schema::parse_with_references(text, &[])
     }
 
-    /// Parses a schema that uses the named types of other schemas. Each of those may use the ones before it.
+    /// Parses a schema that uses the named types of other schemas. Each of the `references` may use the earlier ones.
     pub(in crate::format) fn parse_with_references(text: &str, references: &[&str]) -> Result<Schema, DecodeError> {
         let invalid = |reason: String| DecodeError::new(format!("invalid Avro schema: {reason}"));
         let mut parser = Parser::default();
@@ -116,7 +116,7 @@ impl Parser {
             return self.union(branches, namespace);
         }
         let Some(name) = json.as_str().or(json["type"].as_str()) else {
-            let inner = json.get("type").ok_or("a type is missing")?;
+            let inner = json.get("type").ok_or("the attribute `type` is missing")?;
             return self.parse(inner, namespace);
         };
         let parsed = match name {
@@ -155,7 +155,7 @@ impl Parser {
 
     /// Parses a named type. The name is defined first, so that the fields can use it.
     fn define(&mut self, json: &Value, kind: &str, namespace: &str) -> Result<TypeId, String> {
-        let missing = |attribute: &str| format!("a type {kind:?} has no valid {attribute:?}");
+        let missing = |attribute: &str| format!("a {kind:?} type lacks a valid attribute {attribute:?}");
         let name = json["name"].as_str().ok_or_else(|| missing("name"))?;
         let name = full_name(name, json["namespace"].as_str().unwrap_or(namespace));
         check_length(&name)?;
@@ -219,7 +219,8 @@ fn strings(json: &Value) -> Option<Vec<String>> {
     json.as_array()?.iter().map(string).collect()
 }
 
-/// Debezium's temporal types have only a `connect.name`. An unknown logical type is ignored, as the specification says.
+/// Parses a date or time logical type. Debezium's temporal types have only a `connect.name`. An unknown logical type is
+/// ignored, as the specification says.
 fn temporal(json: &Value) -> Option<Temporal> {
     let debezium_name = || json["connect.name"].as_str()?.strip_prefix("io.debezium.time.");
     Some(match json["logicalType"].as_str().or_else(debezium_name)? {

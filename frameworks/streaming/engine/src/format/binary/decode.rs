@@ -26,7 +26,7 @@ enum Readers {
     Registry(SchemaCache<RegisteredSchema>),
 }
 
-/// The encoded indexes of a Protobuf message. They are empty for Avro.
+/// The encoded indexes that select one message type of a Protobuf schema. They are empty for Avro.
 type MessageIndexes = Box<[u8]>;
 
 #[derive(Debug)]
@@ -102,7 +102,7 @@ impl Decoder for BinaryDecoder {
     fn record(&mut self, record: &[u8]) -> Result<(), DecodeError> {
         let (reader, value) = match &mut self.readers {
             Readers::Fixed(Some(reader)) => (&*reader, record),
-            Readers::Fixed(None) => return Err(DecodeError::new("no schema is loaded")),
+            Readers::Fixed(None) => return Err(DecodeError::new("cannot decode the record: no schema is loaded")),
             Readers::Registry(schemas) => {
                 let (registered, payload) = schemas.find(record)?;
                 let (indexes, value) = registered.schema.split_indexes(payload)?;
@@ -144,7 +144,8 @@ impl Decoder for BinaryDecoder {
     }
 }
 
-/// A least-recently-used cache by schema id. Most records have the schema of their predecessor, which comes first.
+/// A least-recently-used cache by schema id. The most recently used entry comes first, because most records have the
+/// schema of the previous record.
 #[derive(Debug)]
 pub(in crate::format) struct SchemaCache<T>(Vec<(u32, T)>);
 

@@ -42,7 +42,7 @@ impl Encoder for BinaryEncoder {
         let writer = self
             .0
             .as_ref()
-            .ok_or_else(|| EncodeError("no schema is loaded".to_owned()))?;
+            .ok_or_else(|| EncodeError("cannot encode rows: no schema is loaded".to_owned()))?;
         let (cells, bytes, count) = (cells(batch), records.bytes.len(), records.len());
         let written = (0..batch.num_rows()).try_for_each(|row| {
             match writer {
@@ -73,12 +73,12 @@ pub(in crate::format) fn field_of_each_column(columns: &SchemaRef, fields: &[&st
     for column in columns.fields() {
         let position =
             find_field(fields.iter().copied(), column.name()).filter(|position| !positions.contains(position));
-        positions.push(position.ok_or_else(|| format!("it has no field for the column {}", column.name()))?);
+        positions.push(position.ok_or_else(|| format!("the schema has no field for the column {}", column.name()))?);
     }
     Ok(positions)
 }
 
-/// Checks that both formats allow a field name.
+/// Checks that a field name is valid in both Avro and Protobuf.
 pub(in crate::format) fn check_identifier(name: &str) -> Result<&str, OptionError> {
     let is_valid = name.starts_with(|first: char| !first.is_ascii_digit())
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');

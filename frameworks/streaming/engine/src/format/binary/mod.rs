@@ -29,7 +29,7 @@ use crate::options::{OptionError, Options};
 /// The maximum size of a schema's text.
 pub(crate) const SCHEMA_BYTES_MAX: usize = 4 << 20;
 
-/// A format whose records are not lines.
+/// A binary record format. Its records cannot be separated by newlines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum BinaryFormat {
     Avro,
@@ -114,7 +114,7 @@ impl BinaryOptions {
             #[cfg(not(feature = "protobuf"))]
             BinaryFormat::Protobuf => return Err(self.format.missing_feature()),
         };
-        let invalid = |error| OptionError::new("format", format!("columns that it can describe: {error}"));
+        let invalid = |error| OptionError::new("format", format!("columns that this format supports: {error}"));
         self.record_type = Some(RecordType::parse(self.format, &text, None, None).map_err(invalid)?);
         self.text = Some(text.into());
         Ok(())

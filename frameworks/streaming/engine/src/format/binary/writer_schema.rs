@@ -34,8 +34,7 @@ pub(crate) fn split_header(record: &[u8]) -> Option<(u32, &[u8])> {
 
 impl WriterSchema {
     /// Compiles a schema whose type is `AVRO`, `PROTOBUF` or `JSON`. `references` are the names and texts of the
-    /// schemas that it uses, each after those that it uses itself. If the schema is invalid, its records are rejected
-    /// with the reason.
+    /// schemas that it uses, in dependency order. If the schema is invalid, its records are rejected with the reason.
     pub fn compile(schema_type: &str, text: &str, references: &[(String, String)]) -> WriterSchema {
         WriterSchema(match schema_type {
             "AVRO" if cfg!(feature = "avro") => {

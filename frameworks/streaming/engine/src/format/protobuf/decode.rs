@@ -47,7 +47,8 @@ impl MessageReader {
     }
 }
 
-/// The value of a field. An absent field is NULL, unless the schema cannot tell it from its default, or declares one.
+/// The value of a field. An absent field is NULL, unless it has no presence tracking or declares a default. Then it has
+/// its default value.
 fn present<'a>(message: &'a DynamicMessage, field: &FieldDescriptor) -> Option<Cow<'a, Value>> {
     let has_default = || !field.supports_presence() || field.field_descriptor_proto().default_value.is_some();
     (message.has_field(field) || has_default()).then(|| message.get_field(field))

@@ -1,4 +1,5 @@
-//! Compilation of Protobuf schemas, and the message indexes of the Confluent wire format.
+//! Compilation of Protobuf schemas, and the *message indexes* of the Confluent wire format, with which each record
+//! selects one message type of its schema.
 
 use std::cell::Cell;
 use std::collections::HashMap;
@@ -144,11 +145,11 @@ pub(in crate::format) fn message_by_name(
         return file
             .messages()
             .next()
-            .ok_or_else(|| DecodeError::new("it has no message"));
+            .ok_or_else(|| DecodeError::new("the schema defines no message"));
     };
     let find = |name: &str| file.parent_pool().get_message_by_name(name);
     let message = find(name).or_else(|| find(&format!("{}.{name}", file.package_name())));
-    message.ok_or_else(|| DecodeError::new(format!("it has no message {name}")))
+    message.ok_or_else(|| DecodeError::new(format!("the schema has no message {name}")))
 }
 
 fn invalid_indexes() -> DecodeError {

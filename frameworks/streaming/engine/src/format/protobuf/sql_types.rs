@@ -56,7 +56,7 @@ pub(in crate::format) fn columns(message: &MessageDescriptor) -> Vec<Field> {
     fields(message, &[], &mut TypeBudget::default())
 }
 
-/// `parents` are the enclosing messages, which a recursive message is among.
+/// The columns for a message. `parents` are the enclosing messages, which are used to detect recursion.
 fn fields(message: &MessageDescriptor, parents: &[&str], budget: &mut TypeBudget) -> Vec<Field> {
     let parents = [parents, &[message.full_name()]].concat();
     let column = |field: FieldDescriptor| {

@@ -1,4 +1,5 @@
-//! The messages that stand for scalars, and the schemas that a registry has built in.
+//! Well-known Protobuf types: messages that represent a scalar, such as `Timestamp`, and the `.proto` files that a
+//! schema registry has built in.
 
 use prost_reflect::{DynamicMessage, MessageDescriptor, Value};
 

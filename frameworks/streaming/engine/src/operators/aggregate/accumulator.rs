@@ -42,7 +42,7 @@ pub(crate) trait Accumulator: Any + fmt::Debug {
     fn deserialize(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()>;
     /// The approximate memory size.
     fn bytes(&self) -> usize;
-    /// The number of values stored for all groups, if the state grows with them.
+    /// The number of values stored for all groups, for an accumulator that stores distinct values. Otherwise 0.
     fn stored_values(&self) -> u64 {
         0
     }

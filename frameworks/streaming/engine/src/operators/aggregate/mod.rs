@@ -262,7 +262,8 @@ impl WindowAggregate {
         let highest_watermark = self.restored_watermarks.highest().max(self.watermark);
         let mut slots = Vec::new();
         for window in slices.windows_of(slice) {
-            // A slice outlives all but its last window. The others have lost slices once their lateness is over.
+            // A slice outlives all but its last window. An earlier window whose allowed lateness is over may already
+            // lack some slices, so it is not updated.
             let last = slices.end_of_window(window) - 1;
             let lateness_range = last..last.saturating_add(self.lateness_ms);
             if highest_watermark < lateness_range.start || self.watermark >= lateness_range.end {

@@ -13,7 +13,7 @@ use crate::state::codec::Reader;
 
 /// The ratio of the bounds of a bucket: (1 + a) / (1 - a) with a = 1 %.
 const GAMMA: f64 = 1.01 / 0.99;
-/// Smaller magnitudes count as zero.
+/// Values with a smaller magnitude than this count as zero.
 const MAGNITUDE_MIN: f64 = 1e-9;
 
 /// The histogram of one group.

@@ -1,7 +1,7 @@
 //! Asynchronous lookup join: joins each row of a stream with the row that an external system has for its key.
 //!
 //! A row waits until the result for its key has arrived, and rows are emitted in their input order. The operator has no
-//! snapshot state: an epoch ends only after its rows are emitted, and the cache starts empty.
+//! snapshot state: a snapshot waits until all earlier rows are emitted, and the cache is empty after a restart.
 
 use std::collections::{HashMap, VecDeque};
 use std::rc::Rc;
@@ -26,7 +26,7 @@ use crate::read_result::rejected_batch;
 
 /// The limit on the table's data in one output batch.
 const OUTPUT_BYTES_MAX: usize = 16 << 20;
-/// The output port for dead letters.
+/// The output port for dead letters: table rows that could not be decoded.
 pub(crate) const REJECTED: usize = 1;
 
 #[derive(Debug)]
@@ -106,7 +106,10 @@ impl AsyncLookupJoin {
             results[position] = LookupResult::Rejected(Box::new(rejected));
         }
         for (number, result) in keys.zip(results) {
-            let entry = self.in_flight.remove(&number).expect("each key has one response");
+            let entry = self
+                .in_flight
+                .remove(&number)
+                .expect("each key of a lookup request gets exactly one response");
             self.cache.resolve(entry, result, now);
         }
     }

@@ -73,7 +73,7 @@ impl LookupCache {
         entry
     }
 
-    /// Sets the result of an entry. A rejection is not cached.
+    /// Sets the result of an entry. A rejected (undecodable) row is not cached.
     pub(super) fn resolve(&mut self, entry: Rc<Entry>, result: LookupResult, now: Instant) {
         if let LookupResult::Rejected(_) = entry.result.get_or_init(|| result) {
             self.entries.remove(&entry.key);

@@ -1,6 +1,6 @@
-//! Changelog join: an equi-join whose output is a changelog, a stream of insertions and retractions of rows. It is used
-//! if an input can retract rows, or for an outer join of unbounded inputs. A pair is retracted when either of its rows
-//! is retracted. A NULL-padded row is retracted when it gets its first match.
+//! Changelog join: an equi-join whose output is a changelog, a stream of insertions and retractions of rows. This join
+//! is used if an input can retract rows, or for an outer join of unbounded inputs. A pair is retracted when either of
+//! its rows is retracted. A NULL-padded row is retracted when it gets its first match.
 //!
 //! Each change is joined with the other side at once, so a pair may be inserted and retracted between two snapshots.
 //! When a row's time to live (TTL) passes, its pairs are retracted, unless the output is append-only.

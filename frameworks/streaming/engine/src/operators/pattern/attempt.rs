@@ -1,7 +1,9 @@
-//! The search for the best match that starts at one row: a simulation of the automaton, as in Pike's virtual machine.
+//! An *attempt*: the search for the best match of a row pattern (MATCH_RECOGNIZE) that starts at one row. It simulates
+//! the pattern's automaton, as in Pike's virtual machine.
 //!
-//! A *thread* is a state and the path that led to it. Threads are ordered by preference. When one reaches the end of
-//! the pattern, it becomes the best match so far, and the threads after it are dropped.
+//! A *thread* is a state of the automaton and the *path* that led to it: the pattern variable of each row so far,
+//! stored as *runs* of consecutive rows with one variable. Threads are ordered by preference. When a thread reaches the
+//! end of the pattern, it becomes the best match so far, and the threads after it are dropped.
 
 use super::rows::{NO_RUN, Path, Run};
 use crate::plan::{Automaton, Rules, Target, Variables};

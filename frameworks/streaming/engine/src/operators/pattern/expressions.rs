@@ -1,7 +1,8 @@
-//! The evaluator for SQL: it gathers the values of terms into columns, and evaluates expressions over them.
+//! Evaluation of the DEFINE conditions and MEASURES of MATCH_RECOGNIZE. A *term* is a value that they read from a
+//! match, such as `LAST(A.price)`. Terms are gathered into columns, over which the conditions are evaluated.
 //!
-//! A record has the sort key for ties, then the value of each argument, all in Arrow's row format and after their
-//! lengths.
+//! Each input row is stored as a *record*: the sort key for equal event times, then each *argument* (a column that
+//! terms read). Each value is length-prefixed, and in Arrow's row format.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -70,7 +71,7 @@ impl Expressions {
         }
     }
 
-    /// Computes a term for each view.
+    /// Computes a term for each view (a partial or complete match).
     fn column(&self, term: &Term, views: &[View<'_>]) -> ArrayRef {
         let variables = term.variables;
         let Some(argument) = term.argument else {
@@ -173,7 +174,8 @@ fn value(record: &[u8], argument: usize) -> &[u8] {
     value.expect("a record has a value for each argument")
 }
 
-/// Covers the names too, so that the stored values of one column are never read as those of another.
+/// A checksum of the record layout. It covers the column names too, so that the stored values of one column are never
+/// read as those of another.
 fn fingerprint(input: &Schema, pattern: &Pattern) -> u32 {
     let describe = |column: &usize| {
         let field = input.field(*column);

@@ -1,11 +1,11 @@
 //! Pattern matching, for MATCH_RECOGNIZE and for the Rust API.
 //!
 //! The rows of each partition are *released* in order of event time when the watermark passes them. A late row goes to
-//! output 1. An *attempt* searches for the best match that starts at the earliest undecided row. When it is decided,
-//! the next attempt starts at the following row or, after a match, where the skip leads.
+//! output 1. An *attempt* searches for the best match that starts at one row. If it fails, the next attempt starts at
+//! the following row. If it succeeds, the `AFTER MATCH SKIP` strategy selects the next start.
 //!
 //! A snapshot holds only the rows. Attempts are computed again after a restart, so the state does not depend on the
-//! pattern or its conditions. A delta has all rows of each changed partition.
+//! pattern or its conditions. An incremental snapshot has all rows of each changed partition.
 //!
 //! ```text
 //! common block:    format version u8 (1) · fingerprint of the record layout u32 · watermarks
@@ -59,7 +59,8 @@ pub(crate) enum Scope {
     Match,
 }
 
-/// The conditions and measures of a pattern, and the encoding of the values that they read.
+/// The conditions and measures of a pattern, and the encoding of the values that they read. A *record* is the encoded
+/// values of one row, and a [`View`] is a partial or complete match.
 pub(crate) trait Evaluator: fmt::Debug {
     /// Identifies the layout of records. State with another fingerprint is not restored.
     fn fingerprint(&self) -> u32;

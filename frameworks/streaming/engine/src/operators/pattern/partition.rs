@@ -1,4 +1,6 @@
-//! The rows of one key, and the progress of the search in them.
+//! One partition of a pattern search (MATCH_RECOGNIZE): the rows of one key, and the progress of the search. A row is
+//! *released* once the watermark has passed it. An *attempt* searches for a match from one start row, and its *threads*
+//! are its partial matches.
 
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -9,12 +11,13 @@ use crate::batch::{BEGINNING, END, EventTime};
 use crate::plan::{Rules, Skip, Variables};
 use crate::state::codec::{Reader, put_bytes};
 
-/// Limit on the threads of one attempt. Only match conditions let them outnumber the states.
+/// Limit on the threads of one attempt. Threads can outnumber the automaton's states only if the pattern has match
+/// conditions, which depend on the rows matched so far.
 const THREADS_MAX: usize = 1_000;
 
 #[derive(Debug)]
 pub(super) struct Partition {
-    /// The rows that PREV can still read, then those from `start` on.
+    /// The rows before `start` that the SQL function PREV can still read, then the rows from `start` on.
     pub(super) rows: Vec<Row>,
     /// The position of the earliest row at which a match may still start.
     start: usize,

@@ -1,4 +1,5 @@
-//! The stored rows of partitions, and views of the matches among them.
+//! The stored rows of a pattern search (MATCH_RECOGNIZE), and views of the matches among them. A match assigns a
+//! pattern *variable* to each of its rows.
 
 use std::ops::Range;
 
@@ -9,7 +10,7 @@ use crate::state::codec::Reader;
 /// The values of the rows of all partitions. Each row has one *record*, which only the evaluator can decode.
 #[derive(Debug, Default)]
 pub(super) struct Records {
-    /// Each record after its length, as [`Reader::bytes`] expects.
+    /// The length-prefixed records, as [`Reader::bytes`] expects.
     pub(super) bytes: Vec<u8>,
     /// The number of records, including those of dropped rows.
     pub(super) count: usize,
@@ -28,7 +29,9 @@ impl Records {
     }
 
     pub(super) fn get(&self, offset: usize) -> &[u8] {
-        Reader(&self.bytes[offset..]).bytes().expect("a record starts here")
+        Reader(&self.bytes[offset..])
+            .bytes()
+            .expect("a stored row of the pattern search starts at this offset")
     }
 }
 

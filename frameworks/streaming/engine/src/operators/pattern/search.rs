@@ -1,5 +1,6 @@
-//! The search in many partitions at once. Partitions advance in rounds, so that each condition is evaluated for a whole
-//! batch of rows or threads.
+//! The pattern search (MATCH_RECOGNIZE) in many partitions at once. Partitions advance in rounds, so that each
+//! condition is evaluated for a whole batch of rows or *threads* (partial matches). A *row condition* reads only a row
+//! and its predecessors, while a *match condition* depends on the partial match. A *slot* is the number of a partition.
 
 use std::sync::Arc;
 
@@ -13,7 +14,7 @@ use crate::batch::{END, ROWS_MAX, row_text};
 use crate::operators::{OperatorError, Output};
 use crate::plan::Variables;
 
-const ABANDONED: &str = "a pattern was not tried from a row, because it had more than 1000 partial matches";
+const ABANDONED: &str = "the pattern search skipped a start row, because it led to more than 1000 partial matches";
 
 /// Buffers that are reused between searches.
 #[derive(Debug, Default)]

@@ -1,4 +1,5 @@
-//! Checks that lookup tables are only joined by key, and only with append-only rows.
+//! Validation of lookup tables, which are queried by key in an external system. They can only be joined by key, and
+//! only with append-only rows.
 
 use super::ChangelogPlanner;
 use crate::plan::Kind;
@@ -6,7 +7,8 @@ use crate::planner::error::PlanError;
 use crate::planner::join::lookup_table;
 
 impl ChangelogPlanner<'_> {
-    /// Checks a node of the old plan whose inputs are translated. `roots` are the nodes of queries without a sink.
+    /// Checks node `index` of the plan before changelog planning. Its inputs must already be translated to the new
+    /// plan. `roots` are the nodes of queries without a sink.
     pub(super) fn check_lookups(&self, index: usize, roots: &[usize]) -> Result<(), PlanError> {
         let (nodes, node) = (&self.plan.nodes, &self.plan.nodes[index]);
         let misread = |table: &str, read: usize| {
@@ -35,7 +37,7 @@ impl ChangelogPlanner<'_> {
     }
 
     fn check_append_only(&self, join: usize, table: &str) -> Result<(), PlanError> {
-        // Otherwise only the final rows reach the join.
+        // If the join emits no updates, only final rows reach it.
         let emits_updates = self.unbounded_source(join).is_some() || self.feeds_changelog_sink[join];
         if emits_updates && self.has_retractions(self.plan.nodes[join].inputs[0]) {
             return plan_err!(

@@ -40,7 +40,7 @@ impl ChangelogPlanner<'_> {
             inputs: vec![window],
             schema,
             event_time,
-            kind: Kind::Filter(is_insert.expect("both are INT")),
+            kind: Kind::Filter(is_insert.expect("the changelog operation is comparable with 0")),
         });
         self.add(Node {
             name: format!("{name}.rows"),

@@ -1,5 +1,5 @@
-//! Rewrites Debezium rows as plain JSON objects that contain only the columns that the job uses. The layouts of recent
-//! schemas are cached.
+//! Rewrites Debezium rows as plain JSON objects that contain only the columns that the job uses. The *layout* of a
+//! schema maps each JSON member to its column and encoding. Recently used layouts are cached.
 
 use arrow_schema::FieldRef;
 

@@ -241,7 +241,7 @@ fn a_schema_file_replaces_the_registry() {
             "d",
             "id BIGINT, size INT",
             row.to_owned(),
-            "it has no field for the column size",
+            "the schema has no field for the column size",
         ),
         (
             "e",
