@@ -88,8 +88,8 @@ pub enum Error {
         source: io::Error,
     },
     #[error(
-        "failed to start the DNS forwarder on {address}; if a resolver of this host listens on all addresses, bind it \
-         to specific ones, or remove --service-dns and let it forward the domain of services"
+        "failed to start the DNS forwarder on {address}; if another DNS server on this host listens on all addresses, \
+         bind it to specific ones, or remove --service-dns and let that server forward the domain of services"
     )]
     Dns {
         address: std::net::SocketAddrV4,

@@ -36,7 +36,7 @@ use full_disk::FullDisk;
 
 /// The maximum number of events per batch.
 const EVENTS_MAX: usize = 256;
-/// The length of the queue to the master at which messages that need not arrive are dropped.
+/// The length of the queue to the master from which optional messages (see [`is_droppable`]) are dropped.
 const QUEUED_BEFORE_DROPPING: usize = 4096;
 /// How long a leaving agent waits for the cleanup of its containers.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -200,7 +200,8 @@ impl Driver {
                     Input::Message(_, message) if matches!(message.body, Some(Body::Acknowledge(_))) => {
                         faults::ACKNOWLEDGED.pass();
                     }
-                    // Before the master learns that the volumes are free, so that the next launch can resize them.
+                    // Release the volumes before the master learns that they are free, so that the next launch can
+                    // resize them.
                     Input::Exited(container, _) | Input::Launched(container, Err(_)) => {
                         self.launcher.persistent.release(container);
                     }

@@ -68,9 +68,7 @@ pub(crate) fn archive_path(directory: &Path, name: &str, version: Option<&str>) 
     let version = version.unwrap_or("latest");
     let is_safe = |text: &str| {
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b'_' | b'~' | b'/');
-        !text.is_empty()
-            && text.bytes().all(is_allowed)
-            && text.split('/').all(|file_range| !matches!(file_range, "" | "." | ".."))
+        !text.is_empty() && text.bytes().all(is_allowed) && text.split('/').all(|part| !matches!(part, "" | "." | ".."))
     };
     if !is_safe(name) || !is_safe(version) || version.contains('/') {
         return Err(format!("invalid AppC image name {name:?}"));

@@ -23,7 +23,7 @@ pub struct Config {
     pub stop_signal: Option<String>,
     /// True if the image declares a health check. The agent does not run it.
     pub has_health_check: bool,
-    /// True if the image declares a port with `EXPOSE`. False in records that were stored without this field.
+    /// True if the image declares a port with `EXPOSE`. False for an image that an older agent has cached.
     #[serde(default)]
     pub exposes_ports: bool,
 }

@@ -36,8 +36,8 @@ impl Login {
         }
     }
 
-    /// Returns a secret that identifies these credentials. The cache of the images that are pulled with them is named
-    /// by its hash.
+    /// Returns a secret that identifies these credentials. A hash of the secret names the private cache for images that
+    /// are pulled with these credentials.
     pub(crate) fn secret(&self) -> String {
         match self {
             Login::Password { user, password } => basic(user, password),

@@ -204,7 +204,7 @@ impl LocalImage {
     }
 }
 
-/// Digests are checked before they become paths.
+/// Returns the path of a blob in an OCI layout. The digest is validated first, so the path cannot escape the layout.
 fn blob_name(digest: &str) -> Result<String, String> {
     let digest: Checksum = digest.parse()?;
     Ok(format!("blobs/sha256/{}", digest.hex()))

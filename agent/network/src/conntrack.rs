@@ -128,7 +128,7 @@ fn flush(
     add_tuple: impl Fn(Message) -> Message,
     matches: impl Fn(&[u8]) -> bool,
 ) -> io::Result<()> {
-    // `CTA_FILTER_ORIG_FLAGS`, `CTA_FILTER_REPLY_FLAGS`: numbered as the sides are.
+    // `CTA_FILTER_ORIG_FLAGS`, `CTA_FILTER_REPLY_FLAGS`: they have the same numbers as `ORIGINAL` and `REPLY`.
     let batch = add_tuple(all()).with_nested(FILTER, |filter| {
         let flags = [ORIGINAL, REPLY].map(|candidate| if candidate == direction { filter_flag } else { 0 });
         filter

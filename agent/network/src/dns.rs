@@ -31,7 +31,7 @@ impl Resolver {
         Resolver { explicit, search }
     }
 
-    /// Returns the servers that a forwarder on this host queries.
+    /// Returns the upstream servers of the agent's DNS forwarder.
     pub fn upstream_servers(&self) -> Vec<SocketAddr> {
         if self.is_explicit() {
             return self.explicit.iter().copied().map(SocketAddr::V4).collect();
@@ -115,9 +115,9 @@ impl Resolver {
     }
 }
 
-/// Returns the address at which the default network reaches a forwarder. Agents on one host need different ones,
-/// because the NAT rules of each apply to the containers of all. The range is link-local, and avoids [`HOST_ADDRESS`]
-/// and the addresses of cloud providers' metadata services.
+/// Returns the alias address at which containers in the default network reach the agent's DNS forwarder. Each agent on
+/// a host needs its own alias, because an agent's NAT rules also apply to the other agents' containers. The range is
+/// link-local, and avoids [`HOST_ADDRESS`] and the addresses of cloud providers' metadata services.
 pub(crate) fn forwarder_alias(forwarder: SocketAddrV4) -> Ipv4Addr {
     let [_, second, third, fourth] = forwarder.ip().octets();
     let mixed = (u16::from_be_bytes([second, third]).wrapping_mul(251)).wrapping_add(fourth.into());

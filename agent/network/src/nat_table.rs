@@ -38,7 +38,7 @@ const BATCH_END: u16 = 17;
 const IPV4: [u8; 4] = [2, 0, 0, 0];
 pub(crate) const FIXED_BYTES: usize = 4;
 
-/// Attribute types. The name of the table is attribute 1 in rule, set and element messages alike.
+/// Attribute types. The name of the table is attribute 1 in all messages for rules, sets and elements.
 pub(crate) const TABLE: u16 = 1;
 pub(crate) const RULE_CHAIN: u16 = 2;
 pub(crate) const RULE_EXPRESSIONS: u16 = 4;
@@ -76,7 +76,7 @@ pub(crate) struct Table {
     pub(crate) is_dns_explicit: bool,
     /// The agent's listening address, to which connections to its port at [`HOST_ADDRESS`] are redirected.
     pub(crate) agent: Option<SocketAddrV4>,
-    /// The agent's DNS forwarder, to which queries for its alias are redirected.
+    /// The agent's DNS forwarder. Containers query its link-local alias address, and are redirected to it.
     pub(crate) dns_forwarder: Option<SocketAddrV4>,
     /// See [`Settings::task_address`](crate::Settings::task_address).
     pub(crate) task_address: Option<Ipv4Addr>,
@@ -134,8 +134,8 @@ impl Table {
             false => ("the host's 127.0.0.1 is its own", loopback),
         };
         let (mut queries, mut prerouting, mut to_host) = (Vec::new(), Vec::new(), Vec::new());
-        // All agents of a host share the DNS address of containers. An explicit setting takes priority over the others'
-        // default.
+        // All agents of a host share the DNS address of containers. The rule of an agent with `--container-dns` takes
+        // priority over the rules of agents without it.
         let (origin, queries_priority) = match self.is_dns_explicit {
             true => ("--container-dns", -102),
             false => ("the host's server", -101),
@@ -327,10 +327,10 @@ impl Table {
         transact(socket, [set(DELETE_ELEMENTS, 0)].into_iter().chain(additions).collect())
     }
 
-    /// Returns the number of foreign packets that the table has dropped, or `None` if it lacks that rule.
+    /// Returns the number of packets that [`CONTAINERS_ONLY_RULE`] has dropped, or `None` if the table lacks the rule.
     pub(crate) fn dropped_packets(&self, socket: &Socket) -> io::Result<Option<u64>> {
-        let router = comment(CONTAINERS_ONLY_RULE);
-        let rule = self.rules(socket)?.into_iter().find(|rule| rule.comment == router);
+        let expected = comment(CONTAINERS_ONLY_RULE);
+        let rule = self.rules(socket)?.into_iter().find(|rule| rule.comment == expected);
         Ok(rule.map(|rule| rule.packets))
     }
 

@@ -1,8 +1,8 @@
 //! The life cycle of container networks: connect, recover, reconcile and disconnect.
 //!
-//! Each container has a record, a file that lists its networks. A network is added to the record before it is set up,
-//! and the record is removed after the container is disconnected. A failed or interrupted setup is rolled back from the
-//! record.
+//! Each container has a record, a file that lists its networks. Each entry is called an *attachment*. An attachment is
+//! added to the record before it is set up, and the record is removed after the container is disconnected. A failed or
+//! interrupted setup is rolled back from the record.
 
 mod disconnect;
 

@@ -7,7 +7,7 @@ use crate::subnet::Subnet;
 
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// The directory of the records. It must survive a reboot.
+    /// The directory of the records that list each container's networks. It must survive a reboot.
     pub records: PathBuf,
     /// The directory for the files of running containers. It need not survive a reboot.
     pub runtime: PathBuf,
@@ -21,11 +21,11 @@ pub struct Settings {
     pub search: Vec<String>,
     /// The agent's listening address. 0.0.0.0 means all addresses of the host.
     pub agent: Option<SocketAddrV4>,
-    /// The agent's DNS forwarder, which containers in the default network then can reach.
+    /// The address of the agent's DNS forwarder. If set, NAT rules let containers in the default network reach it.
     pub dns_forwarder: Option<SocketAddrV4>,
-    /// The only address of the host, besides [`HOST_ADDRESS`](crate::HOST_ADDRESS), whose ports are forwarded to
-    /// containers. If it is a loopback address, containers can reach its /24, where the other agents of a local cluster
-    /// are.
+    /// The value of `--task-address`. If set, host ports are forwarded to containers only on this address and on
+    /// [`HOST_ADDRESS`](crate::HOST_ADDRESS). If it is a loopback address, containers can also reach its /24 subnet, in
+    /// which the other agents of a single-host cluster listen.
     pub task_address: Option<Ipv4Addr>,
     /// The MTU in the default network. `None` uses that of the host's default route.
     pub mtu: Option<u16>,

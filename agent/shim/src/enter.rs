@@ -1,4 +1,5 @@
-//! The supervisor of an exec session, which runs an additional program inside a running container.
+//! The supervisor of an *exec session*: an additional program inside a running container. A supervisor is the shim
+//! process that starts a program and waits for it.
 //!
 //! This supervisor runs in the container's pid namespace, so that it adopts the program's orphans. It stays in the
 //! host's other namespaces and in the agent's cgroup. Only its child, which executes the program, joins the container's
@@ -36,8 +37,8 @@ pub(crate) fn fork(
     forked
 }
 
-/// Like [`fork`], for a rootless agent. Nobody can return from a container's user namespace, so a helper process joins
-/// it, forks the supervisor and exits. The agent reaps the helper too.
+/// Like [`fork`], for a rootless agent. A process cannot leave a user namespace that it has joined, so a helper process
+/// joins the container's, forks the supervisor and exits. The agent reaps the helper too.
 pub(crate) fn fork_rootless(container: Descriptor, report_pipe: Descriptor) -> Result<i64, Errno> {
     if !rootless::has_user_namespaces() {
         return fork_and_report(report_pipe, Process::default());

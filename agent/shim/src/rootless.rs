@@ -1,9 +1,9 @@
-//! Containers of a rootless agent.
+//! Containers of a rootless agent, one that runs without root privileges.
 //!
-//! The agent and the starter stay in the host's user namespace. If the host allows it, each supervisor is forked into a
-//! new user namespace, in which it may create the container's other namespaces. That namespace maps only the agent's
-//! own user and group, to themselves. Its owner is the agent's user, so a restarted agent can still enter the container:
-//! user_namespaces(7), "Capabilities".
+//! The agent and the *starter* (the shim's resident process) stay in the host's user namespace. If the host allows it,
+//! the starter forks each container's *supervisor* process into a new user namespace. There the supervisor may create
+//! the container's other namespaces. The user namespace maps only the agent's own user and group, to themselves. Its
+//! owner is the agent's user, so a restarted agent can still enter the container: user_namespaces(7), "Capabilities".
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
@@ -51,8 +51,9 @@ impl Ids {
     }
 }
 
-/// Sets up the namespaces of a container on trial, and exits with the errno or zero. A user namespace alone proves
-/// nothing: AppArmor may deny its capabilities, and a container runtime that masks files in `/proc` prevents mounting it.
+/// Tests whether the namespaces of a container can be set up, and exits with the errno or zero. A user namespace alone
+/// proves nothing: AppArmor may deny its capabilities, and a container runtime that masks files in `/proc` prevents
+/// mounting it.
 pub(crate) fn probe() -> ! {
     let ids = Ids::current();
     let namespaces = libc::CLONE_NEWUSER | libc::CLONE_NEWPID | libc::CLONE_NEWNS | libc::CLONE_NEWIPC;

@@ -116,7 +116,7 @@ pub(crate) fn detach() -> Result<Descriptor, Errno> {
     // SAFETY: plain system calls with numbers; the signal set is initialised before it is used.
     unsafe {
         libc::setsid();
-        // A rootless agent could not take the descriptors of a process that is not dumpable.
+        // The supervisor of a rootless agent stays dumpable, so that the agent can duplicate its descriptors.
         if !crate::rootless::is_enabled() {
             check(libc::prctl(libc::PR_SET_DUMPABLE, 0, 0, 0, 0))?;
         }

@@ -445,8 +445,8 @@ pub(crate) fn write_record(
 ) -> Result<(), Errno> {
     let file = open_at(directory, temporary, libc::O_WRONLY | libc::O_CREAT, 0o644)?;
     write(file, bytes)?;
-    // The agent recycles used files under the temporary name, because creating one is expensive. Truncate after
-    // writing: some file systems flush a file on close if it was truncated to zero.
+    // A file under the temporary name may already exist, with longer content. Truncate after writing: some file systems
+    // flush a file on close if it was truncated to zero.
     if length(file)? != bytes.len() {
         // SAFETY: a plain system call with numbers.
         check(unsafe { libc::ftruncate(file.0, bytes.len() as libc::off_t) })?;

@@ -2,8 +2,8 @@
 //! socket.
 //!
 //! An executor sends the token from its environment as `authorization: Bearer`. Executors written for Mesos may send no
-//! token. The agent then asks the kernel whether the caller runs in the executor's container. If the cluster requires
-//! authentication, a caller with a token must also run in a container, so a leaked token is useless elsewhere.
+//! token. The agent then asks the kernel whether the client runs in the executor's container. If the cluster requires
+//! authentication, a client with a token must also run in a container, so a leaked token is useless elsewhere.
 //!
 //! The response to SUBSCRIBE is an event stream, framed as RecordIO over HTTP. Any other call gets its response once
 //! its effects are in the agent's journal.

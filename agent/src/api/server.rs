@@ -182,7 +182,7 @@ fn http_status(code: tonic::Code) -> StatusCode {
 }
 
 impl Api {
-    /// Runs a function on the core, between two steps.
+    /// Runs a read-only query on the core (the agent's state machine), between two of its inputs.
     async fn inspect<T: Send + 'static>(&self, query: impl FnOnce(&Core) -> T + Send + 'static) -> Result<T, Status> {
         let (event, response) = Event::inspect(query);
         let stopping = || Status::unavailable("the agent is stopping");

@@ -1,8 +1,10 @@
 //! The exchange of a caller's credential for a scoped token (`--exchange-credentials`), for tools that cannot request
-//! one themselves.
+//! one themselves. A *caller* is a client of the agent's API. A *scoped token* is a short-lived token from the masters
+//! that grants one permission on this agent.
 //!
-//! The agent calls the masters as the caller would, without its own certificate. So the masters make every decision, and
-//! audit it under the caller's name. Nothing is cached: a changed permission applies to the next call.
+//! The agent presents the caller's credential to the masters, and not the agent's own certificate. So the masters make
+//! every decision, and audit it under the caller's name. Nothing is cached: a changed permission applies to the next
+//! call.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -43,7 +43,8 @@ pub struct DiscoveryArgs {
     pub module_timeout: Duration,
 }
 
-/// Parses `--devices`. Returns the devices that it names by their nodes, and the sources of all others.
+/// Parses `--devices`. Returns the devices that the flag lists by their `/dev` nodes, and the settings for discovering
+/// all other devices.
 pub(super) fn resolve(
     specs: &[String],
     args: &DiscoveryArgs,

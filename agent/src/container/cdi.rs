@@ -1,9 +1,10 @@
 //! Specifications of the Container Device Interface (CDI):
 //! <https://github.com/cncf-tags/container-device-interface/blob/main/SPEC.md>.
 //!
-//! The rules are those of the Go library that podman and containerd use. An invalid file is ignored as a whole. A
-//! device of a later directory replaces one of the same name. A device that two files of one directory define is
-//! unusable.
+//! A specification file lists devices, each with its *edits*: the nodes, mounts, variables and hooks that a container
+//! needs to use the device. The loading rules are those of the Go library that podman and containerd use. An invalid
+//! file is ignored as a whole. A device of a later directory replaces one of the same name. A device that two files of
+//! one directory define is unusable.
 
 mod selection;
 #[cfg(test)]
@@ -29,10 +30,11 @@ pub(crate) struct Device {
     pub(crate) kind: String,
     pub(crate) name: String,
     pub(crate) edits: ContainerEdits,
-    /// The edits of its file. They apply once, however many of the file's devices a container gets.
+    /// The edits that all devices of the specification file share. They apply once, however many of the file's devices
+    /// a container gets.
     pub(crate) common: Arc<ContainerEdits>,
     file: PathBuf,
-    /// The index of its directory.
+    /// The index of the file's directory in `--cdi-spec-dirs`. A higher index wins.
     priority: usize,
 }
 
@@ -62,7 +64,7 @@ impl Device {
         format!("{}={}", self.kind, self.name)
     }
 
-    /// Returns the host's paths of its own nodes, without those of its file.
+    /// Returns the host paths of the device's own nodes, without the nodes in `common`.
     pub(crate) fn nodes(&self) -> BTreeSet<&Path> {
         self.edits.device_nodes.iter().map(|node| node.host_path()).collect()
     }

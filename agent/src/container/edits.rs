@@ -44,7 +44,7 @@ pub(crate) struct ContainerEdits {
     pub(crate) additional_gids: Vec<u32>,
 }
 
-/// A device node as it is specified. What is missing is read from the host's node.
+/// A device node as a CDI file or a module specifies it. A missing type or device number is read from the host's node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct NodeEdit {
@@ -160,8 +160,8 @@ impl ContainerEdits {
         self.additional_gids.extend_from_slice(&later.additional_gids);
     }
 
-    /// Adapts a device's edits to a container without an image. It sees the driver's files on the host, where no mount
-    /// point can be created.
+    /// Adapts a device's edits to a container without an image. Such a container already sees the device driver's files
+    /// on the host, and no mount point can be created there.
     pub(crate) fn retain_for_host_root(&mut self) {
         self.mounts.retain(|mount| {
             let target = &mount.container_path;

@@ -1,5 +1,5 @@
-//! The inventory of discovered resources: named devices, CDI devices, NVIDIA cards, and the resources of isolator
-//! modules.
+//! The inventory of discovered resources: devices from `--devices` or from Container Device Interface (CDI) files,
+//! NVIDIA cards, and the resources of isolator modules.
 //!
 //! A resource is either an amount, or consists of *units* that are assigned to one container at a time. The sources are
 //! scanned at startup, periodically, and for each launch that requests a device.
@@ -35,24 +35,26 @@ pub(crate) struct Inventory {
 #[derive(Debug, Default)]
 struct Found {
     units: Vec<Unit>,
-    /// Also has the resources that have disappeared, with zero.
+    /// The amount of each resource. A resource that has disappeared stays listed, with zero.
     amounts: BTreeMap<String, f64>,
-    /// The resources that consist of units. It only grows, so a task never starts without the units that it requests.
+    /// The resources that consist of units. The list only grows, so a task never starts without the units that it
+    /// requests.
     unit_resources: Vec<String>,
     /// The module that provides a resource.
     providers: BTreeMap<String, String>,
 }
 
 impl Inventory {
-    /// Loads the assignments of a previous agent process, and scans all sources. CDI is used only if `has_devices`,
-    /// which means that the `devices` isolator is.
+    /// Loads the assignments of a previous agent process, and scans all sources. `has_devices` is true if the `devices`
+    /// isolator is enabled. Without it, CDI files are ignored.
     pub(crate) fn open(policy: &Policy, runtime_dir: &Path, has_devices: bool) -> io::Result<Self> {
         let mut discovery = policy.discovery.clone();
         if !has_devices {
             discovery.cdi_dirs.clear();
         }
         let modules = Modules::new(&discovery, runtime_dir);
-        // A call that outlived the previous agent could undo a cleanup. The directory exists after the first call.
+        // A module process that outlived the previous agent could undo a cleanup. The directory exists after the first
+        // call.
         if modules.marker().exists() {
             proffer_plugins::kill_orphans(super::modules::MARKER, modules.marker());
         }
@@ -86,8 +88,8 @@ impl Inventory {
         *logged = problems;
     }
 
-    /// Returns the amount to offer of each discovered resource. It covers the assigned units, even if they have
-    /// disappeared, and excludes those that are withheld.
+    /// Returns the amount to offer of each discovered resource. The amount includes assigned units, even if they have
+    /// disappeared. It excludes *withheld* units: those of an exited container whose cleanup has failed.
     pub(crate) fn amounts(&self) -> BTreeMap<String, f64> {
         let mut amounts = self.found().amounts.clone();
         for (resource, (assigned, withheld)) in self.assignments.counts() {

@@ -1,5 +1,6 @@
-//! Isolator modules: the executables in `--module-dir`. Each call starts one with a command as its argument and a JSON
-//! request on standard input. `docs/modules.md` defines the protocol.
+//! Isolator modules: plugin programs in `--module-dir`, with which operators add their own resources and isolation.
+//! Each call runs the program with a command as its argument and a JSON request on standard input. `docs/modules.md`
+//! defines the protocol.
 
 pub(crate) mod protocol;
 
@@ -17,7 +18,7 @@ use self::protocol::{Command, Description};
 use crate::spec::Discovery;
 use crate::storage::file_modes;
 
-/// The variable that marks the processes of one agent's modules and hooks, so that its successor can kill them.
+/// The variable that marks the processes of one agent's modules and hooks, so that a restarted agent can kill them.
 pub(crate) const MARKER: &str = "PROFFER_MODULES";
 /// The interval of `describe` calls to an unchanged module.
 const DESCRIBE_INTERVAL: Duration = Duration::from_secs(60);
@@ -37,7 +38,8 @@ pub(crate) struct Module {
     pub(crate) name: String,
     /// The last valid description. An error if there has been none.
     pub(crate) description: Result<Arc<Description>, String>,
-    /// The state of its files, and the time, when it last described itself. `None` after a failure.
+    /// The change times of the module's files at its last `describe` call, and the time of that call. `None` after a
+    /// failure.
     described: Option<(ChangeTimes, Instant)>,
 }
 

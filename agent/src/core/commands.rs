@@ -1,4 +1,5 @@
-//! Commands in a task's container, and the life cycle requests of schedulers ([`proffer_proto::lifecycle`]).
+//! The life cycle requests that schedulers send for their tasks ([`proffer_proto::lifecycle`]): run a command in the
+//! task's container, set the reason for its stop, or query the size of its volume.
 //!
 //! A request's ID is in the journal before its command starts, so a repeated request does not run the command twice,
 //! even after an agent restart. The master sets the framework ID of a request, so a framework reaches only its own tasks.

@@ -134,7 +134,7 @@ pub enum Input {
     Checked(ContainerId, checks::CheckKind, checks::CheckResult),
     /// The result of a command in the task in this container.
     CommandFinished(ContainerId, CommandKind, CommandResult),
-    /// The binds that were refused to this running container so far.
+    /// The `bind(2)` calls of this running container that the `ports` isolator has refused so far.
     BindsRefused(ContainerId, RefusedBinds),
     /// This container, or this pod's shared directory, has exceeded its disk limit.
     DiskExceeded(ContainerId),
@@ -282,7 +282,7 @@ pub struct Core {
     unreported: Vec<link::ExecutorExited>,
     /// The persistent volumes; `None` until the master first sends them.
     volumes: Option<record::Volumes>,
-    /// The result of the last layout that this process applied.
+    /// The result of applying the master's last list of persistent volumes in this process.
     applied_volumes: Option<VolumesApplied>,
     checks: checks::Checks,
     /// The number of tasks terminated since the process started, by state.

@@ -1,4 +1,5 @@
-//! Reports of binds that the `ports` isolator has refused: a log line, and a label on the task's status updates.
+//! Reporting of refused binds: `bind(2)` calls that the `ports` isolator denied, because the port is not allocated to
+//! the task. They appear in a log line, and in a label on the task's status updates.
 
 use proffer_proto::v1;
 

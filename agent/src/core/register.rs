@@ -94,7 +94,8 @@ pub(super) fn attributes(core: &mut Core, attributes: Vec<v1::Attribute>, effect
 
 /// Replaces the resources of devices and modules, and reports a change to the master.
 pub(super) fn discovered(core: &mut Core, amounts: &BTreeMap<String, f64>, effects: &mut Vec<Effect>) {
-    // The master reads no other message before it has accepted the registration. The amounts are reported periodically.
+    // The master reads no other message before it has accepted the registration. Skipping the change is safe, because
+    // this input is repeated periodically.
     if matches!(core.session, Session::Registering(_)) {
         return;
     }

@@ -1,8 +1,8 @@
 //! Reliable delivery of status updates: in order, at least once, one in flight per task.
 //!
-//! An update is sent once in each session, because the stream loses nothing and the master retries the update to the
-//! scheduler. It is repeated only to report a newer state of its task. Older masters do not retry, so with them the
-//! agent retries with backoff.
+//! An update is sent once in each *session* (one connection to a master). That suffices, because the connection is
+//! reliable and the master retries the update to the scheduler. The agent repeats an update only to report a newer
+//! state of its task. Older masters do not retry, so with them the agent retries with backoff.
 //!
 //! A *muted* task is being killed without status updates, because its framework was removed or this agent was marked as
 //! gone.
@@ -145,7 +145,7 @@ pub(super) fn push_status(
     });
     task.updates.push_back(status);
     // A terminal state frees resources at the master, so the update in flight is resent with it as `latest_state`.
-    // After `Freed` that can wait.
+    // That is not urgent if the message `Freed` has already told the master.
     let is_urgent = state.is_terminal() && !(core.master_retries_updates && task.delivery.is_freed);
     if task.updates.len() == 1 || is_urgent {
         task.delivery = Delivery::default();

@@ -1,7 +1,8 @@
 //! The graceful part of a task's termination: its before-stop command, then its stop signal.
 //!
-//! The command may use four fifths of the grace period. The signal follows whether or not the command succeeds, so the
-//! program always has time to shut down. A command that an agent restart interrupts runs again.
+//! The *before-stop command* is an optional shell command that runs in the task's container. It may use four fifths of
+//! the grace period. The signal follows whether or not the command succeeds, so the program always has time to shut
+//! down. A command that an agent restart interrupts runs again.
 
 use std::time::Duration;
 

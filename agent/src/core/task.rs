@@ -24,7 +24,8 @@ pub struct Task {
     pub latest: v1::TaskState,
     /// The digest of its image, once resolved.
     pub image: Option<String>,
-    /// The binds that were refused to its container. After a restart they are read from the kernel again.
+    /// The container's `bind(2)` calls that the `ports` isolator has refused. After a restart they are read from the
+    /// kernel again.
     pub(super) refused_binds: Option<RefusedBinds>,
     /// Its executor; `None` for a command task.
     pub executor: Option<String>,
@@ -100,9 +101,9 @@ pub struct Termination {
 pub(super) struct Delivery {
     pub(super) attempts: u32,
     pub(super) retry_at: Option<Timestamp>,
-    /// The `latest_state` that it was last sent with.
+    /// The `latest_state` with which the update was last sent.
     pub(super) reported_state: v1::TaskState,
-    /// True if `Freed` was sent after it.
+    /// True if the message `Freed` has since told the master that the task's resources are free.
     pub(super) is_freed: bool,
 }
 

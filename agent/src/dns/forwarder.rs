@@ -1,5 +1,7 @@
-//! A DNS forwarder without a cache. It passes each query on over the transport that it came by, so truncation and EDNS
-//! stay between the client and the server. It has its own thread, so that queries cannot delay the agent.
+//! A DNS forwarder without a cache. Queries for service names go to the services schedulers, and all others to the
+//! upstream resolvers. Each query is forwarded over the protocol on which it arrived (UDP or TCP), so the client and
+//! the server handle truncation and EDNS themselves. The forwarder has its own thread, so that queries cannot delay the
+//! agent.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -18,7 +20,7 @@ use super::query::{self, Query};
 
 /// The size limit of a UDP message.
 const DATAGRAM_BYTES_MAX: usize = 4096;
-/// The limit of concurrent queries for service names, and of those for other names. Further ones get SERVFAIL.
+/// The limit of concurrent queries, counted separately for service names and other names. Further ones get SERVFAIL.
 const QUERIES_MAX: usize = 256;
 /// The limit of TCP connections. Further ones wait in the kernel's backlog.
 const CONNECTIONS_MAX: usize = 64;

@@ -38,8 +38,9 @@ pub(crate) struct TaskDns {
     _forwarder: Forwarder,
 }
 
-/// Returns the forwarder's address, or `None` if it is disabled. It is the address of the agent's tasks if they have
-/// their own on the loopback interface. Otherwise the work directory sets it apart from other agents of the host.
+/// Returns the forwarder's address, or `None` if it is disabled. The address is `--task-address`, if that is a loopback
+/// address. Otherwise it is derived from a hash of the work directory's path, so that agents on one host get different
+/// addresses.
 pub(crate) fn address(config: &Config) -> Option<SocketAddrV4> {
     let [high, low, ..] = crc32c::crc32c(config.work_dir.as_os_str().as_encoded_bytes()).to_be_bytes();
     let own = config.policy.task_address.filter(Ipv4Addr::is_loopback);
@@ -69,8 +70,8 @@ impl TaskDns {
         if network.is_some_and(|network| network.joined.iter().all(|joined| joined.name != DEFAULT)) {
             return Ok(None);
         }
-        // The other servers answer while the agent restarts. But musl queries all servers at once and takes the first
-        // answer, which might deny that a service exists.
+        // Fallback servers keep DNS working while the agent restarts. Images with musl get none: musl queries all
+        // servers at once and takes the first answer, which might be a fallback's NXDOMAIN for a service.
         let has_fallback = !spec.image.as_ref().is_some_and(has_musl);
         let text = (self.resolver).resolv_conf(self.address, network.is_some(), has_fallback);
         let directory = self.directory.join(format!("{:08x}", crc32c::crc32c(text.as_bytes())));

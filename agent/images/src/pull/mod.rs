@@ -187,7 +187,7 @@ impl Pull {
     /// Returns the source to try after a mirror has failed, or `None` after the registry itself.
     fn next_source(&self, index: usize, cause: &RegistryError) -> Option<usize> {
         let (failed, next) = (&self.sources[index], self.sources.get(index + 1)?);
-        // A mirror with a path has two clients, one for each layout of URLs.
+        // A mirror with a path has two entries in `sources`: one for `/v2/PATH/NAME`, and one for `/PATH/v2/NAME`.
         let has_second_layout = index + 2 < self.sources.len() && failed.to_string() == next.to_string();
         if has_second_layout && !matches!(cause, RegistryError::Unreachable(_) | RegistryError::Helper(_)) {
             return Some(index + 1);

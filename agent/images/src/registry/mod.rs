@@ -35,7 +35,7 @@ const ATTEMPTS_MAX: u32 = 5;
 const BUSY_BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
 /// The timeout per registry for resolving the tag of a cached image.
 const TAG_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long resolving the tag of a cached image is retried.
+/// The retry timeout for resolving the tag of a cached image.
 const TAG_CHECK_RETRY_TIME: Duration = Duration::from_secs(2);
 /// The size limit of a token or error response.
 const SHORT_BODY_BYTES_MAX: usize = 1 << 20;
@@ -264,7 +264,7 @@ impl Registry {
         self.request(method, &format!("manifests/{reference}"), &headers).await
     }
 
-    /// One attempt, which logs in at most once.
+    /// Sends a request without retries. If the registry asks for authentication, logs in once and sends it again.
     async fn request(&self, method: Method, path: &str, headers: &HeaderMap) -> Result<Download, RegistryError> {
         let mut authorization = self.authorization.lock().clone();
         let mut has_logged_in = false;

@@ -1,9 +1,9 @@
-//! A tar reader: the old format, ustar, and the GNU and POSIX extensions for long names, large and sparse files, and
-//! attributes.
+//! A tar reader for the V7 and ustar formats, with the GNU and POSIX extensions for long names, large and sparse files,
+//! and attributes.
 //!
 //! The `tar` crate parses the header fields. This module does the rest, because the crate does not limit the size of
-//! extensions, reads names of any length into memory, and rejects a newline in an attribute. Where readers differ, this
-//! one follows Go's `archive/tar`, with which images are built and tested.
+//! extensions, reads names of any length into memory, and rejects a newline in an attribute. Where tar implementations
+//! differ, this module follows Go's `archive/tar`, with which images are built and tested.
 
 mod sparse;
 

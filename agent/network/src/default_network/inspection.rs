@@ -12,8 +12,8 @@ use crate::nat_table;
 use crate::ports::Protocol;
 use crate::routes::Routes;
 
-/// After a successful inspection, container launches skip the inspection for this many times its duration, up to
-/// [`REUSE_MAX`]. This bounds the share of launch time that is spent on inspections.
+/// Container launches reuse a successful inspection for a while: for its duration multiplied by this factor, and at
+/// most for [`REUSE_MAX`]. This bounds the share of launch time that is spent on inspections.
 const REUSE_FACTOR: u32 = 20;
 const REUSE_MAX: Duration = Duration::from_secs(1);
 

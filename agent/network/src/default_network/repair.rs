@@ -1,5 +1,5 @@
-//! Setup and repair of the nftables table and of IP forwarding. Both use the same code, so a repair restores
-//! everything.
+//! Setup and repair of the default network's host state: the agent's nftables table, and IP forwarding. A repair runs
+//! the same code as the setup, so it restores everything.
 
 use std::collections::HashMap;
 use std::io;

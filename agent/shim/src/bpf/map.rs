@@ -162,8 +162,8 @@ fn query_program_info(program: BorrowedFd<'_>, info: &mut ProgramInfo) -> io::Re
         info_len: size_of::<ProgramInfo>() as u32,
         info: info as *mut ProgramInfo as u64,
     };
-    // SAFETY: the kernel writes at most `info_len` bytes of `info`, and to the list of ids, which outlives the call with it, at most
-    // as many as `nr_map_ids` says; that is zero where there is no list.
+    // SAFETY: the kernel writes at most `info_len` bytes to `info`, and at most `nr_map_ids` ids to `map_ids`. Both
+    // outlive the call. `nr_map_ids` is zero if there is no list of ids.
     unsafe { bpf(OBJ_GET_INFO_BY_FD, &mut attributes) }.map(|_| ())
 }
 

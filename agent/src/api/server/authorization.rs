@@ -139,7 +139,8 @@ impl CallerPermissions {
         }
     }
 
-    /// Returns true if the request has only the one permission that it needs.
+    /// Returns true if the request is limited by a scoped token, which was either presented or will be obtained by an
+    /// exchange.
     pub(super) fn is_scoped(&self) -> bool {
         self.caller().is_some()
     }

@@ -22,7 +22,7 @@ use crate::storage::sandbox::files;
 const BODY_BYTES_MAX: usize = 4 << 20;
 /// The type numbers of Mesos' resource provider calls.
 const PROVIDER_CALL_TYPES: [i32; 5] = [26, 27, 28, 29, 32];
-const NO_PROVIDERS: &str = "type: this agent has no resource providers; its resources are a setting";
+const NO_PROVIDERS: &str = "type: this agent has no resource providers; set its resources with --resources";
 
 #[tonic::async_trait]
 impl AgentOperator for Api {

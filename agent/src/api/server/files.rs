@@ -125,7 +125,7 @@ impl Sandbox {
     }
 }
 
-/// Lists the sandboxes of all tasks and executors that the core knows.
+/// Lists the sandboxes of all tasks and executors that the agent knows.
 fn sandboxes(core: &Core) -> Vec<Sandbox> {
     let commands = core.tasks().filter(|(_, task)| task.executor.is_none());
     let commands = commands.map(|(name, task)| Sandbox::new(&name.framework, &name.task, &task.container));
@@ -154,8 +154,8 @@ pub(super) async fn follow(State(api): State<Api>, Query(parameters): Query<Quer
     Ok((headers, FileStream::open(api, parameters, true).await?.body()).into_response())
 }
 
-/// Records that the reader of an attached task has received `stdout` or `stderr` up to the offset, and renews its
-/// lease.
+/// Records that a client has received a task's `stdout` or `stderr` up to the offset. Also renews the client's lease,
+/// during which log rotation keeps unacknowledged output.
 pub(super) async fn acknowledge(State(api): State<Api>, Query(parameters): Query<QueryParameters>) -> Reply {
     let (Some(name @ ("stdout" | "stderr")), Some(offset)) = (files::inner_path(&parameters.path), parameters.offset())
     else {

@@ -1,4 +1,5 @@
-//! The endpoint `/monitor/usage`: 30 minutes of container usage and host pressure.
+//! The endpoint `/monitor/usage`: the last 30 minutes of each container's resource usage, and of the host's pressure
+//! stall information (PSI).
 
 use axum::Json;
 use axum::extract::{Query, State};

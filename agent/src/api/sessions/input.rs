@@ -17,12 +17,13 @@ use crate::spec::WindowSize;
 /// Ctrl-D, which a terminal treats as EOF at the start of a line.
 const END_OF_TRANSMISSION: &[u8] = &[4];
 
-/// The meaning of an empty data message, which closes a pipe, for a terminal.
+/// The effect of an empty data message on a terminal. On a pipe, such a message always means EOF.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum TerminalEof {
-    /// It types Ctrl-D.
+    /// The message is sent as Ctrl-D.
     Type,
-    /// It has no effect, as in Mesos. Mesos clients send one when they detach, and Ctrl-D would stop the task's shell.
+    /// The message is ignored, as in Mesos. Mesos clients send one when they detach, and Ctrl-D would stop the task's
+    /// shell.
     Ignore,
 }
 

@@ -7,14 +7,16 @@ use rustix::fs::Access;
 use super::mounts::is_available;
 use super::{Mounted, parse_mounts};
 
-/// The cgroup for the processes of a delegated v2 cgroup, which cannot have both processes and controllers.
+/// The leaf cgroup into which the processes of a delegated v2 cgroup are moved. A v2 cgroup that has processes cannot
+/// enable controllers for its children.
 const LEAF: &str = "proffer-processes";
 const CONTROLLERS: [&str; 3] = ["cpu", "memory", "pids"];
 /// Processes may fork while they are moved, so moving them takes several passes.
 const PASSES_MAX: usize = 20;
 
-/// Returns the hierarchies in which this process runs below a cgroup that it may manage. The top of that subtree takes
-/// the place of the mount point, because it is the same from every terminal of the user.
+/// Returns the hierarchies in which this process runs below a cgroup that it may manage. The topmost such cgroup is
+/// returned in place of the hierarchy's mount point, because that cgroup is the same in all of the user's login
+/// sessions.
 pub fn delegated() -> Mounted {
     let read = |path| std::fs::read_to_string(path).unwrap_or_default();
     let mounted = parse_mounts(&read("/proc/self/mountinfo"));

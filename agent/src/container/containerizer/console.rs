@@ -102,7 +102,9 @@ fn reopen_pipe(container: &Container, number: i32) -> io::Result<Option<OwnedFd>
     }
     match opened {
         Ok(pipe) if FileType::from_raw_mode(rustix::fs::fstat(&pipe)?.st_mode).is_fifo() => Ok(Some(pipe)),
-        Ok(_) => Err(io::Error::other("a terminal needs pidfd_getfd, which this host denies")),
+        Ok(_) => Err(io::Error::other(
+            "attaching to a terminal needs the system call pidfd_getfd, which this host denies",
+        )),
         // The descriptors of a process that is exiting belong to root.
         Err(Errno::NOENT | Errno::NXIO | Errno::SRCH | Errno::ACCESS) => Ok(None),
         Err(errno) => Err(errno.into()),

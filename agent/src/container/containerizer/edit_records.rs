@@ -1,5 +1,6 @@
-//! The records of containers that have edits or modules. A record is written before the first module is called, and
-//! removed after the last cleanup, so a restarted agent can finish that cleanup.
+//! The on-disk records of containers that use devices or isolator modules (the operator's plugin programs). They hold
+//! the container's *edits*: the variables, device nodes, mounts, hooks and groups that these add. A record is written
+//! before the first module is called, and removed after the last cleanup, so a restarted agent can finish that cleanup.
 //!
 //! ```text
 //! <runtime_dir>/edits/<id>/    the OCI bundle that hooks get
@@ -28,17 +29,17 @@ const RECORD_FILE: &str = "record.json";
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct EditRecord {
-    /// The edits of its devices.
+    /// The edits from the container's devices.
     pub(super) device_edits: ContainerEdits,
-    /// The edits of its modules.
+    /// The edits from the container's modules.
     pub(super) module_edits: ContainerEdits,
-    /// The modules' cgroups that its processes join.
+    /// The modules' cgroups that the container's processes join.
     pub(super) cgroups: Vec<PathBuf>,
-    /// Its modules, in the order in which they were called.
+    /// The container's modules, in the order in which they were called.
     pub(super) modules: Vec<ModuleUse>,
     pub(super) container: ModuleContainer,
     pub(super) owner: NodeOwner,
-    /// True if it has exited, and the cleanup of a module must be retried.
+    /// True if the container has exited, and the cleanup of a module must be retried.
     #[serde(skip)]
     pub(super) cleanup_failed: bool,
 }
@@ -59,10 +60,10 @@ pub(super) struct ModuleContainer {
     pub(super) image: bool,
     pub(super) uid: u32,
     pub(super) gid: u32,
-    /// Its directory in the unified cgroup hierarchy.
+    /// The container's directory in the unified cgroup hierarchy.
     pub(super) cgroup: Option<String>,
     pub(super) resources: BTreeMap<String, f64>,
-    /// The IDs of its units, for each resource of a module.
+    /// For each resource of a module, the IDs of the units (indivisible items) that are assigned to the container.
     pub(super) assigned: BTreeMap<String, Vec<String>>,
 }
 
@@ -80,7 +81,7 @@ impl EditRecord {
         edits
     }
 
-    /// Returns its modules that implement a command.
+    /// Returns the container's modules that implement a command.
     pub(super) fn modules_with(&self, command: Command) -> impl Iterator<Item = &str> {
         let modules = self.modules.iter();
         let implementing = modules.filter(move |module| module.commands.contains(&command));
@@ -99,7 +100,7 @@ impl EditRecords {
             let id = ContainerId(entry.file_name().to_string_lossy().into_owned());
             let record = fs::read(entry.path().join(RECORD_FILE)).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
             let record = record.unwrap_or_else(|error| {
-                tracing::warn!(container_id = %id, %error, "failed to read the container's edits");
+                tracing::warn!(container_id = %id, %error, "failed to read the device and module record");
                 EditRecord::default()
             });
             records.insert(id, Arc::new(record));

@@ -1,4 +1,6 @@
-//! The life cycle of a container's devices and isolator modules.
+//! The life cycle of a container's devices and isolator modules (the operator's plugin programs). Both add *edits* to
+//! the container: variables, device nodes, mounts, OCI hooks and groups. A *unit* is one device, or one indivisible
+//! item of a module's resource. At a *pause*, the container's new process waits for the agent.
 //!
 //! ```text
 //! assign units -> prepare -> create the process and its mounts
@@ -7,7 +9,7 @@
 //! execute the program -> poststart hooks -> (update, usage)* -> poststop hooks -> cleanup -> release units
 //! ```
 //!
-//! A container without devices and modules skips all of it, and has no record.
+//! A container without devices and modules skips all these steps, and has no [`EditRecord`].
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -164,7 +166,7 @@ pub(super) fn usage(inner: &Inner) -> ModuleUsage {
 pub(super) fn cleanup(inner: &Inner, id: &ContainerId) {
     if let Some(stored) = inner.edit_records.get(id) {
         if let Err(error) = hooks::run(inner, id, &stored.edits(), HookName::Poststop, None) {
-            tracing::warn!(container_id = %id, error, "a hook failed");
+            tracing::warn!(container_id = %id, error, "an OCI poststop hook failed");
         }
         let mut record = EditRecord {
             modules: stored.modules.clone(),
@@ -180,7 +182,7 @@ pub(super) fn cleanup(inner: &Inner, id: &ContainerId) {
             let result = is_needed.then(|| call(inner, &module.name, Command::Cleanup, request));
             let Some(Err(error)) = result else { return false };
             if !stored.cleanup_failed {
-                tracing::warn!(container_id = %id, error, "a cleanup failed, and is retried until it succeeds");
+                tracing::warn!(container_id = %id, error, "an isolator module failed to clean up; will retry");
             }
             true
         });
@@ -193,7 +195,7 @@ pub(super) fn cleanup(inner: &Inner, id: &ContainerId) {
             return;
         }
         if let Err(error) = inner.edit_records.remove(id) {
-            tracing::warn!(container_id = %id, %error, "failed to remove the container's edits");
+            tracing::warn!(container_id = %id, %error, "failed to remove the device and module record");
         }
     }
     inner.inventory.release(id);
@@ -205,8 +207,8 @@ pub(super) fn retry_cleanups(inner: &Inner) {
     failed.for_each(|(id, _)| cleanup(inner, id));
 }
 
-/// Returns the amount to offer of each discovered resource. It covers what containers use, so that an agent can restart
-/// while a module is failing.
+/// Returns the amount to offer of each discovered resource. The amount is never less than what containers use, so that
+/// an agent can restart while a module is failing.
 pub(super) fn discovered(inner: &Inner) -> BTreeMap<String, f64> {
     let mut used: BTreeMap<&String, f64> = BTreeMap::new();
     let records = inner.edit_records.all();
@@ -230,8 +232,8 @@ pub(super) fn cgroup_files(inner: &Inner, id: &ContainerId) -> Vec<PathBuf> {
     cgroups.map(|cgroup| cgroup.join("tasks")).collect()
 }
 
-/// Returns the modules to call for a container. Fails if a module has never described itself, because the container
-/// might then miss an isolation that the operator has installed.
+/// Returns the modules to call for a container. Fails if a module has never answered the command `describe`, because
+/// the container might then miss an isolation that the operator has installed.
 fn modules_for(inner: &Inner, requested: &Resources) -> Result<Vec<ModuleUse>, String> {
     let mut modules = Vec::new();
     for module in inner.inventory.modules.list().iter() {
@@ -288,5 +290,6 @@ fn call(inner: &Inner, module: &str, command: Command, request: Value) -> Result
 }
 
 fn save(inner: &Inner, id: &ContainerId, record: &EditRecord) -> Result<(), String> {
-    (inner.edit_records.save(id, record)).map_err(|error| format!("failed to record the container's edits: {error}"))
+    (inner.edit_records.save(id, record))
+        .map_err(|error| format!("failed to write the container's device and module record: {error}"))
 }

@@ -1,6 +1,6 @@
 //! OCI hooks that run on the host's root file system. A hook reads the container's state from standard input, and finds
-//! the container's root in `config.json` of the state's bundle. See the OCI runtime specification, "POSIX-platform
-//! Hooks".
+//! the container's root in `config.json` of the *bundle*, a directory that the state names. See the OCI runtime
+//! specification, "POSIX-platform Hooks".
 
 use std::fs::File;
 use std::io;

@@ -27,9 +27,9 @@ use crate::spec::{ContainerInput, ContainerSpec, ImageRoot, Launched, WindowSize
 /// A point at which the new process waits for the agent.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Pause {
-    /// Its mounts exist, and it is still privileged.
+    /// The container's mounts exist, and the process is still privileged.
     Mounted,
-    /// It has the task's user.
+    /// The process has switched to the task's user.
     Unprivileged,
 }
 
@@ -96,7 +96,8 @@ fn start(
     let bytes = bytes.map_err(|error| failed(spec, "write the launch plan", &error))?;
     let plan = write_plan(&bytes).map_err(|error| failed(spec, "write the launch plan", &error))?;
     let resume = (!pauses.is_empty()).then(|| inner.records.create_resume_fifo(&spec.id));
-    let resume = (resume.transpose()).map_err(|error| failed(spec, "create a FIFO", &error))?;
+    let resume =
+        (resume.transpose()).map_err(|error| failed(spec, "create the FIFO that resumes the launch", &error))?;
     if !ready() {
         return Err(launch_error(
             spec,
@@ -130,12 +131,13 @@ fn start(
     if let Some(record) = &record
         && let Err(error) = hooks::run(inner, &spec.id, &record.edits(), HookName::Poststart, pid)
     {
-        tracing::warn!(container_id = %spec.id, error, "a hook failed");
+        tracing::warn!(container_id = %spec.id, error, "an OCI poststart hook failed");
     }
     Ok(container)
 }
 
-/// Adds the nodes and mounts of the edits to the plan, and returns the spec with their variables and groups.
+/// Applies the edits that the container's devices and modules request. Adds their device nodes and mounts to the plan,
+/// and returns the spec with their variables and groups.
 fn apply_edits(
     inner: &Inner,
     spec: &ContainerSpec,

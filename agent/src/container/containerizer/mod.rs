@@ -178,7 +178,7 @@ impl Containerizer {
         let inventory = Inventory::open(&config.policy, &config.runtime_dir, has_devices)
             .map_err(system_error("read the device assignments"))?;
         let edit_records =
-            EditRecords::open(&config.runtime_dir).map_err(system_error("read the containers' edits"))?;
+            EditRecords::open(&config.runtime_dir).map_err(system_error("read the device and module records"))?;
         let boot_id = boot_id.trim().to_owned();
         let shared_mount = isolators.iter().find_map(|isolator| isolator.shared_mount());
         let shared_mount = shared_mount.map(|mount| mount.try_clone_to_owned()).transpose();
@@ -380,7 +380,8 @@ impl Containerizer {
         self.inner.inventory.count(resource)
     }
 
-    /// Returns the binds that were refused to the container or its pod. Costs one system call.
+    /// Returns the `bind(2)` calls of the container or its pod that the `ports` isolator has refused. Costs one system
+    /// call.
     pub fn refused_binds(&self, id: &ContainerId) -> Option<RefusedBinds> {
         self.inner.refused_binds(id)
     }
@@ -432,7 +433,8 @@ impl Containerizer {
             .any(|item| item == id || item.pod().as_ref() == Some(id))
     }
 
-    /// Returns the unified hierarchy, if callers can be located in it. That needs root.
+    /// Returns the unified cgroup hierarchy, for finding the container of an API client. Returns `None` for a rootless
+    /// agent, because that lookup needs root.
     pub fn hierarchy(&self) -> Option<&Hierarchy> {
         let unified = self.inner.cgroups.unified.as_ref();
         let unified = unified.filter(|_| self.inner.rootless.is_none())?;

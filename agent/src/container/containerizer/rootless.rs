@@ -12,7 +12,7 @@ use crate::container::cgroups::{self, Mounted};
 use crate::container::isolators;
 use crate::spec::EnforcementNote;
 
-/// The isolators that work only together, in a user namespace.
+/// The isolators that need a user namespace. A rootless agent uses either all of them or none.
 const IN_USER_NAMESPACE: [&str; 3] = ["namespaces", "filesystem", "capabilities"];
 
 /// The features that the host grants to an unprivileged agent.

@@ -1,5 +1,5 @@
-//! OCI `startContainer` hooks. Their programs come from the container, so they run as an exec does: with the task's
-//! user and confinement.
+//! OCI `startContainer` hooks. A hook's program comes from the container's file system, so it runs like an exec
+//! session: with the task's user and confinement.
 
 use std::fs::File;
 use std::io::{Read, Write};

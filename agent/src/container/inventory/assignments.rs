@@ -23,7 +23,7 @@ pub(super) struct Unit {
     /// The stored identity. A unit without device nodes has its name as the only node.
     pub(super) id: DeviceUnit,
     pub(super) edits: ContainerEdits,
-    /// The edits that it shares with other units.
+    /// The container edits (nodes, mounts, variables, hooks) that this unit shares with other units.
     pub(super) common: Arc<ContainerEdits>,
     /// The nodes that no other unit has.
     exclusive_nodes: Vec<PathBuf>,
@@ -49,7 +49,8 @@ impl Unit {
         }
     }
 
-    /// Returns true if an assignment means this unit. A device may have got other nodes or another source since then.
+    /// Returns true if a stored assignment refers to this unit. One exclusive node in common is enough, because a
+    /// device's nodes or source may have changed since it was assigned.
     pub(super) fn is(&self, assigned: &DeviceUnit) -> bool {
         self.id == *assigned || self.exclusive_nodes.iter().any(|node| assigned.nodes.contains(node))
     }

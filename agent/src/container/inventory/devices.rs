@@ -1,5 +1,5 @@
-//! The sources of devices. A resource has only one of them: `--devices`, or else CDI, or else the NVIDIA nodes in
-//! `/dev`.
+//! Device discovery. The devices of one resource all come from one source: `--devices`, or else Container Device
+//! Interface (CDI) files, or else the NVIDIA nodes in `/dev`.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

@@ -40,8 +40,8 @@ const SENSITIVE_PROC_PATHS: [&CStr; 5] = [
 #[derive(Debug)]
 pub(super) struct FilesystemIsolator {
     private_proc: bool,
-    /// False if a rootless agent's state is under `/tmp`, as it is with a home directory there. Its tasks share files
-    /// beside that state.
+    /// True if each container gets its own `/tmp`. False only if a rootless agent's runtime directory is under `/tmp`:
+    /// a private `/tmp` would hide the files that its tasks share there.
     private_tmp: bool,
     is_rootless: bool,
     dev: Dev,

@@ -96,9 +96,9 @@ pub struct LaunchPlan {
     pub watched: WatchedFiles,
     /// The nodes of the container's devices and modules, for its `/dev`. Set before the isolators run.
     pub devices: Vec<DeviceNode>,
-    /// The mounts of its devices and modules. Set before the isolators run.
+    /// The mounts of the container's devices and modules. Set before the isolators run.
     pub edit_mounts: Vec<Mount>,
-    /// The path at which its image is mounted while hooks run, if any do. Set before the isolators run.
+    /// The path at which the image is mounted while OCI hooks run, if any do. Set before the isolators run.
     pub staged_root: Option<PathBuf>,
     /// Opens mount sources while the host's mounts are still visible.
     pub mount_sources: Steps,
@@ -139,7 +139,7 @@ pub trait Isolator: Send + Sync + fmt::Debug {
     /// Describes how it is enforced on this host.
     fn note(&self) -> EnforcementNote;
 
-    /// Returns the mount that the starter inherits, for [`proffer_shim::plan::Step::AttachShared`]. At most one
+    /// Returns the mount that all containers share, for [`proffer_shim::plan::Step::AttachShared`]. At most one
     /// isolator has one.
     fn shared_mount(&self) -> Option<BorrowedFd<'_>> {
         None
@@ -187,7 +187,7 @@ pub trait Isolator: Send + Sync + fmt::Debug {
         Ok(())
     }
 
-    /// Returns the binds that it has refused to the container or its pod.
+    /// Returns the `bind(2)` calls of the container or its pod that this isolator has refused.
     fn refused_binds(&self, _container: &ContainerId) -> Option<RefusedBinds> {
         None
     }

@@ -7,8 +7,9 @@
 //! offered ports. Raw sockets would bypass the check, but containers lack `CAP_NET_RAW`. In its own network namespace,
 //! a container may bind any port.
 //!
-//! The program records the binds that it refuses. If the agent has `--task-address`, it also replaces the wildcard in a
-//! bind to an allocated port by that address, so that several agents on one host can offer the same ports.
+//! The program records the binds that it refuses. If the agent has `--task-address`, the program also rewrites binds: a
+//! bind of an allocated port on the wildcard address goes to the task address instead. Several agents on one host can
+//! then offer the same ports.
 
 mod program;
 

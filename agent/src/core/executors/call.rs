@@ -139,7 +139,8 @@ fn authenticate(token: &str, container: Option<&ContainerId>, executor: &Executo
     is_authenticated && !executor.is_pod()
 }
 
-/// Unlike the comparison in `proffer_identity`, this draws no random numbers, which the core must not do.
+/// Compares two byte strings in constant time. The comparison in `proffer_identity` cannot be used here: it draws
+/// random numbers, and the agent's state machine must be deterministic.
 pub(crate) fn constant_time_eq(left: &[u8], right: &[u8]) -> bool {
     let difference = left.iter().zip(right).fold(0, |bits, (a, b)| bits | (a ^ b));
     left.len() == right.len() && difference == 0

@@ -151,7 +151,8 @@ pub(in crate::core) fn expire(core: &mut Core, now: Timestamp, name: &ExecutorNa
     core.set_executor_timer(name);
 }
 
-/// Handles the termination of an executor's task. `succeeded` is true if it succeeded.
+/// Handles the termination of an executor's task. In a pod, a task that has not `succeeded` also terminates the rest of
+/// its group.
 pub(in crate::core) fn task_terminated(
     core: &mut Core,
     now: Timestamp,

@@ -1,5 +1,5 @@
-//! The mounts of devices and isolator modules. They are attached after the task's volumes. Their sources come from the
-//! operator, so `--host-volumes` does not restrict them.
+//! The mounts that devices and isolator modules add to a container, such as a GPU driver's libraries. They are attached
+//! after the task's volumes. Their sources come from the operator, so `--host-volumes` does not restrict them.
 
 use std::path::PathBuf;
 
