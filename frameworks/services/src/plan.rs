@@ -70,7 +70,8 @@ pub enum Input {
     Drain(String),
     /// An agent is no longer being drained.
     Undrain(String),
-    /// The tasks of members whose agents an operator drains. Such a drain leaves it to the scheduler to stop them.
+    /// The tasks of services with `members` on agents that an operator drains. The scheduler, not the agent, stops
+    /// these tasks.
     DrainedTasks(BTreeSet<String>),
     /// The stored requests to restart or replace instances. Must follow the recovery of launches and volumes.
     StopRequests {

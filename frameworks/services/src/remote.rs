@@ -181,7 +181,7 @@ impl Remote {
         spec.validate()?;
         let admit = |reply| Message::Admit(self.caller.clone(), Box::new(spec.clone()), reply);
         let (Change::Spec(spec), versions) = self.call_authorized(admit).await? else {
-            unreachable!("admission keeps the kind of a change")
+            unreachable!("the services scheduler admits a `Change::Spec` as a `Change::Spec`")
         };
         let mut operator = OperatorClient::new(self.masters.clone());
         let cluster = preview::Cluster {

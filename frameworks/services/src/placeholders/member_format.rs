@@ -1,14 +1,15 @@
-//! The arguments of `{{members "FORMAT" "SEPARATOR"}}`.
+//! The placeholder `{{members "FORMAT" "SEPARATOR"}}`, which expands to one formatted entry for each instance.
 //!
 //! The format has the fields `{index}`, `{index+N}`, `{host}` and `{port.NAME}`. Both strings have the escapes `\n`,
 //! `\r`, `\t`, `\"`, `\\`, `\{` and `\}`. The default separator is a comma.
 
 use super::{Member, offset_of, port};
 
-/// The maximum length of the arguments.
+/// The maximum combined length of the format and the separator.
 const BYTES_MAX: usize = 1024;
 
-/// The length of arguments that counts as one address towards the expansion limit.
+/// A service's placeholders may expand to a limited number of addresses. A member's entry counts as one address for
+/// each this many bytes of the arguments.
 const BYTES_PER_ADDRESS: usize = 64;
 
 /// A parsed format and separator.
@@ -36,7 +37,7 @@ impl<'a> MemberFormat<'a> {
         let bytes = format.len() + separator.len();
         if bytes > BYTES_MAX {
             return Err(format!(
-                "has `{{{{members}}}}` with {bytes} bytes of format and separator, more than {BYTES_MAX}"
+                "has `{{{{members}}}}` whose arguments are too long: {bytes} bytes, more than {BYTES_MAX}"
             ));
         }
         let rest = rest.trim_start().strip_prefix("}}");

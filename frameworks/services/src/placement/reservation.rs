@@ -1,11 +1,11 @@
-//! Reservations for one instance: its ports, CPUs, memory and other scalar resources, which stay with its volumes.
+//! Reservations for one instance: its ports, CPUs, memory and other scalars, on the agent that has its volumes.
 //!
 //! A reservation is for the service's role, and is labelled with the instance. The role keeps other roles away, and
 //! the label keeps other instances away. The offers are the only record of what is reserved, so each launch reserves
 //! what is missing and releases what is left over. That also repairs a lost operation.
 //!
-//! Resources that an operator has reserved for the role cannot be reserved again for the same role. They are used as
-//! they are, if nothing else is free.
+//! Resources that an operator has reserved for the role cannot be reserved again for the same role. An instance uses
+//! such resources without a reservation of its own, and only if nothing else is free.
 
 use std::collections::BTreeSet;
 
@@ -31,7 +31,7 @@ pub struct AgentOffers<'a> {
     pub offers: &'a [&'a Offer],
     pub role: &'a str,
     pub framework_id: &'a str,
-    /// The recorded ports of all instances on the agent. Those of an older release are not reserved yet.
+    /// The recorded ports of all instances on the agent. Ports that an older release assigned are not reserved yet.
     pub held_ports: &'a BTreeSet<u16>,
 }
 
@@ -53,7 +53,7 @@ impl<'a> AgentOffers<'a> {
     }
 }
 
-/// The offered resources that one instance may take, and the changes of its reservation that taking them needs.
+/// The offered resources that one instance may take, and the resulting changes to its reservation.
 #[derive(Debug)]
 pub(super) struct Pool<'a> {
     agent: AgentOffers<'a>,
@@ -190,7 +190,7 @@ pub fn release(resources: Vec<Resource>) -> Option<Operation> {
     (!resources.is_empty()).then(|| operations::unreserve(resources))
 }
 
-/// Returns a copy of the offer without dedicated resources and without `held_ports`.
+/// Returns a copy of the offer without `held_ports`, and without the resources that are reserved for single instances.
 pub fn without_dedicated(offer: &Offer, held_ports: &BTreeSet<u16>) -> Offer {
     let mut offer = offer.clone();
     offer.resources.retain(|resource| !is_dedicated(resource));

@@ -1,8 +1,9 @@
 //! Volume affinity: the operations that create, grow and destroy the persistent volumes of an instance, together with
 //! its [reservation](super::reservation).
 //!
-//! Each placement round puts at most one such instance on an agent. The launch accepts all offers of that agent, and
-//! the master offers the unused resources again at once.
+//! A *volume set* is the stored record of an instance's volumes, agent and ports. Each placement round puts at most one
+//! instance with a volume set on an agent. The launch accepts all offers of that agent, and the master offers the
+//! unused resources again at once.
 
 use proffer_proto::lifecycle::GROWS_VOLUME_LABEL;
 use proffer_proto::v1::offer::Operation;

@@ -292,7 +292,7 @@ impl Service {
         }
     }
 
-    /// Sets the draining agents. Instances with persistent volumes cannot move, and ignore them. Members move
+    /// Sets the draining agents. Instances with persistent volumes cannot move, and ignore a drain. Members move
     /// by [`ordered_stops`].
     pub(super) fn apply_draining(&mut self, agents: &BTreeSet<String>) {
         self.set_maintenance(agents);

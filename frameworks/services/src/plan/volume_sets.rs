@@ -31,8 +31,8 @@ const DESTROY_OFFERS_PERIOD: Millis = 60_000;
 /// How long the record of obsolete volumes is kept. There is a limit because their agent may never return.
 const OBSOLETE_RETENTION: Millis = 30 * 24 * 3_600_000;
 
-/// How long an instance without volumes waits for its agent by default. Also the least time that an instance gets to
-/// start after it has waited for something else.
+/// How long an instance without volumes waits for its agent by default. It is also the minimum timeout after an
+/// instance has waited for other members or services.
 const AGENT_TIMEOUT: Millis = 30_000;
 
 /// The precision of the masters' resource amounts. A smaller increase of a volume's size is ignored.
@@ -243,9 +243,9 @@ impl VolumeSets {
         !self.growing.is_subset(&before)
     }
 
-    /// Records the ports of an instance's task: all if an older release launched it, and otherwise those that fit the
-    /// specification. After a rollback of a port change the record has the new port, while the task holds the old one,
-    /// which therefore is never offered.
+    /// Copies the ports of an instance's task to its volume set. If an older release launched the task, all ports are
+    /// copied, and otherwise only those that match the specification. This is needed after the rollback of a port
+    /// change: the set has the new port, and the old port is never offered because the task holds it.
     pub(super) fn adopt_ports(&mut self, service: &Service, index: u32, effects: &mut Vec<Effect>) {
         let Some(task) = service.slots.get(&index).and_then(|slot| slot.task.as_ref()) else {
             return;

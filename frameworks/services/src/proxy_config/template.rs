@@ -110,7 +110,7 @@ impl Template {
         BUILT_IN.iter().any(|(built_in_name, _)| *built_in_name == self.name)
     }
 
-    /// Like [`Self::make`], but skips the listeners that `probe` rejects.
+    /// Like [`Self::render_with_warnings`], but skips the listeners that `probe` rejects.
     pub(super) fn render_with_probe(
         &self,
         directory: &serde_json::Value,

@@ -143,7 +143,8 @@ impl Services {
         Ok((change, stored))
     }
 
-    /// The scheduler's own role is stored only if it was named, so that older schedulers can read the service.
+    /// Fills in the service's role. The scheduler's own role is stored only if the user named it, so that older
+    /// schedulers can read the service.
     fn fill_in_role(&self, caller: &Caller, spec: &mut ServiceSpec) -> Result<(), ChangeError> {
         let default = self.roles.own();
         let owner = self.owner(&spec.id);
@@ -196,8 +197,8 @@ impl Services {
         Ok(())
     }
 
-    /// Checks the user of the commands without an image. If they name none and the caller may not use the framework's, they get the
-    /// caller's default. Images keep their own users.
+    /// Checks the user of the commands without an image. If the specification names no user and the caller may not use
+    /// the framework's user, the commands get the caller's default user. Images keep their own users.
     async fn fill_in_user(
         &mut self,
         context: &mut Context<Message>,

@@ -45,7 +45,7 @@ impl Services {
                     reason,
                     is_rollback,
                 } => self.on_update_failed(context, service, reason, is_rollback).await,
-                other => unreachable!("{other:?} is applied immediately"),
+                other => unreachable!("the services scheduler never defers the effect {other:?}"),
             }
         }
         self.publish_and_arm_timer(context);
@@ -185,8 +185,8 @@ impl Services {
         }
     }
 
-    /// Returns true if there is a version to roll back to. One that was replaced during its observation period counts
-    /// while it has a ready instance.
+    /// Returns true if there is a version to roll back to. A version that was replaced during its `min_ready_seconds`
+    /// counts while it has a ready instance.
     fn has_working_version(&self, id: &str) -> bool {
         let (Some(versions), Some(service)) = (self.versions.get(id), self.plan.services().get(id)) else {
             return false;

@@ -1,7 +1,8 @@
-//! The retention of generated values.
+//! The retention of generated values: random values, such as passwords, that the scheduler creates once for a service.
 //!
-//! They are stored with the service's versions. When the service is removed, they are copied to the records of its
-//! persistent volumes, because the data depends on them. A new service with the same id inherits both.
+//! The values are stored with the service's versions. When the service is removed, they are copied to the records of
+//! its persistent volumes, because the data depends on them. A new service with the same id inherits the volumes and
+//! the values.
 
 use proffer_sdk::Context;
 

@@ -1,5 +1,5 @@
-//! Requests to restart or replace one instance. A request is stored with its service before the plan gets it, so it
-//! survives a failover.
+//! Requests to restart or replace one instance. A request is stored with its service before the plan (the scheduling
+//! state machine) gets it, so it survives a failover.
 
 use proffer_proto::Rejection;
 use proffer_sdk::Context;

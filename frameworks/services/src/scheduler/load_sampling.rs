@@ -110,7 +110,8 @@ async fn fetch_reported(service: &DueService) -> Option<Values> {
     Some(collect_round(requests).await.into_iter().collect())
 }
 
-/// Errors do not quote the body, because callers see them without the `read` permission.
+/// Fetches the load that an instance reports. Errors do not quote the body, because API clients see them without the
+/// `read` permission.
 async fn fetch_value(instance: &Instance, metric: &MetricTarget) -> Result<f64, String> {
     let port = instance.ports.iter().find(|port| port.name == metric.port);
     let port = port.ok_or_else(|| format!("its version has no port `{}`", metric.port))?;

@@ -5,8 +5,8 @@
 //! instances on the agent are being killed.
 //!
 //! When an operator drains an agent, the agent itself kills its tasks. At the first status update about such a kill,
-//! the scheduler starts replacing all instances on that agent. The tasks of members are exempt: the scheduler finds
-//! the drain by polling the masters, and stops them one at a time.
+//! the scheduler starts replacing all instances on that agent. The agent does not kill the tasks of services with
+//! `members`: the scheduler finds the drain by polling the masters, and stops those tasks one at a time.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
@@ -98,8 +98,8 @@ pub(super) fn member_tasks(catalogue: &Catalogue) -> Vec<(String, String)> {
     tasks.collect()
 }
 
-/// The tasks among `members` whose agents are drained. `members` must be older than `agents`, so that a stale response
-/// cannot name a task that was launched after a reactivation.
+/// The tasks among `members` whose agents are drained. `members` must have been read before `agents` was fetched, so
+/// that a stale response cannot name a task that was launched after a reactivation.
 pub(super) fn drained_tasks(members: Vec<(String, String)>, agents: &GetAgents) -> BTreeSet<String> {
     let drained = agents.agents.iter().filter(|agent| agent.drain_info.is_some());
     let drained: BTreeSet<&str> = (drained.filter_map(|agent| agent.agent_info.id.as_ref()))

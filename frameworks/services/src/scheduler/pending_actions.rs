@@ -1,4 +1,4 @@
-//! Descriptions of the stops, serial starts and `after_ready` steps that wait.
+//! Status messages that explain why the stop or start of an instance, or an `after_ready` step, is still pending.
 
 use super::Services;
 use super::task_commands::{Command, step_target};

@@ -1,7 +1,7 @@
-//! The values of templates that refer to other instances and services, and the waits for them.
+//! Placeholders that refer to other instances and services: their values, and launches that wait for those values.
 //!
-//! `{{service.NAME.PORT}}` resolves within the service's role. A service of another role resolves only if somebody who
-//! changed the referring service could list it. Otherwise it looks like one that does not exist.
+//! `{{service.NAME.PORT}}` resolves within the service's role. A service of another role resolves only if a user who
+//! changed the referring service had permission to list the target. Otherwise the target appears not to exist.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -148,7 +148,7 @@ impl Services {
         }
     }
 
-    /// Records which of the services that the templates name the author of a change may list.
+    /// Records which referenced services the author of a change may list.
     pub(super) fn grant_references(&self, caller: &Caller, versions: &mut Versions) {
         let default = self.roles.own();
         for named in versions.current.spec.references().services {

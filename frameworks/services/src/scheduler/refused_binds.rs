@@ -1,4 +1,4 @@
-//! The reports of agents about ports that an instance tried to bind without having them.
+//! Agents' reports that an instance tried to bind a port that is not allocated to it.
 
 use std::collections::HashMap;
 

@@ -54,7 +54,8 @@ fn watches_secrets(catalogue: &Catalogue) -> bool {
 }
 
 impl Services {
-    /// The watched secrets that the service's role may use. The changes of others must not be observable.
+    /// The watched secrets that the service's role may use. A service must not be able to observe changes of other
+    /// secrets.
     fn watched_secrets<'a>(&self, spec: &'a ServiceSpec) -> Vec<&'a str> {
         let role = spec.role_or(self.roles.own());
         let is_usable = |name: &&str| secrets::role_of(name).is_some_and(|owner| permissions::covers(owner, role));

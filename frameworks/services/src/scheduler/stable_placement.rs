@@ -1,5 +1,6 @@
-//! Placement of instances with a stable identity: those with persistent volumes, and the members of a service that uses
-//! `{{members}}`. Also destroys their volumes and releases their reservations.
+//! Placement of instances with a *stable identity*, which keep their host and ports over restarts. These are the
+//! instances with persistent volumes, and the members of a service that uses `{{members}}`. The module also destroys
+//! their volumes and releases their reservations.
 //!
 //! A service whose templates list its members is placed in three steps, each on new offers:
 //! 1. Each member's volumes and reservation are requested.
@@ -27,7 +28,7 @@ const DESTROY_PREFIX: &str = "destroy.";
 /// The timeout for an offer that confirms a placement. After it the operations count as lost.
 const CONFIRMATION_TIMEOUT: Millis = 5_000;
 
-/// The longest delay of a replacement's placement by the destruction of the old volumes.
+/// The maximum time that the placement of a replacement waits for the old volumes to be destroyed.
 const VACATE_TIMEOUT: Millis = 30_000;
 
 static NO_PORTS: BTreeSet<u16> = BTreeSet::new();
@@ -194,7 +195,7 @@ impl Services {
                 None => unplaced.push(index),
             }
         }
-        // The freed agent is offered again at once. Without it, a replacement might join another member on its agent.
+        // The freed agent is offered again at once. Until then, a replacement might land on another member's agent.
         if !unused.vacating.contains(&spec.id) {
             self.place_new_members(service, unplaced, unused, decisions);
         }

@@ -1,4 +1,5 @@
-//! Kills of tasks. A task with a `before_stop` command is killed after its agent has confirmed the stop reason.
+//! Kills of tasks. A task with a `before_stop` command is killed after its agent has confirmed the *stop reason*, which
+//! tells the command whether the instance will restart or is being removed.
 
 use std::collections::HashMap;
 

@@ -161,8 +161,8 @@ fn sidecar_task(spec: &ServiceSpec, sidecar: &Sidecar, task_id: String, context:
     }
 }
 
-/// The command as the specification has it, for the web UI. The real one may have generated passwords, or the wrapper
-/// of the init steps.
+/// The command as the specification has it, for the web UI. The command that really runs may contain generated
+/// passwords, or the script that runs the init steps.
 fn displayed_command(run: &Run) -> environment::Variable {
     let line = match run {
         Run::Command(line) => line.clone(),
@@ -310,7 +310,8 @@ fn readiness_check(check: &spec::ReadinessCheck, context: &InstanceContext<'_>) 
     Box::new(info)
 }
 
-/// Lists of tasks include their health checks, so a line with generated values is passed in a secret variable.
+/// Builds the command of a health check. The masters' task lists show health checks, so a line with generated values is
+/// passed in a secret variable.
 fn health_command(line: &str, context: &InstanceContext<'_>) -> CommandInfo {
     if !has_generated(line) {
         return shell_command(line, context);
@@ -332,7 +333,7 @@ fn shell_command(line: &str, context: &InstanceContext<'_>) -> CommandInfo {
     }
 }
 
-/// A valid specification names only ports that it has.
+/// The number of the port that a probe names. Validation has ensured that the port exists.
 fn probed_port(probe: &Probe, context: &InstanceContext<'_>) -> u32 {
     let port = context
         .ports

@@ -1,4 +1,5 @@
-//! Commands that the scheduler runs in the containers of instances: the gate of members, and `after_ready` steps.
+//! Commands that the scheduler runs in the containers of instances: `after_ready` steps, and the *gate*, a command that
+//! must succeed in an instance of a service with `members` before the instance stops.
 //!
 //! Requests and replies may be lost, so an attempt is sent again under the same id until it has a reply. A failed
 //! attempt is retried with exponential backoff.

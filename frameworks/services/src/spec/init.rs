@@ -46,13 +46,14 @@ impl InitStep {
 
 /// The shell script that runs the init steps in order, exits at the first failure, and then executes the main command.
 ///
-/// Its arguments are the paths of the volumes and `-`. A relative path is in the sandbox, which is not the working
-/// directory of every image. For each step follow its name, `always` or `once`, the length of its argv, and the argv.
-/// Then come `-` and the main command.
+/// Its arguments are `VOLUME... - STEP... - MAIN_COMMAND...`. Each step is its name, `always` or `once`, the length of
+/// its argv, and the argv. A relative volume path is resolved against the sandbox, which is not the working directory
+/// of every image.
 ///
-/// A step that runs once is skipped if a volume has its marker. Markers are written only after the step's data is on
-/// disk, so that a power cut cannot leave a marker without the data. Until then the volume has no file of ours, because
-/// programs such as `initdb` require an empty directory. `sync -f` flushes one file system, but is not in POSIX.
+/// A step that runs once is skipped if a volume has the step's marker file. Markers are written only after the step's
+/// data is on disk, so that a power cut cannot leave a marker without the data. Until then the volume has no file of
+/// ours, because programs such as `initdb` require an empty directory. `sync -f` flushes one file system, but is not in
+/// POSIX.
 const SCRIPT: &str = r#"quote() {
     quoted=$(printf '%sx' "$1" | sed "s/'/'\\\\''/g")
     quoted="'${quoted%x}'"

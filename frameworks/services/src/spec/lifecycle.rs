@@ -124,7 +124,7 @@ impl ServiceSpec {
             problems.push(check_text("before_stop", command, 1, HOOK_BYTES_MAX));
             if self.kill_grace_seconds == 0.0 {
                 let accepted = "`before_stop` with `kill_grace_seconds` above 0";
-                problems.push(Rejection::new("before_stop", "has no time to run", accepted));
+                problems.push(Rejection::new("before_stop", "would never run", accepted));
             }
         }
         if let Some(members) = &self.members {

@@ -1,4 +1,5 @@
-//! Manifests: files with any number of services, as YAML documents or lists, whose `files` may name local sources.
+//! Manifests: files with any number of services, as YAML documents or lists, whose `files` entries may take their
+//! content from a local file, the `source`.
 //!
 //! Only clients read manifests. The scheduler gets one service at a time, with the content of each source filled in.
 

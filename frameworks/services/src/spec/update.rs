@@ -216,8 +216,8 @@ impl ServiceSpec {
         self.update.over_capacity.unwrap_or(default)
     }
 
-    /// The kind of service that cannot have extra instances during an update, if this is one. They would leave
-    /// volumes behind, join the members' cluster, or share an agent.
+    /// If the service cannot have extra instances during an update, returns its kind for an error message. Extra
+    /// instances would leave volumes behind, join the members' cluster, or share an agent.
     fn forbids_surge(&self) -> Option<&'static str> {
         let kinds = [
             (self.is_stateful(), "instances with persistent volumes"),

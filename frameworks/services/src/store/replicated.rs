@@ -4,8 +4,8 @@
 //! leader                the active scheduler
 //! framework-id
 //! service/<id>          the versions of a service
-//! past/<id>/<version>   a version that does not fit into `service/<id>`
-//! task/<task id>        a launch
+//! past/<id>/<version>   the overflow version: the stable version, if it does not fit into `service/<id>`
+//! task/<task id>        a launch: the record of a task
 //! home/<id>             the persistent volumes of an instance
 //! restarts/<id>         the restart count of a service
 //! ```
@@ -52,7 +52,8 @@ const VALUE_BYTES_MAX: usize = 1024 * 1024;
 struct StoredService {
     #[serde(flatten)]
     versions: Versions,
-    /// The number of the history version that did not fit into this value, and is stored under its own `past/` key.
+    /// The number of the overflow version, which did not fit into this value and is stored under its own `past/` key.
+    /// `apart` is the field's name in the stored format.
     #[serde(default, rename = "apart", skip_serializing_if = "Option::is_none")]
     overflow: Option<u64>,
 }
@@ -74,9 +75,9 @@ pub(super) struct WrittenKeys {
     /// The framework id, and the version of its key.
     id: String,
     id_version: u64,
-    /// The version of each service key, which the next write must match.
+    /// The masters' key version of each service key, which the next write must match.
     services: HashMap<String, u64>,
-    /// The number of the service version that is stored under a `past/` key, by service id.
+    /// The number of the overflow version (the one under a `past/` key), by service id.
     overflow: HashMap<String, u64>,
     /// The ids of the stored tasks.
     live: HashSet<String>,
@@ -181,7 +182,7 @@ impl Replicated {
         Ok(self.fence.check().await?)
     }
 
-    /// Writes with compare-and-set against the last version that this process saw.
+    /// Writes with compare-and-set against the last key version that this process saw.
     pub(super) async fn save_service(&mut self, versions: &Versions) -> Result<(), StoreError> {
         let id = &versions.current.spec.id;
         let key = format!("{SERVICE}{id}");

@@ -1,8 +1,9 @@
 //! Preconditions of an instance's start: the placement of the other members, and the addresses of other services.
 //!
-//! An instance has a *stable identity* if it keeps its host and ports from task to task. Its [`VolumeSet`] records
-//! them, and has no volumes if the service only uses `{{members}}`. The *member list* has the identities of all desired
-//! instances. A running instance that was launched with another list is outdated, so a rolling update replaces it.
+//! An instance has a *stable identity* if it keeps its host and ports from task to task. Its [`VolumeSet`] records the
+//! host and ports, even if the instance has no volumes. *Members* are instances that find each other through the
+//! `{{members}}` placeholder. The *member list* has the identities of all desired instances. A running instance that
+//! was launched with another list is outdated, so a rolling update replaces it.
 
 use std::collections::BTreeSet;
 
@@ -62,8 +63,8 @@ impl Service {
         self.index_ranges(0).iter()
     }
 
-    /// The members that an instance waits for. One that has run before does not wait for new members, so that it can
-    /// restart while a scale-up lacks capacity.
+    /// The members that an instance waits for. An instance that has run before does not wait for new members, so that
+    /// it can restart while a scale-up lacks capacity.
     pub fn awaited_members(&self, volume_set: Option<&VolumeSet>) -> &[u32] {
         let is_new = volume_set.is_none_or(|volume_set| volume_set.placed_at_ms.is_some());
         match is_new && !self.dependencies.unplaced.is_empty() {
@@ -166,7 +167,7 @@ impl Service {
         is_added.then_some(last.0)
     }
 
-    /// Resumes an update that paused while a new member could not be placed. One with a new version stays paused.
+    /// Resumes an update that paused while a new member could not be placed. An update to a new version stays paused.
     fn resume_rollout(&mut self, now: Millis) {
         let mut versions = self.slots.values().filter_map(|slot| slot.version());
         let is_paused = matches!(self.rollout.state, RolloutState::Failed { .. });

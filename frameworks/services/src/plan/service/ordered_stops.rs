@@ -1,13 +1,14 @@
-//! Ordered stops: the one rule for every voluntary stop of a member.
+//! Ordered stops: the one rule for every voluntary stop of a *member*, an instance of a service with `members`.
 //!
 //! An update, a restart, a replacement, a scale-down, a drain and maintenance only give a member a [`StopCause`]. The
-//! member stops when no other member is stopping, all others are ready, and the gate has passed in it.
+//! member stops when no other member is stopping, all others are ready, and its *gate* has passed. The gate is the
+//! user's command `members.gate`, which runs in the member's container.
 //!
 //! The exception is a *broken* member, which has not been ready for [`BROKEN_AFTER`]. It needs neither the gate nor
 //! ready peers, or a service without a quorum could never be repaired. The period starts again after each stop,
 //! because members often lose readiness while they elect a new leader.
 //!
-//! The member that a scale-up by one has added may be unable to join until its peers know it. Once it has run for
+//! After a scale-up by one, the new member may be unable to join until its peers know its address. Once it has run for
 //! [`BROKEN_AFTER`] without ever being ready, it no longer blocks the restarts that give them the new member list.
 //!
 //! A service without `members` has only the causes that users request, and its instances stop at once.

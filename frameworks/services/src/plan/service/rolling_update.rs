@@ -104,7 +104,7 @@ impl Service {
     }
 
     /// Returns true if another instance may get the new version. Until a canary has passed, only the canary instances
-    /// may.
+    /// may get it.
     pub(super) fn canary_allows_more(&self) -> bool {
         self.rollout.pending_canary().is_none_or(|canary| {
             let others = self.outdated() as usize + self.exempt_from_update();

@@ -1,7 +1,7 @@
 //! The driver of an [`AsyncOperator`] and the stateless operators after it.
 //!
 //! Each input batch keeps its *capabilities*, timely's right to emit at a timestamp, until all its rows are complete.
-//! Its results therefore have its epoch and watermark, and no watermark or snapshot overtakes them.
+//! So the results have the timestamp of their input batch, and no watermark or snapshot overtakes them.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -128,7 +128,10 @@ impl AsyncStage {
                 _ => chain_output.emit_to(port, batch),
             }
         }
-        let (capabilities, incomplete) = self.pending.pop_front().expect("completed rows were accepted");
+        let (capabilities, incomplete) = self
+            .pending
+            .pop_front()
+            .expect("an asynchronous operator completes only rows of a pending batch");
         for (port, batch) in chain_output.drain() {
             match port {
                 0 => self

@@ -131,8 +131,8 @@ pub(super) fn build(
     })
 }
 
-/// Adds a vertex whose side outputs are unused. If its rows come from several workers and its operator has a combiner,
-/// that is inserted before the exchange.
+/// Adds a vertex whose side outputs are unused. If its rows come from several workers and its operator has a combiner
+/// (a local pre-aggregation), the combiner is inserted before the exchange.
 fn add_combined<'scope>(
     scope: Scope<'scope, Time>,
     mut vertex: Vertex,

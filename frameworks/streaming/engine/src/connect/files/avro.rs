@@ -251,7 +251,7 @@ impl BlockReader {
         let data = parser.take(size + SYNC_BYTES)?.strip_suffix(&self.sync);
         let data = data.ok_or_else(|| invalid("it does not end with the sync marker"))?;
         let bytes = self.codec.decompress(data);
-        let bytes = bytes.ok_or_else(|| invalid("it does not decompress, or to more than 64 MiB"))?;
+        let bytes = bytes.ok_or_else(|| invalid("its compressed data is corrupt or expands to over 64 MiB"))?;
         let (mut bounds, mut end) = (vec![0], 0);
         for _ in 0..count {
             end += self.schema.datum_len(&bytes[end..])?;

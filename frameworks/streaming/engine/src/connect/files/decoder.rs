@@ -44,7 +44,7 @@ impl FileDecoder {
         Ok(())
     }
 
-    /// Opens a file at its stored position. Unless the file is bounded, it is followed if its format allows that.
+    /// Opens a file at its stored position. An unbounded source tails the file if its format allows that.
     pub(super) fn open(&self, file: SourceFile, position: Option<&[u8]>) -> Result<Box<dyn Split>, ConnectError> {
         Ok(match self {
             FileDecoder::Lines(decoding) => Box::new(FileLines::open(file, decoding, position)?),

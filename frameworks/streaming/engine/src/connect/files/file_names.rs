@@ -42,7 +42,7 @@ impl FileNames {
         )
     }
 
-    /// Returns a name from STARTED on, if it is that of a file of this job and sink.
+    /// Strips `JOB.SINK.` from a file name. Returns `None` for a file of another job or sink.
     pub(super) fn strip_own_prefix<'a>(&self, name: &'a str) -> Option<&'a str> {
         let rest = name.strip_prefix(&self.prefix)?;
         // The uid follows STARTED.INDEX.NUMBER. For a job without a uid, that field is the extension.

@@ -1,5 +1,6 @@
 //! The reader of one file of binary records. A [`Framing`] finds the records in the file's *frames*: the blocks of an
-//! Avro container, or length-delimited Protobuf messages. An unbounded source follows the file frame by frame.
+//! Avro container, or length-delimited Protobuf messages. An unbounded source follows (tails) a growing file frame by
+//! frame.
 
 use std::time::Instant;
 use std::{fmt, io};

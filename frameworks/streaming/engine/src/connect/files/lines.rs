@@ -168,9 +168,9 @@ pub(super) struct FileLines {
     ended: bool,
     /// The time since which the file has not grown.
     idle_since: Option<Instant>,
-    /// The fingerprint at the last read or open. Only used for followed files.
+    /// The fingerprint at the last read or open. Only used for tailed files.
     fingerprint: Option<Fingerprint>,
-    /// True if the file was truncated, and `input` is its copy.
+    /// True if log rotation has copied and truncated the file, and `input` is the copy.
     is_reading_copy: bool,
     /// True if the file may have been truncated and rewritten since the last check.
     needs_truncation_check: bool,
@@ -283,7 +283,7 @@ impl FileLines {
         self.input.as_ref().is_some_and(|input| self.is_truncated(input))
     }
 
-    /// Records the fingerprint of a followed file at `offset`.
+    /// Records the fingerprint of a tailed file at `offset`.
     fn update_fingerprint(&mut self, offset: u64) {
         if let Some(file) = self.plain()
             && !self.source_file.bounded

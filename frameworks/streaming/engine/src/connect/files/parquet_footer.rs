@@ -136,8 +136,8 @@ fn annotate_leaf(field: &FieldRef, leaf: &ColumnDescPtr) -> FieldRef {
 /// Repairs a footer in Thrift's compact protocol by hiding one field.
 ///
 /// Some writers put a list into field 15 of `ColumnMetaData`, which later became the number `bloom_filter_length`.
-/// Thrift's own readers skip a field of the wrong type; the `parquet` crate does so only for an unknown id, which the
-/// walk gives it.
+/// Thrift's own readers skip a field of the wrong type; the `parquet` crate skips only a field with an unknown id. So
+/// the repair changes the field's id to an unknown one.
 struct FooterRepair<'a> {
     bytes: &'a mut [u8],
     offset: usize,

@@ -142,7 +142,7 @@ impl FileSink {
     fn append(&mut self, partition: &Path, batch: &RecordBatch) -> Result<u64, ConnectError> {
         let Some(staged) = self.open_files.get_mut(partition) else {
             return Err(ConnectError::permanent_msg(
-                "internal error: a partition has no open file",
+                "internal error: a partition of the file sink has no open file",
             ));
         };
         let previous_length = staged.bytes();
@@ -251,7 +251,8 @@ impl Sink for FileSink {
         let mut directories = BTreeSet::new();
         for entry in &entries {
             if attempt != self.attempt {
-                // The file's final length is that in the newest handle, which is known only after all were passed in.
+                // The newest handle has the file's final length, so `sweep` publishes the file after all handles are
+                // in.
                 let restored = self.restored.entry(entry.staging_path.clone());
                 restored
                     .and_modify(|restored| restored.merge(entry))

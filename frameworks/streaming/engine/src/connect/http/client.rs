@@ -32,7 +32,7 @@ pub(super) fn parse_url(text: &str) -> Result<Uri, OptionError> {
     Ok(url)
 }
 
-/// Formats a URL for messages. The path and the query are omitted, because those of webhooks contain credentials.
+/// Formats a URL for messages. The path and the query are omitted, because in webhook URLs they contain credentials.
 pub(super) fn origin(url: &Uri) -> String {
     format!("{}://{}", url.scheme_str().unwrap_or_default(), authority(url))
 }
@@ -133,7 +133,7 @@ struct Session {
     headers: HeaderMap,
 }
 
-/// The responses that a caller handles itself.
+/// The responses that `HttpClient::send` returns as successes, and their size limit.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Accept {
     /// The statuses, besides 2xx, that are not failures.

@@ -78,7 +78,7 @@ impl SinkFactory for SinkConfig {
     }
 }
 
-/// Stored jobs may have a user name and password in their URL. These have never authenticated a request.
+/// Removes the user name and password from a URL. Stored jobs may have them, but they were never sent to the server.
 fn without_user_info(url: String) -> String {
     let parsed: Option<Uri> = url.parse().ok();
     match parsed.and_then(|parsed| Some(parsed.authority()?.as_str().rsplit_once('@')?.0.to_owned())) {

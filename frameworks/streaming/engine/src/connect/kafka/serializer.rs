@@ -59,7 +59,9 @@ impl SerializerConfig {
         let has_binary_value = value.binary_format().is_some();
         let expected = match subjects {
             None if has_binary_key => "the URL of a schema registry, because of key_format",
-            None if has_binary_value && !value.has_schema_file() => "the URL of a schema registry; or schema",
+            None if has_binary_value && !value.has_schema_file() => {
+                "the URL of a schema registry, unless schema is set"
+            }
             Some(_) if !has_binary_key && !has_binary_value => "no value, unless the format is avro or protobuf",
             _ => return Ok(SerializerConfig { key, value, subjects }),
         };

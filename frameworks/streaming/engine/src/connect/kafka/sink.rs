@@ -100,7 +100,7 @@ struct KafkaSink {
     /// The same for each prepared transaction, oldest first.
     prepared_since: VecDeque<(PreparedTransaction, Instant)>,
     serializer: Serializer,
-    /// The transactions committed for earlier attempts; `None` after the sweep.
+    /// The transactions of earlier runs of the job that were committed during the restore; `None` after the restore.
     restored: Option<Vec<PreparedTransaction>>,
 }
 
@@ -161,8 +161,9 @@ impl Sink for KafkaSink {
         self.timeout.is_some()
     }
 
-    /// A snapshot must never be committed with a transaction that Kafka has aborted. The last tenth of the timeout is
-    /// reserved for the next attempt, in case the snapshot has just been committed.
+    /// A snapshot must never be committed with a transaction that Kafka has aborted. So this fails at nine tenths of
+    /// the timeout. If the snapshot has just been committed, the restarted job has the last tenth to commit the
+    /// transaction.
     fn check_expiry(&mut self) -> Result<(), ConnectError> {
         let oldest = self.prepared_since.front().map(|(_, since)| *since).or(self.open_since);
         match oldest.zip(self.timeout) {

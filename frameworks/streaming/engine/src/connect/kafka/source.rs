@@ -58,7 +58,10 @@ impl SourceConfig {
             None => (Decoding::parse(&values, options)?, None),
         };
         if decoding.binary_format().is_some() && !decoding.has_schema_file() && registry.is_none() {
-            return Err(OptionError::new("registry", "the URL of a schema registry; or schema"));
+            return Err(OptionError::new(
+                "registry",
+                "the URL of a schema registry, unless schema is set",
+            ));
         }
         Ok(SourceConfig {
             settings,

@@ -1,4 +1,5 @@
-//! One version of an S3 object: its name as a split, and random access to it by range requests.
+//! One version of an S3 object: its name as a *split* (a unit of a source's input), and random access to its bytes by
+//! range requests.
 
 use std::collections::VecDeque;
 use std::io;
@@ -96,7 +97,8 @@ impl ObjectReader {
         })
     }
 
-    /// Fetches a range that contains `offset`, and evicts others until it fits. It replaces the range that it continues.
+    /// Fetches a range that contains `offset`, and evicts cached ranges until the new one fits. A cached range that
+    /// ends at `offset` is always evicted.
     fn load(&self, cache: &mut VecDeque<(u64, Bytes)>, offset: u64) -> io::Result<(u64, Bytes)> {
         let fair_share = CACHE_BYTES_MAX / cache.len().max(1) as u64;
         let previous = cache

@@ -1,8 +1,9 @@
 //! The exactly-once S3 sink. Each object is built in memory, [staged](super::staging) when it is full or its epoch ends,
 //! and published when the epoch's snapshot is committed.
 //!
-//! An object's name has the attempt after its STARTED field. So the sweep after a restart can tell the abandoned
-//! objects of earlier attempts from those that other workers are staging now.
+//! An *epoch* is the interval between two snapshots, and an *attempt* is one run of the job's workers. An object's name
+//! includes the attempt number. So the cleanup after a restart (the *sweep*) can distinguish the abandoned objects of
+//! earlier attempts from the objects that other workers are staging now.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
@@ -34,8 +35,8 @@ const UPLOAD_BYTES_MAX: u64 = 64 << 20;
 /// The memory that an object is assumed to take besides its data. It bounds the number of small objects.
 const OVERHEAD_BYTES: u64 = 16 << 10;
 const CONCURRENT_REQUESTS_MAX: usize = 8;
-/// The timeout for the first call of a recovery step, while the store has not failed. The cleanup of a cancelled job
-/// makes only that one call.
+/// How long the first call of `commit` or `sweep` after a restart blocks, unless a request fails. The cleanup of a
+/// cancelled job makes only that one call.
 const RECOVERY_WAIT: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]

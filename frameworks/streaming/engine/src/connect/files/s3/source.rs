@@ -1,5 +1,5 @@
-//! The S3 source. Each object that matches the `path` is a split, and is read once from start to end. Every worker
-//! lists the objects itself, and reads only the splits that are assigned to it.
+//! The S3 source. Each object that matches the `path` is a *split*: a unit of input, which one worker reads once from
+//! start to end. Every worker lists the objects itself, and reads only the splits that are assigned to it.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

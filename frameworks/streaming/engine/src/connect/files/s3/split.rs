@@ -1,5 +1,6 @@
-//! The reader of one S3 object. A thread runs the same blocking reader as for a local file, and queues each result with
-//! the position after it. The split's position is that of the last result that the worker took from the queue.
+//! The reader of one S3 object, which is one *split* (unit of input) of the source. A thread runs the same blocking
+//! reader as for a local file, and queues each result with the read position after that result. The split's position is
+//! that of the last result that the worker took from the queue.
 
 use std::sync::Arc;
 use std::sync::mpsc::{self, TryRecvError};

@@ -1,8 +1,8 @@
-//! The two-phase commit of objects. An object is staged under a key outside the sink's prefix. Its commit copies it
-//! within the store, which is atomic and idempotent, and then deletes the staged object.
+//! The two-phase commit of objects. An object is staged under a key outside the sink's prefix. The commit copies the
+//! object to its final key, which is atomic and idempotent, and then deletes the staged object.
 //!
 //! Incomplete multipart uploads would need no copy, but are not safe: MinIO destroys an upload if the client
-//! disconnects while it is completed.
+//! disconnects during the request that completes it.
 
 use bytes::Bytes;
 use object_store::Error::NotFound;
@@ -22,7 +22,7 @@ pub(super) struct StagedObject {
     pub(super) final_key: Path,
 }
 
-/// The objects that one worker staged in one epoch.
+/// The objects that one worker staged between two snapshots. The later snapshot stores this handle.
 #[derive(Debug)]
 pub(super) struct CommitHandle {
     pub(super) attempt: u64,

@@ -57,8 +57,8 @@ struct ErrorResponse {
     message: String,
 }
 
-/// Describes an error with its root cause. Of a response, only the code and the message are kept: its other elements
-/// can quote the request, including a session token.
+/// Describes an error with its root cause. Only the code and the message of an XML error response are kept, because its
+/// other elements can quote the request, including a session token.
 fn describe(error: &object_store::Error) -> String {
     let text = error.to_string();
     if let Some(start) = text.find("<?xml").or_else(|| text.find("<Error")) {

@@ -1,6 +1,7 @@
-//! Schema registries with Confluent's REST API: the options, the lookups of a source, and the registration of a sink.
+//! Schema registries with Confluent's REST API: the options, a source's schema lookups, and the registration of a
+//! sink's schema.
 //!
-//! Each request runs on a background thread, and is retried until it succeeds. The worker polls it.
+//! Each request runs on a background thread, and is retried until it succeeds. The worker polls for the result.
 
 mod client;
 
@@ -20,7 +21,7 @@ use crate::connect::tls::Tls;
 use crate::connect::{ConnectError, OptionError, Options};
 use crate::format::{SchemaDefinition, WriterSchema};
 
-/// The delay after which a pending request is reported.
+/// The time after which an unanswered request is reported as a retriable error.
 const PENDING_MAX: Duration = Duration::from_secs(3);
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(5);
@@ -136,7 +137,8 @@ impl<T: Clone + Send + 'static> Request<T> {
     }
 }
 
-/// The schemas of a source by their ids. The partitions of a worker share it, and each waits for one id at a time.
+/// The schemas of a source by their ids. All partitions of a worker share this cache, and each partition waits for one
+/// id at a time.
 #[derive(Debug)]
 pub(crate) struct SchemaLookups {
     registry: Registry,

@@ -2,7 +2,7 @@
 //!
 //! An update omits the large (TOASTed) values that it did not change. Each is replaced by the first of these:
 //! 1. Its value in the old tuple, with `REPLICA IDENTITY FULL`.
-//! 2. The placeholder, for which the engine substitutes the value in the key's previous row.
+//! 2. A fixed placeholder value, which the engine later replaces by the value in the key's previous row.
 //! 3. Its value in the table, if the type has no placeholder or the engine has no previous row. That value may be newer
 //!    than the update. It then stems from a later change, which is still to come, so the row ends up right.
 
@@ -44,7 +44,7 @@ pub(super) struct Change<'a> {
 }
 
 impl Layout {
-    /// Fails with the reason if the tuples do not fit the table that was loaded.
+    /// Fails with the reason if the stream's columns no longer match the table's definition.
     pub(super) fn new(table: &SourceTable, columns: &[RelationColumn<'_>]) -> Result<Layout, String> {
         let position = |(index, name): (usize, &String)| {
             let found = columns.iter().position(|column| column.name == name.as_bytes());

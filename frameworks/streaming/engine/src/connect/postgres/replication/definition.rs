@@ -25,8 +25,8 @@ pub(super) struct Attribute {
     pub(super) number: i16,
     pub(super) type_oid: u32,
     pub(super) modifier: i32,
-    /// The transaction that last altered the column. `None` while the column has a default for rows that are older than
-    /// itself, because any rewrite then updates its catalog row.
+    /// The transaction that last altered the column. `None` while older rows take the column's value from its default
+    /// (`atthasmissing`), because any table rewrite then updates the column's catalog row.
     pub(super) xmin: Option<u32>,
 }
 

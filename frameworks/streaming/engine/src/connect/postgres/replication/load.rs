@@ -27,7 +27,7 @@ impl Session<'_> {
         if is_started {
             Slot::check(&self.client, &replication.slot, self.position.lsn).await?;
         } else {
-            // A restart without a position would refuse the slot as that of another job.
+            // Wait for a job snapshot first. Without one, a restarted job would take the slot for another job's.
             self.flush(Status::Behind).await;
             let committed = self.control.wait_for(|control| control.committed.is_some()).await;
             committed.map_err(|error| ConnectError::retriable("the job is stopping", error))?;
@@ -64,7 +64,7 @@ impl Session<'_> {
             true => Ok(lsn),
             false => Err(ConnectError::retriable(
                 self.config.read_failure(),
-                "it was just rewritten",
+                "the table was rewritten while its initial load was starting",
             )),
         }
     }

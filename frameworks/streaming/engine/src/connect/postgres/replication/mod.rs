@@ -1,14 +1,15 @@
 //! The PostgreSQL source: an initial load of a table, and then its changes by logical replication.
 //!
-//! The source has one split. A background task reads the database, and passes chunks of rows with their
-//! [position](position::Position) through a bounded channel.
+//! The source has one split (unit of input), so one worker reads it. A background task reads the database, and passes
+//! chunks of rows with their [position](position::Position) through a bounded channel. A *job snapshot* is the stored
+//! state of the job, and a *database snapshot* is PostgreSQL's consistent view of the table.
 //!
-//! 1. A new job checks that its slot does not exist, and creates it only after a snapshot has recorded that check. So
+//! 1. A new job checks that its replication slot does not exist, and creates it after a job snapshot records that. So
 //!    a job never takes over the slot of another job, and always recognizes its own.
 //! 2. It loads the table in key order, in the database snapshot that the slot exports.
 //! 3. An interrupted load gets a new database snapshot from a temporary slot. It first applies the changes up to that
 //!    snapshot, and then continues after the last key. No row ever returns to an earlier version.
-//! 4. It follows the slot, and confirms only the LSNs of committed snapshots.
+//! 4. It follows the slot, and confirms only the WAL positions (LSNs) of committed job snapshots.
 
 mod changes;
 mod config;

@@ -12,7 +12,7 @@ const CHUNKS_MAX: usize = 4;
 
 #[derive(Debug)]
 pub(super) enum Event {
-    /// Rows, if any, and the position after them. It also ends a failure.
+    /// Rows, if any, and the position after them. A chunk also clears a reported failure.
     Chunk {
         rows: ReadResult,
         position: Vec<u8>,

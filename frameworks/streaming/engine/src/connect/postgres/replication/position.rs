@@ -1,7 +1,8 @@
-//! The read position that snapshots store, as JSON with a version.
+//! The read position of the PostgreSQL source, which job snapshots store as JSON with a format version.
 //!
-//! The position guarantees: the row of every loaded key is the table's row at `lsn`, plus the first `changes` changes
-//! of the transaction that commits there. Any other key has either that row too, or no row yet.
+//! A position names a state of the table: its rows at `lsn`, plus the first `changes` changes of the transaction that
+//! commits there. For each key that the initial load has passed, the job has the row of that state. For any other key,
+//! the job has either the row of that state or no row yet.
 
 use std::fmt;
 
@@ -74,7 +75,7 @@ impl Position {
     }
 
     pub(super) fn to_bytes(&self) -> Vec<u8> {
-        serde_json::to_vec(self).expect("all keys are strings")
+        serde_json::to_vec(self).expect("a PostgreSQL read position has only string keys")
     }
 
     pub(super) fn from_bytes(bytes: &[u8]) -> Result<Position, ConnectError> {

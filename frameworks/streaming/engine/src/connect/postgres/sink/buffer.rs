@@ -1,4 +1,5 @@
-//! The rows of the current epoch, encoded for binary COPY. Only the last change of each key is kept.
+//! The PostgreSQL sink's rows since the last snapshot (the current *epoch*), encoded for binary COPY. Only the last
+//! change of each key is kept.
 
 use std::ops::Range;
 

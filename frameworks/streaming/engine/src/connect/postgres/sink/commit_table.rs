@@ -1,12 +1,13 @@
-//! The commit table, which makes commits idempotent and fences old attempts.
+//! The commit table of the PostgreSQL sink, which makes commits idempotent and fences old *attempts* (runs of the job's
+//! workers). A *writer* is one worker's instance of the sink, and a *handle* holds its rows between two snapshots.
 //!
 //! Each writer has a row with the sequence number of its last committed handle. The row changes in the same transaction
 //! as the data, so a handle is applied once, no matter who commits it. Writers have random ids, so a job that is run
 //! again without state never mistakes an earlier run's commits for its own.
 //!
-//! The row of the empty writer is the sink's fence, and holds the newest attempt. Commits lock it in shared mode, so a
-//! new attempt waits for the commits in progress, and later ones are refused. Without it, a worker that outlives a
-//! restart from an older savepoint could overwrite newer rows.
+//! The row with an empty writer id is the sink's *fence*, and holds the number of the newest attempt. Commits lock the
+//! fence in shared mode. So a new attempt waits for the commits in progress, and later commits of old attempts are
+//! refused. Without the fence, a worker that outlives a restart from an older savepoint could overwrite newer rows.
 
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Row};

@@ -1,4 +1,4 @@
-//! The commit handle, which holds the rows of an epoch. It is stored in snapshots.
+//! The commit handle of the PostgreSQL sink: the rows between two snapshots, which are stored in the later snapshot.
 //!
 //! A handle is the version byte 1 and three length-prefixed parts: a [`Header`] as JSON, the deleted keys and the
 //! written rows. Keys and rows are tuples of binary COPY. A handle names its own table and columns, so it can be

@@ -1,7 +1,8 @@
 //! The PostgreSQL sink: appends, upserts and deletes, exactly once.
 //!
-//! The rows of an epoch are staged in its commit handle, and so in the snapshot. When the snapshot is committed, one
-//! transaction applies them and records that in the commit table. This needs no prepared transactions, which PostgreSQL
+//! An *epoch* is the interval between two snapshots. Its rows are staged in a *commit handle*, which the snapshot
+//! stores. When the snapshot is committed, one transaction applies the rows. The same transaction records the handle in
+//! the *commit table*, so that no handle is applied twice. This needs no prepared transactions, which PostgreSQL
 //! disables by default, and holds no locks between commits.
 
 mod buffer;
@@ -153,7 +154,7 @@ struct PostgresSink {
     /// The writer id in this instance's handles, and the sequence number of the last one.
     id: String,
     sequence: i64,
-    /// The sequence number and the size of each of its uncommitted handles.
+    /// The sequence number and the size of each uncommitted handle of this instance.
     uncommitted: VecDeque<(i64, usize)>,
     requests: mpsc::UnboundedSender<(Request, Reply)>,
     running: Option<Running>,

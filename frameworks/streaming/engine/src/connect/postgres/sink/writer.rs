@@ -15,8 +15,9 @@ use super::handle::{Handle, Target};
 use super::statements::{Staging, Statements};
 use crate::connect::{ConnectError, SinkContext};
 
-/// Starts a transaction. The server ends it if the worker hangs or its host vanishes, because its locks would block the
-/// next attempt. An asynchronous commit could be lost in a crash after the handle has left the snapshots.
+/// Starts a transaction. The server aborts it if the worker hangs or its host vanishes, because its locks would block
+/// the restarted job. The commit is synchronous: otherwise a server crash could lose rows that no snapshot has any
+/// more.
 const BEGIN: &str = "
     BEGIN ISOLATION LEVEL READ COMMITTED;
     SET LOCAL timezone = 'UTC';
@@ -35,7 +36,7 @@ const COPY_CHUNK_BYTES: usize = 64 << 10;
 pub(super) enum Request {
     /// Checks that the table can be written, and fences earlier attempts.
     Start(Target),
-    /// Applies a handle, unless it was applied before.
+    /// Applies a commit handle (the rows between two snapshots), unless it was applied before.
     Commit(Vec<u8>),
 }
 

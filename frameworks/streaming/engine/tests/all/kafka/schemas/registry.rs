@@ -170,7 +170,7 @@ fn invalid_options_are_refused_when_the_job_is_planned() {
             .expect_err(&script)
     };
     for (options, expected) in [
-        ("format = 'avro'", "the URL of a schema registry; or schema"),
+        ("format = 'avro'", "the URL of a schema registry, unless schema is set"),
         ("format = 'protobuf'", "the path of a .proto file; or registry"),
         (
             "format = 'avro', registry = 'https://ada:hunter2@r'",
@@ -207,7 +207,7 @@ fn invalid_options_are_refused_when_the_job_is_planned() {
         (
             format!("{kafka}, format = 'protobuf'"),
             "n",
-            "the URL of a schema registry; or schema",
+            "the URL of a schema registry, unless schema is set",
         ),
         (
             format!("{kafka}, key = 'n', key_format = 'avro'"),
