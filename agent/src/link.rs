@@ -175,7 +175,7 @@ async fn receive(
             .map_err(|_| Disconnect::unreachable(format!("received no message from the master for {timeout:?}")))??;
         let message = message.ok_or_else(|| Disconnect::unreachable("the master closed the stream"))?;
         match message.body {
-            // Apply the policy before the next message, which may launch a task that needs its protection.
+            // Apply the policy before the next message, which may launch a task that the policy must protect.
             Some(master_message::Body::Access(policy)) => {
                 identity.access().update(policy).await;
                 continue;

@@ -176,7 +176,7 @@ pub struct ContainerSpec {
     pub hostname: Option<String>,
     /// The network that it joins; `None` for the host network.
     pub network: Option<JoinedNetwork>,
-    /// The file that replaces the `resolv.conf` of its network or of the host. It has that name, too.
+    /// A file named `resolv.conf` that replaces the one of the container's network or of the host.
     pub resolv_conf: Option<PathBuf>,
     /// The image to use as its root file system.
     pub image: Option<ImageRoot>,
@@ -265,7 +265,7 @@ impl ContainerSpec {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinedNetwork {
     pub namespace: PathBuf,
-    /// Files to mount over their namesakes in `/etc`.
+    /// Files to mount over those of the same name in `/etc`.
     pub files: Vec<PathBuf>,
 }
 
@@ -363,9 +363,10 @@ pub struct Policy {
     pub host_volumes: Vec<PathBuf>,
     /// The host directory whose subdirectories are the Docker volumes.
     pub docker_volumes: Option<PathBuf>,
-    /// The parent of all sandboxes, if a container sees only its own sandbox or its pod's there.
+    /// The parent of all sandboxes, if sandboxes are hidden. In that directory, a container sees only its own sandbox
+    /// or its pod's.
     pub hidden_sandboxes: Option<PathBuf>,
-    /// The devices that the operator has named by their nodes.
+    /// The devices that the operator has listed by their device nodes.
     pub devices: Vec<DeviceUnit>,
     pub discovery: Discovery,
     /// The I/O rate limits of each container.
@@ -503,13 +504,13 @@ pub struct Exit {
     /// Output that could not be stored, if any.
     pub output_lost_bytes: Option<u64>,
     pub refused_binds: Option<RefusedBinds>,
-    /// True if the supervisor died before it reported the exit, which killed the container. `code` and `signal` are
-    /// then unset.
+    /// True if the container's shim died before it reported the exit. Its death killed the container. `code` and
+    /// `signal` are then unset.
     pub lost: bool,
 }
 
 impl Exit {
-    /// Returns the exit of a container whose supervisor died.
+    /// Returns the exit of a container whose shim died.
     pub(crate) fn lost() -> Self {
         Self {
             lost: true,

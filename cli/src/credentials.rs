@@ -213,7 +213,7 @@ impl Contexts {
             .all
             .iter_mut()
             .find(|context| context.name == name && name != LOCAL);
-        found.ok_or_else(|| Failure::usage(format!("the context `{LOCAL}` is built in")))
+        found.ok_or_else(|| Failure::usage(format!("the context `{LOCAL}` is built in and cannot be changed")))
     }
 
     pub(crate) fn select(&mut self, name: &str) -> Result<(), Failure> {

@@ -4,7 +4,7 @@
 //! only one file. The cargo features `services`, `jobs`, `streaming` and `demo` add the parts beyond the resource manager.
 //! On macOS and Windows it is only the client.
 
-// The build for Linux finds the code that no platform uses.
+// Much code is unused on other platforms, so only the Linux build reports dead code.
 #![cfg_attr(not(target_os = "linux"), allow(dead_code))]
 
 /// Shadows the standard macro, so that no message passes untrusted control characters to a terminal.

@@ -49,8 +49,8 @@ pub(crate) enum Program {
     ExamplePrimes(proffer_examples::primes::Args),
 }
 
-/// The daemons that run on every machine. They are parsed without building the other commands, whose memory they would
-/// keep.
+/// The daemons that run on every machine. Their arguments are parsed without building clap's whole command tree, which
+/// would stay in memory.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Daemon {
     /// Run a master.

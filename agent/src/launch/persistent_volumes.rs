@@ -4,8 +4,8 @@
 //! can therefore never get the data of an earlier one, even after state was lost. Volume directories that are not in
 //! the agent's journal are logged at startup and left alone.
 //!
-//! A volume stays mounted from the launch of a container that uses it until that container exits. Growth that is not
-//! possible meanwhile is *pending*: the volume keeps its size, and the next launch tries again.
+//! A volume stays mounted from the launch of a container that uses it until that container exits. If it cannot grow
+//! while it is mounted, the growth is *pending*: the volume keeps its size, and the next launch tries again.
 
 use std::collections::{BTreeSet, HashMap};
 use std::fs::File;
@@ -171,7 +171,7 @@ impl PersistentVolumes {
         })
     }
 
-    /// Creates and resizes the volumes of a layout.
+    /// Creates and resizes the `desired` volumes. Returns the failures.
     pub(crate) fn create_all(&self, layout: &Layout, desired: &Volumes) -> Vec<VolumeFailure> {
         let created = desired.volumes.iter().filter_map(|volume| {
             let message = match volume_path(layout, volume) {
@@ -197,7 +197,7 @@ impl PersistentVolumes {
         created.collect()
     }
 
-    /// Removes the destroyed volumes of a layout, and returns those that are gone.
+    /// Removes the data of the volumes in `desired.destroyed`, and returns the volumes that are gone.
     pub(crate) fn remove_all(
         &self,
         layout: &Layout,
@@ -226,7 +226,7 @@ impl PersistentVolumes {
 /// Returns true if the error has left the volume intact, with its previous size.
 fn is_growth_pending(disk: &Disk, path: &Path, error: &io::Error) -> bool {
     let is_refusal = matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::ResourceBusy);
-    // An image reports its usage only while it is mounted.
+    // A disk image reports its usage only while it is mounted.
     is_refusal && matches!(disk.used(path), Ok(Some(_)))
 }
 
@@ -248,8 +248,8 @@ fn volume_path(layout: &Layout, volume: &Volume) -> Result<PathBuf, String> {
     path.map_err(|error| with_causes(&error))
 }
 
-/// Sets the owner and mode of a new volume, or of one that the task could not use otherwise. A task's own changes are kept, and
-/// nothing is written then: the disk may be full.
+/// Sets the owner and mode of a new volume, or of one that the task could not use otherwise. Otherwise it keeps the
+/// task's own changes and writes nothing, because the disk may be full.
 ///
 /// The IDs on disk are those that the program sees, so a service can switch between running with and without an image.
 fn set_owner(path: &Path, target: &Path, spec: &ContainerSpec) -> io::Result<()> {
@@ -280,8 +280,8 @@ fn set_owner(path: &Path, target: &Path, spec: &ContainerSpec) -> io::Result<()>
     Ok(())
 }
 
-/// Returns the owner and mode of a new volume: those of the image's directory that it covers. A task that cannot chown
-/// becomes the owner.
+/// Returns the owner and mode of a new volume: those of the container image's directory at the mount point. If the task
+/// cannot chown, its user becomes the owner.
 fn initial_access(target: &Path, spec: &ContainerSpec) -> io::Result<((u32, u32), u32)> {
     let Some(image) = &spec.image else {
         return Ok((spec.owner_in_container(), MODE));
@@ -299,7 +299,8 @@ fn initial_access(target: &Path, spec: &ContainerSpec) -> io::Result<((u32, u32)
     })
 }
 
-/// Keeps the host's users out of a volume, whatever mode an image gives it. Returns whether the parent was closed already.
+/// Makes the volume's parent directory root-only, which keeps the host's users out whatever mode the volume has.
+/// Returns true if the parent was root-only already.
 fn close_parent(volume: &Path) -> io::Result<bool> {
     let parent = volume.parent().ok_or(io::ErrorKind::NotFound)?;
     let was_closed = std::fs::metadata(parent)?.mode() & 0o777 == ROOT_ONLY;

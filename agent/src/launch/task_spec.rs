@@ -103,7 +103,7 @@ pub(crate) fn allocation_role<'a>(resources: impl IntoIterator<Item = &'a v1::Re
     resources.find_map(|resource| resource.allocation_info.as_ref()?.role.as_deref())
 }
 
-/// Sums the resources of an executor and its tasks. If any of them has no limit on a resource, neither has the sum.
+/// Sums the resources of an executor and its tasks. The sum is unlimited in a resource if any of them is.
 pub(crate) fn sum(shares: &[ResourceShare], pids_max: u64, devices: &[String]) -> Result<Resources, String> {
     let mut sum = Resources::default();
     let mut limits = (Some(0), Some(0));
@@ -210,7 +210,7 @@ pub(crate) fn executor_disk_bytes(shares: &[ResourceShare]) -> Result<Option<u64
     Ok(total.map(|bytes| bytes.max(EXECUTOR_DISK_BYTES_MIN)))
 }
 
-/// Devices cannot be divided.
+/// Converts an amount of devices to a count. Rejects a fraction, because devices cannot be divided.
 fn device_count(name: &str, value: f64) -> Result<u64, String> {
     match in_range(name, value)? {
         value if value.fract() == 0.0 => Ok(value as u64),

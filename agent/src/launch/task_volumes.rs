@@ -84,7 +84,7 @@ pub(crate) fn target(path: &str) -> Result<PathBuf, LaunchFailure> {
         return reject("must name a file or directory");
     }
     if PROTECTED_DIRS.iter().any(|covered| parsed.starts_with(covered)) {
-        return reject("is in /proc, /sys or /dev, which cannot be covered");
+        return reject("is in /proc, /sys or /dev, where no volume may be mounted");
     }
     Ok(normalized)
 }

@@ -19,7 +19,7 @@ use crate::launch::launcher::{Launcher, SpecRequest};
 use crate::launch::task_environment;
 use crate::spec::Exit;
 
-/// The size limit of a command's output. Its end is kept.
+/// The size limit of a command's output. Only the last bytes are kept.
 const OUTPUT_BYTES_MAX: usize = 2048;
 
 /// Runs a command in the background and reports the result to the driver.

@@ -157,7 +157,7 @@ pub(crate) async fn watch_disks(launcher: Arc<Launcher>, events: mpsc::Sender<Ev
             tracing::info!(container_id = %container, used_bytes, "a task exceeded its disk limit");
             let _ = events.send(Event::Input(Input::DiskExceeded(container))).await;
         }
-        // The time may include a pause of the agent or of the disk.
+        // The upper bound matters if the agent was suspended or the disk stalled during the scan.
         interval = (started.elapsed() * SCAN_DUTY_DIVISOR).clamp(INTERVAL, 20 * INTERVAL);
     }
 }

@@ -1,4 +1,4 @@
-//! Polling of the binds that the `ports` isolator has refused to a running container.
+//! Polling for a running container's refused binds: `bind(2)` calls that the `ports` isolator has denied.
 
 use std::convert::Infallible;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The binds that the `ports` isolator has refused.
+//! Refused binds: a container's attempts to bind ports that it does not own, which the `ports` isolator denies.
 
 use std::fmt;
 
@@ -11,8 +11,8 @@ pub struct RefusedBinds {
 }
 
 impl RefusedBinds {
-    /// Returns true if there is a new port, or the attempts have doubled. This bounds the number of reports about a
-    /// program that retries forever.
+    /// Returns true if a new report is due: since `reported`, a port was added or the attempts have doubled. This
+    /// bounds the number of reports about a program that retries forever.
     pub(crate) fn is_news(&self, reported: Option<&Self>) -> bool {
         reported.is_none_or(|reported| self.ports != reported.ports || self.attempts / 2 >= reported.attempts)
     }

@@ -1,7 +1,7 @@
-//! The archive of a directory, for `--upload`.
+//! The `.tar.gz` archive of a directory, for `--upload`.
 //!
-//! It has no times or owners, and only the modes 644 and 755. So the same contents give the same checksum, and
-//! schedulers and agents can reuse their copies.
+//! The archive has no timestamps or owners, and only the modes 644 and 755. So the same contents give the same
+//! checksum, and schedulers and agents can reuse their copies.
 
 use std::fs::{self, File, Metadata};
 use std::io::{self, Read as _, Seek as _};
@@ -39,7 +39,7 @@ impl Archive {
         Self::write(directory, &list(directory).map_err(failed)?).map_err(failed)
     }
 
-    /// A path at which this process can open it.
+    /// Returns a path at which this process can open the archive.
     pub(crate) fn path(&self) -> PathBuf {
         self.temporary.path.clone()
     }

@@ -1,4 +1,4 @@
-//! The check before `proffer maintenance start`, which removes agents at once with their tasks and volumes.
+//! The safety check of `proffer maintenance start`, a command that removes agents at once with their tasks and volumes.
 
 use std::net::SocketAddr;
 
@@ -10,10 +10,11 @@ use proffer_proto::v1::{AgentInfo, MachineId, Task};
 use super::{ClusterArgs, OrFail, all_tasks, is_active, list_first};
 use crate::exit::Failure;
 
-/// Fails if taking the machines down would kill members of a service or lose persistent volumes.
+/// Fails if taking the machines down would lose persistent volumes, or kill members of a service: instances that form
+/// one replicated system and must stop one at a time.
 pub(super) async fn check(cluster: &ClusterArgs, machines: &[MachineId]) -> Result<(), Failure> {
     let mut operator = cluster.operator();
-    // The masters reject the other machines with a better message.
+    // The masters reject unscheduled machines themselves, with a better message.
     let status = operator.get_maintenance_status().await.or_fail(cluster)?;
     let scheduled = status.draining_machines.into_iter().map(|machine| machine.id);
     let scheduled: Vec<MachineId> = scheduled.filter(|machine| machines.contains(machine)).collect();
@@ -33,7 +34,7 @@ pub(super) async fn check(cluster: &ClusterArgs, machines: &[MachineId]) -> Resu
     )))
 }
 
-/// Returns true if a task is running, and a drain leaves it to its scheduler.
+/// Returns true if a task is running, and asks for an ordered drain: its scheduler stops it, not the agent.
 pub(super) fn is_ordered(task: &Task) -> bool {
     let mut labels = task.labels.iter().flat_map(|labels| &labels.labels);
     is_active(task) && labels.any(|label| label.key == ORDERED_DRAIN_LABEL && label.value() == "true")
@@ -55,7 +56,7 @@ fn risks(machines: &[MachineId], listed: &GetAgents, tasks: &[Task]) -> Vec<Stri
             risks.push(format!("{host} has persistent volumes that would be lost: {names}"));
         }
     }
-    // The address of such an agent is not known yet.
+    // A recovered agent has not reregistered yet, so its address is unknown and may match any IP address.
     let by_address = machines.iter().any(|machine| machine.ip.is_some());
     for info in listed
         .recovered_agents

@@ -56,8 +56,9 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &PoolArgs) -> Result<(), Fa
     })
 }
 
-/// Waits for a signal that is meant for the pool. A client shares its process group with the pool, and still needs the
-/// pool while it shuts down. So without a terminal only a second SIGTERM counts.
+/// Waits for a signal that is meant for the pool. The program that started the pool shares its process group, so both
+/// get the same signals. That program still needs the pool during its own shutdown. So without a terminal only a second
+/// SIGTERM counts.
 async fn interrupt(mut signals: Signals) {
     if std::io::stdin().is_terminal() {
         signals.next().await;

@@ -1,7 +1,7 @@
 //! `proffer why`: explains why a framework, role, service or job is not getting resources.
 //!
-//! The masters answer with one `Claim`, an explanation for one framework in one of its roles. Each claim groups the
-//! agents by the reason why their resources are not offered to that framework.
+//! The masters answer with a list of `Claim`s, each an explanation for one framework in one of its roles. Each claim
+//! groups the agents by the reason why their resources are not offered to that framework.
 
 use std::time::Duration;
 

@@ -44,7 +44,7 @@ pub(super) struct SchedulerOptions<'a> {
     pub(super) user: Option<&'a str>,
     /// The address of the DNS server of services, if there is one.
     pub(super) dns: Option<SocketAddrV4>,
-    /// If true, the schedulers share neither files nor their open paths with other users.
+    /// If true, the snapshot store is private, and only this Unix user may use the API routes that need no credential.
     pub(super) is_rootless: bool,
 }
 

@@ -256,7 +256,7 @@ impl LocalCluster {
     }
 
     /// Like [`Self::stop`], but the agents with these addresses stay members of the cluster: they stop after the
-    /// masters, which thus never learn that they leave.
+    /// masters, so the masters never see them leave.
     pub async fn stop_keeping(mut self, members: &[Ipv4Addr]) {
         let is_member = |agent: &AgentOptions| agent.address.is_some_and(|address| members.contains(&address));
         let agents = self.agents.iter_mut().zip(&self.options.agents);

@@ -1,4 +1,4 @@
-//! The causes of failed attempts.
+//! The causes of failed attempts. An attempt is one launch of a batch job's task.
 
 use std::fmt;
 

@@ -1,7 +1,8 @@
-//! The times of a cron expression in a time zone.
+//! The occurrences of a cron expression in a time zone, including daylight saving time.
 //!
-//! An expression without `*` or `/` in its time fields names wall-clock times. Such a time occurs once when the clocks
-//! go back, and at the end of the gap when they go forward. Other expressions are intervals, and follow real time.
+//! An expression without `*` or `/` in its time fields names wall-clock times. If the clocks go back and repeat such a
+//! time, it occurs once. If they go forward and skip it, it occurs at the end of the gap. Other expressions are
+//! intervals, and follow real time.
 
 use std::cmp::Ordering;
 

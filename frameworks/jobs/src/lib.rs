@@ -19,8 +19,8 @@
 //! | `metrics`, `web_ui` | Prometheus metrics, and the summaries for the web UI and `proffer status` |
 //! | `program` | flags and start-up |
 //!
-//! An attempt is stored before it is launched, and its outcome before the update is acknowledged. So the next
-//! scheduler knows every task that may be running.
+//! An attempt is stored before it is launched, and its outcome is stored before the status update is acknowledged. So
+//! after a failover the new scheduler knows every task that may be running.
 
 pub mod cause;
 mod cron;

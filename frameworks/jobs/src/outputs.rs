@@ -1,7 +1,7 @@
-//! The declared outputs of tasks, which stay in their sandboxes.
+//! The outputs of tasks: the files that a step lists in `outputs`. They stay in the tasks' sandboxes.
 //!
-//! The scheduler reads them for the caller, because the masters issue a team's scoped tokens only for the tasks that
-//! they still list.
+//! The scheduler reads them from the agent on behalf of the API client. The client may be unable to read them itself:
+//! it gets a scoped token only for a task that the masters still list.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::request::RequestError;
 
-/// The size of a response with a part of a file. A shorter one is the last.
+/// The size of the chunks in which a file is returned. A shorter chunk is the last.
 pub const CHUNK_BYTES: usize = 4 << 20;
 
 /// The limit on the files and directories of one task. It is below the 10,000 at which an agent truncates a listing.
@@ -125,7 +125,7 @@ impl Sandbox {
                 let part = part.map_err(|error| self.error(error))?;
                 if part.kept_from.is_some() {
                     return Err(RequestError::Conflict(
-                        "log rotation has removed a part of it".to_owned(),
+                        "cannot read the output file: log rotation has removed a part of it".to_owned(),
                     ));
                 }
                 data.extend_from_slice(&part.data);

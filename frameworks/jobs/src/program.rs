@@ -36,7 +36,8 @@ pub struct Args {
 
 struct JobsProgram {
     default_role: String,
-    /// It outlives a term, because a restore of the masters can end one.
+    /// The values that this process has written. The cache outlives a leadership term, because restoring the masters
+    /// from a backup can end the term.
     cache: WriteCache,
     uploads: Arc<Uploads>,
     is_standby: watch::Sender<bool>,

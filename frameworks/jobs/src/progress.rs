@@ -1,4 +1,4 @@
-//! The tasks of one step, and their retries.
+//! The state of the tasks of one step of a batch job, and their retries.
 //!
 //! Every task is in exactly one of five sets: unstarted, active, retrying, succeeded or failed. Only active and retrying
 //! tasks, and those with outputs, have entries of their own.
@@ -22,7 +22,7 @@ const CHUNK_TASKS: u32 = 256;
 // A gang changes its state in one write.
 const _: () = assert!(GANG_MAX <= CHUNK_TASKS);
 
-/// A launch that is dropped this often in a row has a permanent cause.
+/// A task fails after this many dropped launches in a row, because the cause is then probably permanent.
 const DROPS_MAX: u32 = 20;
 
 /// No unstarted task is launched while this many wait for a retry. This bounds the state of a step whose tasks all fail.
@@ -39,7 +39,7 @@ pub(crate) struct Progress {
     retrying: BTreeMap<u32, Retry>,
     #[serde(skip_serializing_if = "Indices::is_empty")]
     pub(crate) succeeded: Indices,
-    /// The suffix and the agent of the attempt that succeeded, if the step has outputs.
+    /// The task id suffix and the agent id of the attempt that succeeded, if the step has outputs.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) sandboxes: BTreeMap<u32, (String, String)>,
     /// Sorted by cause.
@@ -171,7 +171,7 @@ impl Progress {
     pub(crate) fn start(&mut self, now: Millis, suffix: String, agent_id: String) -> u32 {
         let due = self.retrying.iter().find(|(_, retry)| retry.due_ms <= now);
         let next = due.map(|(index, _)| *index).or_else(|| self.unstarted.iter().next());
-        let index = next.expect("the caller has checked `launchable`");
+        let index = next.expect("a step starts a task only if it has a launchable one");
         let used = self.retrying.remove(&index).map(|retry| retry.used).unwrap_or_default();
         self.unstarted.remove(&Indices::one(index));
         self.active.insert(

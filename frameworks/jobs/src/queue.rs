@@ -59,7 +59,9 @@ impl Queue {
     }
 
     fn run_mut(&mut self, key: RunKey) -> &mut Run {
-        self.runs.get_mut(&key).expect("keys refer to runs")
+        self.runs
+            .get_mut(&key)
+            .expect("every run key in the job queue refers to a run")
     }
 
     fn unfinished(&self) -> impl Iterator<Item = (RunKey, &Run)> {
@@ -180,8 +182,8 @@ impl Queue {
         all
     }
 
-    /// Records the outcome of an attempt, unless it is not active. If the attempt has become the example of a failure,
-    /// the caller may add its output.
+    /// Records the outcome of an attempt, unless it is not active. If the attempt was kept as the [`Example`] of its
+    /// failure cause, returns that example, so that the caller can add the task's output.
     pub(crate) fn finish(
         &mut self,
         now: Millis,

@@ -11,7 +11,7 @@ use crate::spec::{Condition, JobSpec};
 use crate::status::{RunState, StepState};
 use crate::task_id::AttemptId;
 
-/// The maximum number of examples of failures in one run.
+/// The maximum number of [`Example`]s, the sample failures that one run keeps.
 const EXAMPLES_MAX: usize = 32;
 
 const MESSAGE_BYTES_MAX: usize = 512;
@@ -38,7 +38,7 @@ pub(crate) struct RunRecord {
     pub(crate) number: u64,
     pub(crate) submitted_by: Option<String>,
     pub(crate) submitted_ms: Millis,
-    /// The time of the schedule that started it.
+    /// The time for which the run was scheduled, if a schedule started it.
     pub(crate) scheduled_ms: Option<Millis>,
     pub(crate) is_cancelled: bool,
     /// The final state and its time. A finished run launches nothing, whatever the state of its tasks.
@@ -46,7 +46,7 @@ pub(crate) struct RunRecord {
     pub(crate) examples: Vec<Example>,
 }
 
-/// The first task of a step that failed with a cause.
+/// A sample failure: the first task of a step that failed with a given cause.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Example {
     pub(crate) step: usize,
@@ -86,7 +86,7 @@ impl Run {
         id.to_string()
     }
 
-    /// The estimate of its stored size that limits apply to.
+    /// The run's estimated stored size in bytes, which counts towards its team's limits.
     pub(crate) fn size(&self) -> u64 {
         self.base_size + self.record.examples.len() as u64 * EXAMPLE_BYTES
     }

@@ -1,4 +1,4 @@
-//! The state of one schedule: which of its times have been handled.
+//! The state of one cron schedule: up to which time its runs have been started or skipped.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use crate::Millis;
 use crate::run::size_of_spec;
 use crate::spec::{JobSpec, Missed, ScheduleSpec};
 
-/// A run that would start later than this is *missed*. A failover takes less time.
+/// A run that would start more than this after its scheduled time is *missed*. A failover takes less time.
 const LATE_MS: Millis = 60_000;
 
 #[derive(Clone, Debug)]
@@ -17,7 +17,7 @@ pub(crate) struct Schedule {
     pub(crate) record: ScheduleRecord,
     /// The first time after `record.handled_ms`.
     pub(crate) next_ms: Option<Millis>,
-    /// The size of each run.
+    /// The estimated stored size of each run, in bytes.
     pub(crate) size: u64,
 }
 
@@ -46,7 +46,10 @@ impl Schedule {
     }
 
     pub(crate) fn rules(&self) -> &ScheduleSpec {
-        self.spec.schedule.as_ref().expect("the constructor has checked it")
+        self.spec
+            .schedule
+            .as_ref()
+            .expect("`Schedule::new` accepts only a job with a schedule")
     }
 
     pub(crate) fn is_due(&self, now: Millis) -> bool {

@@ -1,5 +1,5 @@
-//! The SDK event loop. Each handler changes the queue, commits the change, and then acts on it. Status updates and offers
-//! that arrive together share one commit.
+//! The event handlers of the batch scheduler. Each handler changes the queue of runs, commits the change to the
+//! masters' replicated state, and then acts on it. Status updates and offers that arrive together share one commit.
 
 mod cluster;
 mod demand;

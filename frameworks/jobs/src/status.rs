@@ -63,7 +63,7 @@ pub enum StepState {
     Cancelled,
 }
 
-/// Numbers of tasks. The others add up to `total`.
+/// Numbers of tasks. The other fields add up to `total`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskCounts {
     pub total: u64,
@@ -104,7 +104,7 @@ pub struct FailureGroup {
     pub count: u64,
     /// Up to 100 ranges, such as `3,7-9`, followed by `,...` if there are more.
     pub indices: String,
-    /// The first of them. It needs the permission `read`.
+    /// The first task that failed with this cause. It needs the permission `read`.
     pub example: Option<FailureExample>,
 }
 

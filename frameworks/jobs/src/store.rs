@@ -1,7 +1,8 @@
 //! Writes to the masters' replicated state.
 //!
-//! A new scheduler claims the mutable keys, and every write is a compare-and-set, so a replaced scheduler cannot change
-//! them. It can still create a key, and therefore checks its lease after it has created one.
+//! Writes are fenced. A new scheduler *claims* the mutable keys, which gives them new versions. Every write is a
+//! compare-and-set, so a replaced scheduler cannot change those keys. A replaced scheduler could still create a key, so
+//! a scheduler checks its lease after each commit that has created one.
 
 use std::collections::HashMap;
 
@@ -126,7 +127,8 @@ impl Store {
         };
         match retry_while_unavailable(attempt).await.map_err(CommitError::Refused)? {
             Outcome::Done { version } => Ok(version),
-            // An earlier attempt may have succeeded, and its response was lost. But a claim also leaves the value as it is.
+            // An earlier attempt may have succeeded, and its response was lost. But a new scheduler's claim also
+            // changes the version and keeps the value, so check the lease too.
             Outcome::Conflict { present } | Outcome::Unknown { present } => {
                 let is_written = present.as_ref().map(|entry| &entry.value) == value;
                 match is_written && retry_while_unavailable(|| self.fence.check()).await.is_ok() {

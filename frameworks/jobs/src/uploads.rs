@@ -35,7 +35,7 @@ const RETENTION: Duration = Duration::from_secs(7 * 86_400);
 
 #[derive(Debug)]
 pub(crate) struct Uploads {
-    /// It is created on first use, so a scheduler without uploads needs no writable directory.
+    /// The directory is created on first use, so a scheduler without uploads needs no writable directory.
     directory: PathBuf,
     in_use: Mutex<BTreeSet<UploadId>>,
     /// Serializes changes to the directory.
@@ -116,7 +116,7 @@ impl Uploads {
         if let Some(bytes) = self.size(id) {
             return touch(&path).map(|()| bytes).map_err(failed);
         }
-        // A longer part is from a sender with another length.
+        // A `.part` file of `length` bytes or more comes from a sender that declared another length, so start again.
         let stored = part.metadata().map_or(0, |metadata| metadata.len());
         let stored = if stored < length { stored } else { 0 };
         if offset != stored {

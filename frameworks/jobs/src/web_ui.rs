@@ -19,7 +19,7 @@ const KIND: &str = "batch";
 /// The minimum interval between publications.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// The interval if the queue has not changed. Failures expire with time alone.
+/// The interval if the queue has not changed. Publishing is still needed, because old failures expire.
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]

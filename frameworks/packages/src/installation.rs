@@ -20,7 +20,7 @@ pub const RECORD_ANNOTATION: &str = "proffer/installation";
 pub struct Record {
     /// Increases with each change. If an upgrade reached only some services, the highest revision is the intended one.
     pub revision: u64,
-    /// The package. An upgrade uses these files, so its result does not depend on the release of the command.
+    /// The package. An upgrade uses these files, so its result does not depend on the release of the `proffer` command.
     pub files: Files,
     pub overrides: Overrides,
     /// The ids of all services.

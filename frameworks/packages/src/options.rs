@@ -87,7 +87,8 @@ impl OptionSpec {
         Ok(option)
     }
 
-    /// Defaults are the author's, so unlike a user's values they may have placeholders and several lines.
+    /// Converts a default to the option's type. The package's author wrote it, so unlike a user's value it may have
+    /// placeholders and several lines.
     fn convert_default(&self, default: &Value) -> Result<Value, String> {
         let text = |value: &Value| Value::from(text_of(value));
         match (self.kind, default) {
@@ -95,7 +96,9 @@ impl OptionSpec {
             (OptionType::Map, Value::Object(map)) => {
                 Ok(map.iter().map(|(key, item)| (key.clone(), text(item))).collect())
             }
-            (OptionType::Map, _) | (_, Value::Array(_) | Value::Object(_)) => Err("has another type".into()),
+            (OptionType::Map, _) | (_, Value::Array(_) | Value::Object(_)) => {
+                Err("has another type than the option".into())
+            }
             _ => self.convert(&text_of(default)),
         }
     }

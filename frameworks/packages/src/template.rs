@@ -1,8 +1,8 @@
 //! The template language: Jinja with `${{ }}` for expressions, so that `{{ }}` remains for the services scheduler.
 //!
-//! A string that an expression prints never passes through the YAML parser. It is printed as a token, its hexadecimal
-//! form between two private-use characters, and [`decode`] restores it in the parsed document. So quotes, `#` and `: `
-//! in a value cannot change the document's structure, wherever the template puts the value.
+//! A string that an expression prints never passes through the YAML parser. It is printed as a *token*: the string in
+//! hexadecimal, between two private-use characters. [`decode`] restores the string in the parsed document. So quotes,
+//! `#` and `: ` in a value cannot change the document's structure, wherever the template puts the value.
 
 use minijinja::syntax::SyntaxConfig;
 use minijinja::value::ValueKind;

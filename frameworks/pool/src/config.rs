@@ -18,7 +18,8 @@ pub struct Config {
     pub user: Option<String>,
     /// Uses revocable resources for workers that fit on no regular ones.
     pub revocable: bool,
-    /// How long the workers wait for the next pool of this name and role.
+    /// The time for which workers keep running after the pool exits, so that the next pool of this name and role can
+    /// take them over.
     pub recover: Option<Duration>,
     /// The time that a worker gets to leave an agent that is drained or due for maintenance.
     pub drain_timeout: Duration,

@@ -1,4 +1,4 @@
-//! The lines that the pool writes.
+//! The events that the pool writes to its client, the program that requests workers: one JSON object per line.
 
 use std::collections::BTreeMap;
 
@@ -35,7 +35,8 @@ pub(crate) enum Event {
     },
 }
 
-/// A launched worker and its address. The worker's task has it as a label, which later releases must be able to read.
+/// A launched worker and its address. It is stored as a label of the worker's task, so later releases must be able to
+/// read this format.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Location {
     pub(crate) id: String,

@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 use proffer_proto::v1::{Offer, OfferId};
 use proffer_sdk::{Context, Offers};
 
-/// Less than the masters' timeout for contended offers, even with the delay of a tick.
+/// The time for which an offer is held. Even with one tick of delay, it is below the masters' timeout for offers that
+/// other frameworks need.
 const HOLD: Duration = Duration::from_millis(600);
 
 #[derive(Debug, Default)]

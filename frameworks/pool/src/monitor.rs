@@ -10,7 +10,7 @@ use proffer_sdk::operator::OperatorClient;
 
 use crate::pool::{Drain, Input, Pool, millis};
 
-/// The interval grows with the size of the response, by one step for this many agents.
+/// The polling interval grows by one `INTERVAL` for each this many agents, because the response gets larger.
 const AGENTS_PER_STEP: usize = 200;
 const STEPS_MAX: usize = 10;
 const INTERVAL: Duration = Duration::from_secs(1);

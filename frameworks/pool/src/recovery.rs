@@ -1,6 +1,7 @@
-//! Takeover of the framework and the workers of an earlier process.
+//! Takeover of the framework and the workers of an earlier pool process.
 //!
-//! The pool finds both in the masters' lists. It stores nothing, so its token needs no state namespace.
+//! The pool finds them in the masters' lists of frameworks and tasks. It stores nothing, so its token needs no state
+//! namespace.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The lines that the pool reads.
+//! The requests that the pool reads from its client, the program that needs workers: one JSON object per line.
 
 use proffer_proto::rejection::shorten;
 use serde_json::{Map, Value};

@@ -1,4 +1,5 @@
-//! The pipes to the client. Each has a thread, so that a slow client never blocks the scheduler.
+//! The pipes to the client, the program that requests workers. Each pipe has a thread, so that a slow client never
+//! blocks the scheduler.
 
 use std::io::{self, BufRead, Read as _, Write};
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use crate::event::Event;
 use crate::request::{LINE_BYTES_MAX, Request};
 
-/// A client with more unread events than this counts as gone.
+/// A client with more bytes of unread events than this counts as gone.
 pub(crate) const BACKLOG_BYTES_MAX: usize = 64 << 20;
 pub(crate) const REQUEST_BATCH_MAX: usize = 256;
 

@@ -1,8 +1,9 @@
 //! Autoscaling: the number of instances that a measured load calls for. No I/O.
 //!
-//! The number is the total load divided by the target per instance. An instance without a usable sample counts against
-//! a change: as idle for a scale-up, and as loaded to the target for a scale-down. A scale-up follows the lowest load
-//! of a few consecutive rounds, and a scale-down the highest load of the stabilization window.
+//! The load is sampled at an interval, in *rounds*. The number of instances is the total load divided by the target per
+//! instance. An instance without a usable sample is treated conservatively: as idle for a scale-up, and as loaded to
+//! the target for a scale-down. A scale-up follows the lowest load of a few consecutive rounds, and a scale-down the
+//! highest load of the stabilization window.
 
 use serde::{Deserialize, Serialize};
 

@@ -62,7 +62,7 @@ pub struct ServiceStatus {
     pub instance_version: u64,
     /// The creation sequence number. Newer services have higher numbers.
     pub created: u64,
-    /// The order of the proxy claims that were added after the service was created.
+    /// The order of the proxy claims (host names and listeners that labels request) added after the service's creation.
     #[serde(skip_serializing_if = "ClaimSequences::is_empty")]
     pub claimed: ClaimSequences,
     /// The progress of the rolling update.
@@ -95,7 +95,7 @@ pub struct ServiceStatus {
     pub pending: Vec<PendingAction>,
 }
 
-/// Something that the scheduler has yet to do in a service, and what it waits for.
+/// A start, stop or `after_ready` step that the scheduler has postponed, and the reason.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct PendingAction {
     /// The instance, once it is chosen.

@@ -1,6 +1,7 @@
-//! The generated values of a service, such as a password or a cluster id.
+//! The random values that the scheduler generates once for a service, such as a password or a cluster id.
 //!
-//! A value never changes, and is never dropped while its service exists, so every version in the history finds it.
+//! A value never changes, and is never dropped while its service exists, so it is still available after a rollback to
+//! any version.
 
 use std::collections::BTreeMap;
 use std::fmt;

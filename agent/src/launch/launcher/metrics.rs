@@ -14,7 +14,7 @@ const DURATION_BUCKETS: &[f64] = &[0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0
 
 #[derive(Debug)]
 pub(crate) struct LaunchMetrics {
-    /// The time from the request until the program ran.
+    /// The time from the launch request until the task's program started.
     pub(crate) times: Histogram,
     failures: AtomicU64,
     started: Mutex<HashMap<ContainerId, Instant>>,

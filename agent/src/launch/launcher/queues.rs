@@ -117,7 +117,8 @@ fn release(launcher: &Launcher, cleanup: &Cleanup, sandbox: Option<PathBuf>) {
     }
 }
 
-/// Applies volume layouts. Removals are slow, so they run on a second thread.
+/// Creates, resizes and removes persistent volumes to match the master's list. Removals are slow, so they run on a
+/// second thread.
 #[derive(Debug)]
 pub(crate) struct VolumeQueue(sync_mpsc::Sender<Volumes>);
 

@@ -1,4 +1,4 @@
-//! The HTTP probe. Only the status code counts.
+//! The HTTP probe of a health check. It evaluates only the status code.
 
 use std::net::{IpAddr, SocketAddr};
 

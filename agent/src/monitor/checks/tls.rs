@@ -24,7 +24,7 @@ fn client_config() -> ClientConfig {
     let verifier = Arc::new(NoVerification(Arc::clone(&provider)));
     ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
-        .expect("the provider has suites for the versions that are on by default")
+        .expect("the crypto provider has cipher suites for the default TLS versions")
         .dangerous()
         .with_custom_certificate_verifier(verifier)
         .with_no_client_auth()

@@ -17,7 +17,7 @@
 //! ├── volumes                                 0700; tasks reach their volumes through mounts
 //! │   └── <role, its slashes as %2F>
 //! │       └── <id of a persistent volume>     0700 once an image has used it
-//! │           └── <admission>-<version>       the data of the volume created by that layout: see `persistent_volumes`
+//! │           └── <admission>-<version>       the volume's data, by when it was created: see `persistent_volumes`
 //! ├── volume-images                           0700, the disk images of volumes, at the same paths
 //! └── sandboxes                               0711; 0755 with `--shared-sandboxes`
 //!     └── <framework id>                      the same
@@ -144,7 +144,8 @@ impl Layout {
         ]
     }
 
-    /// The data directory of a volume that was created by layout `version` during this `admission` of the agent.
+    /// The data directory of a volume created in `version` of the master's volume list. `admission` identifies the
+    /// period since the master admitted the agent.
     pub fn volume(&self, role: &str, id: &str, admission: i64, version: u64) -> Result<PathBuf, InvalidId> {
         let role = role.replace('%', "%25").replace('/', "%2F");
         let role = self.volumes().join(component("role", &role)?);
@@ -178,7 +179,7 @@ impl Layout {
 /// Checks that an ID is a valid directory name.
 ///
 /// # Errors
-/// It is not.
+/// The ID is empty, too long, `.` or `..`, or contains a `/` or a control character.
 pub fn component<'a>(field: &'static str, id: &'a str) -> Result<&'a str, InvalidId> {
     let fits = (1..=NAME_BYTES_MAX).contains(&id.len());
     let is_safe = !id.chars().any(|c| c == '/' || c.is_control());

@@ -65,8 +65,8 @@ pub enum Durability {
     Durable,
 }
 
-/// A channel that fires as soon as its batch has the required durability. A launch waits for it before it starts its
-/// program.
+/// A completion signal, which fires as soon as its batch has the required durability. A launch waits for this signal
+/// before it starts the task's program.
 pub type Gate = oneshot::Sender<()>;
 
 /// The channel for completed tickets, or for the fatal error of the journal.
@@ -143,8 +143,8 @@ impl Checkpoint {
         Ok((checkpoint, saved))
     }
 
-    /// Appends a batch. Returns true if it already has the required durability. Otherwise its ticket is returned later,
-    /// unless it needs none. The gates fire just before that, directly from the writer.
+    /// Appends a batch. Returns true if it already has the required durability. Otherwise its ticket is sent later,
+    /// unless `durability` is `Nothing`. The writer fires the `gates` just before it sends the ticket.
     pub fn append(&mut self, records: Vec<Record>, durability: Durability, ticket: u64, gates: Vec<Gate>) -> bool {
         match durability {
             // Its sync covers all earlier writes.

@@ -1,8 +1,8 @@
 //! The `image` back end for disk limits, which works on any file system: a loop-mounted ext4 image for each sandbox.
 //! Writes beyond its size fail with `ENOSPC`, even for root.
 //!
-//! The image is sparse and returns freed space to the host (`discard`). Its file system is larger than the limit, to
-//! hold ext4's metadata. The unused surplus is reserved (`reserved_clusters`), so the limit is exact.
+//! The disk image is sparse and returns freed space to the host (`discard`). Its file system is larger than the limit,
+//! to hold ext4's metadata. The unused surplus is reserved (`reserved_clusters`), so the limit is exact.
 //!
 //! An image is mounted while its container runs. Afterwards it is mounted read-only when someone reads the sandbox's
 //! files, and the most recently read images stay mounted.
@@ -36,7 +36,7 @@ const SUFFIX: &str = ".ext4";
 const SHARED_SUFFIX: &str = ".shared";
 /// The pool's directory, a sibling of the image directory.
 const POOL_DIRECTORY: &str = "stock";
-/// The number of finished sandboxes that stay mounted for reading.
+/// The maximum number of finished sandboxes that stay mounted for reading.
 const READ_MOUNTS_MAX: usize = 32;
 
 #[derive(Debug)]

@@ -2,9 +2,9 @@
 //! beyond its size fail with `ENOSPC`, even for root.
 //!
 //! The file system is larger than the limit, to hold ext4's metadata. The unused surplus is reserved
-//! (`reserved_clusters`), so the limit is exact. The file system has a journal and stays mounted. An unused image is
-//! resized offline. One in use grows online, which needs `CAP_SYS_RESOURCE`. If a reduction is small or fails, or the
-//! image is in use, the image keeps its size and more of it is reserved.
+//! (`reserved_clusters`), so the limit is exact. The file system has a journal and stays mounted. An image that no task
+//! uses is resized offline. An image in use grows online, which needs `CAP_SYS_RESOURCE`. An image does not shrink if
+//! it is in use, the reduction is small, or the resize fails. A larger reservation then enforces the lower limit.
 //!
 //! The image is preallocated (fallocate(2)), because writes to a loop device succeed in the page cache and would be
 //! lost silently on a full host disk. Sparse images of older agents are preallocated as soon as there is space.
@@ -416,7 +416,9 @@ fn reserve_surplus(number: u32, bytes: u64) -> io::Result<()> {
 }
 
 fn too_small() -> io::Error {
-    io::Error::other("the file system's overhead is larger than expected")
+    io::Error::other(
+        "the volume's disk image is too small for its limit: the file system's overhead is larger than expected",
+    )
 }
 
 fn rounded(bytes: u64) -> u64 {

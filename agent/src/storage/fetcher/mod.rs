@@ -1,4 +1,4 @@
-//! The fetcher, which copies or downloads a task's artifacts into its sandbox before it starts.
+//! The fetcher, which copies or downloads a task's artifacts into its sandbox before the task starts.
 //!
 //! Each file belongs to the agent while it is written. The agent verifies the checksum, and only then extracts the file
 //! or makes the task's user its owner. Each fetch has its own thread, so a slow server delays only the tasks that use
@@ -87,7 +87,7 @@ pub(crate) struct FetchRequest<'a> {
     pub(crate) cancelled: watch::Receiver<bool>,
     /// The fetch log, if it is already open.
     pub(crate) log: Option<File>,
-    /// The task's framework and role. Only tasks with the same ones share a cached upload.
+    /// The task's framework and role. Tasks share a cached upload only if both match.
     pub(crate) owner: (&'a str, &'a str),
     /// Sends a `TASK_STARTING` update with this message.
     pub(crate) report_progress: &'a dyn Fn(&str),

@@ -1,7 +1,7 @@
 //! Reading and listing of sandbox files for the operator API.
 //!
 //! A virtual path is `/frameworks/<framework>/executors/<task>/runs/<container or latest>/<path in the sandbox>`. For a
-//! pod, the executor ID replaces `<task>`, and each task's sandbox is `tasks/<task>` within it.
+//! pod, the executor ID replaces `<task>`, and each task's sandbox is `tasks/<task>` within the pod's sandbox.
 //!
 //! The task's user controls a sandbox and may put symlinks, FIFOs and devices in it. So every path is resolved by the
 //! kernel within the sandbox, and only regular files are read. The rotated files of `stdout` are read as one stream,

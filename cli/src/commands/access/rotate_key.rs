@@ -47,8 +47,8 @@ async fn interrupted_failure(cluster: &ClusterArgs, old_pin: Option<String>, err
              that need a new join token"
         }
         Err(_) => {
-            "It is not known whether the key has changed, because no master answers. It has if the cluster.key of a master differs \
-             from your copy"
+            "It is not known whether the key has changed, because no master answers. It has changed if a master's \
+             cluster.key differs from your copy"
         }
     };
     let message = format!("the key rotation was interrupted ({error}). {outcome}");

@@ -178,7 +178,9 @@ fn relative(path: &str) -> Result<&Path, Failure> {
         .all(|part| matches!(part, Component::Normal(_)));
     match is_inside && !path.is_empty() {
         true => Ok(Path::new(path)),
-        false => Err(Failure::failed(format!("the path {path:?} leaves the destination"))),
+        false => Err(Failure::failed(format!(
+            "cannot download to {path:?}: the path leaves the destination directory"
+        ))),
     }
 }
 

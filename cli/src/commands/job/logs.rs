@@ -94,7 +94,8 @@ impl LogsArgs {
         self.step.as_ref().is_none_or(|step| step == name)
     }
 
-    /// The latest started attempts in order of step and index. Each has a prefix for its lines, unless only one task is selected.
+    /// The latest started attempts in order of step and index. Each comes with the prefix for its output lines, unless
+    /// only one task is selected.
     fn select(&self, status: &JobStatus, tasks: Vec<Task>) -> Vec<(Option<String>, Task)> {
         let mut by_step: BTreeMap<String, Vec<(u32, Task)>> = BTreeMap::new();
         for task in tasks.into_iter().filter(has_sandbox) {

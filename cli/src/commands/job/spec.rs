@@ -164,7 +164,7 @@ impl TaskFlags {
         LocalJob::new(job, self.upload.as_deref())
     }
 
-    /// Applies these flags, and the fields of two maps that are not null, false or empty lists.
+    /// Writes these flags and the JSON objects in `fields` into `job`. Skips null, false and empty lists.
     fn apply(&self, job: &mut Map<String, Value>, fields: [Value; 2]) {
         let artifacts: Vec<Value> = self.fetch.iter().map(|uri| json!({ "uri": uri })).collect();
         let constraints: Vec<Value> = self

@@ -1,4 +1,4 @@
-//! The transfer of an upload to the scheduler, in chunks that fit into requests through the masters.
+//! The transfer of a job's `--upload` archive to the scheduler, in chunks small enough for the masters to forward.
 
 use std::fs::File;
 use std::time::Duration;
@@ -36,7 +36,7 @@ pub(super) async fn send(scheduler: &JobScheduler, role: String, archive: &Archi
                 if received > std::mem::replace(&mut offset, received) {
                     continue;
                 }
-                Failure::failed("the scheduler does not keep the upload")
+                Failure::failed("the upload makes no progress: the scheduler did not store the last chunk")
             }
             Err(failure) => failure,
         };

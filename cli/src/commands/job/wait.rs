@@ -1,4 +1,4 @@
-//! Waiting for a run, with a progress report on standard error.
+//! Waiting for a run of a batch job to finish, with a progress report on standard error.
 
 use std::io::{self, IsTerminal as _, Write as _};
 use std::time::Duration;
@@ -17,7 +17,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The minimum interval between progress lines if standard error is not a terminal.
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// A step that waits for a shorter time is not explained.
+/// The time without progress after which the reason why a step waits is printed.
 const REASON_DELAY: Duration = Duration::from_secs(2);
 
 /// The timeout for an outage of the masters or the scheduler.

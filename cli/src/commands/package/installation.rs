@@ -1,4 +1,5 @@
-//! Installed packages, as the labels and annotations of the scheduler's services describe them.
+//! Installed packages, reconstructed from the labels and annotations of the scheduler's services. Each service carries
+//! a copy of its installation's *record*: the package's files and the options that it was rendered from.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -56,7 +57,8 @@ impl Installation {
         found?.in_one_role()
     }
 
-    /// Anybody can label a service. Its record must not supply the templates of another role's services.
+    /// Fails unless all services have the same role. Anybody can label a service as part of an installation, and the
+    /// record of such a service must not supply the templates for another role's services.
     fn in_one_role(self) -> Result<Self, Failure> {
         let roles = || {
             let services = self.services.iter();

@@ -144,8 +144,8 @@ impl RunArgs {
         published.chain(self.port.iter().map(|port| port.0))
     }
 
-    /// Returns the placement constraints. A network that no agent lists is left out: an agent may have just got it, and
-    /// otherwise reports why it is missing.
+    /// Returns the placement constraints. A network that no agent lists is not made a constraint: an agent may have
+    /// gained it since its last report. If not, the launch fails, and the agent reports why the network is missing.
     async fn constraints(&self, cluster: &ClusterArgs) -> Constraints {
         let mut network = self.network().required().map(str::to_owned);
         if let Some(name) = &network

@@ -179,8 +179,8 @@ impl Scheduler for RunScheduler {
                 self.launched = None;
                 context.revive();
             }
-            // The framework stays until the output is copied, because the masters issue scoped tokens only for its
-            // tasks.
+            // The framework stays until the output is copied, because the masters issue scoped tokens only for the
+            // tasks of an existing framework.
             state if is_over(state) => self.emit(Event::Ended(Box::new(status))),
             TaskState::TaskRunning => {
                 let container = status.container_status.and_then(|status| status.container_id);

@@ -35,8 +35,9 @@ impl ManifestArgs {
     }
 }
 
-/// Submits the services in order. Several services first get a dry run, so that one that the scheduler would reject
-/// leaves all unchanged. Each stage must be ready before the next one is submitted.
+/// Submits the services in order. Several services first get a dry run, so that nothing changes if the scheduler would
+/// reject one of them. Services are grouped into *stages* by their dependencies, and each stage must be ready before
+/// the next is submitted.
 pub(super) async fn run(scheduler: &SchedulerArgs, args: &ManifestArgs, change: &ChangeArgs) -> Result<(), Failure> {
     let manifests = args.read()?;
     let services = &manifests.services[..];

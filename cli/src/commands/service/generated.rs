@@ -1,4 +1,4 @@
-//! `proffer service generated`: the generated values of a service.
+//! `proffer service generated`: prints the random values, such as passwords, generated for a service.
 
 use std::collections::BTreeMap;
 

@@ -16,7 +16,8 @@ use crate::exit::Failure;
 /// The extensions of the files that are read from a directory, in any case.
 const EXTENSIONS: [&str; 3] = ["yaml", "yml", "json"];
 
-/// Valid services with distinct ids, in the order of their stages, and then of their files. There is at least one.
+/// Valid services with distinct ids, sorted by stage (their order of dependency), and then by file. There is at least
+/// one.
 #[derive(Debug)]
 pub(crate) struct Manifests {
     pub(crate) services: Vec<Service>,
@@ -44,7 +45,7 @@ impl Manifests {
         let (mut services, mut failures) = (Vec::new(), Vec::new());
         let mut files_by_id = BTreeMap::new();
         for (file, entries) in files.iter().zip(parsed) {
-            // A source, such as `prometheus.yml`, may lie next to the specifications.
+            // Skip a file that a specification names as a `source`, such as `prometheus.yml`.
             if is_directory && fs::canonicalize(file).is_ok_and(|file| sources.contains(&file)) {
                 continue;
             }
@@ -155,7 +156,7 @@ fn parse(file: &Path, sources: &mut BTreeSet<PathBuf>) -> Result<Vec<Entry>, Fai
         .map_err(|rejection| rejected(file, &explain("the file", &rejection)))
 }
 
-/// Formats a rejection. One without a field is about `whole`.
+/// Formats a rejection. If it names no field, `whole` is the subject of the message.
 fn explain(whole: &str, rejection: &Rejection) -> String {
     match rejection.field.is_empty() {
         true => format!("{whole} {}; accepted: {}", rejection.problem, rejection.accepted),

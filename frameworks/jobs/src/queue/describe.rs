@@ -1,4 +1,5 @@
-//! The status of runs and schedules. `reads` is true if the caller may see commands, items and output.
+//! The status of runs and schedules, for API responses. The parameter `reads` is true if the API client has the
+//! permission `read`, and so may see commands, array items and task output.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

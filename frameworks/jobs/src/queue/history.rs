@@ -20,7 +20,7 @@ const FINISHED_BYTES_MAX: u64 = 8 << 20;
 const FINISHED_PER_JOB_MAX: usize = 20;
 const RETENTION_MS: Millis = 7 * 86_400_000;
 
-/// The time for which a run is exempt from the limit per job, so that a waiting client sees its result.
+/// The time for which a finished run is exempt from `FINISHED_PER_JOB_MAX`, so that a waiting client sees its result.
 const RESULT_MS: Millis = 60_000;
 
 const PRUNE_INTERVAL_MS: Millis = 60_000;
@@ -30,7 +30,8 @@ fn team(role: &str) -> &str {
 }
 
 impl Queue {
-    /// Checks that a team has room for another run or schedule. `replaced` names a schedule that does not count.
+    /// Checks that a team has room for another run or schedule of `size` bytes. The schedule named `replaced` is left
+    /// out of the totals.
     pub(super) fn check_capacity(&self, role: &str, size: u64, replaced: &str) -> Result<(), Rejection> {
         let runs = self.unfinished().map(|(_, run)| (run.spec.role(), run.size()));
         let schedules = self

@@ -7,7 +7,7 @@ use crate::cause::Cause;
 use crate::run::Run;
 use crate::status::{JobStatus, RunState};
 
-/// The period after its run in which a job without a schedule counts as recent.
+/// The time for which a finished run of a job without a schedule counts as recent.
 const RECENT_MS: Millis = 3_600_000;
 
 #[derive(Debug)]
@@ -22,7 +22,8 @@ pub(crate) struct Overview<'a> {
     pub(crate) last_success_ms: Option<Millis>,
     /// True if the job has a schedule, or a run that is unfinished or has finished recently.
     pub(crate) is_current: bool,
-    /// For a schedule, a failure lasts until a later run succeeds. Otherwise it lasts while its run is the latest, and recent.
+    /// The failed run to report. A scheduled job's failure is reported until a later run succeeds. Another job's
+    /// failure is reported while that run is the latest and is recent.
     pub(crate) failure: Option<Failure<'a>>,
 }
 

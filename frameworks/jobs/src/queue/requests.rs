@@ -1,4 +1,4 @@
-//! Submission, cancellation and retry. The caller has checked the permissions.
+//! Submission, cancellation and retry of jobs. Permissions are checked earlier, in `scheduler::requests`.
 
 use std::sync::Arc;
 
@@ -147,7 +147,10 @@ impl Queue {
         self.check_idle(name)?;
         let mut run = self.runs[&key].clone();
         if run.state() == RunState::Succeeded {
-            return Err(RequestError::Conflict(format!("the run `{}` has succeeded", run.id())));
+            return Err(RequestError::Conflict(format!(
+                "the run `{}` has succeeded, so there is nothing to retry",
+                run.id()
+            )));
         }
         self.check_capacity(run.spec.role(), run.size(), name)?;
         let mut dirty = vec![Key::Run(key)];

@@ -29,7 +29,7 @@ impl Queue {
             return false;
         }
         self.dirty.insert(Key::Schedule(name.to_owned()));
-        let schedule = self.schedules.get_mut(name).expect("it was just read");
+        let schedule = self.schedules.get_mut(name).expect("the schedule was looked up above");
         let Some(time) = schedule.advance(now) else { return true };
         let overlap = schedule.rules().overlap;
         if overlap == Overlap::Skip && !unfinished.is_empty() {

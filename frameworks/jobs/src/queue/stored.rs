@@ -4,12 +4,12 @@
 //! |---|---|
 //! | `spec/KEY` | the specification of a run; never changed |
 //! | `tasks/KEY/STEP/CHUNK` | the state of up to 256 tasks |
-//! | `run/KEY` | the rest of a run. The run exists if this key does |
+//! | `run/KEY` | the remaining state of a run. The run exists if this key does |
 //! | `schedule/NAME` | a schedule with its specification |
 //!
-//! There are no transactions, so keys are written in this order, and `run/` is deleted first. Loading repairs what a
-//! crash between two writes leaves: it deletes keys without a run, finishes runs whose tasks have finished, and moves a
-//! schedule past the runs that it has started.
+//! There are no transactions, so keys are written in the order of this table, and `run/` is deleted first. Loading
+//! repairs the effects of a crash between two writes. It deletes keys without a run, finishes runs whose tasks have
+//! finished, and advances each schedule past the runs that the schedule has already started.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -136,8 +136,8 @@ impl Queue {
                 }
                 Key::Schedule(_) => {
                     let StoredSchedule { spec, state } = decode(key, value)?;
-                    let schedule =
-                        Schedule::new(Arc::new(spec), state).ok_or_else(|| unreadable(key, "it has no times"))?;
+                    let schedule = Schedule::new(Arc::new(spec), state)
+                        .ok_or_else(|| unreadable(key, "its specification has no `schedule`"))?;
                     queue.load_schedule(schedule);
                 }
             }

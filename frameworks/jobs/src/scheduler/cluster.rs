@@ -1,5 +1,5 @@
-//! Reads from masters and agents that explain failed and waiting tasks. They block the event loop, so each has a short
-//! timeout, and a failure only loses detail.
+//! Queries to masters and agents, to explain why tasks failed or wait. The queries block the event loop, so each has a
+//! short timeout. A failed query only makes the explanation less detailed.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -69,8 +69,8 @@ impl ClusterView {
         find(self.agents().await?)
     }
 
-    /// Replaces a reconciled failure by the agent's update. Only that has the exit status and the reason, which decide
-    /// whether the task is retried.
+    /// Replaces a failure that reconciliation reported with the agent's original status update. Only the original has
+    /// the exit status and the reason, which decide whether the task is retried.
     pub(super) async fn original_status(
         &mut self,
         framework_id: Option<&FrameworkId>,

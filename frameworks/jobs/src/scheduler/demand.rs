@@ -1,4 +1,5 @@
-//! Requests for offers: demand, revival and suppression.
+//! Requests for offers: declaring demand, and reviving or suppressing offers. The *demand* is a list of *shapes*, each
+//! the resources of one task with the number of such tasks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +12,8 @@ use crate::Millis;
 use crate::queue::{Launchable, RunKey};
 use crate::request::Request;
 
-/// A gang or a revocable task needs several offers at the same time, so the filters are cleared this often while one waits.
+/// A gang or a revocable task needs several offers at the same time, so the offer filters are cleared this often while
+/// such a step waits.
 const REVIVE_INTERVAL_MS: Millis = 1000;
 
 /// The demand that was last sent to the master.

@@ -1,4 +1,5 @@
-//! Delivery of uploads to agents, and the requests that locate outputs.
+//! Delivery of uploads (the archives of `--upload`) to agents, and the API requests that locate the tasks' output
+//! files.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

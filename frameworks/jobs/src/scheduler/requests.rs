@@ -1,7 +1,7 @@
 //! Authorization and execution of API requests.
 //!
-//! The masters see only the scheduler's credential when it launches a task. So the scheduler checks that the caller may
-//! use the job's role and Unix users.
+//! The masters see only the scheduler's credential when it launches a task. So the scheduler checks that the caller,
+//! the API client, may use the job's role and Unix users.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The `TaskInfo` of an attempt.
+//! Construction of the `TaskInfo` for an attempt, which is one launch of a job's task.
 
 use std::time::Duration;
 

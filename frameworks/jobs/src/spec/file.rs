@@ -1,6 +1,6 @@
 //! Job files, which may name local files in `array.lines` and `files[].source`, and a directory in `upload`.
 //!
-//! Only clients read them. The scheduler gets the specification with the contents filled in.
+//! Only clients read these local files. The scheduler gets the specification with the contents filled in.
 
 use std::io;
 
@@ -85,7 +85,7 @@ fn inline_step(
         if file.contains_key("content") || file.contains_key("secret") {
             return Err(Rejection::new(
                 field,
-                "is not the only origin",
+                "is set together with `content` or `secret`",
                 "one of `content`, `source` and `secret`",
             ));
         }

@@ -1,7 +1,8 @@
 //! Replication of uploads between the active scheduler and its standbys, and their expiry.
 //!
-//! A standby is a client of the active scheduler's API, through the masters. It copies each archive in use that only
-//! one of the two has, so a former active scheduler also restores what its successor missed.
+//! A standby is a client of the active scheduler's API, through the masters. If only one of the two has an archive that
+//! is in use, the standby copies it to the other. So a formerly active scheduler also supplies the archives that its
+//! successor lacks.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -88,7 +89,10 @@ impl Active {
             let chunk = self.request("GET", id.route(offset), None).await?;
             let (uploads, id) = (uploads.clone(), id.clone());
             let stored = blocking(move || uploads.append(&id, offset, length, &chunk)).await?;
-            ensure!(stored > offset, "the copy was interrupted");
+            ensure!(
+                stored > offset,
+                "failed to copy an upload from the active scheduler: no progress"
+            );
             offset = stored;
         }
         Ok(())
@@ -102,7 +106,7 @@ impl Active {
             let chunk = blocking(move || uploads.read_chunk(&id, offset)).await?;
             let response: Value = serde_json::from_slice(&self.request("PUT", route, Some(chunk)).await?)?;
             let stored = response["received"].as_u64().filter(|stored| *stored > offset);
-            offset = stored.context("the copy was interrupted")?;
+            offset = stored.context("failed to copy an upload to the active scheduler: no progress")?;
         }
         Ok(())
     }

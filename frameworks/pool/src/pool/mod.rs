@@ -2,9 +2,10 @@
 //!
 //! A worker waits, is launched as a task, runs, and ends. A launch that never reached an agent makes it wait again.
 //!
-//! - `ready` is the first event. Requests that arrive earlier are queued.
+//! - `ready` is the first event to the client, the program that requests workers. Requests that arrive earlier are
+//! queued.
 //! - A worker is removed exactly when its `ended` event is emitted.
-//! - `leave` follows `running`, and is final: the pool stops the worker at the deadline.
+//! - `leave`, an eviction notice, follows `running` and is final: the pool stops the worker at the deadline.
 //! - A task that belongs to no worker is killed.
 
 mod eviction;
@@ -99,7 +100,7 @@ pub(crate) struct Pool {
     worker_ids: BTreeMap<String, String>,
     /// The time of the last worker failure on each agent, by agent id.
     last_failures: BTreeMap<String, Millis>,
-    /// Numbers the starts and the launches.
+    /// A counter that orders `start` requests and makes task ids unique.
     sequence: u64,
     is_demand_stale: bool,
     effects: Vec<Effect>,
@@ -165,7 +166,7 @@ impl Pool {
                     survivors,
                 },
             ) => self.ready(now, framework_id, survivors),
-            // The survivors reflect all earlier updates.
+            // The task list that arrives with `Input::Ready` reflects all earlier status updates.
             (Phase::Subscribing { .. }, Input::Update(_) | Input::Offers(_) | Input::Tick) => {}
             (Phase::Subscribing { queued }, input) => queued.push(input),
             (_, Input::Requests(requests)) => requests.into_iter().for_each(|request| self.request(now, request)),

@@ -1,4 +1,4 @@
-//! The demand of waiting workers, and their placement on offers.
+//! The resources that waiting workers need (their *demand*), and the placement of these workers on offers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,7 +29,8 @@ pub(crate) struct Demand {
 }
 
 impl Pool {
-    /// If there are too many shapes, those of the oldest workers are declared first.
+    /// Returns the demand, grouped by *shape*: the resources of one worker. If there are too many shapes, those of the
+    /// oldest workers are kept.
     pub(super) fn demand(&self) -> Demand {
         let mut demand = Demand::default();
         for id in self.select(|worker| worker.task.is_none()) {

@@ -1,4 +1,4 @@
-//! Status updates of tasks.
+//! Handling of task status updates: each marks a worker as running, ends it, or retries its launch.
 
 use proffer_proto::exit::Exit;
 use proffer_proto::lifecycle::REFUSED_BINDS_LABEL;
@@ -8,7 +8,7 @@ use proffer_sdk::is_over;
 use super::{Effect, Millis, Pool};
 use crate::event::{Event, Reason};
 
-/// A launch that is dropped this often has a permanent cause.
+/// A worker is rejected after this many dropped launches, because the cause is then probably permanent.
 const DROPPED_LAUNCHES_MAX: u32 = 20;
 
 impl Pool {

@@ -45,7 +45,7 @@ pub(crate) struct Launched {
     pub(super) stop_reason: Option<Reason>,
 }
 
-/// The order to leave the agent.
+/// An eviction notice: the worker must leave its agent by the deadline.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Notice {
     pub(super) cause: Cause,

@@ -19,9 +19,9 @@ pub struct Directory {
     pub ready: View,
     /// All instances that have a task.
     pub all: View,
-    /// The instances that DNS names: the ready ones, or all if the service has `members.publish_unready`.
+    /// The instances that have DNS records: the ready ones, or all if the service has `members.publish_unready`.
     pub named: View,
-    /// The change index of the latest change to either view.
+    /// The change index of the latest change to `ready` or `all`.
     index: u64,
 }
 
@@ -46,7 +46,7 @@ pub struct Entry {
     /// The creation sequence number. Newer services have higher numbers.
     #[serde(default)]
     pub created: u64,
-    /// The order of the proxy claims that were added after the service was created.
+    /// The order of the proxy claims (host names and listeners that labels request) added after the service's creation.
     #[serde(default, skip_serializing_if = "ClaimSequences::is_empty")]
     pub claimed: ClaimSequences,
     /// The service's role. Empty if the entry comes from an older scheduler version, in which all services have the

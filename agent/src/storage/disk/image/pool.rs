@@ -130,7 +130,7 @@ impl Drop for ImagePool {
 }
 
 impl Shared {
-    /// Returns a ready image, the template, and an evicted bucket. Dropping the last is slow, so the caller does it
+    /// Returns a ready image, the template, and an evicted bucket. Dropping a bucket is slow, so the caller drops it
     /// without the lock.
     fn take_from_bucket(&self, size: ImageSize) -> (Option<PooledImage>, Option<Arc<Template>>, Option<Bucket>) {
         let mut buckets = self.buckets.lock();
