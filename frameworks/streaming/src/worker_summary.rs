@@ -11,12 +11,12 @@ use crate::report::{Status, Vertex};
 pub(crate) struct DetailedStatus {
     #[serde(flatten)]
     pub(crate) status: Status,
-    /// By worker index. Only worker 0 reports it, and not in older releases.
+    /// By worker index. Only worker 0 reports this field. Workers of older releases omit it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) per_worker: Vec<WorkerSummary>,
 }
 
-/// The metrics of one worker, over all its vertices.
+/// The metrics of one worker, over all its vertices (sources, operators and sinks).
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct WorkerSummary {

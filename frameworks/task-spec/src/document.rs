@@ -1,4 +1,4 @@
-//! Parsing of a document: as JSON if it starts like JSON, and otherwise as YAML.
+//! Parsing of a specification file: as JSON if it starts like JSON, and otherwise as YAML.
 
 use proffer_proto::{Rejection, expansion};
 use proffer_sdk::yaml::{self, YamlError};
@@ -44,7 +44,7 @@ impl<'a> Document<'a> {
     }
 }
 
-/// Parses a stream of YAML documents or JSON values. Those that `needs_source_text` selects are converted as by
+/// Parses a stream of YAML documents or JSON values. The documents that `needs_source_text` selects are converted as by
 /// [`Document::with_source_text`].
 pub fn parse_all(text: &str, needs_source_text: impl Fn(&Value) -> bool) -> Result<Vec<Value>, Rejection> {
     // In concatenated files, each document can have a byte order mark.

@@ -7,7 +7,8 @@ use proffer_proto::{Rejection, secrets};
 use crate::problems::Problems;
 use crate::values::{TEXT_BYTES_MAX, check_text};
 
-/// Validates the variables. `unreserved` describes the names that `is_reserved` allows.
+/// Validates the variables. `is_reserved` returns true for a name that Proffer sets itself. `unreserved` describes the
+/// other names, for the error message.
 pub fn validate(env: &BTreeMap<String, String>, is_reserved: impl Fn(&str) -> bool, unreserved: &str) -> Problems {
     let mut problems = Problems::default();
     for (name, value) in env {

@@ -1,4 +1,5 @@
-//! A field-by-field object parser that rejects unknown fields.
+//! A field-by-field parser for the maps of a specification, which rejects unknown fields. An `accepted` argument
+//! describes a field's valid values, for the error message.
 //!
 //! Problems are collected until the end, so that all are reported at once.
 

@@ -105,7 +105,7 @@ impl FileSpec {
         problems
     }
 
-    /// The file without the parts whose change needs no restart.
+    /// Returns a copy without the fields that can change without a restart of the instances.
     pub fn restart_relevant(&self) -> Self {
         let mut file = self.clone();
         if self.secret.is_none() && self.on_change == Some(OnChange::Ignore) {

@@ -1,4 +1,5 @@
-//! Conversion of the fields to the parts of a `TaskInfo`. A `fill` argument expands the placeholders in a text.
+//! Conversion of a specification's fields to the parts of a `TaskInfo`. A `fill` argument expands the placeholders in a
+//! text.
 
 use std::time::Duration;
 
@@ -106,7 +107,7 @@ pub fn container_with(image: Option<&str>, volumes: Vec<Volume>) -> Option<Conta
     let mesos = image.map(|name| container_info::MesosInfo {
         image: Some(Image {
             r#type: image::Type::Docker.into(),
-            // A tag is resolved again at each launch until the version is pinned to a digest.
+            // A tag is resolved again at each launch until the image reference is pinned to a digest.
             cached: Some(name.contains('@')),
             docker: Some(image::Docker {
                 name: name.to_owned(),

@@ -31,12 +31,13 @@ mod native {
         File::options().read(true).custom_flags(flags).open(path)
     }
 
-    /// Returns false if the entry is known to have another inode, without a system call.
+    /// Returns false if the directory entry is known to have a different inode. Makes no system call.
     pub(crate) fn may_have_inode(entry: &DirEntry, inode: u64) -> bool {
         entry.ino() == inode
     }
 
-    /// A rename updates ctime, unless it happens in the same clock tick as the last write.
+    /// Returns true if ctime is later than mtime, as after a rename. Misses a rename in the same clock tick as the last
+    /// write.
     pub(crate) fn was_renamed(metadata: &Metadata) -> bool {
         (metadata.ctime(), metadata.ctime_nsec()) > (metadata.mtime(), metadata.mtime_nsec())
     }
@@ -102,7 +103,7 @@ mod native {
         true
     }
 
-    /// The metadata shows no renames, so a source waits longer for more rows.
+    /// Always false, because Windows metadata shows no renames. A file source then waits longer for more rows.
     pub(crate) fn was_renamed(_metadata: &Metadata) -> bool {
         false
     }

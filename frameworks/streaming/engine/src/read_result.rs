@@ -24,7 +24,7 @@ impl ReadResult {
         !self.batches.is_empty() || !self.rejected.is_empty()
     }
 
-    /// Adds a dead letter.
+    /// Adds a record that failed to decode.
     pub(crate) fn reject(&mut self, error: &DecodeError, location: String, record: &[u8]) {
         self.rejected.push(Rejected::new(error, location, record));
     }

@@ -11,7 +11,7 @@ use super::shortfall::Shortfall;
 use crate::assignment::Savepoint;
 use crate::report::Status;
 
-/// A snapshot of all jobs.
+/// The status of all jobs at one point in time.
 #[derive(Debug, Clone, Default)]
 pub struct Catalogue {
     /// True while the scheduler is subscribed to a master.
@@ -49,11 +49,11 @@ pub struct JobStatus {
     /// The beginning of `last_failure`, without the error text. Callers without the `read` permission may see it.
     #[serde(default)]
     pub failure_summary: Option<String>,
-    /// The downtime of its last interruption.
+    /// The downtime of the job's last interruption.
     pub last_gap_ms: Option<u64>,
-    /// Its outcome, once it has ended.
+    /// The job's outcome, once the job has ended.
     pub outcome: Option<Outcome>,
-    /// When it ended.
+    /// The Unix time at which the job ended.
     pub ended_ms: Option<Millis>,
     /// The epoch (sequence number) of the latest committed snapshot; 0 before the first.
     pub committed: u64,

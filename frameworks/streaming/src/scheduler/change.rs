@@ -1,4 +1,5 @@
-//! Job changes from users. Each change is stored before it takes effect.
+//! Job changes from users. Each change is stored in the job's record before it takes effect. In the record, `wish` is
+//! the desired state, and `begin` is a request to start from a savepoint or without state.
 //!
 //! A job's *planner version* is the version of the SQL planner that determines the layout of its state.
 

@@ -8,7 +8,8 @@
 //! (executions), which keeps the old workers from committing another snapshot. After that, the cleanup needs nothing
 //! from the masters and is idempotent, so the job may be restarted or removed while it runs.
 //!
-//! Cleanups are not stored. A new scheduler repeats them for jobs that ended within [`CLEANUP_TIMEOUT`].
+//! Pending cleanups are not persisted. A new scheduler repeats the cleanups for jobs that ended within
+//! [`CLEANUP_TIMEOUT`].
 
 use std::collections::BTreeSet;
 

@@ -304,7 +304,8 @@ impl Streaming {
     async fn save_framework_id(&mut self, context: &mut Context<Message>, framework_id: &FrameworkId) -> bool {
         let result = self.store.save_framework_id(&framework_id.value).await;
         if let Ok(true) = result {
-            // After a restore, the cached versions cannot be compared with new ones.
+            // The masters were restored from a backup, so the cached versions of their keys cannot be compared with new
+            // ones.
             self.commit_entries.values_mut().for_each(|(_, version)| *version = 0);
         }
         self.check_write(context, result.map(drop), "failed to store the framework id")

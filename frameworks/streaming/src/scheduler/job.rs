@@ -107,7 +107,7 @@ pub struct Job {
     record: Record,
     stage: Stage,
     failures: Failures,
-    /// The start of its current downtime.
+    /// The start of the job's current downtime.
     interrupted_at: Option<Millis>,
     /// Agents that are being drained.
     draining: BTreeSet<String>,
@@ -155,11 +155,11 @@ struct Active {
     connected: bool,
     /// True once worker 0 has responded to the scheduler.
     has_responded: bool,
-    /// Why its status is unknown.
+    /// The reason why the scheduler cannot fetch the attempt's status.
     trouble: Option<String>,
-    /// A warning that its snapshots are not visible on the scheduler's host.
+    /// A warning that the attempt's snapshots are not visible on the scheduler's host.
     store_warning: Option<String>,
-    /// When it started processing.
+    /// The time at which the attempt started processing data.
     processing_since: Option<Millis>,
     /// The last sign of life.
     last_heard_at: Millis,
@@ -232,7 +232,7 @@ impl Job {
         self.status.as_deref()
     }
 
-    /// A problem that keeps the scheduler from monitoring it.
+    /// A problem that keeps the scheduler from monitoring the job.
     pub fn trouble(&self) -> Option<&str> {
         let active = self.active()?;
         active.trouble.as_deref().or(active.store_warning.as_deref())
@@ -374,7 +374,8 @@ impl Job {
         }
     }
 
-    /// Ends the job after a permanent failure or too many of its own. Returns true if it did.
+    /// Ends the job after a permanent failure or too many consecutive failures that the job itself caused. Returns true
+    /// if the job has ended.
     fn give_up(&mut self, now: Millis, failure: &Failure, effects: &mut Vec<Effect>) -> bool {
         let restart = &self.record.spec().restart;
         let reason = match failure.fault {

@@ -254,8 +254,9 @@ impl Streaming {
             &placements,
         );
         let mut record = job.record_with_attempt(attempt.clone());
-        // The first attempt of a new id discards no state. Any commit record that it finds is newer than a restored
-        // backup.
+        // Record a reset of the state, except for the first attempt of a new job id, which discards no state. If that
+        // attempt finds a commit record in the snapshot store, the masters were restored from a backup, and the record
+        // is valid.
         if job.record().begin.is_some() && job.record().attempt.is_some() {
             record.reset_version = version;
         }

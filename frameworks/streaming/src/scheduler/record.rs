@@ -39,21 +39,21 @@ pub struct Record {
     /// data.
     #[serde(default)]
     pub failure_summary: Option<String>,
-    /// The downtime of its last interruption.
+    /// The downtime of the job's last interruption.
     #[serde(default)]
     pub last_gap_ms: Option<u64>,
-    /// Its outcome, once it has ended.
+    /// The job's outcome, once the job has ended.
     #[serde(default)]
     pub outcome: Option<Outcome>,
-    /// When it ended.
+    /// The Unix time at which the job ended.
     #[serde(default)]
     pub ended_ms: Option<Millis>,
     /// The SQL planner versions that the job used earlier, oldest first, as (last attempt that used it, planner
     /// version). A restart from an old savepoint needs the planner version that wrote the savepoint.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub former_planners: Vec<(u64, u32)>,
-    /// The version of the job's commit entry (the key that names its latest snapshot) when a user last reset the job's
-    /// state. Workers get it as [`RESET_VARIABLE`](crate::assignment::RESET_VARIABLE).
+    /// The compare-and-set version that the job's commit entry (the key that names its latest snapshot) had when a user
+    /// last reset the job's state. Workers get it as [`RESET_VARIABLE`](crate::assignment::RESET_VARIABLE).
     #[serde(default)]
     pub reset_version: u64,
 }
@@ -61,7 +61,7 @@ pub struct Record {
 /// The current specification of a job, and its history.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Versions {
-    /// The current version, which grows with every accepted change.
+    /// The version number of the specification, which grows with every accepted change.
     pub version: u64,
     /// When it was accepted.
     pub at_ms: Millis,
@@ -71,8 +71,8 @@ pub struct Versions {
     /// their program is changed.
     #[serde(default)]
     pub updates: bool,
-    /// The [version of the SQL planner](PlannerVersion) that determines the layout of the job's state. An update keeps
-    /// it.
+    /// The [version of the SQL planner](PlannerVersion) that determines the layout of the job's state. Updating the job
+    /// does not change the planner version.
     #[serde(default = "first_planner")]
     pub planner_version: u32,
     /// The specification.

@@ -21,7 +21,7 @@ impl Streaming {
         specs.map(|spec| spec.role_or(&self.config.role).to_owned()).collect()
     }
 
-    /// The framework description for a SUBSCRIBE.
+    /// Returns the framework description for a SUBSCRIBE call, with the roles that are in use.
     pub(super) fn description(&mut self) -> Framework {
         let in_use = self.roles_in_use();
         self.roles.reset(in_use.iter().map(String::as_str))

@@ -158,7 +158,8 @@ impl Store {
         &self.state
     }
 
-    /// Repairs the state if needed, and stores the framework id. Returns true if there was a restore.
+    /// Stores the framework id. If the masters were restored from a backup, first rewrites the lost entries, and
+    /// returns true.
     pub(super) async fn save_framework_id(&mut self, id: &str) -> Result<bool, StoreError> {
         self.fence.check().await?;
         let restored = repair(&self.state, &self.cache).await?;
@@ -249,8 +250,8 @@ impl Store {
         Ok(())
     }
 
-    /// Replaces a job's commit entry by `next` of it, which fences out older attempts. Returns the new entry and its
-    /// version. `cached` is the last seen entry.
+    /// Replaces a job's commit entry by `next(entry)`, which fences out older attempts (executions of the job). Returns
+    /// the new entry and its version. `cached` is the last seen entry.
     ///
     /// If `next` returns `None`, nothing is written and the inner error has the current entry.
     pub(super) async fn begin(
@@ -274,7 +275,7 @@ impl Store {
                 }
                 Outcome::Conflict { present } | Outcome::Unknown { present } => {
                     (current, version) = match present {
-                        // Restored masters know less than this scheduler.
+                        // The masters were restored from a backup, so this scheduler's entry is the newer one.
                         Some(entry) if entry.version < version => (current, entry.version),
                         Some(entry) => (parse(&entry)?, entry.version),
                         None => Default::default(),
@@ -285,7 +286,7 @@ impl Store {
     }
 }
 
-/// Rewrites the entries that a restore of the masters has lost. Returns true if there was a restore.
+/// Rewrites the entries that the masters lost by being restored from a backup. Returns true if they were restored.
 async fn repair(state: &State, cache: &WriteCache) -> Result<bool, StoreError> {
     let progress = |value: &[u8]| {
         let current: Option<CommitEntry> = serde_json::from_slice(value).ok();

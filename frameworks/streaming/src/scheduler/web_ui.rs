@@ -240,7 +240,7 @@ fn summarize(job: &JobStatus, history: &JobHistory) -> Subject {
             let waits_for = job.waits_for.as_deref().unwrap_or("its restart backoff");
             let reason = job.shortfall.as_ref().or(job.last_failure.as_ref());
             let text = format!("{name} is not running: it is waiting for {waits_for}.");
-            // The masters' findings compare this state.
+            // The masters match on the text `waits` when they list problems, so it must not change.
             with_finding(
                 summary(Condition::Troubled, "waits", text),
                 "job-behind",

@@ -154,7 +154,8 @@ pub(super) fn with_secret(mut task: TaskInfo, name: &str, secret: &str) -> TaskI
     task
 }
 
-/// A variable that masters and agents never show. The workers' tokens control their job, which `read` does not allow.
+/// A variable that masters and agents never show. It hides the workers' tokens, which control the job, from principals
+/// that have only the `read` permission.
 fn secret_variable(name: &str, value: &str) -> environment::Variable {
     task_info::secret_variable(name, secrets::of(value.as_bytes()))
 }

@@ -211,8 +211,8 @@ impl Committer {
         }
     }
 
-    /// Handles a conflict, which comes from an own write with a lost response, a change of the savepoints, or a newer
-    /// attempt.
+    /// Handles a conflict, which has one of three causes: an earlier write of this task whose response was lost, a
+    /// change of the savepoints, or a newer attempt.
     fn handle_conflict(&mut self, present: Option<Entry>) -> Result<(), CommitError> {
         let entry = present.ok_or_else(|| CommitError::Fenced("the job was removed".to_owned()))?;
         let current: CommitEntry = serde_json::from_slice(&entry.value)

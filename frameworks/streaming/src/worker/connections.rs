@@ -42,7 +42,7 @@ pub(super) enum MeshError {
         address: String,
         source: io::Error,
     },
-    #[error("workers {0:?} have not connected")]
+    #[error("workers {0:?} have not connected before the start-up timeout")]
     NotConnected(BTreeSet<usize>),
     #[error("failed to set up the connection to worker {index}")]
     Socket { index: usize, source: io::Error },
@@ -72,7 +72,7 @@ pub(super) struct Mesh {
     pub(super) control: Vec<(usize, Box<dyn Duplex>)>,
 }
 
-/// Connects to all workers with lower indices, and waits for those with higher ones. From then on, a peer that
+/// Connects to all workers with lower indices, and waits for the others to connect. From then on, a peer that
 /// acknowledges nothing for `peer_timeout` is lost.
 pub(super) async fn connect(
     identity: &LocalWorker,

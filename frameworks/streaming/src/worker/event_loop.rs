@@ -523,7 +523,7 @@ impl EventLoop {
         let lead = self.require_coordinator()?;
         let stopping = lead.coordinator.stopping();
         let effects = lead.coordinator.stop(stop);
-        effects.ok_or_else(|| HttpError::conflict(format!("the job is already stopping, in the mode {stopping:?}")))
+        effects.ok_or_else(|| HttpError::conflict(format!("the job is already stopping in another mode: {stopping:?}")))
     }
 
     /// Checks that this worker can accept a control request now.
@@ -539,7 +539,8 @@ impl EventLoop {
         }
     }
 
-    /// Sets the inputs of vertices. A combiner is not in the graph: it sits between its vertex and that vertex's input.
+    /// Sets the inputs of vertices. A combiner (a pre-aggregation, named `<vertex>/combined`) is not in the graph. It
+    /// sits between its vertex and that vertex's input.
     fn connect_vertices(&self, vertices: &mut [Vertex]) {
         let mut edges = self.edges.clone();
         for vertex in vertices {

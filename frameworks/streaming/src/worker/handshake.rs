@@ -93,7 +93,7 @@ impl fmt::Display for Verdict {
             Verdict::OtherAttempt => "belongs to another attempt",
             Verdict::OtherSize => "expects a different number of workers",
             Verdict::OtherSecret => "has a different secret",
-            Verdict::OtherIndex => "does not expect this index",
+            Verdict::OtherIndex => "does not expect a connection from this worker index",
         })
     }
 }

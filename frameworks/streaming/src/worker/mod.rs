@@ -157,9 +157,9 @@ pub fn refuse(error: &AssignmentError) -> ExitCode {
     Exit::Usage.into()
 }
 
-/// Runs a worker of the graph from `build`, which must be the same on all workers. Its scripts get the [planner version
-/// of the snapshot](sql::for_state). This blocks and replaces the panic hook. The process should exit with the returned
-/// code.
+/// Runs a worker of the graph from `build`, which must be the same on all workers. SQL scripts in the graph get the
+/// [planner version of the snapshot](sql::for_state). This function blocks, and replaces the panic hook. The process
+/// should exit with the returned code.
 ///
 /// Logs to stderr at the level in `PROFFER_STREAM_LOG_LEVEL` (default `info`), unless logging is already set up.
 pub fn run<E: Display>(assignment: Assignment, build: impl Fn() -> Result<Graph, E> + Send + Sync + 'static) -> Exit {

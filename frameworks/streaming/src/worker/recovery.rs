@@ -63,7 +63,7 @@ pub(super) struct LostProgress {
 /// The result of a restore.
 #[derive(Debug)]
 pub(super) enum Start {
-    /// The attempt starts with this state, which has a planner version unless it is empty.
+    /// The attempt starts with this state, and the version of the SQL planner that wrote it (`None` for empty state).
     Restored(Restore, Option<PlannerVersion>),
     /// The attempt is outdated, and worker 0 must correct the masters' entry.
     Outdated(LostProgress),
@@ -149,7 +149,7 @@ pub(super) fn restore(
         let opened = open(&mut store, &assignment.store);
         match opened.and_then(|store| try_restore(assignment, store, &mut download, &operation)) {
             Ok(Start::Outdated(_)) if !is_coordinator && Instant::now() >= deadline => return Err(Exit::Fenced.into()),
-            // Exiting now would take down worker 0 before it has written the entry.
+            // Keep waiting: exiting now would make worker 0 exit before it has corrected the masters' commit entry.
             Ok(Start::Outdated(_)) if !is_coordinator => {}
             Ok(start) => return Ok(start),
             Err(error) if error.is_not_found() => {

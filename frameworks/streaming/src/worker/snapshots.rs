@@ -1,7 +1,7 @@
 //! The threads that write to the snapshot store, so that neither the dataflow nor the control connections block on I/O.
 //! Each worker writes its own part of a snapshot, and worker 0 writes the *manifest* that lists the parts.
 //!
-//! Failed writes are retried indefinitely. The job keeps running, and its epochs stay uncommitted.
+//! Failed writes are retried indefinitely. The job keeps running, but commits no snapshot meanwhile.
 
 use std::collections::BTreeMap;
 use std::sync::mpsc;

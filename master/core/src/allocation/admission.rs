@@ -9,11 +9,11 @@
 //! has fallen to half. Throttled frameworks share `Config::backlog_max`, so the total stays small if many overload the
 //! master together.
 //!
-//! Work that a framework holds deliberately is no backlog, and must not block it:
+//! Work that a framework holds deliberately is not backlog, and must not throttle the framework:
 //! - Answers are cumulative, like TCP's acknowledgements. An answer shows that everything sent before it has left the
 //!   queues too.
-//! - A part that gets no answer at all for [`STALL_TIMEOUT`] is written off. The timeout runs on the offer clock, so
-//!   delays in the master do not count.
+//! - A part that gets no answer at all for [`STALL_TIMEOUT`] is *written off*: it no longer counts. The timeout runs on
+//!   the offer clock, which excludes delays in the master.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! The allocation cycle, which runs after every input of the master, or batch of inputs. It offers free resources, rescinds offers
-//! that a framework holds for too long (*hoarded* offers), and preempts revocable resources.
+//! The allocation cycle, which runs after each input or batch of inputs to the master. It offers free resources,
+//! rescinds offers that a framework holds for too long (*hoarded* offers), and preempts revocable resources.
 //!
 //! The functions that rescind or preempt only free resources, and return true if they did. This module then offers the
 //! resources again.
@@ -15,7 +15,8 @@ const OFFERS_IN_EVENT_MAX: usize = 512;
 
 /// Returns true if more inputs may be handled before the next cycle.
 pub(crate) fn may_postpone(allocation: &Allocation) -> bool {
-    // The next ACCEPT may name an optimistic copy whose offer has ended. The cycle decides whether that is still valid.
+    // The next ACCEPT may name a copy of an optimistic offer whose original has ended. Only the cycle decides whether
+    // the copy is still valid.
     !optimistic::has_detached_copies(allocation)
 }
 

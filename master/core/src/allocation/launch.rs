@@ -116,7 +116,8 @@ impl Launcher {
         }
         self.launched = true;
         if let Some(connection) = allocation.agents[self.agent].connection() {
-            // The tasks share one number, so the first report confirms the whole message.
+            // The tasks share one sequence number in the framework's backlog, so the first status update of any of them
+            // removes them all from it.
             let sequence = admission::on_sent(allocation, step, self.framework, Work::Launch, launch.tasks.len());
             for info in &launch.tasks {
                 if let Some(task) = allocation.frameworks[self.framework].tasks.get(&info.task_id) {

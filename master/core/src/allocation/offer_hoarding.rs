@@ -45,7 +45,7 @@ const STRIKE_RESET_AFTER: Duration = Duration::from_secs(600);
 
 #[derive(Debug, Default)]
 pub(crate) struct Hoarding {
-    /// All offers up to this number are older than the contended offer timeout.
+    /// All offers up to this number are *aged*: older than the contended offer timeout.
     newest_aged: OfferNumber,
     /// Demand may have grown since the last scan.
     demand_changed: bool,
@@ -242,7 +242,8 @@ pub(crate) fn next_check(allocation: &Allocation, step: &Step<'_>) -> Option<Tim
     let Some(timeout) = timeout.filter(|_| is_contended(allocation)) else {
         return deadline;
     };
-    // Past that time the offer waits for probes, and every probe causes a step.
+    // Once that time has passed, only the offer clock has yet to catch up. Each of its probes causes a step, so no
+    // timer is needed.
     let oldest_unaged = oldest_unaged(allocation).map(|(_, offer)| offer.created_at.plus(timeout));
     let oldest_unaged = oldest_unaged.filter(|time| *time > step.now);
     let demand_changed = (hoarding.demand_changed && *first <= hoarding.newest_aged).then_some(hoarding.next_scan);

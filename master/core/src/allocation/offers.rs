@@ -27,7 +27,8 @@ pub(crate) struct Offer {
     pub(crate) agent: AgentSlot,
     /// The resources, without an allocation role.
     pub(crate) resources: Resources,
-    /// Its sequence number in the framework's backlog, or 0 if it does not count there.
+    /// The offer's sequence number for admission control, or 0 if the offer does not count towards the framework's
+    /// backlog.
     pub(crate) sequence: u64,
     pub(crate) created_at: Timestamp,
     /// The reading of the offer clock when the offer was made. That clock excludes delays in the master.
@@ -137,7 +138,8 @@ pub(crate) fn parse_number(allocation: &Allocation, id: &v1::OfferId) -> Option<
     (incarnation == allocation.incarnation).then_some(number)
 }
 
-/// Splits an offer id into its incarnation and its number, which must be in canonical form.
+/// Splits an offer id into the incarnation (the leadership term that made the offer) and the number, which must have no
+/// sign or leading zero.
 fn parse_id(id: &v1::OfferId) -> Option<(&str, OfferNumber)> {
     let (incarnation, number) = id.value.rsplit_once("-O")?;
     let is_canonical = number == "0" || !number.starts_with(['0', '+']);

@@ -32,7 +32,8 @@ use crate::state::{scheduler_events, send};
 
 /// The number of lost offers and copies that are remembered.
 const LOST_MAX: usize = 10_000;
-/// The largest number of eligibility checks for which a scan runs immediately after demand has changed.
+/// After demand has changed, a *scan* copies existing offers to newly eligible frameworks. It runs immediately if it
+/// needs at most this many eligibility checks.
 const CHECKS_MAX: usize = 2048;
 /// A scan that needs more than `CHECKS_MAX` checks runs at most once in this interval.
 const SCAN_INTERVAL: Duration = Duration::from_millis(250);
@@ -371,7 +372,8 @@ pub(crate) fn convert_copies(
     converted_offers
 }
 
-/// Returns `number`, or, if it has lost, a newer offer or copy on the same agent that contains the wanted resources.
+/// Returns `number`, or, if that offer was lost to another framework, a newer offer or copy on the same agent that
+/// contains the wanted resources.
 fn find_replacement(
     allocation: &Allocation,
     slot: FrameworkSlot,

@@ -177,7 +177,8 @@ impl Planner {
         }
     }
 
-    /// The rows of a subquery for the values `outer` of a relation.
+    /// Returns the rows of a subquery for all rows of `relation`. `outer` has the outer values, as expressions over
+    /// `relation`.
     pub(super) fn keyed_rows(
         &mut self,
         plan: &Decorrelated,
@@ -235,7 +236,8 @@ impl Planner {
         let mut rows = self.limit_per_key(relation, query, keys.len(), is_global, scope)?;
         rows.is_null_safe = false;
         if is_global {
-            // An aggregate without GROUP BY has a row even for a key without rows. Only a scalar subquery can add it after the join.
+            // An aggregate without GROUP BY has a row even for a key without rows. Only a scalar subquery can add that
+            // row after the join.
             let row = self
                 .empty_row(rows.relation.node)
                 .filter(|_| usage == SubqueryUsage::Scalar);
@@ -266,8 +268,8 @@ impl Planner {
         })
     }
 
-    /// Makes a SELECT compute its rows per key, and appends the keys to its select list. Returns true if it was an
-    /// aggregate without GROUP BY. OVER and DISTINCT ON are only changed with `partitions`.
+    /// Makes a SELECT compute its rows per key, and appends the keys to its select list. Returns true if the SELECT was
+    /// an aggregate without GROUP BY. If `partitions` is true, OVER and DISTINCT ON are partitioned by the keys too.
     pub(super) fn add_keys(
         &mut self,
         select: &mut Select,
@@ -418,7 +420,8 @@ fn normalized(query: &Query, usage: SubqueryUsage) -> Query {
     query
 }
 
-/// The columns of a subquery, numbered after the outer ones. Those are hidden, so that an inner name takes precedence.
+/// The columns of a subquery, numbered after the outer ones. The outer columns are hidden, so that an inner name takes
+/// precedence.
 pub(super) fn scoped(outer: &[Column], inner: &[Column]) -> Vec<Column> {
     let mut columns = numbered(outer, 0);
     columns.iter_mut().for_each(|column| column.hidden = true);

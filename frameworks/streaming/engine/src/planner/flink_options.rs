@@ -1,4 +1,5 @@
-//! Translates the connector options of Flink, and of engines that follow its syntax, to native options.
+//! Translation of the connector options of Flink, and of engines that follow its syntax, to this engine's (*native*)
+//! options.
 //!
 //! Options that this engine does not need are dropped: for example, a job always restarts from its snapshots, and never
 //! fails because of a bad record. Options that would behave differently than in Flink are rejected with a hint.

@@ -28,7 +28,7 @@ use crate::plan::{Descending, JoinKind, Kind};
 struct FromList<'a> {
     items: Vec<FromItem<'a>>,
     /// The WHERE condition, if its conjuncts may be applied before all tables are joined. `None` if a RIGHT or FULL
-    /// JOIN forbids that, and in planner version 1.
+    /// JOIN forbids that. Always `None` in planner version 1, which older jobs still use.
     early_filter: Option<&'a Ast>,
 }
 
@@ -482,7 +482,8 @@ fn split_join_conditions(items: &[FromItem<'_>]) -> Vec<(usize, Option<Ast>, Vec
     items.iter().enumerate().skip(first).filter_map(split).collect()
 }
 
-/// Binds FOR SYSTEM_TIME AS OF against the preceding columns `preceding`. Returns `None` for processing time.
+/// Binds FOR SYSTEM_TIME AS OF against `preceding`, the columns of the tables before it in FROM. Returns `None` for
+/// processing time.
 fn as_of(time_ast: &Ast, preceding: &[Column], table: &Relation) -> Result<Option<Expr>, PlanError> {
     // Number the preceding columns consecutively, as in the join's output.
     let time = Binder::new(&subquery_predicate::numbered(preceding, 0)).bind(time_ast)?;

@@ -129,7 +129,7 @@ impl Planner {
         let mut by = [bounds, keys(relation)?].concat();
         let is_one_group = by.is_empty();
         let by_window = by.iter().any(|key| uses(key, |column| column >= WINDOW_START));
-        // In version 1, only an aggregate makes a group of all rows.
+        // In planner version 1, only an aggregate makes a group of all rows.
         let has_clause = !matches!(&select.group_by, GroupByExpr::Expressions(by, _) if by.is_empty());
         let is_grouped = !is_one_group || has_clause && !compat::is_version_1();
         if is_grouped && !by_window && matches!(relation.windows, Windows::Pending(_)) {
@@ -145,8 +145,8 @@ impl Planner {
         })
     }
 
-    /// Gives each column of a relation its own column of the node. Keys are matched by expression, so a grouping set
-    /// could otherwise not omit a constant, or a column that repeats or derives from another key.
+    /// Gives each column of a relation its own column of the node. Keys are matched by expression. Without separate
+    /// columns, a grouping set could not omit a key that is a constant, or that repeats or derives from another key.
     fn separate_columns(&mut self, relation: &mut Relation, scope: &str) -> Result<(), PlanError> {
         let schema = self.schema(relation.node);
         let width = schema.fields().len();

@@ -30,7 +30,7 @@ impl Planner {
         self.insert(relation, index, columns, sink, &scope)
     }
 
-    /// Declares a sink. Without columns, it takes those of the first query that writes to it.
+    /// Declares a sink. A sink without declared columns takes the columns of the first query that writes to it.
     pub(super) fn add_sink(&mut self, name: String, options: BTreeMap<String, String>, schema: SchemaRef) {
         self.sinks.push(Sink {
             infers_columns: schema.fields().is_empty(),
@@ -159,7 +159,7 @@ impl Planner {
     }
 
     /// Writes late rows or dead letters to a sink. Columns are matched by name. A sink without declared columns takes
-    /// all.
+    /// all columns of the relation.
     pub(super) fn write_side_output(
         &mut self,
         mut relation: Relation,

@@ -142,7 +142,8 @@ impl Planner {
         Ok(())
     }
 
-    /// Plans a join with the table on the left and the stream on the right, by swapping the sides.
+    /// Plans a join with the table on the left and the stream on the right, by swapping the sides. A table is a
+    /// relation with a primary key.
     fn join_swapped(
         &mut self,
         left: JoinSide,
@@ -615,7 +616,8 @@ fn equi_keys(left: &JoinSide, right: &JoinSide, condition: &Expr) -> Option<Vec<
     }
 }
 
-/// Splits conditions without a key at an OR that has a key in each branch. No pair satisfies more than one of the results.
+/// Splits a join condition that has no equi-join key into one condition per branch of an OR, if each branch has a key.
+/// The returned conditions are disjoint: no pair of rows satisfies more than one.
 fn keyed_branches(left: &JoinSide, right: &JoinSide, residual: &[Expr]) -> Option<Vec<JoinCondition>> {
     if compat::is_version_1() || residual.iter().any(volatile::is_volatile) {
         return None;

@@ -23,7 +23,7 @@ use crate::batch::EVENT_TIME;
 use crate::expr::{Expr, Function, compat};
 use crate::plan::JoinKind;
 
-/// A table, and how it is joined to those before it.
+/// A table of FROM, and how it is joined to the tables before it.
 pub(super) struct FromItem<'a> {
     pub(super) relation: Relation,
     pub(super) join_type: JoinKind,
@@ -71,7 +71,7 @@ impl FromItem<'_> {
 struct Numbering {
     /// The columns for name resolution. USING hides columns, and adds one in a FULL JOIN.
     columns: Vec<Column>,
-    /// For each table, the number after that of its last column.
+    /// For each table, the exclusive end of its columns' numbers.
     ends: Vec<usize>,
     /// The index in `columns` of the first column after the most recent comma of FROM.
     list_item_start: usize,
@@ -192,7 +192,7 @@ struct Conjunct {
     tables: BTreeSet<usize>,
 }
 
-/// How well conditions connect a table to those that are already joined.
+/// The strength of the conditions between a table and the tables that are already joined, weakest first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Link {
     None,
@@ -227,7 +227,7 @@ impl<'a> JoinOrder<'a> {
         condition: Option<&Ast>,
         has_event_time: Vec<bool>,
     ) -> Result<JoinOrder<'a>, PlanError> {
-        // Version 1 keeps the written order, and takes join keys from WHERE only if all joins are inner ones.
+        // Planner version 1 keeps the written order, and takes join keys from WHERE only if all joins are inner ones.
         let is_version_1 = compat::is_version_1();
         let fixed_prefix = match is_version_1 && items.iter().any(|item| item.join_type != JoinKind::Inner) {
             true => items.len(),

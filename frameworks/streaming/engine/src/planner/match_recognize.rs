@@ -1,5 +1,6 @@
 //! Planning of MATCH_RECOGNIZE: a projection of the columns that the pattern reads, and a [`Step::Pattern`]. The
-//! measures are expressions over the output of that node.
+//! measures are expressions over the output of the pattern node. A *term* is a value that DEFINE or MEASURES reads from
+//! a match, such as `A.price` or `SUM(B.price)`.
 
 mod syntax;
 mod terms;
@@ -26,10 +27,11 @@ use crate::plan::{
     Access, Automaton, Changing, Condition, Descending, Kind, Pattern, Rules, Step, Term, Variable, Variables,
 };
 
-/// The bound clause. Conditions and measures have terms as their columns.
+/// The clause after name resolution. Each column reference in a condition or measure stands for a term.
 struct BoundClause {
     keys: Vec<Column>,
     time: Expr,
+    /// The sort keys after the event time, which break ties.
     ties: Vec<(Expr, Descending)>,
     scope: PatternScope,
     /// The condition of each variable.
@@ -233,7 +235,8 @@ impl BoundClause {
         }
     }
 
-    /// Splits the condition of a variable into its row condition and its match condition, and adds them to the rules.
+    /// Splits the condition of a variable in two, and records both parts in the rules. The row condition reads only the
+    /// current row and PREV. The match condition also reads the partial match.
     fn variable(&mut self, variable: usize, arguments: &[Expr]) -> Variable {
         let own: Variables = 1 << variable;
         let parts = self.conditions[variable].clone().map_or_else(Vec::new, conjuncts);

@@ -1,7 +1,9 @@
 //! The SQL planner: parses a script, binds and optimizes its queries, and builds a [`Plan`].
 //!
 //! The planner is deterministic and does no I/O. It sees connectors only through [`Connectors`]. The public entry
-//! points are in [`crate::sql`]. A parameter `scope` is the name prefix of the plan nodes that a method adds.
+//! points are in [`crate::sql`]. A parameter `scope` is the name prefix of the plan nodes that a method adds. A job
+//! keeps the *planner version* that wrote its state, so some code still produces the plans of version 1: see
+//! `version.rs`.
 
 /// Builds the `Err` of a planner error from its position and a format string.
 macro_rules! plan_err {

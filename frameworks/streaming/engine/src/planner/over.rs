@@ -122,7 +122,7 @@ impl Binder<'_> {
         if !is_aggregate_call && order.is_empty() {
             return plan_err!(span, "{name} requires ORDER BY: OVER (PARTITION BY ... ORDER BY ...)");
         }
-        // The same ROW_NUMBER again, as in QUALIFY, shares the bound of the first.
+        // A repeated ROW_NUMBER, as in QUALIFY, reuses the first call, so a limit such as `<= 10` applies to both.
         let is_same = |first: &Ranking| first.partition == partition && first.order == order;
         if name == "ROW_NUMBER" && first.is_some_and(is_same) && !compat::is_version_1() {
             return Ok(relation::row_number());
@@ -145,7 +145,7 @@ impl Binder<'_> {
         let Some(frame) = frame else {
             return positional(name, args, &mut column).at(span);
         };
-        // In planner version 1, only the newer frames can keep distinct values in their state.
+        // In planner version 1, only a `Frame::Between` can keep distinct values in their state.
         let has_distinct = !compat::is_version_1() || matches!(frame, Frame::Between { .. });
         args.distinct &= has_distinct;
         args.nulls.get_or_insert(NullTreatment::RespectNulls);
@@ -160,7 +160,8 @@ impl Binder<'_> {
         result.at(span)
     }
 
-    /// Binds the first ROW_NUMBER of a SELECT. It is deferred, because a bound on it turns it into a top-N node.
+    /// Binds the first ROW_NUMBER of a SELECT. It is deferred, because a filter such as `n <= 10` turns it into a top-N
+    /// node.
     pub(super) fn defer_row_number(&mut self, over: &WindowType, span: Span) -> Result<Expr, PlanError> {
         let named = self.overs.as_ref().map_or(&[][..], |overs| &overs.named[..]);
         let spec = resolve_window_spec(over, named, span)?;

@@ -30,7 +30,7 @@ pub(super) const PREDICT: &str = "PREDICT";
 /// Limits on an inlined call. Each function that calls another one twice can double both.
 const INLINED_NODES_MAX: usize = 10_000;
 const INLINED_DEPTH_MAX: usize = 250;
-/// Limit on the models of a script, each of which every worker loads.
+/// Limit on the models of a script, because every worker loads all of them.
 const MODELS_MAX: usize = 64;
 
 thread_local! {

@@ -395,8 +395,8 @@ impl Planner {
         Ok(joined.exprs.split_off(outer.len()))
     }
 
-    /// Left-joins another relation. `on` numbers `arguments` first, then its columns. The left node's column indexes do
-    /// not change.
+    /// Left-joins another relation. The column indexes in `on` refer to `arguments` first, then to the columns of
+    /// `right`. The left node's column indexes do not change.
     pub(super) fn left_join(
         &mut self,
         relation: &mut Relation,

@@ -213,7 +213,7 @@ impl Planner {
         self.count_select(select.span())?;
         let mut relation = self.from(select, ctes, scope)?;
         let keys = self.group_by(select, set, &mut relation, scope)?;
-        // Subqueries are planned first, since the types of the expressions depend on theirs.
+        // Subqueries are planned first, because the type of an expression depends on the types of its subqueries.
         let find = |relation: &Relation| {
             let mut queries = Vec::new();
             let _ = SelectList::of(select, order, relation, Some(&mut queries));

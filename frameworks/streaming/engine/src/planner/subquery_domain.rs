@@ -256,8 +256,8 @@ impl Planner {
         Ok(false)
     }
 
-    /// Adds the domain to a FROM. It goes first, so that its windows are preserved and other tables can use it, or
-    /// after uncorrelated outer joins.
+    /// Adds the domain to a FROM. The domain goes first, so that its windows are preserved and other tables can use it.
+    /// It goes last if the FROM has outer joins and uses no outer columns.
     fn join_domain(&mut self, select: &mut Select, ctes: &Ctes, scope: &str) -> Result<(), PlanError> {
         let is_correlated = self.inner_columns(select, ctes, scope).is_none();
         let (mut has_left_join, mut has_right_join) = (false, false);

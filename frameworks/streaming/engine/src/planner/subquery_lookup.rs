@@ -140,7 +140,8 @@ impl Planner {
         })
     }
 
-    /// Plans NOT EXISTS as an interval join, if it bounds the event time of a stream by that of the outer rows.
+    /// Plans NOT EXISTS as an interval join, if its WHERE bounds the subquery's event time relative to the event time
+    /// of the outer rows.
     pub(super) fn interval_anti_join(
         &mut self,
         relation: &Relation,

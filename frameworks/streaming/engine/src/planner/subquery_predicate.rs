@@ -180,8 +180,8 @@ impl Planner {
         Ok(relation)
     }
 
-    /// Keeps the rows that match a row of `right`, which has at most one match. `on` numbers `arguments` first, then
-    /// its columns.
+    /// Keeps the rows that match a row of `right`, which has at most one match. The column indexes in `on` refer to
+    /// `arguments` first, then to the columns of `right`.
     fn semi_join(
         &mut self,
         mut relation: Relation,

@@ -140,7 +140,7 @@ impl<'a> TableRef<'a> {
                 table_with_joins,
                 alias,
             } => (Rows::Joins(table_with_joins), alias),
-            // The token pass has rejected ALL ROWS PER MATCH.
+            // `match_recognize::rewrite_tokens` has rejected ALL ROWS PER MATCH before parsing.
             TableFactor::MatchRecognize {
                 table,
                 partition_by,

@@ -64,8 +64,8 @@ pub fn pin_version(script: &str, version: PlannerVersion) -> String {
 }
 
 /// Calls `build`, which builds a job's graph. `state` is the planner version of the job's state, or `None` for a job
-/// without state. All scripts that `build` plans or lowers get that version. Returns the result of `build`, and the
-/// version to record in the job's next snapshots.
+/// without state. All scripts that `build` plans or turns into a graph get that version. Returns the result of `build`,
+/// and the version to record in the job's next snapshots.
 ///
 /// ```
 /// use proffer_stream_engine::sql::{self, PlannerVersion};
@@ -89,12 +89,15 @@ pub fn for_state<T>(
         mismatch: None,
     }));
     let built = build();
-    let scope = SCOPE.replace(outer).expect("planning threads return the scope");
+    let scope = SCOPE
+        .replace(outer)
+        .expect("the planner version scope stays set during `for_state`");
     let version = scope.version.unwrap_or(PlannerVersion::CURRENT);
     scope.mismatch.map_or(Ok((built, version)), Err)
 }
 
-/// Selects the planner version of a script: that of its first `SET planner_version`, or else that of the job's state.
+/// Selects the planner version of a script: the value of its first `SET planner_version`, or else the version of the
+/// job's state.
 pub(super) fn select(statements: &[Statement]) -> Result<(), PlanError> {
     let setting = statements.iter().find_map(|statement| match statement {
         Statement::Set(setting) if setting.key == SETTING => Some(setting),
@@ -126,7 +129,7 @@ fn record(script: PlannerVersion) {
 }
 
 impl PlanOrigin {
-    /// Stores this in a plan. A plan without a sink does not run.
+    /// Stores the origin in the first sink of a plan. A plan without a sink never runs, and needs no origin.
     pub(super) fn attach(&self, plan: &mut Plan) {
         let Some(sink) = plan.nodes.iter_mut().find(|node| matches!(node.kind, Kind::Sink(_))) else {
             return;
@@ -146,7 +149,7 @@ impl PlanOrigin {
     }
 }
 
-/// Returns the plan to lower instead of this one, if the job's state has another version.
+/// Returns the plan from which to build the dataflow graph instead of `plan`, if the job's state has another version.
 pub(crate) fn replanned(plan: &Plan, connectors: &'static dyn Connectors) -> Option<Plan> {
     SCOPE.get()?;
     let origin = PlanOrigin::of(plan)?;

@@ -56,7 +56,7 @@ impl<'a> Reader<'a> {
 
 /// Appends a length-prefixed byte string.
 pub fn put_bytes(buffer: &mut Vec<u8>, bytes: &[u8]) {
-    let length = u32::try_from(bytes.len()).expect("a value is smaller than 4 GiB");
+    let length = u32::try_from(bytes.len()).expect("a byte string in a snapshot is smaller than 4 GiB");
     buffer.extend_from_slice(&length.to_le_bytes());
     buffer.extend_from_slice(bytes);
 }

@@ -111,7 +111,7 @@ impl Writer {
         self.bytes.extend_from_slice(&[0; 4]);
         write(&mut self.bytes);
         let length = self.bytes.len() - head - HEADER_BYTES;
-        let length = u32::try_from(length).expect("a block is smaller than 4 GiB");
+        let length = u32::try_from(length).expect("a snapshot block is smaller than 4 GiB");
         self.bytes[head + 2..head + HEADER_BYTES].copy_from_slice(&length.to_le_bytes());
     }
 

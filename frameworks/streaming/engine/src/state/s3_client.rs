@@ -1,5 +1,6 @@
-//! The S3 client of the snapshot store and of the `files` connector. Its HTTP client has an idle timeout. The default one
-//! of `object_store` limits the total duration of a request regardless of its size, and accepts no certificate verifier.
+//! The S3 client of the snapshot store and of the `files` connector. It uses its own HTTP client, which has an idle
+//! timeout. The default HTTP client of `object_store` limits the total duration of a request regardless of its size,
+//! and accepts no custom certificate verifier.
 
 use std::io;
 use std::path::PathBuf;
@@ -25,7 +26,8 @@ const CHUNK_BYTES: usize = 16 << 10;
 /// of chunks, up to this factor.
 const UPLOAD_FACTOR_MAX: usize = 10;
 
-/// After this timeout, a request is no longer retried. Its caller reports the failure, and then retries.
+/// After this timeout, `object_store` stops retrying a request. The calling code reports the failure, and starts a new
+/// request.
 pub(crate) const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Configures the client of a bucket from the usual `AWS_*` environment variables.

@@ -86,7 +86,8 @@ pub struct Store {
     directory: Option<PathBuf>,
 }
 
-/// Multipart uploads: the minimum part size, the parts in flight, and S3's limit on parts.
+/// S3 multipart uploads, whose parts are unrelated to snapshot parts: the minimum part size, the parts in flight, and
+/// S3's limit on parts.
 const PART_BYTES: usize = 16 << 20;
 const PARTS_IN_FLIGHT: usize = 4;
 const PARTS_MAX: usize = 10_000;
@@ -246,8 +247,8 @@ impl Store {
         Ok((highest, Some(record)))
     }
 
-    /// Garbage-collects a job's objects that are older than `manifest`, unless it or one of `kept` refers to them.
-    /// Returns the number of removed objects.
+    /// Garbage-collects a job's objects that are older than `manifest`, unless `manifest` or one of `kept` refers to
+    /// them. Returns the number of removed objects.
     pub fn sweep(&self, manifest: &Manifest, kept: &[Manifest]) -> Result<usize, StoreError> {
         let paths: Vec<String> = kept.iter().map(Manifest::path).collect();
         let mut needed = manifest.objects();

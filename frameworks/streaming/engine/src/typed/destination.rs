@@ -176,7 +176,8 @@ impl<T: Record, F: FnMut(&T) -> WriteResult + Send> Sink for EachSink<F, fn() ->
     }
 }
 
-/// The sink of [`Destination::committed`]. Its handles hold the type hash, the id and the records.
+/// The sink of [`Destination::committed`]. `prepare` returns a *handle*, which the snapshot stores and `commit` later
+/// receives. It holds the record type's fingerprint, the id and the records.
 struct CommittedSink<F, O> {
     write: F,
     writer: String,

@@ -50,7 +50,9 @@ pub enum JobError {
     #[error("{0}")]
     Window(&'static str),
     /// The job reads a side output that the step does not have, or reads it with the wrong record type.
-    #[error("{0}: the step has no such side output of this type; create one with Windowed::late or Context::emit_to")]
+    #[error(
+        "{0}: the step has no side output of this name and type; create one with Windowed::late or Context::emit_to"
+    )]
     Side(String),
 }
 

@@ -232,7 +232,9 @@ impl Nodes {
         }
         let mut nodes: Vec<Option<Node>> = self.nodes.into_iter().map(Some).collect();
         for index in order {
-            let node = nodes[index].take().expect("each step is visited once");
+            let node = nodes[index]
+                .take()
+                .expect("each step of a job is added to the graph once");
             lowering.node(index, node, &names[index]);
         }
         let mut used = HashSet::new();
@@ -274,7 +276,7 @@ struct Lowering {
     /// The event time settings of each source vertex.
     time_settings: HashMap<usize, TimeSettings>,
     time_requirements: Vec<(usize, TimeRequirement)>,
-    /// The tables of queries, which do not hold back the watermark.
+    /// The lookup tables of SQL queries, which do not hold back the watermark.
     without_watermark: HashSet<String>,
     /// The lookup joins of queries.
     lookup_joins: Vec<String>,

@@ -15,8 +15,9 @@ use crate::dataflow::OpenSource;
 
 /// A source of records, with its bound on out-of-orderness.
 ///
-/// Watermarks are generated from the `#[record(event_time)]` field of the source's record type. If that type has none,
-/// they come from the first record type with such a field that stateless steps convert the records to.
+/// Watermarks are generated from the `#[record(event_time)]` field of the source's record type. If that type has no
+/// such field, a stateless step such as `map` can convert the records to a type that has one. Watermarks are then
+/// generated after the first such step.
 pub struct Origin<T> {
     from: Endpoint<OpenSource>,
     disorder: Duration,
@@ -33,7 +34,7 @@ impl<T> fmt::Debug for Origin<T> {
 /// The implementation of a source or sink. `Open` is the function that opens a custom one.
 pub(super) enum Endpoint<Open> {
     Connector(BTreeMap<String, String>),
-    /// With the error for an option that was set on it.
+    /// A custom source or sink. It accepts no options, so setting one stores an error here.
     Custom(Open, Option<OptionError>),
 }
 

@@ -52,8 +52,8 @@ pub struct Pattern<T> {
     variables: Vec<Variable<T>>,
 }
 
-/// The skip strategy after a match. The search resumes at the second record of the match if the target is missing, or
-/// is the first record.
+/// The skip strategy after a match. If the named variable has no record in the match, or the chosen record is the
+/// match's first, the search resumes at the match's second record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub enum Skip {

@@ -97,7 +97,7 @@ pub(super) fn variables_named<T>(variables: &[Variable<T>], name: &str) -> Resul
 }
 
 fn decode<T: Record>(view: &View<'_>, position: usize) -> T {
-    T::get(&mut Reader(view.record(position))).expect("the fingerprint covers the record type")
+    T::get(&mut Reader(view.record(position))).expect("a stored pattern record has the fingerprinted type")
 }
 
 /// Evaluates a pattern over rows that have the columns of a key, an event time and a `T`.

@@ -69,7 +69,7 @@ impl<K: Key, S: State> Entries<K, S> {
     fn get(&mut self, slot: u32) -> &mut Entry<K, S> {
         self.entries[slot as usize]
             .as_mut()
-            .expect("a slot in use has an entry")
+            .expect("a keyed state slot in use has an entry")
     }
 
     fn find(&self, hash: u64, key: &K) -> Option<u32> {

@@ -88,7 +88,8 @@ where
     }
 }
 
-/// Computes a `U` from each row. The output has the columns of the `U`, followed by the input's if `schema` is wider.
+/// Computes a `U` from each row. The output has the columns of the `U`, followed by the input's columns if `schema` has
+/// more columns than a `U`.
 pub(super) struct Prepare<T, U: Record, F> {
     make: F,
     rows: Rows<U>,

@@ -138,7 +138,8 @@ impl Job {
     pub(super) fn reconcile(&mut self, now: Millis, effects: &mut Vec<Effect>) {
         let Stage::Active(active) = &self.stage else { return };
         if active.processing_since.is_none() && self.status().is_some_and(|status| !status.troubles.is_empty()) {
-            // It is blocked on its store, perhaps forever, and has no progress for a savepoint to keep.
+            // The attempt is blocked on its snapshot store, perhaps forever, and has no progress for a savepoint to
+            // keep.
             if self.record.wish == DesiredState::Stop || !self.runs_current_program() {
                 return self.kill_and_restart(now, effects);
             }

@@ -134,7 +134,7 @@ impl Job {
         let unconnected_ms = since(started_at);
         let is_probeable = !matches!(active.probes.first(), Some(Some(ProbeResult::Impossible(_))));
         (is_probeable && unconnected_ms >= self.start_timeout(self.slowest_start)).then(|| Expired {
-            reason: format!("its workers are running, but have not connected after {unconnected_ms} ms"),
+            reason: format!("the job's workers are running, but have not connected after {unconnected_ms} ms"),
             silent_workers: active.on_silent_hosts(),
         })
     }

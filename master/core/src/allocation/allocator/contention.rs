@@ -1,5 +1,5 @@
-//! Contention checks, which test whether another framework would use the resources of an offer that is held too long. A
-//! *framework role* is one framework in one of its roles, the recipient of offers.
+//! Contention checks, which test whether another framework would use the resources of an offer that is held too long
+//! (*hoarded*). A *framework role* is one framework in one of its roles, the recipient of offers.
 //!
 //! The check is a dry run of the allocator. It counts the offers as free, chooses a framework role, and restores the
 //! previous state.

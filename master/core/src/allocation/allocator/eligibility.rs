@@ -39,7 +39,9 @@ pub(super) enum Ineligible {
 #[derive(Debug)]
 pub(super) struct FrameworkRole {
     pub(super) preferences: OfferPreferences,
+    /// The minimum offer sizes, of which an offer must contain one.
     minimum: Option<Vec<ResourceVector>>,
+    /// The task sizes (*shapes*) that the framework has requested, each optionally bound to one agent.
     pub(super) shapes: Option<Vec<(Option<AgentSlot>, ResourceVector)>>,
 }
 
@@ -126,8 +128,8 @@ impl HierarchicalAllocator {
         self.available.get(kind).saturating_sub(headroom)
     }
 
-    /// Computes what the framework role may be offered on the agent. The caller checks agent preferences, and filters
-    /// that cover all free resources.
+    /// Computes what the framework role may be offered on the agent. The caller must already have checked the GPU,
+    /// region and constraint preferences, and the offer filters that cover all free resources.
     pub(super) fn offerable(
         &self,
         slot: FrameworkRoleSlot,

@@ -110,26 +110,30 @@ pub struct HierarchicalAllocator {
     pub(super) active: BitSet,
     /// Framework roles that accept revocable resources.
     pub(super) borrowers: BitSet,
+    /// Framework roles that are GPU-aware.
     gpus: BitSet,
+    /// Framework roles that are region-aware.
     regions: BitSet,
+    /// Framework roles with offer constraints.
     constrained: BitSet,
     /// Framework roles with their own minimum offer size.
     with_minimum: BitSet,
     pub(super) roles: RoleTree,
     pub(super) filters: OfferFilters,
+    /// The dirty agents.
     dirty: BitSet,
     /// Active agents with free resources.
     with_free_resources: BitSet,
     pub(super) dirty_roles: BitSet,
-    /// Framework roles with priority `Last`.
+    /// Framework roles with priority `Last`, which are served after all others as a penalty for hoarding offers.
     pub(super) last: BitSet,
-    /// Framework roles with priority `Once`.
+    /// Framework roles with priority `Once`, which get one trial offer after a penalty.
     pub(super) once: BitSet,
     /// Demand may have grown since the last `take_demand_changed`.
     pub(super) demand_changed: bool,
-    /// The headroom for guarantees has reduced or prevented an offer.
+    /// True if the *headroom* (the amount kept free for unmet quota guarantees) has reduced or prevented an offer.
     headroom_limited: bool,
-    /// The surplus when `headroom_limited` was last set.
+    /// The free amounts beyond the headroom when `headroom_limited` was last set.
     surplus_when_limited: ResourceVector,
     /// In slot order, visits start at this index. It advances when an allocation is interrupted, so that agents with
     /// high slots do not starve.
@@ -287,8 +291,8 @@ impl HierarchicalAllocator {
         // One decision may leave resources for the next: reservations can go to different framework roles, and quota
         // can split an agent.
         while let Some((stage, framework_role, grant)) = self.choose(slot, all_roles) {
-            // Quota may now cut other ports or set items for the other framework roles, which their filters do not
-            // cover.
+            // An offer that is cut to a quota limit may now contain different ports or set items. Existing offer
+            // filters do not cover those, so all framework roles become candidates.
             all_roles |= self.roles.has_quota();
             let consumed_priority = self.consume_once(slot, framework_role, all_roles);
             let decision = Decision {
@@ -606,7 +610,8 @@ impl HierarchicalAllocator {
         if agent.free == free {
             return;
         }
-        // With quota, even a smaller remainder may be cut to other ports or set items, which no filter covers.
+        // With quota, even a decrease makes the agent dirty: an offer that is cut to a limit may now contain different
+        // ports or set items, which no offer filter covers.
         if self.roles.has_quota() || !agent.free.contains(&free) {
             self.dirty.insert(slot.index());
         }

@@ -35,7 +35,7 @@ impl HierarchicalAllocator {
 
     /// Returns the agent's free resources that may be lent: reservations and headroom that their owners do not want
     /// now. An owner counts as wanting them if its offer filter on the agent expires before `until`, or if it is in
-    /// `returning` (recently disconnected).
+    /// `returning` (throttled or recently disconnected).
     pub fn lendable(&self, slot: AgentSlot, until: Timestamp, returning: &[FrameworkRoleSlot]) -> Resources {
         let Some(agent) = self.agent(slot).filter(|agent| agent.active) else {
             return Resources::new();

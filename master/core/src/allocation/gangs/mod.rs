@@ -64,7 +64,8 @@ pub(crate) struct Gangs {
     full_scan: bool,
     /// True while gangs are being placed, so that their own changes do not mark agents as changed.
     placing: bool,
-    /// Frameworks whose gang held resources without launching. Their gangs hold nothing until this time.
+    /// Frameworks whose gang held resources without launching, each with the end of its cooldown. Until then, its gangs
+    /// may not hold resources.
     cooldowns: BTreeMap<FrameworkSlot, Timestamp>,
 }
 

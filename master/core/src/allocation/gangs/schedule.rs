@@ -16,8 +16,8 @@ const FULL_SCAN_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of placement rounds per step. Another round runs when a gang has lost a placement.
 const ROUNDS_MAX: usize = 4;
 
-/// Gives freed resources to the gangs, and launches those that are ready. The resources of the others are lent to short
-/// tasks (backfill).
+/// Gives freed resources to the gangs, and launches those that are ready. The resources of the gangs that still wait
+/// are lent to short tasks (backfill).
 pub(crate) fn schedule_gangs(allocation: &mut Allocation, step: &mut Step<'_>) {
     if allocation.gangs.waiting.is_empty() {
         allocation.gangs.changed.clear();

@@ -130,7 +130,7 @@ fn set_quota(allocation: &mut Allocation, quota: &wire::Quota) {
     gangs::request_full_scan(allocation);
 }
 
-/// Enforces limits after an agent reregistered or its reservations changed. Either can take a role over its limit
+/// Enforces limits after an agent reregistered or its reservations changed. Either event can take a role over its limit
 /// without an offer, in which case the role's offers are rescinded.
 pub(crate) fn enforce_limits(allocation: &mut Allocation, step: &mut Step<'_>, slot: AgentSlot) {
     if step.registry.roles.quotas().next().is_none() {

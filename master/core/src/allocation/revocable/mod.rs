@@ -38,7 +38,8 @@ use crate::state::step::Step;
 use crate::state::time::Timestamp;
 use crate::state::timers::Timer;
 
-/// The interval of full scans. They are periodic because resources can become idle by the passage of time alone.
+/// The interval of full scans, which look for resources to lend or preempt. They are periodic because resources can
+/// become idle by the passage of time alone.
 const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 const SCAN_INTERVAL_MIN: Duration = Duration::from_millis(250);
 

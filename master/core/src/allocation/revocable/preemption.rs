@@ -2,8 +2,9 @@
 //!
 //! Outstanding revocable offers are rescinded first. If that is not enough, the most recently launched tasks are chosen
 //! as *victims* until they cover the need. Their frameworks get inverse offers, which ask them to stop the tasks, and
-//! the tasks are killed after the grace period. The *preemptor* is the framework that wants the resources. They count
-//! towards its allocation immediately, so that it does not also preempt the same amount on another agent.
+//! the tasks are killed after the grace period. The *preemptor* is the framework that wants the resources. The
+//! resources count towards the preemptor's allocation immediately, so that it does not also preempt the same amount on
+//! another agent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

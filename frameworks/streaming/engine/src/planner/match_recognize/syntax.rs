@@ -22,7 +22,8 @@ pub(in crate::planner) struct MatchClause<'a> {
     pub(in crate::planner) measures: &'a [Measure],
     pub(in crate::planner) skip: Option<&'a AfterMatchSkip>,
     pub(in crate::planner) pattern: &'a MatchRecognizePattern,
-    /// The interval of WITHIN, which the token pass has made the first definition, and then those of DEFINE.
+    /// The first entry holds the interval of WITHIN, or NULL: `tokens.rs` inserts it before parsing, because the parser
+    /// does not know WITHIN. The other entries are the variable definitions of the DEFINE clause.
     pub(in crate::planner) symbols: &'a [SymbolDefinition],
 }
 

@@ -18,13 +18,13 @@ use crate::planner::error::{AtPosition, PlanError};
 use crate::planner::parse::find_index;
 use crate::planner::relation::{Column, uses};
 
-/// The first placeholder column for terms. Those below it are references.
+/// The first placeholder column for terms. Lower column indexes are references.
 pub(super) const FIRST_TERM: usize = 1 << 32;
 
 /// Limit on the offset of PREV, because that many rows may be stored for each key.
 const PREVIOUS_MAX: usize = 100;
 
-/// The variables of a column without a qualifier.
+/// The set of all pattern variables, which a column name without a qualifier refers to.
 pub(super) const ALL: Variables = Variables::MAX;
 
 /// A term whose argument is an expression over the input.
@@ -187,7 +187,9 @@ impl Binder<'_> {
     }
 
     fn pattern_scope(&mut self) -> &mut PatternScope {
-        self.pattern.as_mut().expect("the caller checked for a pattern")
+        self.pattern
+            .as_mut()
+            .expect("pattern functions are bound only inside MATCH_RECOGNIZE")
     }
 
     fn navigation(&mut self, call: &Call, access: fn(usize) -> Access, default: usize) -> Result<Expr, PlanError> {

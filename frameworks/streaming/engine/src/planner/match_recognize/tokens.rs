@@ -1,4 +1,4 @@
-//! The token pass for the parts of MATCH_RECOGNIZE that `sqlparser` lacks. It rewrites them to syntax that it has:
+//! Token rewrites before parsing, which turn the parts of MATCH_RECOGNIZE that `sqlparser` lacks into supported syntax:
 //!
 //! | written | parsed |
 //! |---|---|

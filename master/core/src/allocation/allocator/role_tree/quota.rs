@@ -206,7 +206,7 @@ impl RoleTree {
         std::mem::take(&mut self.headroom_grew)
     }
 
-    /// Restores the flag after a dry run.
+    /// Restores the flag that `take_headroom_grew` cleared, after a dry run of the allocator.
     pub(crate) fn set_headroom_grew(&mut self, grew: bool) {
         self.headroom_grew = grew;
     }
