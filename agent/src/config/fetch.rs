@@ -67,12 +67,7 @@ pub struct Fetch {
 
 fn proxies() -> Result<Proxies, Error> {
     let proxies = Proxies::from_environment(|name| std::env::var(name).ok());
-    proxies.map_err(|problem| {
-        Error::new(
-            "fetch-ca-file",
-            format!("invalid proxy settings in the environment: {problem}"),
-        )
-    })
+    proxies.map_err(|problem| Error::new("", format!("invalid proxy settings in the environment: {problem}")))
 }
 
 impl Fetch {

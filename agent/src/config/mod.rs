@@ -435,6 +435,7 @@ pub struct Config {
 /// An invalid setting.
 #[derive(Debug)]
 pub struct Error {
+    /// Empty for a setting that has no flag.
     flag: &'static str,
     problem: String,
     /// The file and line, if a settings file set it.
@@ -462,6 +463,7 @@ impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.location {
             Some(location) => write!(f, "{location}: {}: {}", self.flag, self.problem),
+            None if self.flag.is_empty() => f.write_str(&self.problem),
             None => write!(f, "--{}: {}", self.flag, self.problem),
         }
     }

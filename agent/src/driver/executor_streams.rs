@@ -25,7 +25,11 @@ impl ExecutorStreams {
     /// Sends an event. Closes the stream of an executor that reads too slowly, which gets the missed events when it
     /// resubscribes.
     pub(super) fn send(&mut self, id: u64, event: Event) {
-        if self.0.get(&id).is_some_and(|(events, _)| events.try_send(event).is_err()) {
+        if self
+            .0
+            .get(&id)
+            .is_some_and(|(events, _)| events.try_send(event).is_err())
+        {
             self.close(id);
         }
     }

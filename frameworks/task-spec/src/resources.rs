@@ -32,26 +32,22 @@ pub struct Limits {
 }
 
 /// Parses a size such as `512MiB` or `2GB`, and returns it in MiB. A plain number is in MiB.
-fn parse_mebibytes(text: &str) -> Result<f64, String> {
+fn parse_mebibytes(text: &str) -> Option<f64> {
     let size = match text.trim().parse::<f64>() {
         Ok(size) => size,
-        Err(_) => proffer_parsers::bytes(text)? as f64 / f64::from(1 << 20),
+        Err(_) => proffer_parsers::bytes(text).ok()? as f64 / f64::from(1 << 20),
     };
-    let is_size = size.is_finite() && size > 0.0;
-    is_size
-        .then_some(size)
-        .ok_or_else(|| "expected a size such as 256MiB or 2GiB".into())
+    (size.is_finite() && size > 0.0).then_some(size)
 }
 
 /// Reads a size in MiB. One with a unit is rounded up to the masters' precision, a thousandth of a MiB.
 pub fn read_size(value: Value) -> Result<f64, Rejection> {
     let reject = |accepted: String| Rejection::new("", format!("is {}", describe_value(&value)), accepted);
     match &value {
-        Value::String(text) => match parse_mebibytes(text) {
-            Ok(size) => Ok((size * 1_000.0 - 1e-6).ceil() / 1_000.0),
-            // The parser has advice for an ambiguous unit, as in `512M`.
-            Err(advice) if advice.starts_with("write") => Err(reject(format!("{SIZE_ACCEPTED}; {advice}"))),
-            Err(_) => Err(reject(SIZE_ACCEPTED.to_owned())),
+        Value::String(text) => match (parse_mebibytes(text), proffer_parsers::ambiguous_unit_hint(text)) {
+            (Some(size), _) => Ok((size * 1_000.0 - 1e-6).ceil() / 1_000.0),
+            (None, Some(hint)) => Err(reject(format!("{SIZE_ACCEPTED}; {hint}"))),
+            (None, None) => Err(reject(SIZE_ACCEPTED.to_owned())),
         },
         other => other.as_f64().ok_or_else(|| reject(SIZE_ACCEPTED.to_owned())),
     }
@@ -141,7 +137,7 @@ mod tests {
     proptest! {
         #[test]
         fn a_parsed_size_is_finite_and_positive(text in "[0-9.e+ -]{0,24}(inf|NaN|[kKMGT]i?B?|é)?") {
-            if let Ok(size) = parse_mebibytes(&text) {
+            if let Some(size) = parse_mebibytes(&text) {
                 prop_assert!(size.is_finite() && size > 0.0);
             }
         }

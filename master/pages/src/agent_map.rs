@@ -223,7 +223,7 @@ fn legend(model: &Model) -> Vec<LegendEntry> {
         (
             count_in(&[AgentState::Draining, AgentState::Drained]),
             Icon::Warn,
-            "drained",
+            "draining or drained",
             "/ui/agents?state=draining",
         ),
         (

@@ -18,4 +18,4 @@ pub use duration::{
     whole_seconds,
 };
 pub use log_level::log_level;
-pub use size::bytes;
+pub use size::{ambiguous_unit_hint, bytes};

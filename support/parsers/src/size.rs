@@ -7,11 +7,7 @@ const EXPECTED: &str = "expected a size such as 128MiB or 1GB; a plain number me
 /// # Errors
 /// A description of the expected syntax. `1G` is rejected as ambiguous between 1GiB and 1GB.
 pub fn bytes(text: &str) -> Result<u64, String> {
-    let text = text.trim();
-    let number_end = text
-        .find(|c: char| !c.is_ascii_digit() && c != '.')
-        .unwrap_or(text.len());
-    let (number, unit) = (&text[..number_end], text[number_end..].trim_start());
+    let (number, unit) = split_unit(text);
     let unit_bytes = match unit.to_lowercase().as_str() {
         "" | "b" | "byte" | "bytes" => 1,
         "kib" => 1 << 10,
@@ -22,15 +18,24 @@ pub fn bytes(text: &str) -> Result<u64, String> {
         "mb" => 1_000_000,
         "gb" => 1_000_000_000,
         "tb" => 1_000_000_000_000,
-        "k" | "m" | "g" | "t" if number.parse::<f64>().is_ok() => {
-            let letter = unit.to_uppercase();
-            return Err(format!(
-                "write {number}{letter}iB (powers of 1024) or {number}{letter}B (powers of 1000)"
-            ));
-        }
-        _ => return Err(EXPECTED.to_owned()),
+        _ => return Err(ambiguous_unit_hint(text).unwrap_or_else(|| EXPECTED.to_owned())),
     };
     to_bytes(number, unit_bytes).ok_or_else(|| EXPECTED.to_owned())
+}
+
+/// Returns the two valid spellings of a size with an ambiguous unit, such as `512M`.
+pub fn ambiguous_unit_hint(text: &str) -> Option<String> {
+    let (number, unit) = split_unit(text);
+    let letter = unit.to_uppercase();
+    (matches!(letter.as_str(), "K" | "M" | "G" | "T") && number.parse::<f64>().is_ok())
+        .then(|| format!("write {number}{letter}iB (powers of 1024) or {number}{letter}B (powers of 1000)"))
+}
+
+fn split_unit(text: &str) -> (&str, &str) {
+    let text = text.trim();
+    let number_end = text.find(|c: char| !c.is_ascii_digit() && c != '.');
+    let (number, unit) = text.split_at(number_end.unwrap_or(text.len()));
+    (number, unit.trim_start())
 }
 
 fn to_bytes(number: &str, unit_bytes: u64) -> Option<u64> {

@@ -115,11 +115,10 @@ pub(crate) struct Target {
 impl JobScheduler {
     /// Selects the default scheduler, for commands without its flags.
     fn default_of(cluster: &ClusterArgs) -> Self {
-        let control = std::env::var(CONTROL_VARIABLE).ok();
         Self {
             cluster: cluster.clone(),
             framework: DEFAULT_FRAMEWORK.to_owned(),
-            control: control.filter(|address| !address.is_empty()),
+            control: std::env::var(CONTROL_VARIABLE).ok(),
         }
     }
 

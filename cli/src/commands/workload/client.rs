@@ -107,6 +107,11 @@ impl SchedulerArgs {
     pub(crate) async fn request(&self, method: &str, path: &str, body: Option<Value>) -> Result<Value, Failure> {
         SchedulerClient::find(self).await?.request(method, path, body).await
     }
+
+    /// Returns the address of `--control`. An empty environment variable counts as unset.
+    fn control_address(&self) -> Option<&str> {
+        self.control.as_deref().filter(|address| !address.is_empty())
+    }
 }
 
 impl SchedulerClient {
@@ -121,8 +126,8 @@ impl SchedulerClient {
     }
 
     async fn find_within(args: &SchedulerArgs, timeout: Duration) -> Result<Self, Failure> {
-        let (route, distrust_reason) = match &args.control {
-            Some(address) => (Route::Control(address.clone()), None),
+        let (route, distrust_reason) = match args.control_address() {
+            Some(address) => (Route::Control(address.to_owned()), None),
             None => locate(args, timeout).await?,
         };
         let args = args.clone();
@@ -215,7 +220,7 @@ impl SchedulerClient {
         body: Option<&Body>,
     ) -> Result<(u16, Vec<u8>), Failure> {
         // The control port does not prove its identity, and may belong to another cluster than the current context.
-        let withholds_token = self.args.control.is_some() && self.args.cluster.is_implicitly_remote();
+        let withholds_token = self.args.control_address().is_some() && self.args.cluster.is_implicitly_remote();
         let send = async |address: &str| {
             // The connection is not encrypted, so send the token only over loopback.
             let credential = self.args.cluster.master.credential().ok().flatten();

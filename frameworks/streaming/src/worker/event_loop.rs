@@ -521,9 +521,9 @@ impl EventLoop {
 
     fn stop(&mut self, stop: Stop) -> Result<Vec<Effect>, HttpError> {
         let lead = self.require_coordinator()?;
-        let stopping = lead.coordinator.stopping();
+        let mode = serde_json::json!(lead.coordinator.stopping());
         let effects = lead.coordinator.stop(stop);
-        effects.ok_or_else(|| HttpError::conflict(format!("the job is already stopping in another mode: {stopping:?}")))
+        effects.ok_or_else(|| HttpError::conflict(format!("the job is already stopping in another mode: {mode}")))
     }
 
     /// Checks that this worker can accept a control request now.

@@ -22,7 +22,11 @@ const STATES: [(&str, &str, &[AgentState]); 6] = [
         &[AgentState::Unreachable, AgentState::Disconnected],
     ),
     ("disk-full", "Disk full", &[AgentState::DiskFull]),
-    ("draining", "Drained", &[AgentState::Draining, AgentState::Drained]),
+    (
+        "draining",
+        "Draining or drained",
+        &[AgentState::Draining, AgentState::Drained],
+    ),
     ("returning", "Not reregistered", &[AgentState::Recovered]),
     ("deactivated", "Deactivated", &[AgentState::Deactivated]),
     ("works", "Active", &[AgentState::Active]),
