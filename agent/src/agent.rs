@@ -89,7 +89,8 @@ pub enum Error {
     },
     #[error(
         "failed to start the DNS forwarder on {address}; if another DNS server on this host listens on all addresses, \
-         bind it to specific ones, or remove --service-dns and let that server forward the domain of services"
+         bind that server to specific addresses. Alternatively, remove --service-dns and let that server forward the \
+         service domain"
     )]
     Dns {
         address: std::net::SocketAddrV4,
@@ -447,7 +448,11 @@ fn warn_of_inaccessible_directories(layout: &Layout) {
     let sandboxes = layout.sandboxes();
     for directory in sandboxes.ancestors() {
         if directory.metadata().is_ok_and(|metadata| metadata.mode() & 0o001 == 0) {
-            tracing::warn!(directory = %directory.display(), "only its owner may enter this directory: tasks of other users cannot reach their sandboxes by path");
+            tracing::warn!(
+                directory = %directory.display(),
+                "a parent directory of the sandboxes lacks the permission o+x, so tasks of other users cannot reach \
+                 their sandboxes by path"
+            );
         }
     }
 }

@@ -579,7 +579,7 @@ fn region_and_zone(value: &str) -> Result<DomainInfo, String> {
 }
 
 fn level(value: &str) -> Result<u32, String> {
-    let hint = || format!("expected a registry level from 1 to {LEVEL}");
+    let hint = || format!("expected a registry format level from 1 to {LEVEL}");
     let level = value.parse().map_err(|_| hint())?;
     (1..=LEVEL).contains(&level).then_some(level).ok_or_else(hint)
 }
@@ -695,8 +695,8 @@ mod tests {
             ("peers", "a:1,a:1", "expected a list of distinct masters"),
             ("peers", "http://a:1", "expected a list of distinct masters"),
             ("peers", "a", "expected a list of distinct masters"),
-            ("compatibility", "0", "expected a registry level from 1 to 4"),
-            ("compatibility", "5", "expected a registry level from 1 to 4"),
+            ("compatibility", "0", "expected a registry format level from 1 to 4"),
+            ("compatibility", "5", "expected a registry format level from 1 to 4"),
             ("domain", "eu-west", "a region and a zone, such as eu-west/a"),
             ("state-bytes-max", "12KiB", "at least 1MiB"),
             ("allowed-hosts", "http://proffer.example.org", "a list of host names"),

@@ -234,7 +234,7 @@ impl Startup {
                 self.key_file.display()
             );
             anyhow::ensure!(!requires_authentication_at(self.config.core.level), problem);
-            tracing::warn!("{problem}. Without it, this group will not use TLS");
+            tracing::warn!("{problem}. Without the key, this group will not use TLS");
         }
         let me = self.member(member);
         let (peer_call_sender, peer_calls) = mpsc::channel(PEER_CALL_QUEUE_LENGTH);
@@ -664,7 +664,7 @@ fn check_bootstrap(bootstrap: &Bootstrap, advertise: &str) -> Result<(), config:
         let (count, fewer) = (peers.len(), peers.len() - 1);
         tracing::warn!(
             count,
-            "an even number of masters tolerates no more failures than {fewer} would"
+            "an even number of masters tolerates no more failures than {fewer} would; use an odd number"
         );
     }
     Ok(())

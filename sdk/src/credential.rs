@@ -188,8 +188,8 @@ impl Credential {
         match is_stored {
             true => tracing::info!("the cluster key was rotated"),
             false => tracing::warn!(
-                "the cluster key was rotated, but the stored token could not be updated; run `proffer access \
-                 renew` for it before restarting this program"
+                "the cluster key was rotated, but the stored token could not be updated; renew the token with `proffer \
+                 access renew` before restarting this program"
             ),
         }
         *active = ActiveToken::new(token);

@@ -133,7 +133,7 @@ impl Roles {
             return None;
         }
         for reason in in_use.iter().filter_map(|role| self.check(role).err()) {
-            tracing::warn!(%reason, "the scheduler's credential lacks a role, so its tasks cannot start");
+            tracing::warn!(%reason, "the scheduler's credential lacks a role, so tasks in that role cannot start");
         }
         // Older masters reject an update that omits the user.
         if let Err(error) = self.user(context).await {

@@ -225,7 +225,7 @@ fn resolve_redirect(base: &Uri, location: &str) -> Result<Uri, String> {
     let url = address(&text)?;
     match url.scheme_str() {
         Some("http" | "https") => Ok(url),
-        _ => Err(format!("`{}` is neither http nor https", without_query(&text))),
+        _ => Err(format!("the URL `{}` must use http or https", without_query(&text))),
     }
 }
 

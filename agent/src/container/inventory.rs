@@ -83,7 +83,7 @@ impl Inventory {
         self.scan(&mut problems);
         let mut logged = self.problems.lock();
         for problem in problems.iter().filter(|problem| !logged.contains(problem)) {
-            tracing::warn!(problem, "a device or module is unusable");
+            tracing::warn!(problem, "a device or an isolator module is unusable");
         }
         *logged = problems;
     }

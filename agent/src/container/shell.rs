@@ -51,8 +51,8 @@ fn bash_argv(non_shell_name: Option<&str>, value: String, shell: &Path, bash: &P
     let has_bash = bash.exists();
     if let (Some(name), false) = (non_shell_name, has_bash) {
         return Err(format!(
-            "command.environment: `{}` does not pass through {}, and this host has no {}; use only letters, \
-             digits and `_` in the name, or set `shell` to false (`argv` of a service)",
+            "command.environment: the variable `{}` would be dropped by {}, and this host has no {}; use only letters, \
+             digits and `_` in the name. Alternatively, set `shell` to false (`argv` of a service)",
             name.escape_debug(),
             shell.display(),
             bash.display()
@@ -110,7 +110,7 @@ mod tests {
         std::os::unix::fs::symlink("dash", path("sh")).unwrap();
         let argv = |non_shell_name| bash_argv(non_shell_name, "x".into(), &path("sh"), &path("bash"));
         let refused = argv(Some("a.b")).unwrap_err();
-        assert!(refused.contains("`a.b` does not pass through"), "{refused}");
+        assert!(refused.contains("`a.b` would be dropped by"), "{refused}");
         assert!(argv(None).unwrap()[0].ends_with("/sh"), "it is not the command's");
         std::fs::write(path("bash"), "").unwrap();
         let argv = argv(Some("a.b")).unwrap();

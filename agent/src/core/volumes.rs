@@ -48,7 +48,7 @@ pub(super) fn handle_layout(core: &mut Core, layout: link::Layout, effects: &mut
     if same_admission.is_some_and(|journaled| journaled.version > layout.version) {
         tracing::error!(
             version = layout.version,
-            "ignored an outdated volume layout from the master"
+            "ignored an outdated list of persistent volumes from the master"
         );
         return;
     }

@@ -137,7 +137,7 @@ impl Router {
             let found = found.ok().and_then(Result::ok).into_iter().flatten();
             match found.min_by_key(SocketAddr::is_ipv6) {
                 Some(found) => *address.lock() = Some(found),
-                None => tracing::warn!(server = name, "failed to resolve a server of --service-dns"),
+                None => tracing::warn!(server = name, "failed to resolve a host name in --service-dns"),
             }
         }
     }

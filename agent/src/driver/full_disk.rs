@@ -70,7 +70,7 @@ pub(super) async fn watch(work_dir: PathBuf, changes: mpsc::Sender<bool>) {
             let disk = work_dir.display();
             match is_full {
                 true => tracing::error!(%disk, "the disk is full: no task is started until there is free space"),
-                false => tracing::warn!(%disk, "the disk has space again: tasks are started"),
+                false => tracing::warn!(%disk, "the disk has space again: tasks can start"),
             }
             was_full = is_full;
             let _ = changes.send(is_full).await;

@@ -158,7 +158,7 @@ impl PersistentVolumes {
         let path = volume_path(layout, &mount.volume).map_err(failed)?;
         match self.ensure(&path, &mount.volume, Some(&spec.id)) {
             Err(error) if is_growth_pending(&self.disk, &path, &error) => {
-                tracing::warn!(path = %path.display(), %error, "using a volume whose growth is pending");
+                tracing::warn!(path = %path.display(), %error, "failed to grow a volume; using its previous size");
             }
             created => created.map_err(|error| failed(creation_error(&path, &error)))?,
         }
@@ -178,7 +178,10 @@ impl PersistentVolumes {
                 Ok(path) => {
                     let error = self.ensure(&path, volume, None).err()?;
                     if is_growth_pending(&self.disk, &path, &error) {
-                        tracing::warn!(role = volume.role, volume_id = volume.id, %error, "the growth of a volume is pending");
+                        tracing::warn!(
+                            role = volume.role, volume_id = volume.id, %error,
+                            "failed to grow a volume; will retry at the next launch that uses it"
+                        );
                         let message = format!("growth is pending until the next launch with the volume: {error}");
                         return Some(failure(volume, message));
                     }

@@ -74,7 +74,7 @@ async fn a_directory_that_tasks_cannot_enter_is_named() -> anyhow::Result<()> {
     fs::set_permissions(&closed, Permissions::from_mode(0o700))?;
     agent.work = closed.join("work");
     agent.restart()?;
-    let line = agent.says("only its owner may enter this directory").await?;
+    let line = agent.says("lacks the permission o+x").await?;
     ensure!(
         line.contains("WARN") && line.ends_with(&*closed.to_string_lossy()),
         "{line}"

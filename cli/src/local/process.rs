@@ -33,14 +33,15 @@ pub enum LocalError {
         log: String,
         tail: String,
     },
-    #[error("no master leads after {waited:?}; the end of the first one's log {log}:\n{tail}")]
+    #[error("no leader was elected within {waited:?}; the end of the first master's log {log}:\n{tail}")]
     NoLeader {
         waited: Duration,
         log: String,
         tail: String,
     },
     #[error(
-        "{directory} contains a cluster with {existing} masters, not {wanted}; start {existing}, or use another directory"
+        "{directory} contains a cluster with {existing} masters, not {wanted}; start it with {existing} masters, or \
+         use another directory"
     )]
     MasterCountMismatch {
         directory: String,

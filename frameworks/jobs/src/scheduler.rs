@@ -84,7 +84,7 @@ impl Jobs {
         match &result {
             Err(CommitError::Replaced) => context.step_down(),
             Err(error) if self.store_error.is_none() => {
-                tracing::error!(%error, "no task is launched until the state can be stored")
+                tracing::error!(%error, "failed to store the job queue; no task is launched until it is stored")
             }
             _ => {}
         }

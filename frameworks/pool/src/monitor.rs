@@ -37,7 +37,7 @@ pub(crate) async fn poll(
                     steps = (1 + list.agents.len() / AGENTS_PER_STEP).min(STEPS_MAX);
                     drains.extend(list.agents.iter().filter_map(drain));
                 }
-                Err(error) => tracing::warn!(%error, "failed to check for drains; retrying"),
+                Err(error) => tracing::warn!(%error, "failed to check for draining agents; retrying"),
             }
         }
         if !send(Input::Drains(drains)) {

@@ -48,7 +48,9 @@ fn check_framework_state(master: &Master) -> Result<(), String> {
         .namespaces()
         .find(|name| !master.registry.is_namespace_usable(name))
     {
-        return Err(format!("namespace {stale} belongs to a removed framework"));
+        return Err(format!(
+            "framework state namespace {stale} belongs to a removed framework"
+        ));
     }
     state.check()
 }
@@ -78,13 +80,13 @@ fn check_resources_conserved(leader: &LeaderState) -> Result<(), String> {
         let usage = &leader.agent_usage[slot];
         if used != usage.used {
             return Err(format!(
-                "agent {} records {} as used instead of {used}",
+                "the cached usage of agent {} is {}, but should be {used}",
                 agent.id, usage.used
             ));
         }
         if has_overlap && !usage.has_overlap {
             return Err(format!(
-                "agent {} uses a resource twice, but its overlap flag is clear",
+                "a resource of agent {} is allocated twice, but the agent's cached usage does not record that",
                 agent.id
             ));
         }
@@ -96,13 +98,16 @@ fn check_resources_conserved(leader: &LeaderState) -> Result<(), String> {
             continue;
         };
         if *free != expected {
-            return Err(format!("agent {} has {expected} free, not {free}", agent.id));
+            return Err(format!(
+                "agent {} has {expected} free, but the allocator records {free}",
+                agent.id
+            ));
         }
         let used = used.non_revocable() + &usage.backing;
         let is_overcommitted = !agent.total.contains(&used);
         if !has_overlap && !is_overcommitted && free.clone() + &used != agent.total {
             return Err(format!(
-                "agent {}: {free} free + {used} used is not {}",
+                "agent {}: {free} free + {used} used differs from the total {}",
                 agent.id, agent.total
             ));
         }
@@ -231,7 +236,7 @@ fn check_tasks(leader: &LeaderState) -> Result<(), String> {
             && matches!(agent.phase, Phase::Unreachable { .. } | Phase::Recovered)
         {
             return Err(format!(
-                "agent {} is unreachable or recovered, but has orphans or executors",
+                "agent {} is unreachable or recovered, but has orphaned tasks or executors",
                 agent.id
             ));
         }
@@ -299,7 +304,7 @@ fn check_layouts(master: &Master, leader: &LeaderState) -> Result<(), String> {
             let role = entry.key().reservation_role();
             if entry.key().volume_id().is_some_and(|id| !volumes.insert((role, id))) {
                 return Err(format!(
-                    "agent {} has a volume twice: {}",
+                    "agent {} has two volumes with the same role and id: {}",
                     agent.id, agent.layout_resources
                 ));
             }
@@ -340,7 +345,10 @@ fn check_streams(leader: &LeaderState) -> Result<(), String> {
             .stream()
             .is_some_and(|stream| !leader.streams.contains_key(&stream))
         {
-            return Err(format!("the stream of framework {} is not indexed", framework.id));
+            return Err(format!(
+                "the event stream of framework {} is missing from the stream index",
+                framework.id
+            ));
         }
     }
     for (connection, slot) in leader.connections.sorted() {

@@ -20,7 +20,7 @@ pub enum GroupChange {
 pub enum GroupChangeError {
     #[error("this member is not the leader")]
     NotLeader,
-    #[error("another change of the group is in progress; try again when it is done")]
+    #[error("another membership change is in progress; try again when it is done")]
     Busy,
     /// The leader would remove itself.
     #[error("member {0} is the leader: transfer the leadership first")]

@@ -33,13 +33,13 @@ pub enum Error {
     Unusable { path: PathBuf, source: KeyError },
     /// The master used a key before, and the file is gone.
     #[error(
-        "{} is missing, and agents of this cluster require TLS: copy the file from another master or from a \
-         backup. If all copies are lost, generate a new key with `proffer access key` and see --new-key",
+        "{} is missing, and agents of this cluster require TLS: copy the file from another master or from a backup. If \
+         all copies are lost, generate a new key with `proffer access key` and start all masters once with --new-key",
         path.display()
     )]
     Missing { path: PathBuf },
-    #[error("{} is not the key that this cluster used before: copy the file from another master of the cluster, or see \
-     --new-key", path.display())]
+    #[error("{} is not the key that this cluster used before: copy the file from another master of the cluster. If you \
+         replaced the key on purpose, start all masters once with --new-key", path.display())]
     Foreign { path: PathBuf },
 }
 

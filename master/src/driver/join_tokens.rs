@@ -23,8 +23,8 @@ pub enum SpendError {
     NotLeading,
     /// The registry's level is too low.
     #[error(
-        "limited-use join tokens need registry level {LEVEL}: until the cluster reaches it, copy `cluster.key` to a \
-         new master's work directory, and use an unlimited token for agents"
+        "limited-use join tokens need registry format level {LEVEL}, which the cluster has not reached. To add a \
+         master, copy `cluster.key` to its work directory. To add an agent, use an unlimited token"
     )]
     Level,
 }

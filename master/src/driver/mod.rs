@@ -99,8 +99,9 @@ pub enum Error {
     UnknownChange { index: u64 },
     /// The registry's level, which is the version of its format, is higher than this master supports.
     #[error(
-        "the registry is at level {level}, but this master supports only level {supported}: upgrade this master, \
-         raise --compatibility or, from level 4 on, provide the cluster's `cluster.key`"
+        "the registry format is at level {level}, but this master supports only level {supported}: upgrade this \
+         master. If --compatibility is set, raise it. From level 4 on, the master also needs the cluster's \
+         `cluster.key`"
     )]
     Level {
         level: u32,
@@ -108,7 +109,7 @@ pub enum Error {
         supported: u32,
     },
     /// The log has lost acknowledged entries.
-    #[error("the raft log ends at entry {last}, but previously reached entry {known}: its end is lost. {ADVICE}")]
+    #[error("the raft log has lost entries: it ends at entry {last}, but previously reached entry {known}. {ADVICE}")]
     LogTooShort {
         /// The last entry.
         last: u64,

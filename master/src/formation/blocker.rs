@@ -23,7 +23,10 @@ pub enum Blocker {
     )]
     Name { peer: String, theirs: String, ours: String },
     /// A master has a different `cluster.key`, or only one of the two has a key.
-    #[error("the master at {peer} has {}: copy the same file to the work directory of each", key_mismatch(*theirs, *ours))]
+    #[error(
+        "the master at {peer} has {}: copy the same key file to each master's work directory",
+        key_mismatch(*theirs, *ours)
+    )]
     Key {
         peer: String,
         /// True if it has a key.

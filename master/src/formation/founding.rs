@@ -22,7 +22,7 @@ pub fn check(founding: &Founding, member: u64) -> Result<(), String> {
     } = founding;
     if *protocol != PROTOCOL {
         return Err(format!(
-            "protocol version is {protocol}, but this master uses {}",
+            "the sender's peer protocol version is {protocol}, but this master uses {}",
             PROTOCOL
         ));
     }

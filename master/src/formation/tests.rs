@@ -79,8 +79,8 @@ fn masters_with_different_keys_form_no_group() {
         mine,
         vec![others_key(None), others_key(Some("other")), others_key(Some("one"))],
         &[
-            "tell the master at b:1 has no `cluster.key`, and this one has one: copy the same file to the work directory of each",
-            "tell the master at b:1 has a different `cluster.key` from this one: copy the same file to the work directory of each",
+            "tell the master at b:1 has no `cluster.key`, and this one has one: copy the same key file to each master's work directory",
+            "tell the master at b:1 has a different `cluster.key` from this one: copy the same key file to each master's work directory",
             "write made-by-1 [1, 2]",
         ],
     );

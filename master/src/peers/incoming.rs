@@ -188,7 +188,7 @@ impl Incoming {
         let limit = self.shared.snapshot_bytes_max;
         if head.data_bytes > limit {
             return Err(format!(
-                "the snapshot has {} bytes, and the limit is {limit}",
+                "the snapshot is too large: it has {} bytes, and the limit is {limit}",
                 head.data_bytes
             ));
         }
@@ -215,7 +215,7 @@ impl Incoming {
         let me = &self.shared.me;
         if head.protocol != PROTOCOL {
             return Err(format!(
-                "protocol version is {}, but this master uses {PROTOCOL}",
+                "the sender's peer protocol version is {}, but this master uses {PROTOCOL}",
                 head.protocol
             ));
         }

@@ -189,7 +189,7 @@ async fn a_log_that_lost_its_end_is_refused() -> anyhow::Result<()> {
     std::fs::remove_dir_all(&log)?;
     std::fs::rename(&before, &log)?;
     let refusal = format!("{:#}", master(directory.path()).await.unwrap_err());
-    anyhow::ensure!(refusal.contains("its end is lost"), "{refusal}");
+    anyhow::ensure!(refusal.contains("the raft log has lost entries"), "{refusal}");
     Ok(())
 }
 

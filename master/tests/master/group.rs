@@ -216,7 +216,7 @@ async fn a_member_whose_log_lost_its_end_stops_and_says_how_to_rejoin() -> anyho
     group.0[damaged].start(Bootstrap::Alone).await?;
     let reason = group.0[damaged].failure().await?;
     assert!(
-        reason.contains("its end is lost") && reason.contains("rejoin as a new member"),
+        reason.contains("the raft log has lost entries") && reason.contains("rejoin as a new member"),
         "{reason}"
     );
     group.stop().await

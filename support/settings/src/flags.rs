@@ -95,7 +95,7 @@ pub(crate) fn values(command: &Command, flag: &Arg, value: Value) -> Result<Vec<
             if let Some((name, _)) = misplaced {
                 let section = flag.get_long().unwrap_or_default();
                 return Err(format!(
-                    "`{name}` is a top-level setting but is inside [{section}]; move it above that line"
+                    "`{name}` is a top-level setting but is inside [{section}]; move it above the section header"
                 ));
             }
             let mut items = Vec::new();

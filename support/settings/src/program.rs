@@ -383,7 +383,7 @@ mod tests {
             line 7: log-format is \"xml\": expected one of text, json\n\
             line 8: root: expected one value, not an array\n\
             line 9: `join` and `size` cannot both be set\n\
-            line 10: resources: `size` is a top-level setting but is inside [resources]; move it above that line";
+            line 10: resources: `size` is a top-level setting but is inside [resources]; move it above the section header";
         let refused = with(text, &[]).unwrap_err();
         assert_eq!(refused, expected, "{refused}");
         let duplicate = with("kill-grace = '1s'\nkill_grace = '2s'", &[]).unwrap_err();

@@ -32,7 +32,7 @@ pub(crate) async fn command(masters: &str, args: &[&str]) -> anyhow::Result<Stri
             let errors = String::from_utf8_lossy(&output.stderr).into_owned();
             said = String::from_utf8(output.stdout)?;
             let is_coming = args[0] == "add" && errors.contains("unknown master");
-            let again = is_coming || errors.contains("still lacks") || errors.contains("another change");
+            let again = is_coming || errors.contains("still lacks") || errors.contains("another membership change");
             ensure!(output.status.success() || again, "{args:?}: {errors}");
             Ok(output.status.success())
         },

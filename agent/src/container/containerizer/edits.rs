@@ -190,12 +190,12 @@ pub(super) fn cleanup(inner: &Inner, id: &ContainerId) {
         if !record.modules.is_empty() {
             inner.inventory.withhold(id);
             if let Err(error) = save(inner, id, &record) {
-                tracing::warn!(container_id = %id, error, "failed to record the remaining cleanup");
+                tracing::warn!(container_id = %id, error, "failed to record the pending cleanup of isolator modules");
             }
             return;
         }
         if let Err(error) = inner.edit_records.remove(id) {
-            tracing::warn!(container_id = %id, %error, "failed to remove the device and module record");
+            tracing::warn!(container_id = %id, %error, "failed to remove the container's device and module record");
         }
     }
     inner.inventory.release(id);

@@ -97,7 +97,7 @@ pub enum Error {
     )]
     NoExecution(PathBuf, PathBuf),
     /// [`Config::cgroup_root`] is not a relative path of plain names.
-    #[error("cgroup_root: {0:?} is not a relative path of names of [A-Za-z0-9._@:-]")]
+    #[error("cgroup_root: {0:?} must be a relative path whose components use only [A-Za-z0-9._@:-]")]
     CgroupRoot(String),
     #[error(transparent)]
     Isolation(isolators::Error),
@@ -263,7 +263,7 @@ impl Containerizer {
             if let Some(exit) = stored.map_err(system_error("read the container's exit file"))? {
                 return Ok(Exit::from(exit));
             }
-            tracing::warn!(container_id = %id, "a supervisor was killed, and its container with it");
+            tracing::warn!(container_id = %id, "the container was killed because its supervisor process was killed");
             if self.inner.cgroups.hierarchies().is_empty() {
                 // Without cgroups, the process group is all that can still be found.
                 let _ = container.signal_group(libc::SIGKILL);

@@ -93,7 +93,7 @@ impl Description {
     pub(super) fn validate(&self) -> Result<(), String> {
         if self.version != VERSION {
             return Err(format!(
-                "version: is {}, but this agent supports {VERSION}",
+                "version: {} is not supported; this agent supports {VERSION}",
                 self.version
             ));
         }
@@ -112,7 +112,7 @@ impl Prepared {
         self.container_edits.validate()?;
         let is_cgroup = |path: &PathBuf| path.is_absolute() && path.join("tasks").is_file();
         match self.cgroups.iter().find(|path| !is_cgroup(path)) {
-            Some(path) => Err(format!("cgroups: {path:?} is not a directory of cgroup v1")),
+            Some(path) => Err(format!("cgroups: {path:?} is not a cgroup v1 directory")),
             None => Ok(()),
         }
     }

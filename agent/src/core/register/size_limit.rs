@@ -34,7 +34,7 @@ pub(super) fn fit(register: &mut Register) {
             tracing::warn!(
                 bytes,
                 threshold,
-                "the registration is too large: tasks and executors above the threshold are listed without their metadata"
+                "the registration is too large: omitting the metadata of the largest tasks and executors"
             );
             return;
         }

@@ -149,9 +149,9 @@ async fn connect_to(address: SocketAddr, hierarchy: Option<&Hierarchy>) -> std::
     let connected = TcpStream::connect(address).await;
     let stream = connected.map_err(|error: io::Error| format!("failed to connect to {address}: {error}"))?;
     match stream.local_addr() {
-        Ok(local) if is_outside(address, local, hierarchy) => {
-            Err(format!("{address} is served by a process outside of all containers"))
-        }
+        Ok(local) if is_outside(address, local, hierarchy) => Err(format!(
+            "{address} is served by a process outside of all containers, not by the task"
+        )),
         _ => Ok(stream),
     }
 }

@@ -370,7 +370,7 @@ impl TaskFetch<'_> {
 fn check(artifact: &Artifact, found: Checksum) -> Result<(), String> {
     match artifact.checksum {
         Some(expected) if expected != found => Err(format!(
-            "the file has the checksum {found}, but {expected} was expected"
+            "checksum mismatch: the file has the checksum {found}, but {expected} was expected"
         )),
         _ => Ok(()),
     }

@@ -97,7 +97,8 @@ fn write_chunks(
             bytes += chunk.data.len() as u64;
             if bytes.max(chunk.length) > bytes_max {
                 return Err(format!(
-                    "the upload is larger than {}, the task's fetch limit, which its `disk` and --fetch-bytes-max set",
+                    "the upload is larger than {}, the task's fetch limit, which is set by `disk` and \
+                     --fetch-bytes-max",
                     format_bytes(bytes_max)
                 ));
             }

@@ -134,7 +134,7 @@ fn field(name: &str) -> Result<Field<'_>, String> {
         (_, Some(port), _) => Ok(Field::Port(port)),
         (.., Some(offset)) => Ok(Field::Index { offset }),
         _ => Err(format!(
-            "has the unknown field `{{{name}}}` in `{{{{members}}}}`, which has `{{index}}`, `{{index+N}}`, `{{host}}` \
+            "has the unknown field `{{{name}}}` in `{{{{members}}}}`; accepted: `{{index}}`, `{{index+N}}`, `{{host}}` \
              and `{{port.NAME}}`"
         )),
     }

@@ -49,7 +49,7 @@ pub enum RenderError {
     #[error(transparent)]
     Output(#[from] OutputError),
     /// The reload command succeeded without an effect.
-    #[error("the process in {} started no new workers after the reload; see its log", .0.display())]
+    #[error("the reload failed: the proxy with the PID file {} started no new workers; see its log", .0.display())]
     NoNewWorkers(PathBuf),
 }
 

@@ -105,7 +105,11 @@ impl Services {
                 Ok(_) => tracing::info!(service, "restarting because a secret has changed"),
                 Err(error) => {
                     let error = &error as &dyn std::error::Error;
-                    tracing::warn!(service, error, "failed to restart after a secret has changed; retrying");
+                    tracing::warn!(
+                        service,
+                        error,
+                        "failed to restart a service whose secret has changed; retrying"
+                    );
                 }
             }
         }

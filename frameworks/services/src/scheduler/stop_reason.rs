@@ -73,7 +73,10 @@ impl Services {
             } else if now < pending.deadline {
                 send_reason(context, task_id, pending);
             } else {
-                tracing::warn!(task_id, "the agent did not confirm the stop reason; killing the task");
+                tracing::warn!(
+                    task_id,
+                    "the agent did not confirm the stop reason for `before_stop`; killing the task"
+                );
                 send_kill(context, task_id, pending.grace_ms);
             }
             now < pending.deadline

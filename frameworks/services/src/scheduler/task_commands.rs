@@ -234,7 +234,11 @@ impl Services {
             Err(error) if self.step_down_if_fenced(context, &error) => {}
             Err(error) => {
                 let error = &error as &dyn std::error::Error;
-                tracing::warn!(service, error, "failed to store that a step succeeded; retrying");
+                tracing::warn!(
+                    service,
+                    error,
+                    "failed to store that an after_ready step succeeded; retrying"
+                );
             }
         }
     }

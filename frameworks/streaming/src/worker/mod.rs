@@ -293,7 +293,7 @@ fn mesh_failure(error: MeshError) -> Shutdown {
     let text = with_causes(&error);
     match error {
         MeshError::Refused { newer: true, .. } => {
-            tracing::warn!(error = text, "fenced by a newer attempt; exiting");
+            tracing::warn!(error = text, "fenced by a newer attempt of the job; exiting");
             Exit::Fenced.into()
         }
         _ => Shutdown::fatal(Exit::PeersMissing, text),

@@ -30,7 +30,8 @@ pub(super) fn check_outlives_task(store: &str) -> Result<(), String> {
     if sandbox == SANDBOX_IN_IMAGE && store.read_dir().is_ok() {
         tracing::warn!(
             store = %store.display(),
-            "tasks with images can list the store and read these snapshots; give it to root, with the mode 1733"
+            "tasks with images can list the snapshot directory and read the snapshots; set its owner to root and its \
+             mode to 1733"
         );
     }
     check_is_outside(&store, Path::new(&sandbox))
@@ -94,8 +95,8 @@ fn check_is_outside(store: &Path, sandbox: &Path) -> Result<(), String> {
     match is_within(store, &[sandbox, &sandbox.join(PRIVATE_TMP)]) {
         false => Ok(()),
         true => Err(format!(
-            "snapshots in {} would be deleted with the task, because that is its sandbox or its private /tmp; \
-             accepted: {}",
+            "snapshots in {} would be deleted with the task, because the directory is in the task's sandbox or private \
+             /tmp; accepted: {}",
             store.display(),
             StoreLocation::ACCEPTED
         )),

@@ -198,7 +198,9 @@ pub(crate) fn check(allocation: &Allocation) -> Result<(), String> {
             .get(*slot)
             .and_then(|framework| framework.stream());
         if stream.is_none() || allocation.timers.at(Timer::Admission).is_none() {
-            return Err(format!("{slot:?} is throttled, but is disconnected or has no timer"));
+            return Err(format!(
+                "framework {slot:?} is throttled, but is disconnected or has no timer to resume it"
+            ));
         }
     }
     Ok(())

@@ -478,7 +478,10 @@ pub(crate) fn check(allocation: &Allocation) -> Result<(), String> {
         let is_unique = offer.framework_role != copy.framework_role && seen.insert((copy.offer, copy.framework_role));
         let is_connected = allocation.frameworks[copy.framework].stream().is_some();
         if !(indexed && is_subset && opted_in && is_unique && is_connected) {
-            return Err(format!("{number:?} is an invalid copy of {:?}: {copy:?}", copy.offer));
+            return Err(format!(
+                "offer {number:?} is an invalid optimistic copy of offer {:?}: {copy:?}",
+                copy.offer
+            ));
         }
     }
     let indexed: usize = optimistic.by_offer.values().map(BTreeSet::len).sum();

@@ -14,13 +14,13 @@ pub(crate) fn check_at(step: &Step<'_>, required: u32, feature: &str) -> Result<
     let (supported, level) = (step.config.level, step.registry.level());
     if supported < required {
         return Err(format!(
-            "{feature} requires registry level {required}, but this master is limited to level {supported}"
+            "{feature} requires registry format level {required}, but this master is limited to level {supported}"
         ));
     }
     if level < required {
         return Err(format!(
-            "{feature} requires registry level {required}, but the cluster stays at level {level} until all masters \
-             support a higher one"
+            "{feature} requires registry format level {required}, but the cluster stays at level {level} until all \
+             masters support a higher one"
         ));
     }
     Ok(())

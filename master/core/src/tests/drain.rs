@@ -275,7 +275,7 @@ fn draining_can_be_cancelled_and_an_order_waits_for_the_one_before() {
 fn bad_orders_are_refused() {
     check(
         "> 0ms operator drains a1
-           answer refused: draining or deactivating an agent requires registry level 2, but the cluster stays at level 1 until all masters support a higher one
+           answer refused: draining or deactivating an agent requires registry format level 2, but the cluster stays at level 1 until all masters support a higher one
          > 1ms level 2
          > 2ms operator drains a1
            answer rejected: `agent_id` is \"a1\", which is not a known agent; accepted: the id of an admitted agent

@@ -360,7 +360,7 @@ fn what_is_no_call_is_rejected() {
 fn nothing_is_written_before_all_masters_understand_it() {
     check(
         "> 0ms state puts app k value=v
-           answer refused: writing framework state requires registry level 2, but the cluster stays at level 1 until all masters support a higher one
+           answer refused: writing framework state requires registry format level 2, but the cluster stays at level 1 until all masters support a higher one
          > 1ms state gets app k
            read
            answer got nothing
@@ -378,7 +378,7 @@ fn nothing_is_written_before_all_masters_understand_it() {
          > config level=1
          > 7ms level 2
          > 8ms state puts app k value=v
-           answer refused: writing framework state requires registry level 2, but this master is limited to level 1",
+           answer refused: writing framework state requires registry format level 2, but this master is limited to level 1",
     );
 }
 

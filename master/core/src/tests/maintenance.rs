@@ -158,7 +158,7 @@ fn the_plan_holds_over_an_election_and_inverse_offers_are_made_anew() {
 fn a_plan_that_makes_no_sense_is_refused() {
     check(
         "> 0ms operator schedules a1
-           answer refused: scheduling maintenance requires registry level 2, but the cluster stays at level 1 until all masters support a higher one
+           answer refused: scheduling maintenance requires registry format level 2, but the cluster stays at level 1 until all masters support a higher one
          > 1ms level 2
          > 2ms f1 subscribes
            propose put f1

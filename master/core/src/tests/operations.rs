@@ -530,9 +530,9 @@ fn old_agents_and_old_registries_have_no_reservations() {
            f1 <- offers o1 a1 cpus{allocated to web}:4;mem{allocated to web}:1024
          > 1ms f1 accepts o1 do=reserve@op1:cpus(web!),1 refuse=0
            answer accepted
-           f1 <- operation op1 ERROR on a1: `accept.operations[0].type` cannot be applied: changing reservations or volumes requires registry level 3, but the cluster stays at level 1 until all masters support a higher one; accepted: only LAUNCH or LAUNCH_GROUP for now
+           f1 <- operation op1 ERROR on a1: `accept.operations[0].type` cannot be applied: changing reservations or volumes requires registry format level 3, but the cluster stays at level 1 until all masters support a higher one; accepted: only LAUNCH or LAUNCH_GROUP for now
          > 2ms operator has a1 reserve:cpus(web!),1
-           answer refused: changing reservations or volumes requires registry level 3, but the cluster stays at level 1 until all masters support a higher one
+           answer refused: changing reservations or volumes requires registry format level 3, but the cluster stays at level 1 until all masters support a higher one
          > 3ms level 3
          > 4ms a2 registers cpus:4;mem:1024 old=yes
            propose admit a2

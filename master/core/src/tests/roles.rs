@@ -118,9 +118,9 @@ fn quotas_and_weights_wait_for_the_level_that_introduced_them() {
     check(
         "> 0ms level 2
          > 1ms operator quotas ads=/cpus,1
-           answer refused: setting quotas or weights requires registry level 3, but the cluster stays at level 2 until all masters support a higher one
+           answer refused: setting quotas or weights requires registry format level 3, but the cluster stays at level 2 until all masters support a higher one
          > 2ms operator weights a=2
-           answer refused: setting quotas or weights requires registry level 3, but the cluster stays at level 2 until all masters support a higher one",
+           answer refused: setting quotas or weights requires registry format level 3, but the cluster stays at level 2 until all masters support a higher one",
     );
 }
 

@@ -38,7 +38,7 @@ pub enum Error {
     Raft { action: &'static str, source: raft::Error },
     /// The log on disk has lost entries that this member acknowledged. It must not continue under its id: wipe it and
     /// let it join as a new member.
-    #[error("the raft log ends with entry {last}, but entry {known} was acknowledged: its end is lost")]
+    #[error("the raft log has lost entries: it ends with entry {last}, but entry {known} was acknowledged")]
     LogTooShort {
         last: u64,
         /// The acknowledged index.

@@ -122,8 +122,8 @@ fn warn_about_lost_services(snapshot: &StateSnapshot, stored: &KeyVersions) {
     if !missing.is_empty() {
         tracing::warn!(
             services = ?missing,
-            "another scheduler continued from a backup of the masters that lacks these services; run them \
-             again if they are still needed"
+            "services were lost: the masters were restored from a backup that lacks them, and another scheduler \
+             continued from that backup; run the services again if they are still needed"
         );
     }
 }

@@ -61,12 +61,18 @@ impl Input {
     fn new(outlet: &Outlet, features: &[Field], range: Range<usize>) -> Result<Input, String> {
         let input = format!("its input `{}` is {}", outlet.name(), outlet.dtype());
         let ValueType::Tensor { ty, shape, .. } = outlet.dtype() else {
-            return Err(format!("{input}; export the model with tensors as inputs"));
+            return Err(format!(
+                "{input}, which is not supported; export the model with tensors as inputs"
+            ));
         };
         let width = match shape[..] {
             [-1] => 1,
             [-1, width] => width,
-            _ => return Err(format!("{input}; export the model with the shape [None, features]")),
+            _ => {
+                return Err(format!(
+                    "{input}, which is not supported; export the model with the shape [None, features]"
+                ));
+            }
         };
         if usize::try_from(width).is_ok_and(|width| width != range.len()) {
             return Err(format!("{input} and takes {width} features, not {}", range.len()));
@@ -76,7 +82,7 @@ impl Input {
             .find(|feature| !accepts(*ty, feature.data_type()))
         {
             let (name, found) = (feature.name(), type_name(feature.data_type()));
-            return Err(format!("{input} and cannot take the {found} `{name}`"));
+            return Err(format!("{input} and cannot take the {found} feature `{name}`"));
         }
         Ok(Input {
             element: *ty,

@@ -27,7 +27,7 @@ impl Output {
             let describe = |outlet: &Outlet| format!("`{}` {}", outlet.name(), outlet.dtype());
             let outputs: Vec<String> = outlets.iter().map(describe).collect();
             return Err(format!(
-                "RETURNS {} and the option `output` must select one of its outputs: {}",
+                "RETURNS {} and the option `output` must select exactly one of the model's outputs: {}",
                 type_name(&declaration.returns),
                 outputs.join(", ")
             ));

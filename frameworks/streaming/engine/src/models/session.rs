@@ -94,7 +94,7 @@ impl Session {
             let found = hex(&Sha256::digest(&bytes));
             if found != *expected {
                 let hint = "restore the declared file, or change the option `checksum`";
-                return Err(format!("{path} has the checksum sha256:{found}; {hint}").into());
+                return Err(format!("checksum mismatch: {path} has the checksum sha256:{found}; {hint}").into());
             }
         }
         let bytes = zipmap::remove(&bytes).unwrap_or(bytes);

@@ -36,9 +36,9 @@ pub enum JobError {
     },
     /// A step needs event time, but its source has none.
     #[error(
-        "{step} requires event time, but the records of {source_name} have none; put #[record(event_time)] on \
-         a field, or convert to such records with map or try_map directly after the source, before its stream \
-         is cloned"
+        "{step} requires event time, but the records of {source_name} have none; put #[record(event_time)] on a field. \
+         Alternatively, convert to records with such a field: call map or try_map directly after the source, before \
+         the stream is cloned"
     )]
     Time {
         /// The step.

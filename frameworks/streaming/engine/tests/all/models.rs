@@ -244,9 +244,14 @@ fn a_model_that_cannot_run_fails_the_job_before_the_first_row() {
             "VARCHAR",
             "forest",
             "",
-            "select one of its outputs: `label` Tensor<i64>",
+            "exactly one of the model's outputs: `label` Tensor<i64>",
         ),
-        ("DOUBLE", "forest", ", output = 'label'", "select one of its outputs"),
+        (
+            "DOUBLE",
+            "forest",
+            ", output = 'label'",
+            "exactly one of the model's outputs",
+        ),
         ("DOUBLE", "forest", "", "has 3 values for each row; select one with"),
         ("DOUBLE", "forest", ", class_index = 3", "must be less than 3"),
     ] {
@@ -255,7 +260,7 @@ fn a_model_that_cannot_run_fails_the_job_before_the_first_row() {
     let model = trained.model("m", "DOUBLE", "regression", "");
     check(model.replace("b BIGINT,", ""), "a, c, d", "takes 4 features, not 3");
     let with_text = model.replace("b BIGINT", "b VARCHAR");
-    check(with_text, "a, channel, c, d", "cannot take the VARCHAR `b`");
+    check(with_text, "a, channel, c, d", "cannot take the VARCHAR feature `b`");
 }
 
 #[test]

@@ -874,7 +874,7 @@ impl HierarchicalAllocator {
                 .is_some_and(|agent| agent.active && !agent.free.is_empty());
             if has_free != self.with_free_resources.contains(index) {
                 return Err(format!(
-                    "the set of idle agents is stale for agent {slot:?}, whose idle state should be {has_free}"
+                    "the set of agents with free resources is stale: membership of {slot:?} should be {has_free}"
                 ));
             }
             let Some(agent) = agent else { continue };

@@ -318,7 +318,7 @@ impl OfferFilters {
             let first = for_agent.first_expiry();
             if first.is_some() != for_agent.earliest_expiry.is_some() || first < for_agent.earliest_expiry {
                 return Err(format!(
-                    "offer filters of {agent:?} expire before their scheduled expiry"
+                    "the cached earliest expiry of the offer filters of agent {agent:?} is stale"
                 ));
             }
             if for_agent

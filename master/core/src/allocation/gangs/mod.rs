@@ -182,7 +182,10 @@ impl Gangs {
                 .iter()
                 .any(|member| indexed.is_none_or(|indexed| !indexed.contains_key(&member.info.task_id)))
             {
-                return Err(format!("a member of gang {} is missing from the index", gang.id));
+                return Err(format!(
+                    "a member of gang {} is missing from the gang member index",
+                    gang.id
+                ));
             }
         }
         let for_gangs = allocation

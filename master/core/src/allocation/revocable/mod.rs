@@ -163,20 +163,20 @@ pub(crate) fn check(allocation: &Allocation) -> Result<(), String> {
         let backed = backing::normalize(&usage.backing);
         if !held.contains(&backed) && !allocation.revocable.preemptions.contains_key(&slot) {
             return Err(format!(
-                "agent {}: the backing {backed} exceeds the revocable resources {held} that are in use",
+                "agent {}: {backed} is set aside for revocable resources, but only {held} is in use",
                 agent.id
             ));
         }
         let missing = held.without(&backed);
         if !backing::select_backing(&agent_usage::free(allocation, slot), &missing).is_empty() {
             return Err(format!(
-                "agent {}: revocable resources {missing} have no backing, although idle resources could back them",
+                "agent {}: nothing is set aside for the revocable resources {missing}, although resources are idle",
                 agent.id
             ));
         }
         if usage.is_lending() && !allocation.revocable.lending.contains(&slot) {
             return Err(format!(
-                "agent {} lends resources but is missing from the lending set",
+                "agent {} has revocable resources in use or set aside, but is missing from the `lending` index",
                 agent.id
             ));
         }

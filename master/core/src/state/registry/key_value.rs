@@ -158,7 +158,9 @@ impl KeyValueStore {
         let mut bytes = 0;
         for (namespace, keys) in &self.namespaces {
             if keys.is_empty() {
-                return Err(format!("namespace {namespace} is empty"));
+                return Err(format!(
+                    "framework state namespace {namespace} is empty, but was not removed"
+                ));
             }
             bytes += keys
                 .iter()
@@ -167,7 +169,7 @@ impl KeyValueStore {
         }
         if bytes != self.bytes {
             return Err(format!(
-                "the framework state has {bytes} bytes, but {} are recorded",
+                "the framework state has {bytes} bytes, but its cached size is {}",
                 self.bytes
             ));
         }

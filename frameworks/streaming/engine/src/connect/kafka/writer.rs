@@ -571,7 +571,7 @@ impl Writer {
 }
 
 fn warn_abort_failed(error: &KrafkaError) {
-    tracing::warn!(%error, "failed to abort old transactions; consumers will block until they time out");
+    tracing::warn!(%error, "failed to abort old transactions; consumers will block until the transactions time out");
 }
 
 impl Slot {

@@ -135,7 +135,11 @@ pub(super) struct ArrayParameter<'a>(pub(super) &'a dyn Array);
 impl ToSql for ArrayParameter<'_> {
     fn to_sql(&self, wire: &Type, output: &mut BytesMut) -> Result<IsNull, Box<dyn Error + Sync + Send>> {
         let (Kind::Array(element), true) = (wire.kind(), array_type(self.0.data_type()).as_ref() == Some(wire)) else {
-            return Err(format!("a column of {} cannot be sent as {wire}", self.0.data_type()).into());
+            return Err(format!(
+                "a column of type {} cannot be sent as the PostgreSQL type {wire}",
+                self.0.data_type()
+            )
+            .into());
         };
         let cells = Cells::new(self.0);
         put_array_header(element, self.0.len(), output);

@@ -246,7 +246,7 @@ fn check_unique(keys: &RecordBatch, found: &Found) -> Result<(), String> {
     match positions.find(|position| std::mem::replace(&mut has_row[**position], true)) {
         None => Ok(()),
         Some(position) => Err(format!(
-            "the primary key {} has more than one row",
+            "the primary key is not unique: {} has more than one row",
             row_text(keys, 0..keys.num_columns(), *position)
         )),
     }

@@ -482,7 +482,7 @@ impl RoleTree {
             }
             if (node.active == 1) != (self.only_active[slot.index()] != NONE_OR_MANY) {
                 return Err(format!(
-                    "{slot:?} has {} active framework roles, which contradicts `only_active`",
+                    "role tree node {slot:?} has {} active framework roles, so its `only_active` entry is stale",
                     node.active
                 ));
             }

@@ -103,7 +103,10 @@ impl Stager {
             return Err(error);
         }
         if let Err(NotFound { .. }) = self.client.head(final_key).await {
-            tracing::warn!(url = self.url(final_key), "a committed object has been removed");
+            tracing::warn!(
+                url = self.url(final_key),
+                "an output object that the sink committed is missing from the bucket"
+            );
         }
         Ok(false)
     }

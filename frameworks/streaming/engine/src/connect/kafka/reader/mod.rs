@@ -802,7 +802,11 @@ const RECREATED: &str = "the topic was recreated";
 
 /// Restarts a partition at its earliest offset, because the stored one is no longer available.
 fn restart_from_earliest(split: &str, end: Option<i64>, reason: &str) -> OpenRequest {
-    tracing::warn!(split, why = reason, "reading a partition from its earliest offset");
+    tracing::warn!(
+        split,
+        why = reason,
+        "the stored offset is unavailable; reading the partition from its earliest offset"
+    );
     OpenRequest {
         split: split.to_owned(),
         position: None,
