@@ -3,7 +3,7 @@
 //! A worker waits, is launched as a task, runs, and ends. A launch that never reached an agent makes it wait again.
 //!
 //! - `ready` is the first event to the client, the program that requests workers. Requests that arrive earlier are
-//! queued.
+//!   queued.
 //! - A worker is removed exactly when its `ended` event is emitted.
 //! - `leave`, an eviction notice, follows `running` and is final: the pool stops the worker at the deadline.
 //! - A task that belongs to no worker is killed.
