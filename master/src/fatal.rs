@@ -33,35 +33,35 @@ mod tests {
     use super::*;
 
     /// Records when it is dropped.
-    struct Says<'a>(&'a RefCell<Vec<&'static str>>);
+    struct DropRecorder<'a>(&'a RefCell<Vec<&'static str>>);
 
-    impl Drop for Says<'_> {
+    impl Drop for DropRecorder<'_> {
         fn drop(&mut self) {
             self.0.borrow_mut().push("dropped");
         }
     }
 
-    fn scope(said: &RefCell<Vec<&'static str>>, work: fn()) {
-        let _state = Says(said);
-        let _on_panic = OnPanic(|| said.borrow_mut().push("panicked"));
+    fn scope(events: &RefCell<Vec<&'static str>>, work: fn()) {
+        let _state = DropRecorder(events);
+        let _on_panic = OnPanic(|| events.borrow_mut().push("panicked"));
         work();
     }
 
     #[test]
-    fn a_panic_is_noticed_before_the_state_is_dropped() {
-        let said = RefCell::default();
-        let result = catch_unwind(AssertUnwindSafe(|| scope(&said, || panic!("as the test wants"))));
+    fn the_guard_runs_before_the_state_is_dropped() {
+        let events = RefCell::default();
+        let result = catch_unwind(AssertUnwindSafe(|| scope(&events, || panic!("deliberate test panic"))));
         assert!(result.is_err());
-        assert_eq!(*said.borrow(), ["panicked", "dropped"]);
+        assert_eq!(*events.borrow(), ["panicked", "dropped"]);
     }
 
     #[test]
     fn without_a_panic_nothing_happens() {
-        let said = RefCell::default();
-        scope(&said, || {
+        let events = RefCell::default();
+        scope(&events, || {
             // A panic that is caught inside the scope, like sled's, does not count.
-            assert!(catch_unwind(|| panic!("as the test wants")).is_err());
+            assert!(catch_unwind(|| panic!("deliberate test panic")).is_err());
         });
-        assert_eq!(*said.borrow(), ["dropped"]);
+        assert_eq!(*events.borrow(), ["dropped"]);
     }
 }

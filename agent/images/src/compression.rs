@@ -42,8 +42,9 @@ impl Compression {
             Compression::Gzip => Box::new(MultiGzDecoder::new(input)),
             Compression::Zstd => Box::new(ZstdReader::new(input)),
             Compression::Xz => {
-                let limit = u32::try_from(WINDOW_BYTES_MAX >> 10).unwrap_or(u32::MAX);
-                Box::new(XzReader::new_mem_limit(input, true, limit))
+                let limit_kib = u32::try_from(WINDOW_BYTES_MAX >> 10).unwrap_or(u32::MAX);
+                let allow_multiple_streams = true;
+                Box::new(XzReader::new_mem_limit(input, allow_multiple_streams, limit_kib))
             }
             Compression::Bzip2 => return Err(io::Error::other("bzip2 compression is not supported")),
         })

@@ -44,11 +44,11 @@ impl Resolver {
         servers.into_iter().map(|ip| SocketAddr::new(ip, DNS_PORT)).collect()
     }
 
-    /// Returns a `resolv.conf` whose first server is the agent's forwarder, for the host's or the default network. With
-    /// `has_fallback`, the forwarder's own upstream servers follow.
+    /// Returns a `resolv.conf` whose first server is the agent's forwarder. The container is in the default container
+    /// network, or else in the host's network. With `has_fallback`, the forwarder's own upstream servers follow.
     pub fn resolv_conf(&self, forwarder: SocketAddrV4, in_default_network: bool, has_fallback: bool) -> String {
         let (first, mut config) = match in_default_network {
-            true => (forwarder_alias(forwarder), self.container_config(true)),
+            true => (forwarder_alias(forwarder), self.container_config(in_default_network)),
             false => {
                 let servers = self.upstream_servers().into_iter();
                 let servers = servers.filter(|server| server.port() == DNS_PORT);

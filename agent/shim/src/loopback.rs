@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn structures_are_as_large_as_the_kernel_s() {
+    fn struct_sizes_match_the_kernel_abi() {
         assert_eq!(size_of::<LoopInfo>(), 232);
         assert_eq!(size_of::<LoopConfig>(), 304);
     }

@@ -5,7 +5,7 @@ use std::mem::size_of;
 use std::net::UdpSocket;
 use std::os::fd::AsRawFd;
 
-/// Returns the cookie by which BPF programs identify the caller's network namespace (Linux 5.14).
+/// Returns the cookie by which BPF programs identify this thread's network namespace. Needs Linux 5.14.
 pub fn network_cookie() -> io::Result<u64> {
     let socket = UdpSocket::bind("0.0.0.0:0")?;
     let mut cookie = 0u64;
@@ -29,7 +29,7 @@ pub fn network_cookie() -> io::Result<u64> {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn a_network_keeps_its_number() {
+    fn the_cookie_of_a_namespace_is_stable() {
         let Ok(cookie) = super::network_cookie() else { return };
         assert_eq!(super::network_cookie().unwrap(), cookie);
     }

@@ -49,13 +49,15 @@ impl Cron {
 
     /// The first occurrence after `time`.
     pub(crate) fn after(&self, time: Millis) -> Option<Millis> {
-        let found = self.pattern.find_next_occurrence(&self.local(time)?, false);
+        let inclusive = false;
+        let found = self.pattern.find_next_occurrence(&self.local(time)?, inclusive);
         Some(found.ok()?.0.timestamp().as_millisecond())
     }
 
     /// The last occurrence at or before `time`.
     pub(crate) fn at_or_before(&self, time: Millis) -> Option<Millis> {
-        let found = self.pattern.find_previous_occurrence(&self.local(time)?, true);
+        let inclusive = true;
+        let found = self.pattern.find_previous_occurrence(&self.local(time)?, inclusive);
         Some(found.ok()?.0.timestamp().as_millisecond())
     }
 
@@ -65,7 +67,7 @@ impl Cron {
     }
 }
 
-/// An adapter for the workspace's version of jiff. The feature `jiff` of croner would link a second one.
+/// Adapts jiff's time type to croner. Croner's own `jiff` feature would link a second version of jiff.
 #[derive(Clone, Debug)]
 struct LocalTime(Zoned);
 

@@ -49,7 +49,7 @@ pub(crate) fn router(scheduler: Sender<Request>, uploads: Arc<Uploads>, masters:
         .with_state(scheduler)
         .merge(uploads::http_api::router(uploads))
         .layer(Extension(masters))
-        // A body slightly above the limit gets a rejection that names the limit.
+        // Higher than `BYTES_MAX`, so that most oversized jobs reach the parser, whose rejection names the real limit.
         .layer(DefaultBodyLimit::max(4 * BYTES_MAX))
         .layer(from_fn(reject_cross_site))
 }

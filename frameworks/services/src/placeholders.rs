@@ -51,9 +51,9 @@ pub struct InstanceContext<'a> {
 /// The template values that depend on other instances and services.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct References {
-    /// True if `{{members}}` is used.
+    /// True if `{{members}}`, the list of all instances of the service, is used.
     pub members: bool,
-    /// True if `{{peers.NAME}}` is used.
+    /// True if `{{peers.NAME}}`, the addresses of the other instances' port NAME, is used.
     pub peers: bool,
     pub services: BTreeSet<ServicePort>,
 }

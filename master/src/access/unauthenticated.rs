@@ -56,17 +56,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_caller_is_told_once_and_there_are_never_too_many() {
-        let strangers = UnauthenticatedCallers::default();
+    fn callers_are_deduplicated_and_limited_in_number() {
+        let callers = UnauthenticatedCallers::default();
         for number in 0..2 * CALLERS_MAX as u32 {
-            strangers.note("calls of State", IpAddr::from((1000 + number).to_be_bytes()));
+            callers.note("calls of State", IpAddr::from((1000 + number).to_be_bytes()));
         }
-        assert_eq!(strangers.list().len(), CALLERS_MAX);
-        let strangers = UnauthenticatedCallers::default();
+        assert_eq!(callers.list().len(), CALLERS_MAX);
+        let callers = UnauthenticatedCallers::default();
         let address = IpAddr::from([10, 0, 0, 1]);
-        strangers.note("calls of State", address);
-        strangers.note("calls of State", address);
-        let list = strangers.list();
+        callers.note("calls of State", address);
+        callers.note("calls of State", address);
+        let list = callers.list();
         assert!(list.len() == 1 && list[0].address() == "10.0.0.1", "{list:?}");
     }
 }

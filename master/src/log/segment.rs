@@ -1,10 +1,10 @@
 //! The segment file format of the write-ahead log.
 //!
-//! A segment is named `<sequence>-<first>.wal`, in hexadecimal, where `first` is the index of its first entry unless
-//! entries are overwritten. It starts with a 32-byte header, `magic 8 | random id 16 | crc u32 | zeros`, and a frame
-//! with the log's state: sequence, first index, snapshot marker and hard state. Earlier segments can therefore be
-//! removed as soon as a snapshot covers their entries. The header and the first frame share one sector, so they are
-//! written atomically.
+//! A segment is named `<sequence>-<first>.wal`, in hexadecimal, where `first` is the log's next index when the
+//! segment is created. A segment starts with a 32-byte header, `magic 8 | random id 16 | crc u32 | zeros`, and a frame
+//! with the log's state: sequence, first index, snapshot marker and hard state. Because each segment repeats that
+//! state, earlier segments can be removed as soon as a snapshot covers their entries. The header and the first frame
+//! share one sector, so they are written atomically.
 //!
 //! A frame is the checksummed unit of one write.
 

@@ -67,14 +67,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn others_than_this_host_need_tls_in_a_closed_cluster() {
+    fn remote_peers_need_tls_if_authentication_is_required() {
         let peer = |address: &str, is_encrypted| Peer {
             address: address.parse().unwrap(),
             is_encrypted,
             machine: None,
         };
-        let (near, far) = (peer("127.0.0.1:1", false), peer("192.0.2.1:1", false));
-        for (setting, requires_authentication, near_may, far_may) in [
+        let (local, remote) = (peer("127.0.0.1:1", false), peer("192.0.2.1:1", false));
+        for (setting, requires_authentication, allows_local, allows_remote) in [
             (None, false, true, true),
             (None, true, true, false),
             (Some(PlainHttp::Loopback), false, true, false),
@@ -83,13 +83,13 @@ mod tests {
         ] {
             let plain = PlaintextPolicy { setting, has_tls: true };
             assert_eq!(
-                plain.allows(&near, requires_authentication),
-                near_may,
+                plain.allows(&local, requires_authentication),
+                allows_local,
                 "{setting:?} {requires_authentication}"
             );
             assert_eq!(
-                plain.allows(&far, requires_authentication),
-                far_may,
+                plain.allows(&remote, requires_authentication),
+                allows_remote,
                 "{setting:?} {requires_authentication}"
             );
             assert!(plain.allows(&peer("192.0.2.1:1", true), requires_authentication));
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn browsers_are_led_to_tls() {
+    fn browsers_are_redirected_to_tls() {
         let plain = PlaintextPolicy {
             setting: None,
             has_tls: true,
@@ -108,8 +108,8 @@ mod tests {
                 .header("accept", accept);
             plain.reject(&request.body(axum::body::Body::empty()).unwrap())
         };
-        let led = request("text/html,*/*");
-        assert_eq!(led.headers()["location"], "https://m1:5050/ui/tasks?a=b");
+        let redirect = request("text/html,*/*");
+        assert_eq!(redirect.headers()["location"], "https://m1:5050/ui/tasks?a=b");
         assert_eq!(request("*/*").status(), StatusCode::FORBIDDEN);
     }
 }

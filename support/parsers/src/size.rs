@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_are_read_in_all_their_forms() {
+    fn valid_sizes_parse_and_invalid_ones_are_rejected() {
         for (text, size) in [
             ("0", 0),
             ("10737418240", 10 << 30),
@@ -95,7 +95,7 @@ mod tests {
         #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
         #[test]
-        fn any_text_is_read_or_refused(text in "[-+0-9a-zA-Z. ]{0,12}|\\PC{0,8}") {
+        fn parsing_never_panics(text in "[-+0-9a-zA-Z. ]{0,12}|\\PC{0,8}") {
             let _ = bytes(&text);
         }
 

@@ -10,7 +10,9 @@
 //!     exit                     written by the supervisor when all processes have exited
 //!     state.tmp, exit.tmp      both files, until they are complete
 //!     resume                   the FIFO on which the launch waits for hooks and modules
-//!   devices/, edits/, modules/ the assigned units, the edits of containers, and the files of isolator modules
+//!   devices/                   the devices that are assigned to containers
+//!   edits/                     the variables, mounts and hooks that devices and modules add to each container
+//!   modules/                   the files of isolator modules (the operator's plugin programs)
 //!   networks/                  the network files of containers: see `proffer_network`
 //! ```
 

@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_launcher_is_not_placed_where_nothing_may_be_executed() {
+    fn the_shim_is_not_installed_on_a_noexec_mount() {
         if !rustix::process::geteuid().is_root() {
             proffer_skip::skip!("not root");
             return;

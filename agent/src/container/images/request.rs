@@ -24,7 +24,8 @@ pub(crate) fn has_image(container: Option<&v1::ContainerInfo>) -> bool {
 }
 
 fn parse_docker(docker: &DockerInfo) -> Result<(ImageRequest, String), String> {
-    // `task_confinement` rejects a privileged container, unless the operator lets it run without privileges.
+    // A privileged container runs only with `--drop-privileged` (see `task_confinement`), and then without privileges.
+    // Its parameters for access to Docker are therefore ignored instead of rejected.
     let is_dropped = |parameter: &v1::Parameter| docker.privileged() && grants_docker_access(parameter);
     if let Some(parameter) = docker.parameters.iter().find(|parameter| !is_dropped(parameter)) {
         let key = parameter.key.escape_debug();

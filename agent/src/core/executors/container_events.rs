@@ -10,6 +10,7 @@ use super::super::{Core, Effect, ExecutorName, LaunchFailure, Timestamp, contain
 use super::{Phase, task_name, terminate};
 use crate::spec::{Exit, Recovered};
 
+/// Handles the result of the container's launch. If it failed, the exit status is reported as -1 (unknown).
 pub(in crate::core) fn launched(
     core: &mut Core,
     now: Timestamp,

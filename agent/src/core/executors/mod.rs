@@ -9,7 +9,7 @@
 //!
 //! ```text
 //! custom:   Launching --started--> Running --SHUTDOWN, deadline--> Terminating --container exited--> (removed)
-//!           Recovering (of a previous agent process) --found--> Running, which has to subscribe again
+//!           Recovering (of a previous agent process) --container found--> Running (must resubscribe)
 //! default:  Pod --last task terminated--> (removed)
 //! ```
 //!
@@ -80,6 +80,7 @@ pub struct Executor {
     token: String,
     /// The event stream, while it is subscribed.
     stream: Option<u64>,
+    /// True once it has subscribed, even if its stream has closed since. Also set after its recovery or exit.
     subscribed: bool,
     /// The deadline for subscribing.
     subscribe_deadline: Option<Timestamp>,

@@ -50,7 +50,7 @@ trait BackEnd: Send + Sync + fmt::Debug {
     /// Changes a sandbox's limit, up to the `bytes_max` that it was created with.
     fn resize(&self, sandbox: &Path, bytes: u64) -> io::Result<()>;
 
-    /// Like [`Self::resize`], but leaves the directory mounted.
+    /// Like [`Self::resize`], for a persistent volume that a task is using and that must therefore stay mounted.
     fn resize_online(&self, volume: &Path, bytes: u64) -> io::Result<()> {
         self.resize(volume, bytes)
     }
@@ -89,6 +89,7 @@ pub struct Disk {
     back_ends: Vec<Box<dyn BackEnd>>,
     /// The index of the back end for new sandboxes; `None` if limits are disabled.
     chosen: Option<usize>,
+    /// A description for the operator of how limits are enforced.
     note: String,
 }
 

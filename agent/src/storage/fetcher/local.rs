@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_the_user_may_read_is_opened() {
+    fn opening_requires_read_and_search_permission() {
         let directory = tempfile::tempdir().unwrap();
         let own = directory.path().metadata().unwrap();
         let me = User {
@@ -73,7 +73,7 @@ mod tests {
             gid: own.gid(),
             groups: vec![],
         };
-        let stranger = User {
+        let other_user = User {
             uid: 54_321,
             gid: 54_321,
             groups: vec![],
@@ -83,12 +83,12 @@ mod tests {
         set_mode(directory.path(), 0o755);
         set_mode(&source, 0o640);
         assert!(open(&source, &me).is_ok());
-        let error = open(&source, &stranger).unwrap_err().to_string();
+        let error = open(&source, &other_user).unwrap_err().to_string();
         assert!(error.contains("may not read"), "{error}");
         set_mode(&source, 0o644);
-        assert!(open(&source, &stranger).is_ok());
+        assert!(open(&source, &other_user).is_ok());
         set_mode(directory.path(), 0o700);
-        let error = open(&source, &stranger).unwrap_err().to_string();
+        let error = open(&source, &other_user).unwrap_err().to_string();
         assert!(error.contains("lacks search permission"), "{error}");
         assert!(open(directory.path(), &me).is_err());
         assert!(open(Path::new("/proc/self/environ"), &me).is_err());

@@ -53,7 +53,7 @@ pub(super) async fn run(client: &SchedulerClient, args: &UpdateArgs) -> Result<(
 fn spec_in(path: &Path, id: &str) -> Result<ServiceSpec, Failure> {
     let manifests = Manifests::read(path)?;
     let mut specs = manifests.services.iter().map(|service| &service.spec);
-    // `--set` may still change the id of a single service.
+    // A file with only one service is accepted whatever its id, because `--set` may still change the id.
     let found = manifests.single().or_else(|| specs.find(|spec| spec.id == id));
     { found.cloned() }.ok_or_else(|| rejected(path, &format!("no service has the id {id:?}")))
 }

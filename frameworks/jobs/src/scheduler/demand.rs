@@ -65,8 +65,8 @@ impl Jobs {
 
 type Scalars = BTreeMap<String, f64>;
 
-/// The master counts a launch against the first shape that fits into the task, so larger shapes come first. With too
-/// many shapes, no demand is declared, and all agents are offered.
+/// Returns the shapes, largest first, because the master counts a launch against the first shape that the task's
+/// resources cover. With too many shapes it returns none: no demand is declared, and all agents are offered.
 fn shapes(steps: &[Launchable]) -> Vec<Shape> {
     let mut shapes: Vec<((Scalars, &str), u32)> = Vec::new();
     for (step, scalars) in steps
@@ -95,7 +95,8 @@ fn shapes(steps: &[Launchable]) -> Vec<Shape> {
     requests.collect::<Result<_, _>>().unwrap_or_default()
 }
 
-/// The shapes of a step. Revocable resources come in offers of their own, which may have only one kind, such as CPUs.
+/// The shapes of a step. A revocable step has one shape per resource, because revocable resources come in separate
+/// offers, and such an offer may contain only one resource, such as CPUs.
 fn parts(step: &Launchable) -> Vec<BTreeMap<String, f64>> {
     let spec = &step.spec.steps[step.step];
     match spec.revocable {

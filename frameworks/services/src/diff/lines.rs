@@ -23,7 +23,7 @@ pub(super) fn unified(from: &str, to: &str) -> Vec<String> {
             _ => hunks.push(hunk),
         }
     }
-    // A text of one line rarely has a terminator, so the note matters only if the texts differ in that.
+    // One-line texts rarely end in a newline, so the "No newline" note is shown only if exactly one text ends in one.
     let notes_terminator = !from.is_empty() && !to.is_empty() && from.ends_with('\n') != to.ends_with('\n');
     let mut lines = Vec::new();
     for hunk in hunks {
@@ -54,8 +54,8 @@ fn signed<'a>(sign: char, lines: &[&'a str]) -> impl DoubleEndedIterator<Item = 
 
 /// Returns `None` if more than [`EDITS_MAX`] lines are added or removed.
 fn shortest_edits<'a>(from: &[&'a str], to: &[&'a str]) -> Option<Vec<Edit<'a>>> {
-    // `rounds[edits][removals]` is the furthest position in `from` that so many edits reach, of which so many are
-    // removals. The position in `to` follows from these.
+    // `rounds[edits][removals]` is the furthest position in `from` that a path reaches with `edits` edits, of which
+    // `removals` are removals. The position in `to` is computed from these three numbers.
     let mut rounds: Vec<Vec<usize>> = Vec::new();
     for edits in 0..=EDITS_MAX {
         let mut round = Vec::with_capacity(edits + 1);

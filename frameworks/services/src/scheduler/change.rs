@@ -75,8 +75,8 @@ impl Services {
         }
     }
 
-    /// Repeats one failed write of a volume set. If replaced volumes stayed stored as active, the next scheduler could
-    /// choose them and destroy their successors.
+    /// Retries one failed write of a volume set (an instance's persistent volumes). Otherwise the store could still
+    /// list replaced volumes as active, and the next scheduler could choose them and destroy their replacements.
     pub(super) fn retry_volume_set(&mut self, context: &Context<Message>) {
         if context.is_connected()
             && let Some(id) = self.unsaved_volume_sets.pop_first()

@@ -1,4 +1,5 @@
-//! Sampling of the load of autoscaled services: CPU use from the agents, or a number from each instance.
+//! Sampling of the load of autoscaled services: CPU use from the agents, or a metric that each instance reports.
+//! A *round* takes one sample from each ready instance of the services that are due.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
@@ -90,7 +91,7 @@ fn due_services(catalogue: &Catalogue, is_due: impl Fn(u64) -> bool) -> Vec<DueS
 
 /// Runs requests concurrently, and returns the results that arrive within [`ROUND_TIMEOUT`].
 async fn collect_round<F: Future>(mut requests: Vec<F>) -> Vec<F::Output> {
-    // A round may time out before its last requests, so each round begins at a random one.
+    // A round may time out before it sends its last requests. A random start avoids always skipping the same ones.
     let first = uuid::Uuid::new_v4().as_fields().0 as usize % requests.len().max(1);
     requests.rotate_left(first);
     let results = stream::iter(requests).buffer_unordered(REQUESTS_MAX);

@@ -26,7 +26,7 @@ pub(crate) use group::is_document;
 pub(crate) use ids::same_application;
 pub(super) use variables::update_resource_variables;
 
-/// Returns true if the document has Marathon-specific fields and no native `command` or `argv`.
+/// Returns true if the document has Marathon-specific fields and no native `command`, `argv` or `containers`.
 pub fn is_application(value: &Value) -> bool {
     let has = |name: &str| value.get(name).is_some();
     let is_native = ["command", "argv", "containers"].iter().any(|name| has(name));

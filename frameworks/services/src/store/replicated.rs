@@ -4,7 +4,7 @@
 //! leader                the active scheduler
 //! framework-id
 //! service/<id>          the versions of a service
-//! past/<id>/<version>   the overflow version: the stable version, if it does not fit into `service/<id>`
+//! past/<id>/<version>   the *overflow version*: the last fully ready version, if `service/<id>` has no room for it
 //! task/<task id>        a launch: the record of a task
 //! home/<id>             the persistent volumes of an instance
 //! restarts/<id>         the restart count of a service
@@ -39,7 +39,7 @@ use super::{Recovered, StoreError};
 /// The key of the framework's id.
 pub(crate) const FRAMEWORK_ID: &str = "framework-id";
 const SERVICE: &str = "service/";
-const PAST: &str = "past/";
+const OVERFLOW: &str = "past/";
 const TASK: &str = "task/";
 const VOLUME_SET: &str = "home/";
 const RESTARTS: &str = "restarts/";
@@ -75,7 +75,7 @@ pub(super) struct WrittenKeys {
     /// The framework id, and the version of its key.
     id: String,
     id_version: u64,
-    /// The masters' key version of each service key, which the next write must match.
+    /// The compare-and-set version of each `service/` key (not a version of the service). The next write must match it.
     services: HashMap<String, u64>,
     /// The number of the overflow version (the one under a `past/` key), by service id.
     overflow: HashMap<String, u64>,
@@ -127,7 +127,7 @@ impl Replicated {
         let written = services.iter().map(|entry| (entry.key.clone(), entry.version));
         let written = written.collect();
         let mut past: BTreeMap<String, Version> = BTreeMap::new();
-        for entry in state.list(PAST).await.map_err(state_error("list", PAST))? {
+        for entry in state.list(OVERFLOW).await.map_err(state_error("list", OVERFLOW))? {
             past.insert(entry.key.clone(), parse(&entry)?);
         }
         let mut overflow = HashMap::new();
@@ -321,7 +321,7 @@ fn encode_within_limit(versions: Versions) -> Result<(Vec<u8>, Option<Version>),
 }
 
 fn past_key(id: &str, version: u64) -> String {
-    format!("{PAST}{id}/{version}")
+    format!("{OVERFLOW}{id}/{version}")
 }
 
 fn encode(value: &impl serde::Serialize) -> Vec<u8> {

@@ -95,6 +95,7 @@ pub struct Streaming {
     pub(super) monitors: HashMap<String, AttemptMonitors>,
     pub(super) worker_summaries: monitors::WorkerSummaries,
     pub(super) cleanups: Vec<Cleanup>,
+    /// The background tasks that watch the keys that workers write in the masters' state.
     watches: Monitor,
     catalogue: watch::Sender<Arc<Catalogue>>,
     /// The offers that the scheduler holds until they suffice for a whole job.

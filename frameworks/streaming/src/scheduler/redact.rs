@@ -74,7 +74,7 @@ mod tests {
         assert_eq!(repeated, format!("5 attempts failed; the last: worker 12: {hint}"));
         let public = "worker 0: TASK_FAILED: out of memory";
         assert_eq!(redact_failure("clicks", public, Some((public, public))), public);
-        // An earlier failure, and one that an earlier release stored.
+        // Replaced entirely: a failure that is not the last one, and one that an older release stored with no summary.
         assert_eq!(redact_failure("clicks", error, Some((public, public))), hint);
         assert_eq!(redact_failure("clicks", error, None), hint);
     }

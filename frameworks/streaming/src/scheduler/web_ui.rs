@@ -33,7 +33,7 @@ const INTERVAL: Duration = Duration::from_millis(500);
 /// Longer scripts are truncated, because a published workload is limited to 64 KiB.
 const SQL_BYTES_MAX: usize = 16 << 10;
 
-/// A job with a smaller watermark lag is keeping up.
+/// The watermark lag below which a job counts as keeping up with its input.
 const LAG_MAX_MS: i64 = 60_000;
 /// A job is unhealthy after this many snapshot intervals without a committed snapshot.
 const UNCOMMITTED_EPOCHS_MAX: u64 = 10;
@@ -47,7 +47,7 @@ const BOTTLENECK_SHARE: f64 = 0.8;
 const NO_BOTTLENECK_REASON: &str =
     "No step is busy: a source is slow, or an idle partition is holding back the watermark.";
 
-/// Publishes each change until the catalogue's sender is dropped.
+/// Publishes each change of `catalogue`, the status of all jobs, until its sender is dropped.
 pub(super) async fn follow(
     mut catalogue: watch::Receiver<Arc<Catalogue>>,
     summaries: WorkerSummaries,

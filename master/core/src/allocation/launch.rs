@@ -25,8 +25,8 @@ pub(crate) struct Launcher {
     pub(crate) remaining: Resources,
     /// True if a task was launched or an operation was applied.
     pub(crate) launched: bool,
-    /// Set for backfill offers, whose resources a waiting gang lends for a limited time: the lease, and the time of the
-    /// ACCEPT.
+    /// The lease and the time of the ACCEPT, for a *backfill* offer. Such an offer lends, for a limited time, resources
+    /// that are held for a waiting gang (tasks that must start together).
     pub(crate) backfill: Option<(BackfillLease, Timestamp)>,
 }
 

@@ -34,7 +34,7 @@ fn is_allowed(idle_at: &mut Timestamp, now: Timestamp) -> bool {
     allowed
 }
 
-/// Handles REPORT. Events over the rate limit are dropped silently, since the caller could do nothing about it.
+/// Handles REPORT. Events over the rate limit are dropped silently, since a scheduler could not act on an error.
 pub(crate) fn report(
     leader: &mut LeaderState,
     step: &mut Step<'_>,
@@ -96,14 +96,14 @@ mod tests {
     #[test]
     fn reports_are_limited_to_one_per_second() {
         let mut idle_at = Timestamp::default();
-        let mut heard = |now: u64, times: usize| {
+        let mut count_allowed = |now: u64, times: usize| {
             let now = Timestamp(1_000_000 + now);
             (0..times).filter(|_| is_allowed(&mut idle_at, now)).count()
         };
-        assert_eq!(heard(0, 1000), 100);
-        assert_eq!(heard(999, 1000), 0);
-        assert_eq!(heard(1000, 1000), 1);
-        assert_eq!(heard(3500, 1000), 2);
-        assert_eq!(heard(1_000_000, 1000), 100);
+        assert_eq!(count_allowed(0, 1000), 100);
+        assert_eq!(count_allowed(999, 1000), 0);
+        assert_eq!(count_allowed(1000, 1000), 1);
+        assert_eq!(count_allowed(3500, 1000), 2);
+        assert_eq!(count_allowed(1_000_000, 1000), 100);
     }
 }

@@ -73,6 +73,7 @@ pub(crate) enum Phase {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Link {
     pub(crate) connection: ConnectionId,
+    /// The sequence number of the last ping.
     pub(crate) sequence: u64,
     /// Pings sent since the agent's last message.
     pub(crate) unanswered: u32,

@@ -68,6 +68,7 @@ pub(crate) struct Counters {
     pub(crate) frameworks: u64,
     pub(crate) agents: u64,
     pub(crate) offers: u64,
+    /// The id sequence for resources that are withheld from allocation.
     pub(crate) withheld: u64,
     pub(crate) tasks: u64,
     /// Counted by terminal state.

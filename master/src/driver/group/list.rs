@@ -1,7 +1,7 @@
 //! The list of masters, as this master sees it.
 //!
 //! The list merges the raft configuration, which gives each member's role and progress, with the registry's records,
-//! which give its address and version.
+//! which give its address, version and *level* (the newest registry format that it supports).
 
 use std::collections::BTreeSet;
 

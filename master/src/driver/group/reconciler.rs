@@ -1,4 +1,4 @@
-//! The leader's updates of the registry's level, and of its *member records*: the address and release of each master.
+//! The leader's updates of the registry's *level* and *member records* (the address and version of each master).
 //!
 //! The level is the newest registry format that all masters support. Each master reports its address, version and
 //! highest level to the leader in a message called an introduction.
@@ -24,6 +24,7 @@ pub(super) struct Reconciler {
     announced: BTreeMap<u64, Member>,
     /// The proposals that are not yet committed.
     proposed: BTreeSet<u64>,
+    /// True if reconciliation must be retried at the next tick.
     is_due: bool,
 }
 

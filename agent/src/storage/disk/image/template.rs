@@ -68,28 +68,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_what_was_read_and_as_sparse() {
-        let (created, again) = (tempfile::tempfile().unwrap(), tempfile::tempfile().unwrap());
+    fn a_template_reproduces_the_image_and_keeps_it_sparse() {
+        let (created, copy) = (tempfile::tempfile().unwrap(), tempfile::tempfile().unwrap());
         created.set_len(1 << 30).unwrap();
         let block = |byte| [byte; BLOCK_BYTES as usize];
         for (offset, byte) in [(0, 1), (1 << 20, 0), (3 << 20, 2), ((1 << 30) - BLOCK_BYTES, 3)] {
             created.write_all_at(&block(byte), offset).unwrap();
         }
         let template = Template::read(&created).unwrap().unwrap();
-        assert_eq!(template.blocks.len(), 3, "what is zero is left out");
-        template.write(&again).unwrap();
+        assert_eq!(template.blocks.len(), 3, "all-zero blocks are omitted");
+        template.write(&copy).unwrap();
         let mut found = block(9);
         for (offset, byte) in [(0, 1), (1 << 20, 0), (3 << 20, 2), ((1 << 30) - BLOCK_BYTES, 3)] {
-            again.read_exact_at(&mut found, offset).unwrap();
+            copy.read_exact_at(&mut found, offset).unwrap();
             assert_eq!(found, block(byte), "at {offset}");
         }
-        let metadata = again.metadata().unwrap();
+        let metadata = copy.metadata().unwrap();
         assert_eq!(metadata.len(), 1 << 30);
         assert!(metadata.blocks() * 512 < 1 << 20, "{} blocks", metadata.blocks());
     }
 
     #[test]
-    fn what_is_large_is_not_kept() {
+    fn an_image_with_too_much_data_yields_no_template() {
         let created = tempfile::tempfile().unwrap();
         let block = vec![1; 1 << 20];
         for index in 0..=(BYTES_MAX >> 20) as u64 {

@@ -1,6 +1,7 @@
 //! The `dependencies` of applications and groups, which order their deployment.
 //!
-//! As in Marathon, a dependency orders only applications that are deployed together, here those of one document.
+//! As in Marathon, a dependency orders only applications that are deployed together. Here, that means the applications
+//! in one document.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -46,8 +47,8 @@ fn contains(applications: &BTreeSet<&str>, id: &str) -> bool {
     applications.contains(id) || first_below.is_some_and(|other| other.starts_with(&prefix))
 }
 
-/// Returns the stage of each application, given by its id and dependencies: 0, or one more than the last stage among
-/// its dependencies.
+/// Takes the id and dependencies of each application, and returns its *stage* in the deployment order. The stage is 0
+/// without dependencies, and otherwise one more than the highest stage among the dependencies.
 pub(super) fn stages(applications: &[(&str, &[Arc<Dependencies>])]) -> Result<Vec<usize>, Rejection> {
     let all: BTreeSet<&str> = applications.iter().map(|(id, _)| *id).collect();
     let resolve = |list: &[Arc<Dependencies>]| list.iter().flat_map(|one| one.resolve(&all)).collect();

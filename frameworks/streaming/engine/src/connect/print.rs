@@ -73,7 +73,7 @@ mod tests {
     use crate::changes::{INSERT, UPDATE_AFTER, UPDATE_BEFORE};
 
     #[test]
-    fn a_csv_header_takes_no_sign_from_the_rows_of_a_changelog() {
+    fn the_csv_header_of_a_changelog_has_no_sign_prefix() {
         let schema: SchemaRef = Arc::new(Schema::new(vec![Field::new("n", DataType::Int64, false)]));
         let options = [("format", "csv"), ("header", "true")].map(|(key, value)| (key.to_owned(), value.to_owned()));
         let mut print = Print::parse(&schema, &mut Options::new(options)).unwrap();

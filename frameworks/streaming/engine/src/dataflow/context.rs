@@ -45,6 +45,7 @@ pub(super) struct WorkerContext {
     pub(super) sinks: Rc<RefCell<Vec<Rc<RefCell<PendingCommits>>>>>,
     /// Used only while the dataflow is built.
     pub(super) sources: Rc<RefCell<Vec<Rc<RefCell<SourceVertex>>>>>,
+    /// Returns flow-control credit to a sender, given its worker index and the number of bytes received.
     pub(super) acknowledge: Rc<dyn Fn(u32, u64)>,
     /// The first fatal error, which stops the worker.
     pub(super) fatal_error: Rc<RefCell<Option<String>>>,

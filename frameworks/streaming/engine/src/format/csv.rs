@@ -62,8 +62,8 @@ impl Dialect {
         self.quote
     }
 
-    /// The blank lines to skip, for a source with several columns. A line of whitespace is a record if the delimiter is
-    /// whitespace.
+    /// Returns which blank lines a source with several columns skips. If the delimiter is whitespace, a whitespace-only
+    /// line is a record, so only empty lines are skipped.
     pub(super) fn blank(&self) -> BlankLines {
         match self.delimiter.is_ascii_whitespace() {
             true => BlankLines::Empty,

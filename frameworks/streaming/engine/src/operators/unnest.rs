@@ -34,7 +34,8 @@ impl Unnest {
         }
     }
 
-    /// Builds the output for `elements`: (input row, (index in the child array, position)).
+    /// Builds one output row for each of `elements`. Each has an input row and, unless that row's array is empty or
+    /// NULL, the element's index in Arrow's child array and its 1-based position.
     fn rows(&self, batch: &RecordBatch, elements: &[(u32, Option<(u32, i64)>)]) -> Result<RecordBatch, ArrowError> {
         let rows: UInt32Array = elements.iter().map(|(row, _)| Some(*row)).collect();
         let indices: UInt32Array = elements.iter().map(|(_, element)| Some(element.as_ref()?.0)).collect();

@@ -85,6 +85,7 @@ pub(super) enum Step {
     Source {
         open: OpenSource,
         settings: TimeSettings,
+        /// Creates the operator that checks the source's batches against the record type's schema.
         check: OperatorFactory,
     },
     /// Processes each batch independently. It has one input, on the same worker.

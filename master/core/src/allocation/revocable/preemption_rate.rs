@@ -1,9 +1,9 @@
 //! Rate limiting for preemption.
 //!
-//! A framework that declared its demand with REQUEST may preempt as much as it requested. For any other framework the
-//! master cannot tell how much it needs, so it may preempt on only one agent at a time at first. That number doubles
-//! each time the framework uses the preempted resources. If the framework declines them, it may not preempt for a
-//! while, with exponential backoff.
+//! A framework that declared its demand with REQUEST may preempt as much as it requested. The needs of any other
+//! framework are unknown, so such a framework starts with a limit of one agent at a time. The limit doubles each time
+//! the framework uses the preempted resources. If the framework declines them, it may not preempt for a while, with
+//! exponential backoff.
 
 use std::collections::BTreeSet;
 
@@ -16,13 +16,13 @@ use crate::state::time::Timestamp;
 /// The maximum number of concurrent preemptions for a framework role without declared demand.
 const CONCURRENCY_MAX: u32 = 1024;
 /// The maximum number of times that the backoff doubles.
-const STRIKES_MAX: u32 = 6;
+const BACKOFF_EXPONENT_MAX: u32 = 6;
 
 /// The preemption rate limit of one framework role.
 #[derive(Debug)]
 pub(super) struct PreemptionRate {
     concurrency: u32,
-    strikes: u32,
+    backoff_exponent: u32,
     not_before: Timestamp,
     /// Agents with a completed preemption whose offer the framework has not answered yet.
     unanswered_agents: BTreeSet<AgentSlot>,
@@ -32,7 +32,7 @@ impl Default for PreemptionRate {
     fn default() -> Self {
         PreemptionRate {
             concurrency: 1,
-            strikes: 0,
+            backoff_exponent: 0,
             not_before: Timestamp::default(),
             unanswered_agents: BTreeSet::new(),
         }
@@ -89,7 +89,7 @@ pub(crate) fn on_answered(
         };
     } else {
         rate.concurrency = 1;
-        rate.not_before = step.now.plus(step.config.idle_after * (1 << rate.strikes));
-        rate.strikes = (rate.strikes + 1).min(STRIKES_MAX);
+        rate.not_before = step.now.plus(step.config.idle_after * (1 << rate.backoff_exponent));
+        rate.backoff_exponent = (rate.backoff_exponent + 1).min(BACKOFF_EXPONENT_MAX);
     }
 }

@@ -78,7 +78,7 @@ impl SinkFactory for SinkConfig {
     }
 }
 
-/// Removes the user name and password from a URL. Stored jobs may have them, but they were never sent to the server.
+/// Removes `user:password@` from a URL. The URL of a stored job may contain it, but the sink has never sent it.
 fn without_user_info(url: String) -> String {
     let parsed: Option<Uri> = url.parse().ok();
     match parsed.and_then(|parsed| Some(parsed.authority()?.as_str().rsplit_once('@')?.0.to_owned())) {

@@ -1,7 +1,7 @@
 //! The PostgreSQL backend of lookup tables: one query for a batch of keys, on one connection.
 //!
 //! The keys are sent as one array parameter for each key column. The query returns the position of each matching key,
-//! so the server's equality decides, as for `citext` or `uuid`.
+//! so the client never compares keys itself. That matters for types with their own equality, such as `citext`.
 
 use std::ops::Range;
 use std::pin::pin;
@@ -29,10 +29,10 @@ use crate::encoding::rows::BatchBuilder;
 use crate::format::BATCH_BYTES_MAX;
 use crate::read_result::DecodeError;
 
-/// A larger row is a dead letter.
+/// The size limit of a row. A larger row is rejected as a dead letter.
 const ROW_BYTES_MAX: usize = 1 << 20;
-/// TIMESTAMP keys are sent as `timestamptz`, and compared with `timestamp` columns in the session's time zone. The
-/// server cancels a query that the client has abandoned.
+/// TIMESTAMP keys are sent as `timestamptz`, and compared with `timestamp` columns in the session's time zone, so
+/// that zone must be UTC. `statement_timeout` makes the server cancel a query on which the client has timed out.
 const SETTINGS: &str = "
     SELECT pg_catalog.set_config('TimeZone', 'UTC', false), pg_catalog.set_config('statement_timeout', $1, false)";
 
@@ -66,7 +66,7 @@ impl LookupConfig {
         })
     }
 
-    /// Builds the query. Its limit is reached only if a key has several rows.
+    /// Builds the query. A request has at most `ROWS_MAX` keys, so LIMIT is reached only if a key matches several rows.
     fn query(&self, table: &Table) -> Result<String, ConnectError> {
         let mut outputs = vec!["k.n".to_owned()];
         for field in self.columns.values.wanted().fields() {

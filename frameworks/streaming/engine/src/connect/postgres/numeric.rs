@@ -10,7 +10,7 @@ const NEGATIVE_INFINITY: u16 = 0xf000;
 
 /// Appends the number `units` / 10^`scale`.
 pub(super) fn encode(units: i128, scale: i8, output: &mut BytesMut) {
-    // The point lies between two digits, so the last digit is padded with zeros.
+    // The decimal point must fall between two base-10,000 digits, so the fraction is padded to a multiple of 4 places.
     let padding = (-i32::from(scale)).rem_euclid(4) as u32;
     let last_weight = (-i32::from(scale)).div_euclid(4);
     let (mut digits, mut count) = ([0_u16; 11], 0);

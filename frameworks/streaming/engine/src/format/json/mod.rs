@@ -1,4 +1,5 @@
-//! The JSON format: one object per record, whose members map to columns by name. A top-level array is read as lines.
+//! The JSON format: one object per record, whose members map to columns by name. In a top-level array, each
+//! element is a record.
 
 mod array;
 mod debezium;

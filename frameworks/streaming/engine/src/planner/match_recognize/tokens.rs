@@ -15,7 +15,7 @@ use crate::planner::error::PlanError;
 /// The name of the table function that wraps a subquery.
 pub(in crate::planner) const SUBQUERY: &str = "<subquery>";
 
-/// The content of an open parenthesis.
+/// A nesting level: the part of the statement that an unclosed parenthesis contains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Level {
     /// MATCH_RECOGNIZE, up to its pattern.
@@ -31,7 +31,7 @@ struct Rewriter {
     output: Vec<TokenWithSpan>,
     /// The open parentheses, each with its position in `output`.
     levels: Vec<(Level, usize)>,
-    /// The positions of the parentheses that were closed last.
+    /// The positions in `output` of the last `)` and its matching `(`, as (opening, closing).
     last_closed: (usize, usize),
 }
 

@@ -22,7 +22,7 @@ pub(super) struct StagedObject {
     pub(super) final_key: Path,
 }
 
-/// The objects that one worker staged between two snapshots. The later snapshot stores this handle.
+/// The objects that one worker staged between two snapshots. The later snapshot stores this list for the commit.
 #[derive(Debug)]
 pub(super) struct CommitHandle {
     pub(super) attempt: u64,
@@ -95,7 +95,7 @@ impl Stager {
             Err(error @ NotFound { .. }) => error,
             copied => return copied.map(|()| true),
         };
-        // A missing bucket or a misrouted request has the same status, so a listing must confirm it.
+        // A missing bucket or a misrouted request also yields 404, so a listing must confirm that the object is gone.
         let listing = self
             .client
             .list_paginated(Some(staging_key.as_ref()), Default::default());

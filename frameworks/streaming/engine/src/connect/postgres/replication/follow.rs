@@ -21,16 +21,17 @@ use crate::connect::ConnectError;
 
 /// The interval of status updates. The server answers each, so the stream is never silent for longer.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
-/// The minimum interval of chunks that only advance the LSN.
+/// The minimum interval between chunks that have no rows and only advance the LSN.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 /// The maximum delay before rows are flushed as a chunk, if the stream never pauses.
 const FLUSH_DELAY_MAX: Duration = Duration::from_millis(500);
-/// The interval of catalog checks, which find the DDL that causes no message.
+/// The interval between catalog checks, which detect schema changes that the replication stream does not report.
 const CATALOG_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The server's last keepalive.
 #[derive(Default)]
 struct Keepalive {
+    /// The LSN up to which the server has sent the WAL.
     sent: AtomicU64,
     wants_reply: Notify,
 }
@@ -77,7 +78,7 @@ impl Session<'_> {
         };
         let (keepalive, control) = (Keepalive::default(), self.control.clone());
         tokio::select! {
-            // A busy stream uses up the task's budget, which would starve a branch after it.
+            // Poll the status sender first: a busy stream uses up Tokio's cooperative budget, and would starve it.
             biased;
             error = send_statuses(&mut walsender.outgoing, &keepalive, control) => return Err(error),
             read = self.read_stream(&mut walsender.incoming, &mut stream, &keepalive) => read?,

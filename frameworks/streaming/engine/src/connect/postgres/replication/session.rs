@@ -22,13 +22,14 @@ const BACKOFF_MIN: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
 const CATALOG_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A load can take long. Without `row_security`, a policy causes an error instead of hiding rows.
+/// Timeouts are disabled, because the initial load of a table can take long. With `row_security` off, a row-level
+/// security policy causes an error instead of silently hiding rows.
 const SETTINGS: &str = "SET statement_timeout = 0; SET idle_in_transaction_session_timeout = 0; SET row_security = off";
 
-/// The state of the worker that the task watches.
+/// The worker's state, which the background task receives through a watch channel.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Control {
-    /// The LSN in the newest committed snapshot, if that has a position.
+    /// The source's LSN in the job's newest committed snapshot. `None` until a snapshot contains one.
     pub(super) committed: Option<Lsn>,
     pub(super) is_draining: bool,
 }
@@ -44,8 +45,8 @@ pub(super) struct Session<'a> {
     pub(super) control: watch::Receiver<Control>,
 }
 
-/// Reads until the source ends. Every error is reported and retried, because an operator may repair even a permanent
-/// one.
+/// Reads until the source ends. Every error is reported and retried, because an administrator may fix the cause of
+/// even a permanent error.
 pub(super) async fn run(config: Arc<SourceConfig>, mut output: Output, control: watch::Receiver<Control>) {
     let mut backoff = Backoff::doubling(BACKOFF_MIN, BACKOFF_MAX);
     loop {
