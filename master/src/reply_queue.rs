@@ -25,7 +25,7 @@ pub const CALLS_MAX: u32 = 1024;
 /// The approximate size limit of a batch of replies.
 const BATCH_BYTES: usize = 1 << 20;
 /// The approximate size of a reply without its value.
-const ANSWER_BYTES: usize = 64;
+const REPLY_OVERHEAD_BYTES: usize = 64;
 
 /// A call's number and its reply, which is `None` if the master stopped first.
 pub type NumberedReply = (u64, Option<Answer>);
@@ -209,7 +209,7 @@ impl Drop for ReplyStream {
 
 fn size((_, answer): &NumberedReply) -> usize {
     let Some(Answer::State(answer)) = answer else {
-        return ANSWER_BYTES;
+        return REPLY_OVERHEAD_BYTES;
     };
     let entry = match &answer.body {
         Some(Body::Got(got)) => got.entry.as_ref(),
@@ -219,7 +219,7 @@ fn size((_, answer): &NumberedReply) -> usize {
     let entry = entry.map_or(0, |entry| {
         entry.key.len() + entry.value.as_ref().map_or(0, bytes::Bytes::len)
     });
-    ANSWER_BYTES + entry
+    REPLY_OVERHEAD_BYTES + entry
 }
 
 #[cfg(test)]

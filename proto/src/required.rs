@@ -94,7 +94,8 @@ impl Required {
     /// Checks an encoded message.
     ///
     /// # Errors
-    /// The path of the first missing required field, or that the bytes are malformed or nested too deeply.
+    /// A required field is missing (the error has the path of the first), or the bytes are malformed or nested too
+    /// deeply.
     pub fn check(self, bytes: &[u8]) -> Result<(), Rejection> {
         if fast_path::is_complete(self.0, bytes, DEPTH_MAX) {
             return Ok(());

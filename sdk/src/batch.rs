@@ -7,8 +7,8 @@ use proffer_proto::v1::scheduler::Call;
 use proffer_proto::v1::{Offer, OfferId};
 use tokio::time::Instant;
 
-/// The pause between two batches, as a multiple of the time that the first one took. A slow batch is a sign of load,
-/// under which larger batches cost less for each task.
+/// The pause between two batches, as a multiple of the time that the earlier batch took. A slow batch indicates load.
+/// The pause then makes the next batch larger, which lowers the cost per task.
 const LINGER_FACTOR: u32 = 3;
 const LINGER_MAX: Duration = Duration::from_millis(40);
 
@@ -26,7 +26,7 @@ impl Batch {
     pub(crate) fn after(elapsed: Duration) -> Self {
         let pause = (elapsed * LINGER_FACTOR).min(LINGER_MAX);
         Self {
-            // The timer would round a shorter pause up.
+            // Skip a pause of less than 1 ms, because the timer would round it up.
             not_before: (pause >= Duration::from_millis(1)).then(|| Instant::now() + pause),
             ..Self::default()
         }

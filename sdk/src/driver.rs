@@ -5,7 +5,8 @@
 //! launches. Both queues are dropped when the subscription ends. After resubscribing, task reconciliation reveals the
 //! outcome of any unanswered calls.
 //!
-//! While too many calls are unanswered, the driver delivers no events, messages or ticks, because each may cause more.
+//! While too many calls are unanswered, the driver delivers no events, messages or ticks, because their handlers could
+//! make more calls.
 
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
@@ -36,7 +37,7 @@ use crate::tasks::launched_tasks;
 /// How long to wait for queued calls at shutdown.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Bounds the time for which a batch of updates delays messages and ticks.
+/// The maximum number of events in a batch, which bounds how long the batch delays messages and ticks.
 const BATCH_EVENTS_MAX: usize = 256;
 
 /// The text that masters send to a replaced scheduler.

@@ -20,6 +20,7 @@ use crate::scheduler::Outbox;
 
 /// The size limit of a response, which must fit into one call to the master.
 const RESPONSE_BYTES_MAX: usize = 15 << 20;
+/// Smaller responses are not compressed.
 const COMPRESSED_BYTES_MIN: usize = 64 << 10;
 
 /// Middleware for [`from_fn`](axum::middleware::from_fn) that redacts JSON responses for callers without the `read`

@@ -9,8 +9,8 @@
 //!   such a key has a higher version than any that this process wrote, another scheduler has been active in the
 //!   meantime. The repair must not undo that scheduler's writes.
 //!
-//! [`WriteCache`] records each write and does the whole repair. A scheduler that can rebuild its entries from its own data needs
-//! only [`KeyVersions`].
+//! [`WriteCache`] records each write and does the whole repair. A scheduler that can rebuild its entries from its own
+//! data needs only [`KeyVersions`].
 
 use std::collections::{BTreeMap, HashMap};
 use std::panic::{RefUnwindSafe, UnwindSafe};

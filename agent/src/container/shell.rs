@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn the_command_runs_through_the_shell_or_as_it_is() {
+    fn a_command_runs_in_a_shell_or_directly() {
         let argv = |command| argv(&command, &[("PORT0".into(), "1".into())]).unwrap();
         assert_eq!(argv(command(true, "echo a", &[])), ["/bin/sh", "-c", "echo a"]);
         assert_eq!(argv(command(false, "/bin/echo", &["echo", "a"])), ["/bin/echo", "a"]);
@@ -93,8 +93,8 @@ mod tests {
     }
 
     #[test]
-    fn names_that_the_shell_drops_need_another_shell() {
-        for (name, is_one) in [
+    fn variable_names_that_are_not_shell_identifiers_need_bash() {
+        for (name, is_valid) in [
             ("A_1", true),
             ("_", true),
             ("A-B", false),
@@ -102,7 +102,7 @@ mod tests {
             ("1A", false),
             ("", false),
         ] {
-            assert_eq!(is_shell_name(name), is_one, "{name:?}");
+            assert_eq!(is_shell_name(name), is_valid, "{name:?}");
         }
         let directory = tempfile::tempdir().unwrap();
         let path = |name: &str| directory.path().join(name);

@@ -35,7 +35,7 @@ const ROOT_ONLY: u32 = 0o700;
 #[derive(Debug)]
 pub(crate) struct PersistentVolumes {
     disk: Disk,
-    /// The newest requested version and size of each volume. The lock serializes changes.
+    /// Each volume's latest requested size, as (`changed_version`, bytes). The lock serializes changes.
     change_lock: Mutex<HashMap<PathBuf, (u64, u64)>>,
     /// The volumes of the containers that run or are being launched.
     in_use: Mutex<Vec<(ContainerId, PathBuf)>>,
@@ -84,7 +84,7 @@ impl PersistentVolumes {
     /// Creates a volume if it is missing, and sets its limit. `user` is a container that is about to mount it.
     fn ensure(&self, path: &Path, volume: &Volume, user: Option<&ContainerId>) -> io::Result<()> {
         let mut sizes = self.change_lock.lock();
-        // A slow launch must not undo a resize that came after it was accepted.
+        // A slow launch may still carry an old size, and must not undo a later resize.
         let newest = sizes.entry(path.to_owned()).or_default();
         *newest = (volume.changed_version, volume.bytes).max(*newest);
         let bytes = newest.1;

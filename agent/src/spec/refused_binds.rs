@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn a_retry_loop_is_reported_ever_more_rarely() {
+    fn a_report_is_due_for_a_new_port_or_doubled_attempts() {
         let reported = refused(4, &[80]);
         assert!(reported.is_news(None) && refused(5, &[80, 81]).is_news(Some(&reported)));
         assert!(!refused(7, &[80]).is_news(Some(&reported)) && refused(8, &[80]).is_news(Some(&reported)));

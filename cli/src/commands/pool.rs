@@ -57,8 +57,8 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &PoolArgs) -> Result<(), Fa
 }
 
 /// Waits for a signal that is meant for the pool. The program that started the pool shares its process group, so both
-/// get the same signals. That program still needs the pool during its own shutdown. So without a terminal only a second
-/// SIGTERM counts.
+/// get the same signals. That program still needs the pool during its own shutdown. So without a terminal, this
+/// function ignores all signals until the second SIGTERM.
 async fn interrupt(mut signals: Signals) {
     if std::io::stdin().is_terminal() {
         signals.next().await;

@@ -44,7 +44,7 @@ fn seconds(time: Millis) -> f64 {
 /// Renders all metrics.
 pub(crate) fn page<'a>(is_connected: bool, jobs: impl Iterator<Item = Overview<'a>>) -> Page {
     let mut jobs: Vec<_> = jobs.filter(|job| job.is_current).collect();
-    // The jobs that alerts need come first.
+    // Sort failed, scheduled and unfinished jobs first, so that the limit keeps the jobs that matter for alerts.
     jobs.sort_by_key(|job| (job.failure.is_none(), !job.has_schedule, job.unfinished_runs == 0));
     let mut page = Page::default();
     page.gauge(

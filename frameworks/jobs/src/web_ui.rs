@@ -1,7 +1,7 @@
 //! The workloads that the scheduler publishes to the masters, for the web UI and `proffer status`.
 //!
-//! A workload is a summary of one job, and has nothing that needs the permission `read`. A job's page requests the rest
-//! from the API.
+//! A workload (`Subject` in the protocol) is a summary of one job. It omits the details that need the permission
+//! `read`; the job's page gets those from the scheduler's API.
 
 use std::time::{Duration, Instant};
 

@@ -89,7 +89,8 @@ impl Output {
         Output { items, state }
     }
 
-    /// Queues an event. After an overflow all events are dropped, so that the client never sees a gap.
+    /// Queues an event. Once the backlog has overflowed, all later events are dropped too, so that the events that the
+    /// client reads have no gap.
     pub(crate) fn send(&self, event: &Event) {
         if self.has_overflowed() {
             return;

@@ -20,7 +20,7 @@ pub const FILES_BYTES_MAX: usize = 512 * 1024;
 pub struct FileSpec {
     /// A path in the sandbox, or an absolute path in the image.
     pub path: String,
-    /// A template. It is empty if the file comes from a secret.
+    /// The inline content, which may contain placeholders. It is empty if the file comes from a secret.
     pub content: String,
     /// The secret that is the file's content, as `ROLE/NAME`.
     pub secret: Option<String>,

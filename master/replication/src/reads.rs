@@ -1,7 +1,7 @@
 //! Linearizable reads, using ReadIndex in safe mode.
 //!
 //! In one *round*, the leader confirms its leadership for all reads requested so far. These reads complete once the
-//! application has received every entry that was committed at the start of the round. Reads that arrive during a round
+//! application has applied every entry that was committed at the start of the round. Reads that arrive during a round
 //! wait for the next round.
 //!
 //! Raft silently drops a ReadIndex request if there is no leader, or if the leader has committed nothing in its term,
@@ -70,7 +70,7 @@ impl Reads {
         context
     }
 
-    /// Confirms a round. Its reads complete once `index` is delivered.
+    /// Confirms a round. Its reads complete once the entry at `index` is applied.
     pub(crate) fn confirm(&mut self, context: &[u8], index: u64) {
         // Ignore the response to an abandoned context.
         if let Some(round) = self.round.take_if(|round| round.context == context) {

@@ -64,20 +64,20 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_client_that_wants_the_leader_waits_for_the_election() {
-        let (tell, is_leader) = watch::channel(false);
+        let (sender, is_leader) = watch::channel(false);
         for wins in [false, true] {
-            tell.send_replace(false);
+            sender.send_replace(false);
             let mut waiting = Box::pin(has_other_leader(is_leader.clone()));
             assert_eq!(
                 (&mut waiting).now_or_never(),
                 None,
-                "what was heard before does not count"
+                "an update from before the wait is ignored"
             );
-            tell.send_replace(wins);
+            sender.send_replace(wins);
             assert_eq!(waiting.await, !wins);
         }
         assert_eq!(has_other_leader(is_leader.clone()).now_or_never(), Some(false));
-        tell.send_replace(false);
+        sender.send_replace(false);
         assert!(!has_other_leader(is_leader).await, "nobody is elected");
     }
 }

@@ -1,5 +1,5 @@
 //! Authentication and authorization of requests at the control port, where a scheduler serves its HTTP API directly.
-//! The rules are the same that the masters apply to the requests that they forward to the scheduler.
+//! The masters apply the same rules to the requests that they forward to the scheduler.
 //!
 //! The masters' `whoami` call returns a `Me` message: the name and permissions of a token's principal, and whether the
 //! cluster requires authentication (its field `closed`). The guard makes that call with a caller's token to identify

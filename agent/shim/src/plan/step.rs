@@ -93,7 +93,8 @@ pub enum Step<'a> {
     /// [`Step::ChangeRoot`].
     EnterRoot(&'a CStr),
     /// Reports this step to the agent, and waits for a byte from [`RESUME_FILE`]. Fails if the agent closes that file.
-    /// The first pause must come before the change of user, and all before the standard streams are connected.
+    /// The first pause must come before the change of user, and every pause must come before the standard streams are
+    /// connected.
     Pause,
     /// Pivots the root to a mount, and detaches the old root.
     ChangeRoot(&'a CStr),

@@ -61,7 +61,8 @@ fn cpu(text: &[u8], usage: &mut Usage) {
     }
 }
 
-/// The length from which a read of `cgroup.procs` may be incomplete: one read returns at most a page of whole lines.
+/// A read of `cgroup.procs` with this many bytes or more may be incomplete: one read returns at most a page of whole
+/// lines.
 const PROCESSES_BYTES_MAX: usize = 4000;
 
 /// Counts the processes in `cgroup.procs`. Returns `None` if the list may be incomplete.
@@ -96,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn processes_are_counted_unless_they_are_too_many() {
+    fn processes_are_counted_unless_the_list_may_be_incomplete() {
         assert_eq!((processes(b""), processes(b"1\n22\n")), (Some(0), Some(2)));
         // The kernel's response for 1,200 processes.
         assert_eq!(processes(&b"12345\n".repeat(682)), None);

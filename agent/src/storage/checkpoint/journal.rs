@@ -16,8 +16,8 @@
 //! A full disk is not fatal: the failed append can be retried when there is space. A journal that cannot be compacted
 //! for lack of space is used as it is.
 //!
-//! Space is preallocated, so that a sync need not write file metadata. On ext4, a sync then takes 0.2 ms instead of 3.5
-//! ms.
+//! Space is preallocated, so that a sync need not write file metadata. With preallocation, a sync on ext4 takes 0.2 ms
+//! instead of 3.5 ms.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read};

@@ -19,7 +19,7 @@ const OUTPUTS_MAX: usize = 64;
 
 const DAY_SECONDS: f64 = 86_400.0;
 
-/// Durations are in seconds.
+/// The specification of one step. Its durations are in seconds.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct StepSpec {
     pub(crate) name: String,
@@ -45,6 +45,7 @@ pub(crate) struct StepSpec {
     /// The time limit of one attempt.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) time_limit: Option<f64>,
+    /// True if a task that may have started must never run again.
     pub(crate) at_most_once: bool,
     /// True if the tasks may use resources that other roles lend.
     pub(crate) revocable: bool,

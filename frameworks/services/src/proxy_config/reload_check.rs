@@ -71,9 +71,9 @@ mod tests {
             .unwrap();
         std::fs::write(&file, format!("{}\n", parent.id())).unwrap();
         let workers = Workers::of(&file);
-        let mut said = std::io::BufReader::new(parent.stdout.take().unwrap());
+        let mut stdout = std::io::BufReader::new(parent.stdout.take().unwrap());
         let mut line = String::new();
-        std::io::BufRead::read_line(&mut said, &mut line).unwrap();
+        std::io::BufRead::read_line(&mut stdout, &mut line).unwrap();
         let Some(before) = workers.now() else {
             // The kernel may be built without the list of children.
             parent.kill().unwrap();
@@ -87,7 +87,7 @@ mod tests {
         assert!(!runtime.block_on(workers.updated(&before, INTERVAL)));
         let pid = rustix::process::Pid::from_child(&parent);
         rustix::process::kill_process(pid, rustix::process::Signal::USR1).unwrap();
-        std::io::BufRead::read_line(&mut said, &mut line).unwrap();
+        std::io::BufRead::read_line(&mut stdout, &mut line).unwrap();
         assert!(runtime.block_on(workers.updated(&before, Duration::from_secs(20))));
         for child in workers.now().unwrap() {
             let child = rustix::process::Pid::from_raw(child.cast_signed()).unwrap();

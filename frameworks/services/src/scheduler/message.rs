@@ -49,7 +49,8 @@ pub enum Message {
     AgentList(Option<Arc<AgentList>>),
     /// One round of samples of an autoscaled service.
     Load(LoadSamples),
-    /// The tasks of members on agents that an operator drains have changed.
+    /// The new set of tasks that the scheduler must stop because their agents are being drained. It has only tasks of
+    /// services with the field `members`, whose instances form one replicated system.
     DrainedTasks(BTreeSet<String>),
     /// The current versions of the secrets, by name.
     SecretVersions(BTreeMap<String, u64>),

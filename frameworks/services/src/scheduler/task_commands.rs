@@ -1,5 +1,6 @@
 //! Commands that the scheduler runs in the containers of instances: `after_ready` steps, and the *gate*, a command that
-//! must succeed in an instance of a service with `members` before the instance stops.
+//! must succeed in an instance before the instance stops. Only a service with the field `members` (a replicated system)
+//! has a gate.
 //!
 //! Requests and replies may be lost, so an attempt is sent again under the same id until it has a reply. A failed
 //! attempt is retried with exponential backoff.
@@ -35,7 +36,8 @@ pub(super) struct TaskCommands {
     pub(super) steps: BTreeMap<String, Command<AfterReadyStep>>,
 }
 
-/// The attempts to run one command. `subject` is the serial number of a gate, or a step.
+/// The attempts to run one command. `subject` identifies the command: it is either the `after_ready` step or the serial
+/// number of the gate.
 #[derive(Debug)]
 pub(super) struct Command<T> {
     subject: T,

@@ -1,7 +1,8 @@
 //! The highest version number of each service.
 //!
-//! A removed service keeps its counter while its tasks exist, so that a new service with its id does not adopt them.
-//! After that, only the counters of the latest removals are kept.
+//! A removed service keeps its counter while its tasks exist, so that a new service with the same id gets higher
+//! version numbers and does not adopt those tasks. Of the removed services without tasks, only the latest `REMOVED_MAX`
+//! keep their counters.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -12,7 +12,7 @@ use super::{INSTANCES_MAX, PortSpec, Probe, ServiceSpec};
 /// The value of `instances` for one instance on every matching agent.
 pub const PER_AGENT: &str = "per-agent";
 
-/// The relative deviation from the target at which automatic scaling changes nothing.
+/// Automatic scaling changes nothing while the load is within this fraction of the target.
 pub(crate) const TOLERANCE: f64 = 0.1;
 
 /// The bounds and the target of automatic scaling.

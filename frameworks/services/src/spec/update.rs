@@ -56,7 +56,8 @@ pub struct CanaryPolicy {
     pub size: CanarySize,
     /// The time for which the canary instances are watched, from when they are ready.
     pub watch_seconds: f64,
-    /// The number of exits and readiness losses that the canary instances may have before the watch period ends.
+    /// The number of failures that are tolerated during the watch period. A canary instance fails when it exits or
+    /// stops being ready.
     pub max_failures: u32,
 }
 

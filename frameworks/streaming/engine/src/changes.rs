@@ -1,4 +1,4 @@
-//! Changelog rows: a last column holds the operation of each row, such as insert or retract.
+//! Changelog rows: an extra column at the end holds the operation of each row, such as insert or retract.
 //!
 //! Rows are unordered within an epoch, the interval between two snapshots: a retraction may come before its insert. An
 //! update is two rows, the retraction of the old row and the insert of the new row. Append-only streams have no

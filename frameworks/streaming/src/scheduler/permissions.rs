@@ -41,6 +41,7 @@ impl Streaming {
         let default_role = self.config.role.clone();
         let existing = self.jobs.get(name).map(|job| job.record().spec().clone());
         let is_taken = existing.is_some();
+        // A job that the caller may not list is treated as unknown, but its name stays taken.
         let existing = existing.filter(|spec| caller.lists_in(spec.role_or(&default_role)));
         if let Some(existing) = &existing {
             caller.require(Right::Run, existing.role_or(&default_role))?;

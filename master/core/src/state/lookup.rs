@@ -9,7 +9,7 @@ use std::hash::Hash;
 )]
 type Hashed<K, V> = std::collections::HashMap<K, V>;
 
-/// A map for frequent lookups by id: one hash instead of a string comparison per tree level.
+/// A map for frequent lookups by id: a lookup hashes the id once, whereas a `BTreeMap` compares strings at each level.
 #[derive(Debug, Clone)]
 pub(crate) struct Lookup<K, V>(Hashed<K, V>);
 

@@ -7,7 +7,7 @@ use crate::state::sequence_numbers::GangNumber;
 use crate::state::slots::{AgentSlot, FrameworkSlot};
 use crate::state::time::Timestamp;
 
-/// Identifies a timer. Each is set at most once at a time.
+/// Identifies a timer. Each timer has at most one expiry time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Timer {
     /// The next ping of an attached agent.
@@ -16,7 +16,7 @@ pub(crate) enum Timer {
     AgentTimeout(AgentSlot),
     /// The retry of a registry change for an agent's drain, after its proposal was dropped.
     Drain(AgentSlot),
-    /// The deadline of a drain for the tasks that it leaves to their schedulers.
+    /// The time at which a drain kills the remaining tasks that their schedulers were meant to stop.
     DrainDeadline(AgentSlot),
     /// The next heartbeat to a connected framework.
     Heartbeat(FrameworkSlot),

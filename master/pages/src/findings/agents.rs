@@ -12,7 +12,8 @@ use crate::text::{count, duration, pluralize, quoted, short_clock};
 
 /// Agents normally reregister within seconds of an election.
 const REREGISTRATION_GRACE: Millis = 5_000;
-/// A restarted agent reconnects within this time. The masters may have needed 10 s to detect the disconnect.
+/// A restarted agent reconnects within this time. The time is short because detecting the disconnect may already have
+/// taken the masters 10 s.
 const RECONNECT_GRACE: Millis = 3_000;
 /// An agent detects the loss of its leader and finds the new one within this time.
 const FAILOVER_GRACE: Millis = 10_000;

@@ -1,4 +1,5 @@
-//! Read-only calls with responses built in memory. [`crate::view`] streams those that grow with the cluster.
+//! Read-only calls whose responses are built in memory. Responses that grow with the cluster are instead streamed by
+//! [`crate::view`].
 //!
 //! EXPLAIN is the call that reports why a framework gets no offers.
 

@@ -74,8 +74,8 @@ pub(super) struct Settings {
     pub(super) task_address: Option<Ipv4Addr>,
 }
 
-/// Builds the program for a bind hook. It allows every bind outside the host network, port 0, and the ports in
-/// `ranges`. It records all others.
+/// Builds the program for a bind hook. It allows a bind outside the host network, to port 0, or to a port in `ranges`.
+/// It refuses any other bind, and records the port.
 pub(super) fn bind(hook: Hook, ranges: &[RangeInclusive<u16>], settings: Settings) -> Vec<[u8; 8]> {
     let mut code = Assembler::default();
     code.load_port(settings.host_cookie, settings.allow);

@@ -20,7 +20,8 @@ pub(super) enum TimeRequirement {
 }
 
 /// Checks the event time requirements of all steps. Returns the sources without event time that only feed lookup
-/// tables, and so must not hold back the watermark.
+/// tables, and so must not hold back the watermark. The check ignores the sources named in `exempt_sources`, and the
+/// flag that accompanies each vertex.
 pub(super) fn check_event_times(
     vertices: &[(Vertex, bool)],
     requirements: &[(usize, TimeRequirement)],

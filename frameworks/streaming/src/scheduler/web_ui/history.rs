@@ -26,7 +26,7 @@ pub(super) struct Sample {
     pub(super) restarts: u64,
     /// The watermark lag.
     pub(super) lag_ms: i64,
-    /// Input rows per second; `None` while it is not running.
+    /// Input rows per second; `None` while the job is not running.
     pub(super) read: Option<f64>,
     /// The latest snapshot.
     pub(super) snapshot: Option<Snapshot>,
@@ -53,7 +53,8 @@ pub(super) struct JobHistory {
     snapshots: VecDeque<CommittedSnapshot>,
 }
 
-/// The chart points of the last half hour, oldest first. The lists have equal lengths.
+/// The chart points of the last half hour, oldest first. The lists have equal lengths, and hold the Unix time, the
+/// watermark lag, the input rows per second and the duration of the latest snapshot.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct ChartPoints {
     at_s: VecDeque<u64>,

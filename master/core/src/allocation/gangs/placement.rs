@@ -3,7 +3,7 @@
 //! To place members on an agent, all gangs release what they hold on that agent, and then reacquire it, oldest gang
 //! first. Each gang keeps its existing placements while there is room, and then places more members. So an older gang
 //! can take resources from a younger one. A placement may include resources that are lent to short (*backfill*) tasks,
-//! but counts as held only once those are free.
+//! but the gang holds the placement only after those tasks have released the resources.
 
 use std::collections::BTreeSet;
 

@@ -90,15 +90,17 @@ pub(super) fn in_cooldown(allocation: &Allocation, number: GangNumber, now: Time
 /// Tries to place the whole gang on free resources. Releases everything if that fails.
 pub(super) fn try_place_all(allocation: &mut Allocation, number: GangNumber, agents: &[AgentSlot]) -> bool {
     let was_placing = std::mem::replace(&mut allocation.gangs.placing, true);
-    let has_held = allocation.gangs.waiting.get(&number).is_some_and(|gang| gang.has_held);
+    // A failed try is undone, so it must not mark the gang as having held resources.
+    let held_before = allocation.gangs.waiting.get(&number).is_some_and(|gang| gang.has_held);
+    let may_grow = true;
     for agent in agents {
-        placement::place_gang(allocation, number, *agent, &mut Default::default(), true);
+        placement::place_gang(allocation, number, *agent, &mut Default::default(), may_grow);
     }
     let is_placed = is_ready(allocation, number);
     if !is_placed {
         placement::clear(allocation, number);
         if let Some(gang) = allocation.gangs.waiting.get_mut(&number) {
-            gang.has_held = has_held;
+            gang.has_held = held_before;
         }
     }
     allocation.gangs.placing = was_placing;

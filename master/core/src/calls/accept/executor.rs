@@ -10,7 +10,7 @@ use super::validate;
 /// Validates an executor and returns its resources, which may be empty, without an allocation role.
 ///
 /// # Errors
-/// The field path is relative to the executor.
+/// A field is invalid. The rejection names it by its path within the `ExecutorInfo`.
 pub(super) fn check(info: &ExecutorInfo, framework: &v1::FrameworkId, role: &str) -> Result<Resources, Rejection> {
     ids::check_chosen(&info.executor_id.value, "executor_id.value")?;
     if let Some(other) = info.framework_id.as_ref().filter(|other| *other != framework) {

@@ -28,7 +28,7 @@ const HEADER_BYTES_MAX: u64 = 16 << 20;
 const BLOCK_RECORDS_MAX: u64 = 1 << 22;
 /// The uncompressed size at which the writer ends a block.
 const BLOCK_BYTES: usize = 256 << 10;
-/// The number of bytes that one step searches for a sync marker.
+/// The number of bytes that are scanned at a time in the search for a sync marker.
 const SEARCH_BYTES: usize = 1 << 20;
 
 type SyncMarker = [u8; SYNC_BYTES];

@@ -14,7 +14,8 @@ use crate::connect::network::Background;
 use crate::connect::retry::retry;
 use crate::connect::{ConnectError, Waker};
 
-/// The worker's end of the client. The caller bounds the number of queued keys.
+/// The handle through which a worker queues keys and receives responses. The queue is unbounded, so the worker must
+/// limit the number of keys in it.
 #[derive(Debug)]
 pub(crate) struct LookupClient {
     keys: UnboundedSender<RecordBatch>,

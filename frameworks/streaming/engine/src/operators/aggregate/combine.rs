@@ -23,8 +23,8 @@ use crate::plan::{Aggregate, Function};
 /// The output port of partial aggregates.
 const PARTIALS_PORT: usize = 1;
 
-/// Combining pays off only with at least this many rows per group, measured over a sample of [`SAMPLE_ROWS`] rows. With
-/// fewer, the groups also outgrow the CPU caches.
+/// Combining pays off only with at least this many rows per group, measured over a sample of [`SAMPLE_ROWS`] rows.
+/// Fewer rows per group also mean more groups than fit into the CPU caches.
 const MIN_ROWS_PER_GROUP: u64 = 4;
 const SAMPLE_ROWS: u64 = 1 << 18;
 
@@ -59,7 +59,8 @@ struct PartialSlice {
     rows: u64,
 }
 
-/// Returns true if the result is bit-identical for any order and partitioning of the input.
+/// Returns true if an aggregate may be combined. Its result must be bit-identical for any order and partitioning of the
+/// input.
 fn is_exact((aggregate, argument): &(Aggregate, Option<DataType>)) -> bool {
     match aggregate.function {
         Function::Count | Function::Min | Function::Max | Function::ApproximatePercentile(_) => true,

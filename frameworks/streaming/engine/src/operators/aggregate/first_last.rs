@@ -34,10 +34,11 @@ pub(super) struct FirstOrLast {
 
 impl FirstOrLast {
     pub(super) fn new(function: Function, data_type: &DataType) -> FirstOrLast {
+        let descending = false;
         FirstOrLast {
             last: matches!(function, Function::LastValue | Function::LastByTime),
             has_time_column: matches!(function, Function::FirstByTime | Function::LastByTime),
-            format: RowFormat::new([(data_type.clone(), false)]),
+            format: RowFormat::new([(data_type.clone(), descending)]),
             values: Vec::new(),
         }
     }

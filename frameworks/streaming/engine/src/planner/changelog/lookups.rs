@@ -11,7 +11,7 @@ impl ChangelogPlanner<'_> {
     /// plan. `roots` are the nodes of queries without a sink.
     pub(super) fn check_lookups(&self, index: usize, roots: &[usize]) -> Result<(), PlanError> {
         let (nodes, node) = (&self.plan.nodes, &self.plan.nodes[index]);
-        let misread = |table: &str, read: usize| {
+        let reject_read = |table: &str, read: usize| {
             plan_err!(
                 self.script_position(read),
                 "lookup table `{table}` can only be read by a JOIN or LEFT JOIN of a stream, with an equality for \
@@ -19,7 +19,7 @@ impl ChangelogPlanner<'_> {
             )
         };
         if let Some(table) = lookup_table(nodes, index).filter(|_| roots.contains(&index)) {
-            return misread(&table.name, index);
+            return reject_read(&table.name, index);
         }
         for (port, &input) in node.inputs.iter().enumerate() {
             let Some(table) = lookup_table(nodes, input) else {
@@ -29,15 +29,16 @@ impl ChangelogPlanner<'_> {
                 Kind::Rejected => {}
                 Kind::Project(exprs) if exprs.iter().all(|expr| expr.as_column().is_some()) => {}
                 Kind::TableJoin { .. } if port == 1 => self.check_append_only(index, &table.name)?,
-                Kind::Sink(_) => return misread(&table.name, input),
-                _ => return misread(&table.name, index),
+                Kind::Sink(_) => return reject_read(&table.name, input),
+                _ => return reject_read(&table.name, index),
             }
         }
         Ok(())
     }
 
     fn check_append_only(&self, join: usize, table: &str) -> Result<(), PlanError> {
-        // If the join emits no updates, only final rows reach it.
+        // If the join has only bounded sources and feeds no changelog sink, its input is just the final rows, without
+        // retractions.
         let emits_updates = self.unbounded_source(join).is_some() || self.feeds_changelog_sink[join];
         if emits_updates && self.has_retractions(self.plan.nodes[join].inputs[0]) {
             return plan_err!(

@@ -15,9 +15,9 @@ use super::handle::{Handle, Target};
 use super::statements::{Staging, Statements};
 use crate::connect::{ConnectError, SinkContext};
 
-/// Starts a transaction. The server aborts it if the worker hangs or its host vanishes, because its locks would block
-/// the restarted job. The commit is synchronous: otherwise a server crash could lose rows that no snapshot has any
-/// more.
+/// Starts a transaction. The timeouts make the server abort the transaction if the worker hangs or its host vanishes,
+/// because the transaction's locks would block the restarted job. The commit is synchronous: otherwise a server crash
+/// could lose rows that the job can no longer restore from a snapshot.
 const BEGIN: &str = "
     BEGIN ISOLATION LEVEL READ COMMITTED;
     SET LOCAL timezone = 'UTC';
@@ -34,7 +34,7 @@ const COPY_CHUNK_BYTES: usize = 64 << 10;
 
 #[derive(Debug)]
 pub(super) enum Request {
-    /// Checks that the table can be written, and fences earlier attempts.
+    /// Checks that the table can be written, and fences out the workers of earlier attempts (runs) of the job.
     Start(Target),
     /// Applies a commit handle (the rows between two snapshots), unless it was applied before.
     Commit(Vec<u8>),
@@ -72,8 +72,8 @@ impl Writer {
         Ok(client)
     }
 
-    /// The statements run without rows, so the server checks the types, the key and the privileges before any row is in
-    /// a snapshot.
+    /// Handles [`Request::Start`]. It runs the write statements without rows, so the server checks the types, the key
+    /// and the privileges before any row is in a snapshot.
     async fn start(&self, client: &Client, target: &Target) -> Result<(), ConnectError> {
         let failed = |error| self.write_error(target, error);
         client.batch_execute(BEGIN).await.map_err(failed)?;
@@ -82,7 +82,7 @@ impl Writer {
         client.batch_execute(&statements.merge).await.map_err(failed)?;
         if !target.key.is_empty() {
             client.batch_execute(&statements.deletes.create).await.map_err(failed)?;
-            // Only parsed: a role without the DELETE privilege can write a query that never deletes.
+            // The DELETE is prepared but not run, so that a job that never deletes needs no DELETE privilege.
             client.prepare(&statements.delete).await.map_err(failed)?;
         }
         client
