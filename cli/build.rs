@@ -1,12 +1,13 @@
-//! Linker flags. Packed relative relocations (`DT_RELR`), where glibc supports them, make each process touch 3 MiB less
-//! of the executable.
+//! Linker flags. Where glibc supports it, relative relocations are packed (`DT_RELR`), so that each process loads 3 MiB
+//! less of the executable.
 
 use std::env;
 use std::process::Command;
 
 /// The first glibc with `DT_RELR`. A program that uses it does not start with an older one.
 const GLIBC_MIN: (u32, u32) = (2, 36);
-/// The stack of the main thread on Linux and macOS. Parsing the command line or deep SQL overflows the default of Windows.
+/// The main thread's stack size for Windows, whose default is too small to parse the command line or deeply nested SQL.
+/// The value is the default of Linux and macOS.
 const STACK_BYTES: u32 = 8 << 20;
 
 fn main() {

@@ -91,6 +91,7 @@ const REVOCABLE_WEIGHT_DIVISOR: u64 = 100;
 /// The upper limit of a resource.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Limit {
+    /// The limit equals the requested amount.
     #[default]
     Requested,
     /// Up to this amount, in the unit of the request.

@@ -29,7 +29,7 @@ const USER: &str = "nobody";
 pub(crate) struct DemoCluster {
     directory: PathBuf,
     program: PathBuf,
-    /// `None` without root, and once it is deployed.
+    /// The container image that is being built. `None` without root, and after the image is deployed.
     image: Option<Image>,
     pub(crate) is_rootless: bool,
     pub(crate) cluster: LocalCluster,
@@ -45,8 +45,8 @@ impl DemoCluster {
             (None, true) => rootless::state_path(&name)?,
             (None, false) => PathBuf::from(format!("/var/tmp/proffer-{name}")),
         };
-        // Tasks may run as another user, who must be able to execute the program, wherever it was built. Without root
-        // the copy only identifies the demo's processes, and a private parent keeps other users out.
+        // Copy this executable, because tasks may run as another user, who may lack access to the original. Without
+        // root, the copy only serves to find leaked processes by its path, and the demo's directory stays private.
         let program = directory.join(if is_rootless {
             "program/bin/proffer"
         } else {

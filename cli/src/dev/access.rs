@@ -8,8 +8,8 @@ use proffer_sdk::operator::AccessClient;
 use crate::exit::Failure;
 
 /// Creates a principal for each scheduler name, and returns the tokens. The schedulers' tasks run as `user` by default;
-/// with `None` they may also run as root. The tokens are empty if the cluster does not require authentication (it is
-/// not `closed`), as in one created by an older version.
+/// with `None` they may also run as root. The tokens are empty if the cluster does not require authentication, for
+/// example because an older version created it. The field `closed` of `whoami` is true if authentication is required.
 pub(super) async fn tokens(masters: &Masters, names: &[&str], user: Option<&str>) -> Result<Vec<String>, Failure> {
     let failed = |error| Failure::failed(format!("cannot issue tokens for the schedulers: {error}"));
     let mut access = AccessClient::new(masters.clone());

@@ -1,4 +1,4 @@
-//! Backup and restore of a master's work directory, which exists only on Linux.
+//! Backup and restore of a master's work directory. Masters run only on Linux.
 
 use std::fs::{self, Metadata, Permissions};
 use std::io;

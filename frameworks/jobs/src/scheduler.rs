@@ -59,7 +59,7 @@ impl Jobs {
         let attempts = queue.attempts().into_iter();
         let known = attempts.map(|(task_id, agent_id)| KnownTask::new(task_id.into(), Some(agent_id.into())));
         options.framework = roles.reset(queue.roles()).into();
-        // Attempts are stored before their launch, so offers need not wait for the reconciliation.
+        // Each attempt to run a task is stored before it is launched, so offers need not wait for the reconciliation.
         let options = options.known_tasks(known).reconcile_timeout(Duration::ZERO);
         let options = options.tick(TICK).batch_updates();
         let cluster = ClusterView::new(options.masters.clone());
@@ -92,7 +92,7 @@ impl Jobs {
         result
     }
 
-    /// Commits, and then sends the kills and the demand that the queue calls for.
+    /// Commits, then kills the tasks that the queue wants stopped, and requests offers for the waiting tasks.
     async fn sync(&mut self, context: &mut Context<Request>) {
         if let Err(CommitError::Replaced) = self.commit(context).await {
             return;

@@ -1,4 +1,4 @@
-//! Polling for what the scheduler API does not report: drains, and the reason why workers wait.
+//! Polling of the operator API for agent drains and for the reason why workers wait. The scheduler API reports neither.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,8 @@ use proffer_sdk::operator::OperatorClient;
 
 use crate::pool::{Drain, Input, Pool, millis};
 
-/// The polling interval grows by one `INTERVAL` for each this many agents, because the response gets larger.
+/// The polling interval is `INTERVAL` times a number of steps. Each group of this many agents adds one step, because
+/// the response gets larger.
 const AGENTS_PER_STEP: usize = 200;
 const STEPS_MAX: usize = 10;
 const INTERVAL: Duration = Duration::from_secs(1);

@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_keep_what_is_not_changed() {
+    fn urls_keep_unchanged_parameters() {
         let query = Query::read("/ui/tasks", "state=failed&q=a+b%26c&after=n1&id=x&empty=");
         assert_eq!(
             (query.get("q"), query.get("empty"), query.get("none")),

@@ -63,7 +63,7 @@ impl AuditAction {
         let is_large = |object: &Value| object.to_string().len() > OBJECT_BYTES_MAX;
         if is_large(&object) {
             let mut candidates = [16, 4, 1].into_iter().map(|items| shorten(&object, items));
-            let small_enough = candidates.find(|candidates| !is_large(candidates));
+            let small_enough = candidates.find(|candidate| !is_large(candidate));
             object = small_enough.unwrap_or_else(|| shorten(&object, 0));
         }
         Self {

@@ -1,5 +1,5 @@
 //! Queue delay: how long the oldest request of a queue has waited when the master's event loop (the driver) serves that
-//! queue. Each such time is a *visit*.
+//! queue. A *visit* is one occasion on which the loop serves the queue.
 //!
 //! As in CoDel, a burst is harmless, and only a *standing* delay shows overload: one that stays above a threshold at
 //! every visit.
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_standing_delay_ends_with_one_quick_visit_or_an_idle_queue() {
+    fn a_standing_delay_ends_after_one_short_delay_or_an_idle_queue() {
         let (queue, start) = (QueueDelay::default(), Instant::now());
         let at = |seconds| start + Duration::from_secs(seconds);
         let duration = |seconds| {

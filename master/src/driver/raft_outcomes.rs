@@ -1,7 +1,8 @@
 //! Handling of the raft member's outputs: commits, leadership changes and snapshots.
 //!
 //! In this file `self.master` is the master's state machine (the core), `self.member` is the raft member, and `Driver`
-//! is the event loop that runs both. A proposal number tells whether the core or the driver proposed a change.
+//! is the event loop that runs both. A proposal number tells whether the core or the driver proposed a change. The
+//! constants in `faults` are failpoints, at which tests can kill or delay the process.
 
 use std::sync::Arc;
 

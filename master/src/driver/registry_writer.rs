@@ -37,7 +37,7 @@ const REBUILD_DELAY: Duration = Duration::from_secs(60);
 const REBUILDS_MAX: u32 = 3;
 
 #[cfg(test)]
-type Look = Box<dyn FnOnce(Option<&mut AppliedRegistry>) + Send>;
+type Inspect = Box<dyn FnOnce(Option<&mut AppliedRegistry>) + Send>;
 
 enum Job {
     /// Encoded changes with their log indexes.
@@ -50,7 +50,7 @@ enum Job {
     Discard,
     /// Runs a closure on the thread.
     #[cfg(test)]
-    Look(Look),
+    Inspect(Inspect),
     Stop,
 }
 
@@ -190,7 +190,7 @@ impl RegistryWriter {
     ) -> T {
         self.submit();
         let (answer, answered) = channel();
-        self.send(Job::Look(Box::new(move |registry| {
+        self.send(Job::Inspect(Box::new(move |registry| {
             answer.send(look(registry)).unwrap()
         })));
         if let Some(thread) = &self.thread {
@@ -240,7 +240,7 @@ impl Worker {
                         self.discard();
                     }
                     #[cfg(test)]
-                    Job::Look(look) => {
+                    Job::Inspect(look) => {
                         self.apply(&mut changes);
                         look(self.registry.as_mut());
                     }

@@ -24,7 +24,7 @@ impl Ranges {
     /// The union of inclusive intervals in any order.
     ///
     /// # Errors
-    /// The index of an interval that begins after its end.
+    /// An interval begins after its end. The error has the index of that interval.
     pub fn from_intervals(intervals: impl IntoIterator<Item = (u64, u64)>) -> Result<Self, Rejection> {
         let mut sorted = Vec::new();
         for (position, (begin, end)) in intervals.into_iter().enumerate() {
@@ -42,7 +42,7 @@ impl Ranges {
         Ok(ranges)
     }
 
-    /// Appends an interval that begins at or after the last one's begin.
+    /// Appends an interval. It must not begin earlier than the last interval does.
     fn push(&mut self, (begin, end): (u64, u64)) {
         match self.0.last_mut() {
             Some(last) if begin <= last.1.saturating_add(1) => last.1 = last.1.max(end),

@@ -16,7 +16,7 @@ pub(super) struct BlockingChain {
     firewall: String,
     hook: Hook,
     commands: Vec<String>,
-    /// Advice for commands that do not survive a reboot.
+    /// Advice on saving the new rules, if they would otherwise be lost at a reboot.
     persistence: Option<&'static str>,
 }
 

@@ -74,7 +74,8 @@ impl Api {
                 frameworks.find(|info| info.id.as_ref().is_some_and(|found| found.value == id))
             };
             if let Some((name, task_info, shares)) = core.executor_of(&id) {
-                return Some((true, framework(&name.framework)?.clone(), task_info, Some(shares)));
+                let is_running = true;
+                return Some((is_running, framework(&name.framework)?.clone(), task_info, Some(shares)));
             }
             let (name, task) = core.tasks().find(|(_, task)| task.container == id)?;
             let is_running = task.pid().is_some();

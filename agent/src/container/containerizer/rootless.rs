@@ -52,7 +52,8 @@ impl Host {
         self.no_user_namespace.is_none()
     }
 
-    /// Removes the unavailable isolators from `config`, and returns a note for each. Fails if the operator named one.
+    /// Removes the unavailable isolators from `config`, and returns a note for each. Fails if the operator explicitly
+    /// requested an unavailable isolator.
     pub(super) fn reduce(&self, config: &mut Config) -> Result<Vec<EnforcementNote>, Error> {
         let mut missing = Vec::new();
         for isolator in isolators::ISOLATORS.iter().copied() {
@@ -66,7 +67,7 @@ impl Host {
             missing.push(EnforcementNote::unenforced(isolator, reason));
         }
         if !self.has_user_namespaces() {
-            // Volumes are links, so tasks write to the paths of their sources.
+            // Without a user namespace, volumes are symlinks instead of mounts, so their host paths must be writable.
             let policy = &mut config.policy;
             let work_dir = config.fallback_shim_dir.parent().map(Path::to_owned);
             let sources = policy.host_volumes.iter().chain(&policy.docker_volumes).cloned();

@@ -23,7 +23,7 @@ const RESIZE_BACKOFF: (Duration, Duration) = (Duration::from_secs(5), Duration::
 pub(crate) struct ResizeQueue(sync_mpsc::Sender<ResizeRequest>);
 
 impl ResizeQueue {
-    /// Starts the thread, which reports each attempt to the driver and stops when the queue is dropped.
+    /// Starts the thread, which reports each attempt to the event loop and stops when the queue is dropped.
     pub(crate) fn start(launcher: Arc<Launcher>, events: mpsc::Sender<Event>) -> Self {
         let (sender, incoming) = sync_mpsc::channel::<ResizeRequest>();
         tokio::task::spawn_blocking(move || {

@@ -32,7 +32,7 @@ fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error 
     move |source| Error { action, path, source }
 }
 
-/// Who may enter the parent directory of a sandbox.
+/// The users that may enter the parent directory of a sandbox.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Parent {
     /// Only the agent. The container reaches its sandbox through a mount.

@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_command_that_was_cut_short_is_no_success() {
+    fn a_command_that_was_stopped_early_does_not_exit_with_0() {
         let code = |state: TaskState, reason: Option<Reason>, exit_status, is_interrupted| {
             let status = TaskStatus {
                 state: state.into(),

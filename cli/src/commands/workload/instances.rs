@@ -39,7 +39,7 @@ pub(crate) struct SidecarArgs {
     member: Option<String>,
 }
 
-/// Returns the task of each selected instance by index: the active one, or else the most recent.
+/// Returns one task for each selected instance, keyed by instance index: its active task, or else its most recent.
 pub(crate) async fn tasks(
     scheduler: &SchedulerArgs,
     selector: &InstanceSelector,

@@ -33,9 +33,10 @@ impl Queue {
             .schedules
             .values()
             .filter(|schedule| is_visible(schedule.spec.role()));
+        let reads = false;
         let schedules = schedules.map(|schedule| JobStatus {
             steps: Vec::new(),
-            ..describe_schedule(schedule, false)
+            ..describe_schedule(schedule, reads)
         });
         let runs = self.runs.values().filter(|run| is_visible(run.spec.role()));
         schedules.chain(runs.map(summary)).collect()
@@ -74,8 +75,9 @@ impl Queue {
             handled_ms: now,
             ..ScheduleRecord::default()
         };
+        let reads = true;
         if let Some(schedule) = Schedule::new(spec.clone(), record) {
-            return describe_schedule(&schedule, true);
+            return describe_schedule(&schedule, reads);
         }
         let record = RunRecord {
             number: self.next_number(&spec.name),
@@ -83,7 +85,7 @@ impl Queue {
             submitted_ms: now,
             ..RunRecord::default()
         };
-        describe_run(&Run::new(spec.clone(), record, |_| Vec::new()), true)
+        describe_run(&Run::new(spec.clone(), record, |_| Vec::new()), reads)
     }
 }
 

@@ -50,7 +50,7 @@ impl Queue {
     /// Checks that a job can be submitted.
     pub(crate) fn check(&self, spec: &JobSpec) -> Result<(), RequestError> {
         let name = &spec.name;
-        // A name belongs to one role, so that the role of any run decides who may use the name.
+        // All runs of a name must have the same role, so that a permission check against any one run holds for all.
         if self.find(name).is_some_and(|owner| owner.spec.role() != spec.role()) {
             return Err(RequestError::Conflict(format!(
                 "the name `{name}` is in use in another role; choose another"
@@ -94,7 +94,8 @@ impl Queue {
             last_run: number - 1,
             skipped_ms: None,
         };
-        // If the times stay the same, a run that is due now is not lost.
+        // If the cron rule and time zone are unchanged, keep the old schedule's progress, so that a due run is not
+        // lost.
         if let (Some(old), Some(new)) = (self.schedules.get(&name), &spec.schedule)
             && (&old.rules().cron, &old.rules().time_zone) == (&new.cron, &new.time_zone)
         {

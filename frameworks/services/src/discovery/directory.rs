@@ -46,7 +46,8 @@ pub struct Entry {
     /// The creation sequence number. Newer services have higher numbers.
     #[serde(default)]
     pub created: u64,
-    /// The order of the proxy claims (host names and listeners that labels request) added after the service's creation.
+    /// The sequence number of each claim that the service added after its creation. A *claim* is a label's request for
+    /// a host name or listener of the reverse proxy. If two services make the same claim, the lower number wins.
     #[serde(default, skip_serializing_if = "ClaimSequences::is_empty")]
     pub claimed: ClaimSequences,
     /// The service's role. Empty if the entry comes from an older scheduler version, in which all services have the
@@ -59,7 +60,7 @@ pub struct Entry {
     /// True if DNS also names the instances that are not ready.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub publish_unready: bool,
-    /// Its instances, by index.
+    /// Its instances, ordered by [`InstanceEntry::index`].
     pub instances: Vec<InstanceEntry>,
     /// The distinct IP addresses of the instances.
     #[serde(skip)]

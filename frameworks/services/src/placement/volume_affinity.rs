@@ -81,7 +81,8 @@ pub fn place(
     Some((change, placement))
 }
 
-/// Reserves the ports that an update adds, even while the instance runs, so that other members can list them.
+/// Reserves the ports that an update adds, even while the instance runs, so that the service's other instances can list
+/// these ports among the addresses of their peers.
 pub fn add_ports(agent: AgentOffers<'_>, spec: &ServiceSpec, stored: &VolumeSet) -> Option<VolumeChange> {
     let (renamed, new): (Vec<&PortSpec>, Vec<&PortSpec>) = stored
         .missing_ports(spec)

@@ -27,6 +27,7 @@ pub fn pending_reasons<'a>(
 ) -> BTreeMap<u32, String> {
     let scope = scope.into();
     let mut placement_reason = None;
+    let has_volumes = false;
     let mut reasons = BTreeMap::new();
     for instance in status
         .instances
@@ -44,7 +45,7 @@ pub fn pending_reasons<'a>(
                 None => match &instance.assignment {
                     Some(assignment) => per_agent::explain(&status.spec, assignment, catalogue, cluster, scope),
                     None => placement_reason
-                        .get_or_insert_with(|| explain_placement(&status.spec, catalogue, cluster, scope, false))
+                        .get_or_insert_with(|| explain_placement(&status.spec, catalogue, cluster, scope, has_volumes))
                         .clone(),
                 },
             },

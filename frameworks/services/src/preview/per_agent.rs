@@ -11,7 +11,8 @@ use crate::plan::SECOND_SIDE_START;
 use crate::scheduler::shape;
 use crate::spec::ServiceSpec;
 
-/// Computes the changes for a service that is or becomes per-agent. `base` is the first instance index.
+/// Computes the changes for a service whose current or new specification is per-agent. `spec` is the new one. `base` is
+/// the first instance index.
 pub(super) fn changes(
     spec: &ServiceSpec,
     base: u32,

@@ -51,9 +51,9 @@ impl InitStep {
 /// of every image.
 ///
 /// A step that runs once is skipped if a volume has the step's marker file. Markers are written only after the step's
-/// data is on disk, so that a power cut cannot leave a marker without the data. Until then the volume has no file of
-/// ours, because programs such as `initdb` require an empty directory. `sync -f` flushes one file system, but is not in
-/// POSIX.
+/// data is on disk, so that a power cut cannot leave a marker without the data. Before that, the script creates no file
+/// in the volume, because programs such as `initdb` require an empty directory. `sync -f` flushes one file system, but
+/// is not in POSIX.
 const SCRIPT: &str = r#"quote() {
     quoted=$(printf '%sx' "$1" | sed "s/'/'\\\\''/g")
     quoted="'${quoted%x}'"

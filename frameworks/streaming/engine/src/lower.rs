@@ -42,6 +42,7 @@ impl Plan {
     /// # Errors
     /// A connector rejects its options, or a node has no operator.
     pub fn graph(&self) -> Result<Graph, LowerError> {
+        // If another planner version wrote the job's state, use that version's plan, which matches the state.
         if let Some(plan) = crate::planner::replanned(self, &crate::connect::BuiltinConnectors) {
             return plan.graph();
         }

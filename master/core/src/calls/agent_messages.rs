@@ -8,7 +8,7 @@ use crate::state::input::ConnectionId;
 use crate::state::step::Step;
 use crate::state::{scheduler_events, send};
 
-/// Handles any message of an agent after its Register.
+/// Handles a message from an agent. Until the agent is registered, all messages but `Register` are ignored.
 pub(crate) fn handle(
     leader: &mut LeaderState,
     step: &mut Step<'_>,

@@ -32,8 +32,8 @@ pub(super) async fn fetch(agents: &AgentTokens, agent: &Agent, task: Option<&Tas
         right: Some(Right::List.into()),
         ..PassRequest::default()
     };
-    // Asking as the administrator reveals nothing: pages show only the agent's totals, and the container of a task that
-    // the viewer may see.
+    // The request is made as the administrator. That leaks nothing to the viewer: pages show only the agent's totals,
+    // and the container of a task that the viewer may see.
     let response = match agents
         .authorize(&Caller::Administrator, request, pass_request)
         .await

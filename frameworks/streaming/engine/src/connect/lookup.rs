@@ -30,7 +30,7 @@ pub(crate) struct LookupConfig {
 pub(crate) struct LookupColumns {
     /// The primary key.
     pub(crate) keys: SchemaRef,
-    /// The other columns. The join reads the wanted ones.
+    /// The other columns. The join reads only those in [`Columns::wanted`].
     pub(crate) values: Columns,
 }
 

@@ -1,8 +1,8 @@
 //! The connector registry: maps the options of a `WITH` clause to a source or sink. Options are validated at planning
 //! time, and connectors are opened on the workers.
 //!
-//! The parameter `columns` selects the declared columns that a source must produce. A schema may be passed instead, and
-//! selects all its columns.
+//! The parameter `columns` selects the declared columns that a source must produce. Passing a plain schema as `columns`
+//! selects all columns of that schema.
 
 use std::collections::BTreeMap;
 

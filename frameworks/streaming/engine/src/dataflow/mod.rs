@@ -84,7 +84,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// The defaults: epochs of 1 s, 4 of them in flight, and 8 MiB of credit.
+    /// The defaults: epochs of 1 s, at most 4 uncommitted epochs, and at most 8 MiB in flight to other workers.
     pub fn new(job: impl Into<String>, attempt: u64) -> Settings {
         Settings {
             job: job.into(),

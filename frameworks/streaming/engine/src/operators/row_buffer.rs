@@ -10,7 +10,7 @@ use arrow_select::take::take;
 /// Batches with fewer rows than this are concatenated.
 const SMALL_BATCH_ROWS: usize = 1_024;
 
-/// [`RowBuffer::merge`] copies at most this much, far less than the offsets of a string column can address.
+/// [`RowBuffer::merge`] copies at most this many bytes, so that the 32-bit offsets of a string column cannot overflow.
 const MERGED_BYTES_MAX: usize = 256 << 20;
 
 /// Rows with consecutive numbers, stored in chunks.
@@ -84,8 +84,8 @@ impl RowBuffer {
         (self.dropped + last as u32, self.chunks[last].start)
     }
 
-    /// Concatenates all rows into one chunk, which speeds up gathering. Returns that chunk, or `None` if the buffer is
-    /// empty or too large.
+    /// Concatenates all rows into one chunk, which speeds up reading rows by number. Returns that chunk's number, or
+    /// `None` if the buffer is empty or too large.
     pub(crate) fn merge(&mut self) -> Option<u32> {
         let first = self.chunks.front().filter(|_| self.bytes <= MERGED_BYTES_MAX)?;
         let batches = self.chunks.iter().map(|chunk| &chunk.batch);

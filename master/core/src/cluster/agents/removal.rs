@@ -59,7 +59,8 @@ pub(crate) fn on_marked_gone(cluster: &mut Cluster, step: &mut Step<'_>, slot: A
     if let Some(connection) = cluster.agents[slot].connection() {
         let id = &cluster.agents[slot].id;
         let message = format!("agent {id} was marked gone by an operator");
-        registration::reject(cluster, step, connection, message, true);
+        let is_gone = true;
+        registration::reject(cluster, step, connection, message, is_gone);
     }
     let termination = tasks::Termination {
         state: TaskState::TaskGoneByOperator,

@@ -36,7 +36,7 @@ impl SinkFormat {
         Ok(SinkFormat::Appending(encoding, layout))
     }
 
-    /// Creates the encoder, on a worker. Reads the file of the option `schema`.
+    /// Creates the encoder, on a worker. Reads the schema file that the option `schema` names, if any.
     pub(super) fn encoder(&self) -> Result<FileEncoder, ConnectError> {
         Ok(match self {
             SinkFormat::Appending(encoding, layout) => {

@@ -23,7 +23,7 @@ pub(super) struct Position {
     pub(super) offset: u64,
     /// The number of the frame's records that were read.
     pub(super) records: u64,
-    /// True inside data that was already reported as a dead letter.
+    /// True while the reader skips damaged data that it has already reported as a dead letter (a rejected record).
     pub(super) skipping: bool,
 }
 

@@ -28,6 +28,7 @@ pub(in crate::connect) struct SinkConfig {
     exactly_once: bool,
     prefix: String,
     timeout: Duration,
+    /// The option `lost = 'skip'`: the job continues if Kafka has aborted a transaction that a snapshot lists.
     skip_lost: bool,
     serializer: SerializerConfig,
 }
@@ -97,7 +98,7 @@ struct KafkaSink {
     timeout: Option<Duration>,
     /// When the current epoch received its first row. The brokers start their timeout no earlier.
     open_since: Option<Instant>,
-    /// The same for each prepared transaction, oldest first.
+    /// The `open_since` of each prepared transaction, oldest first.
     prepared_since: VecDeque<(PreparedTransaction, Instant)>,
     serializer: Serializer,
     /// The transactions of earlier runs of the job that were committed during the restore; `None` after the restore.

@@ -1,4 +1,5 @@
-//! Views of a TABLE: filters and projections over it, which still have one row for each primary key.
+//! Views of a TABLE (a source with a primary key). A view only filters and projects the table, so it still has at most
+//! one row for each key.
 //!
 //! A lookup join with such a view is rewritten to read the table itself. The view's filters become join conditions, and
 //! its projections are computed after the join. So the filters and projections see only the current row of each key,
