@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_command_is_in_the_group_that_the_docs_give_it() {
+    fn command_groups_match_the_docs() {
         let page = include_str!("../../docs/commands.md");
         let mut command = crate::command_line::command();
         let mut grouped = Vec::new();

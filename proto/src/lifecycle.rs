@@ -27,9 +27,9 @@ pub const INSTANCE_LABEL: &str = "proffer/instance";
 /// the same role on the same agent. The volume's size includes the disk for as long as it is reserved.
 pub const GROWS_VOLUME_LABEL: &str = "proffer/grows-volume";
 
-/// The variable of a task's environment with a shell line that runs in its container before the stop signal, within
-/// the grace period. It is a variable because a variable can be a secret, whereas everyone who may list the task sees
-/// its labels.
+/// The environment variable that holds a task's before-stop command: a shell line that runs in the container before the
+/// stop signal, within the grace period. A label would expose the command to everyone who may list the task, whereas a
+/// variable can be a secret.
 pub const BEFORE_STOP_VARIABLE: &str = "PROFFER_BEFORE_STOP";
 
 /// The variable in which the before-stop command gets the [`StopReason`].
@@ -41,7 +41,7 @@ pub const COMMAND_LINE_VARIABLE: &str = "PROFFER_COMMAND_LINE";
 
 /// The label of status updates that describes the `bind(2)` calls of the task or its task group that the agent has
 /// denied, as in `tried to bind port 6066, which is not among its ports`. The agent sends a `TASK_RUNNING` update when
-/// the ports change or the number of attempts has doubled.
+/// another port is denied or the number of attempts has doubled.
 pub const REFUSED_BINDS_LABEL: &str = "proffer/refused-binds";
 
 /// The executor ID of requests and replies.

@@ -68,8 +68,8 @@ pub unsafe extern "C" fn main(count: libc::c_int, arguments: *const *const libc:
     match argument.and_then(|argument| argument.to_str().ok()) {
         Some(USERS_ARGUMENT) => user_namespace::create_and_wait(),
         Some(PROBE_ARGUMENT) => rootless::probe(),
-        Some(ROOTLESS_NAMESPACES_ARGUMENT) => rootless::enable(true),
-        Some(ROOTLESS_PLAIN_ARGUMENT) => rootless::enable(false),
+        Some(ROOTLESS_NAMESPACES_ARGUMENT) => rootless::enable(/* has_user_namespaces */ true),
+        Some(ROOTLESS_PLAIN_ARGUMENT) => rootless::enable(/* has_user_namespaces */ false),
         _ => {}
     }
     starter::run(argument.and_then(capabilities))

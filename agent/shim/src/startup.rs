@@ -7,8 +7,8 @@ use proffer_shim::record::{Process, Report, Stage};
 use crate::REPORT;
 use crate::syscalls::{self, Descriptor, Errno};
 
-/// Standard input. In the shim's resident process it is the socket with the agent's requests. In a supervisor it is the
-/// plan, or the socket over which the plan arrives.
+/// Standard input. In the starter, the process that forks supervisors, it is the socket with the agent's requests. In a
+/// supervisor it is the plan, or the socket over which the plan arrives.
 pub(crate) const INPUT: Descriptor = Descriptor(0);
 
 /// Moves the plan and the report pipe to their fixed descriptors, and parses the plan.

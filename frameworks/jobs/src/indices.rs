@@ -31,7 +31,7 @@ impl Indices {
     }
 
     pub(crate) fn ranges(&self) -> impl ExactSizeIterator<Item = RangeInclusive<u32>> {
-        // Every constructor takes `u32`.
+        // The casts are lossless, because every constructor takes `u32`.
         self.0.intervals().map(|(first, last)| first as u32..=last as u32)
     }
 

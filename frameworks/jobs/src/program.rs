@@ -36,8 +36,8 @@ pub struct Args {
 
 struct JobsProgram {
     default_role: String,
-    /// The values that this process has written. The cache outlives a leadership term, because restoring the masters
-    /// from a backup can end the term.
+    /// The values that this process has stored on the masters, to be written again if the masters are restored from a
+    /// backup. Such a restore can end the leadership term, so the cache outlives the term.
     cache: WriteCache,
     uploads: Arc<Uploads>,
     is_standby: watch::Sender<bool>,

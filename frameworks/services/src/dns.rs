@@ -1,8 +1,8 @@
 //! The DNS server for service discovery.
 //!
-//! It is authoritative for one zone and refuses all other queries. Each query reads the current directory, so a cached
-//! answer is at most one TTL old. [`zone`] defines the names, [`message`] the wire format and `server` the sockets. The
-//! server has its own thread, so that heavy query load cannot delay the scheduler.
+//! It is authoritative for one zone and refuses all other queries. Each query is answered from the latest instance
+//! addresses, so an answer in a client's cache is at most one TTL old. [`zone`] defines the names, [`message`] the wire
+//! format and `server` the sockets. The server has its own thread, so that heavy query load cannot delay the scheduler.
 
 pub mod message;
 mod server;

@@ -40,7 +40,7 @@ impl GeneratedValues {
         all.map(|(name, stored)| (name.clone(), stored.value.clone())).collect()
     }
 
-    /// Checks that the values that a specification declares can be provided.
+    /// Rejects a specification that changes the kind of an existing value, or would exceed [`STORED_MAX`] values.
     pub(crate) fn check(&self, declared: &BTreeMap<String, GeneratedKind>) -> Result<(), Rejection> {
         let mut count = self.0.len();
         for (name, kind) in declared {

@@ -32,7 +32,8 @@ pub struct UsageSample {
     pub mem_bytes: u64,
 }
 
-/// A pressure sample: the percentage of ten seconds in which some processes were stalled on a resource.
+/// A pressure sample: the percentage of time, averaged over ten seconds, in which some processes were stalled on a
+/// resource.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Deserialize)]
 pub struct PressureSample {
     pub at_ms: Millis,

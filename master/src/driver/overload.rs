@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn time_stands_still_while_a_turn_is_waited_for_but_not_for_ever() {
+    async fn ticks_are_skipped_up_to_a_limit_until_the_marker_task_runs() {
         let mut overload = OverloadDetector::for_current_runtime();
         assert!(overload.allows_tick());
         for _ in 0..2 {
@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn time_goes_on_where_there_is_no_runtime() {
+    fn no_tick_is_skipped_without_a_runtime() {
         let mut overload = OverloadDetector::for_current_runtime();
         assert!(overload.allows_tick() && overload.allows_tick());
     }

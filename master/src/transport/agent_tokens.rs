@@ -1,5 +1,5 @@
-//! Authorization of the requests with which the master fetches task files and resource usage from agents for the web
-//! UI. These requests carry scoped tokens, as those of any other client do.
+//! Scoped tokens for the master's own requests to agents. The master fetches task files and resource usage from agents
+//! for the web UI, and needs a token for that like any other client.
 //!
 //! A scoped token is a short-lived token that authorizes one caller on one agent; the protocol calls it a pass.
 
@@ -62,8 +62,8 @@ impl AgentTokens {
         let Some(authority) = &self.authority else {
             return request;
         };
-        // Where authentication is optional, an unauthenticated caller gets no token, but the master still connects over
-        // TLS.
+        // An unauthenticated caller would get neither a token nor the agent's certificate id, which TLS needs. So if
+        // authentication is optional, the master requests both as the administrator.
         let (caller, name) = match caller.is_unknown() && !self.handle.access().is_closed() {
             true => (Caller::Administrator, PAGES),
             false => (caller.clone(), caller.name()),

@@ -40,7 +40,8 @@ use crate::driver::Handle;
 
 /// The prefix of tokens. Any other credential belongs to another system, and is ignored if authentication is optional.
 const TOKEN_PREFIX: &str = "pfr_";
-/// Some Mesos clients put their credentials into the body of SUBSCRIBE only, which Mesos does not read either.
+/// The error for an unauthenticated scheduler. Some Mesos clients send credentials only in the body of SUBSCRIBE, where
+/// both Mesos and Proffer ignore them.
 const SCHEDULER_WITHOUT_CREDENTIAL: &str = "this call needs a credential: send the name and the token from \"proffer access add\" \
  with every call, by HTTP Basic authentication. `credentials` in the body of SUBSCRIBE are not read. Many clients take them \
  from ~/.netrc, or from a master's address of the form NAME:TOKEN@HOST:PORT";

@@ -1,6 +1,6 @@
 //! The connection's peer, and the services that each kind of machine certificate may call.
 //!
-//! A cluster certificate proves only that a machine is a master or an agent. A compromised agent cannot act as a
+//! A machine certificate proves only that a machine is a master or an agent. A compromised agent cannot act as a
 //! master, a framework or an operator.
 //!
 //! A machine is a master or an agent. The `credential` of an agent is the id of its certificate.
@@ -69,7 +69,7 @@ fn check_membership(machine: &Machine, handle: &Handle) -> Result<(), &'static s
 }
 
 /// Middleware that rejects a machine whose certificate does not allow the call, before the request body is read.
-/// `handle` is `None` while the group is still forming, and revocation is then not checked.
+/// `handle` is `None` while the masters are still forming their raft group, and revocation is then not checked.
 pub(super) async fn guard(State(handle): State<Option<Handle>>, request: Request, next: Next) -> Response {
     let peer = request.extensions().get::<Peer>();
     let Some(machine) = peer.and_then(|peer| peer.machine.as_ref()) else {

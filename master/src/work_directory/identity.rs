@@ -1,4 +1,4 @@
-//! The `identity` file: a master's member id and, once formed, its cluster.
+//! The `identity` file: a master's raft member id, and its cluster once it belongs to one.
 //!
 //! The file is JSON, and `FORMAT` is its current version. Format 1 supports only a single master, whose member id is 1.
 //!
@@ -55,7 +55,7 @@ pub struct Identity {
     pub cluster: String,
     /// The master's id in the group.
     pub member: u64,
-    /// The initial members, if this master was one of several.
+    /// The initial members of the group, if this master formed it together with others. Otherwise empty.
     pub founders: Vec<Member>,
     /// The pin of `cluster.key`, once the master has used one. From then on its agents require that key.
     pub pin: Option<Pin>,

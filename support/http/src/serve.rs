@@ -1,5 +1,5 @@
-//! The accept loop for an axum router on any kind of listener. Connections are boxed, so that HTTP/1.1 and HTTP/2 are
-//! compiled once.
+//! The accept loop for an axum router on any kind of listener. Connections are boxed, so that the HTTP server code is
+//! compiled once, and not for each listener type.
 
 use std::any::Any;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};

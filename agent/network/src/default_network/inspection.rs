@@ -12,8 +12,8 @@ use crate::nat_table;
 use crate::ports::Protocol;
 use crate::routes::Routes;
 
-/// Container launches reuse a successful inspection for a while: for its duration multiplied by this factor, and at
-/// most for [`REUSE_MAX`]. This bounds the share of launch time that is spent on inspections.
+/// A successful inspection is cached for this many times as long as it took, up to [`REUSE_MAX`]. This bounds the share
+/// of launch time that is spent on inspections.
 const REUSE_FACTOR: u32 = 20;
 const REUSE_MAX: Duration = Duration::from_secs(1);
 
@@ -90,7 +90,7 @@ impl DefaultNetwork {
                 "{subnet} overlaps the route {route} on {link}; start the agent with another --container-subnet"
             )));
         }
-        let name_servers = self.resolver.container_config(true).servers;
+        let name_servers = self.resolver.container_config(/* in_default_network */ true).servers;
         if name_servers.is_empty() {
             inspection.warning = Some("the host has no IPv4 DNS server; set one with --container-dns".to_owned());
         }

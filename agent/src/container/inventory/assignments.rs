@@ -13,14 +13,15 @@ use parking_lot::{Condvar, Mutex};
 use crate::container::edits::ContainerEdits;
 use crate::spec::{ContainerId, DeviceUnit};
 
-/// The timeout for units to become free at a launch. A container's exit is reported before its units are released, so
+/// How long a launch waits for units to become free. A container's exit is reported before its units are released, so
 /// the next task that needs them may arrive before they are free.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A device, or a unit of a module's resource.
 #[derive(Debug)]
 pub(super) struct Unit {
-    /// The stored identity. A unit without device nodes has its name as the only node.
+    /// The stored identity: the resource name and the paths of the device nodes. A unit without device nodes stores its
+    /// own name in place of the paths.
     pub(super) id: DeviceUnit,
     pub(super) edits: ContainerEdits,
     /// The container edits (nodes, mounts, variables, hooks) that this unit shares with other units.

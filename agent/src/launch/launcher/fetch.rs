@@ -21,8 +21,8 @@ pub(super) fn uris(request: &LaunchRequest) -> &[Uri] {
     request.task.command.as_ref().map_or(&[], |command| &command.uris)
 }
 
-/// Changes the owner of a sandbox that [`Launcher::pull_image`] created to the image's user, who is known only after
-/// the pull.
+/// Makes the image's user the owner of the sandbox. [`Launcher::pull_image`] creates the sandbox before that user is
+/// known.
 pub(super) fn chown_sandbox(spec: &ContainerSpec) -> Result<(), LaunchFailure> {
     sandbox::change_owner(&spec.sandbox, Path::new(fetcher::LOG_FILE), &spec.user)
         .map_err(|error| failed(error.to_string()))

@@ -41,7 +41,7 @@ fn open_subdirectory(parent: impl AsFd, name: &CStr) -> rustix::io::Result<Owned
     resolve(parent, path, flags, Mode::empty())
 }
 
-/// Without root, the modes that a task has given its directories apply to the agent too.
+/// Sets a directory's mode to 0700. A task may have removed permissions that an agent without root needs to empty it.
 fn make_accessible(parent: impl AsFd, path: &Path) {
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::NOFOLLOW;
     if let Ok(directory) = resolve(parent, path, flags, Mode::empty()) {

@@ -13,11 +13,13 @@ use proffer_units::format_timestamp;
 
 use crate::run::Run;
 
-/// Builds the active attempt of a task. `peers` has the addresses of all members of a gang.
+/// Builds the active attempt of a task. If the step is a gang (its tasks start together), `peers` has the addresses of
+/// all its tasks.
 pub(super) fn build(run: &Run, step: usize, index: u32, peers: Option<&str>) -> Task {
     let (spec, task) = (&run.spec.steps[step], &run.spec.steps[step].task);
     let literal = |text: &str| text.to_owned();
     let labels: Vec<_> = file_mode_labels(&task.files).collect();
+    // `true` lets the agent cache the upload for other tasks.
     let upload = run.spec.upload.iter().map(|checksum| upload::artifact(checksum, true));
     let info = TaskInfo {
         name: run.spec.name.clone(),

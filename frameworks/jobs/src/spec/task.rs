@@ -1,4 +1,4 @@
-//! The fields of a step that describe each of its tasks.
+//! The task template of one step of a batch job: command, resources, environment and placement.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +30,7 @@ const RESERVED: [&str; 10] = [
     "HOST",
 ];
 
-/// The fields mean the same as in a service. Sizes are in MiB.
+/// A task template. The fields mean the same as in a service specification. Sizes are in MiB.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct TaskSpec {
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -8,8 +8,8 @@ use proffer_sdk::is_over;
 
 use crate::catalogue::ServiceStatus;
 
-/// The latest report by task id. Sidecars share the ports of their main task, and so its report. After a failure the
-/// report is part of the instance's last exit.
+/// The latest report by task id. The report of a main task also covers its sidecars, which share its ports. An entry is
+/// removed when its task terminates. After a failure, the instance's last exit includes the report.
 #[derive(Debug, Default)]
 pub(super) struct RefusedBinds(HashMap<String, String>);
 

@@ -44,8 +44,8 @@ fn image(status: &TaskStatus) -> Option<String> {
 fn addresses(status: &TaskStatus) -> Vec<IpAddr> {
     let networks = status.container_status.iter().flat_map(|status| &status.network_infos);
     let routed = networks.filter(|network| {
-        let is_other = !network.name().is_empty() && network.name() != DEFAULT_NETWORK;
-        is_other && network.port_mappings.is_empty()
+        let is_custom = !network.name().is_empty() && network.name() != DEFAULT_NETWORK;
+        is_custom && network.port_mappings.is_empty()
     });
     let texts = routed.flat_map(|network| &network.ip_addresses);
     let mut addresses: Vec<IpAddr> = texts.filter_map(|address| address.ip_address().parse().ok()).collect();

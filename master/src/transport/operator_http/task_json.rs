@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_task_has_its_own_fields_and_none_of_its_neighbour() {
+    fn fields_do_not_leak_between_consecutive_tasks() {
         let labels = json!([{"key": "team", "value": "web"}, {"key": "bare"}]);
         let container_status = json!({"executor_pid": 7});
         let cpus = |value: f64| json!([{"name": "cpus", "type": "SCALAR", "scalar": {"value": value}, "allocation_info": {"role": "ads"}}]);

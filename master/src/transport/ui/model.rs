@@ -53,9 +53,9 @@ impl ModelCache {
         let mut entries = self.0.lock().await;
         entries.retain(|_, (used, _)| used.elapsed() < IDLE_MAX);
         let now = Instant::now();
-        let (used, read) = entries.entry(visibility).or_insert_with(|| (now, Arc::default()));
+        let (used, entry) = entries.entry(visibility).or_insert_with(|| (now, Arc::default()));
         *used = now;
-        read.clone()
+        entry.clone()
     }
 }
 
@@ -92,8 +92,8 @@ impl Site {
         let visibility = self.context.visibility();
         let shared = self.cache.of(visibility.clone()).await;
         let mut cache = shared.lock().await;
-        if let Some((read, model)) = &cache.model
-            && *read >= tick
+        if let Some((built_at, model)) = &cache.model
+            && *built_at >= tick
         {
             return Ok(model.clone());
         }

@@ -97,13 +97,13 @@ fn program(rules: &[(u32, Action)]) -> Vec<Instruction> {
 fn intervals(rules: &[(u32, Action)]) -> Vec<(u32, Action)> {
     let mut intervals = vec![(0, Action::Allow)];
     for (number, action) in rules {
-        let mut begin = |number: u32, action: Action| match intervals.last_mut() {
+        let mut start_interval = |number: u32, action: Action| match intervals.last_mut() {
             Some(last) if last.0 == number => last.1 = action,
             Some(last) if last.1 == action && action == Action::Denied => {}
             _ => intervals.push((number, action)),
         };
-        begin(*number, *action);
-        begin(number + 1, Action::Allow);
+        start_interval(*number, *action);
+        start_interval(number + 1, Action::Allow);
     }
     // Merges adjacent intervals with the same action.
     intervals.dedup_by_key(|(_, action)| *action);

@@ -66,6 +66,7 @@ impl Service {
     /// The members that an instance waits for. An instance that has run before does not wait for new members, so that
     /// it can restart while a scale-up lacks capacity.
     pub fn awaited_members(&self, volume_set: Option<&VolumeSet>) -> &[u32] {
+        // The first launch clears `placed_at_ms`.
         let is_new = volume_set.is_none_or(|volume_set| volume_set.placed_at_ms.is_some());
         match is_new && !self.dependencies.unplaced.is_empty() {
             true => &self.dependencies.unplaced,
@@ -93,7 +94,7 @@ impl Service {
         (self.references().members).then(|| self.digest(&self.member_list(volume_sets)))
     }
 
-    /// Digests are stored, so the algorithm, FNV-1a, is fixed.
+    /// Hashes a member list with FNV-1a. The algorithm must never change, because digests are stored.
     fn digest(&self, members: &[Member<'_>]) -> String {
         let mut text = String::new();
         for (index, host, ports) in members {

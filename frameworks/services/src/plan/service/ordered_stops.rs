@@ -22,7 +22,7 @@ use crate::plan::slot::AbandonedTask;
 use crate::plan::volume_sets::VolumeSets;
 use crate::plan::{Effect, InstanceAction, InstanceId, Millis, Phase, Slot, StopRequest};
 
-/// The time without readiness after which a member is broken.
+/// The readiness timeout. A member that is unready for this long is broken, and stops without the gate or ready peers.
 pub const BROKEN_AFTER: Millis = 30_000;
 
 /// Why a member has to stop, most urgent first.
@@ -74,8 +74,8 @@ pub(super) struct Stops {
     replacing: BTreeSet<u32>,
     /// The tasks on agents that an operator drains, with those agents.
     drained: BTreeMap<String, String>,
-    /// For each agent with imminent maintenance, the tasks that it had when that became known. A task that is placed
-    /// there later had no other agent, and stopping it would repeat forever.
+    /// For each agent with imminent maintenance, the tasks that it had when that became known. Tasks placed there later
+    /// are not stopped: no other agent could take them, so they would return and be stopped again forever.
     maintenance: BTreeMap<String, BTreeSet<String>>,
     unready_since: BTreeMap<u32, Millis>,
     was_stopping: bool,
@@ -85,7 +85,7 @@ pub(super) struct Stops {
 }
 
 impl Stops {
-    /// The times at which members with a pending stop become broken.
+    /// The next time at which a member with a pending stop becomes broken.
     pub(super) fn wake_at(&self, now: Millis) -> Option<Millis> {
         let unready = self.pending.keys().filter_map(|index| self.unready_since.get(index));
         let broken_at = unready.map(|since| since + BROKEN_AFTER);

@@ -1,4 +1,4 @@
-//! A bounded queue from a sink to its background sender, which tracks delivery.
+//! A bounded queue from a sink to the background task that delivers its output. The queue counts undelivered items.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -24,7 +24,7 @@ pub(super) struct Outbox<T> {
     state: Arc<State>,
 }
 
-/// The sender's end of the queue.
+/// The background task's end of the queue.
 #[derive(Debug)]
 pub(super) struct OutboxReceiver<T> {
     queue: mpsc::Receiver<T>,

@@ -20,7 +20,7 @@ pub(super) struct Declaration {
     pub(super) checksum: Option<String>,
     /// The name of the model's output.
     pub(super) output: Option<String>,
-    /// The position of the result among the values of a row, from 0.
+    /// If the model returns one value per class for each row: the index of the value to return, from 0.
     pub(super) class_index: Option<usize>,
 }
 

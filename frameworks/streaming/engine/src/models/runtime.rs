@@ -33,7 +33,8 @@ pub(super) fn environment() -> Result<Environment, RuntimeError> {
     let Some(library) = library.map(PathBuf::from) else {
         return load(Path::new(DEFAULT_LIBRARY));
     };
-    // An artifact is in the working directory, where the dynamic loader does not look.
+    // Make the path absolute: the library may be a job artifact in the working directory, which the dynamic loader does
+    // not search.
     load(&library.canonicalize().unwrap_or(library))
 }
 

@@ -50,9 +50,11 @@ impl Planner {
         };
         match op {
             SetOperator::Union => {}
-            SetOperator::Intersect => return self.intersect_or_except(sides, true, all, body.span(), ctes, scope),
+            SetOperator::Intersect => {
+                return self.intersect_or_except(sides, /* is_intersect */ true, all, body.span(), ctes, scope);
+            }
             SetOperator::Except | SetOperator::Minus => {
-                return self.intersect_or_except(sides, false, all, body.span(), ctes, scope);
+                return self.intersect_or_except(sides, /* is_intersect */ false, all, body.span(), ctes, scope);
             }
         }
         let mut parts = Vec::new();

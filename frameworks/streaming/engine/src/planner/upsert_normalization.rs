@@ -39,6 +39,7 @@ impl UpsertSources {
                 };
                 is_origin.then(|| spec.primary_key.clone())
             }
+            // The key is the grouping columns, `window_start` and `window_end`.
             Kind::Aggregate {
                 keys, lateness_ms: 1.., ..
             } if self == UpsertSources::All => Some((0..keys.len() + 2).collect()),

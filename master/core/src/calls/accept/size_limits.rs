@@ -49,7 +49,8 @@ pub(super) fn check_task(info: &v1::TaskInfo) -> Result<usize, Rejection> {
     }
 }
 
-/// Checks the size of a member of a gang. Its agent is not known yet, so its metadata must be small.
+/// Checks the size of a task in a gang (tasks that are launched together or not at all). The task's agent is not known
+/// yet, so its metadata must be small.
 pub(super) fn check_member(info: &v1::TaskInfo) -> Result<(), Rejection> {
     match check_task(info)? {
         0 => Ok(()),

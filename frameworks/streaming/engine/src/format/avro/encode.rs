@@ -12,10 +12,10 @@ use crate::encoding::cells::{Cell, Cells};
 use crate::format::EncodeError;
 use crate::format::binary::{exact_double, field_of_each_column, find_field, rescale, twos_complement};
 
-/// The largest `fixed` that a decimal is padded to.
+/// The size limit of an Avro `fixed` type that holds a decimal. Each value is padded to the size of its type.
 const DECIMAL_BYTES_MAX: usize = 1_024;
 
-/// The mapping of the columns to one schema.
+/// Encodes rows as records of one Avro schema.
 #[derive(Debug, Clone)]
 pub(in crate::format) struct RecordWriter {
     schema: Arc<Schema>,

@@ -25,6 +25,7 @@ pub(super) struct QuotaState {
     need: ResourceVector,
     own_need: ResourceVector,
     has_own_need: bool,
+    /// True if the limits leave too little for an offer.
     exhausted: bool,
     /// True if a limit held back a framework role in the subtree.
     limited: bool,
@@ -85,7 +86,7 @@ impl RoleTree {
             state.is_configured = is_configured;
             (state.guarantees, state.limits) = quota.unwrap_or_default();
         }
-        self.consumed_changed(node, true);
+        self.consumed_changed(node, /* decreased */ true);
         self.relax_limit(node);
         if !is_configured {
             self.quotas -= 1;
@@ -98,14 +99,14 @@ impl RoleTree {
         let node = self.role(role);
         self.retain_node(node);
         self.update_path(node, |node| node.consumed.add(amounts));
-        self.consumed_changed(node, false);
+        self.consumed_changed(node, /* decreased */ false);
     }
 
     /// Reverses `reserve`.
     pub(crate) fn unreserve(&mut self, role: &str, amounts: &ResourceVector) {
         let Some(node) = self.find(role) else { return };
         self.update_path(node, |node| node.consumed.subtract(amounts));
-        self.consumed_changed(node, true);
+        self.consumed_changed(node, /* decreased */ true);
         self.release_node(node);
     }
 

@@ -59,7 +59,7 @@ impl Output {
         (output, receiver)
     }
 
-    /// Sends a chunk, unless nothing has changed. If it is cancelled, neither the rows nor the position are sent.
+    /// Sends a chunk, unless nothing has changed. If the future is dropped, neither the rows nor the position are sent.
     pub(super) async fn send(&mut self, rows: ReadResult, position: &Position, status: Status) {
         if self.position.as_ref() == Some(position) && self.status == status {
             return;
@@ -73,7 +73,7 @@ impl Output {
         (self.position, self.status) = (Some(position.clone()), status);
     }
 
-    /// Reports an error until the next chunk.
+    /// Sends an error to the worker, which keeps reporting it until the next chunk arrives.
     pub(super) async fn report(&mut self, error: &ConnectError) {
         let failure = Failure {
             message: with_causes(error),
