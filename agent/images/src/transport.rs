@@ -69,8 +69,8 @@ impl Downloader {
         }
     }
 
-    /// Sends a request and follows redirects, from https to http only with `allow_downgrade`. `Authorization` is never sent to
-    /// another origin.
+    /// Sends a request and follows redirects. A redirect from https to http fails unless `allow_downgrade` is set.
+    /// `Authorization` is never sent to another origin.
     pub async fn request(
         &self,
         method: &Method,

@@ -1,7 +1,7 @@
-//! A DNS forwarder without a cache. Queries for service names go to the services schedulers, and all others to the
-//! upstream resolvers. Each query is forwarded over the protocol on which it arrived (UDP or TCP), so the client and
-//! the server handle truncation and EDNS themselves. The forwarder has its own thread, so that queries cannot delay the
-//! agent.
+//! A DNS forwarder without a cache. Queries for service names go to the schedulers of the services framework, and all
+//! others to the upstream resolvers. Each query is forwarded over the protocol on which it arrived (UDP or TCP), so the
+//! client and the server handle truncation and EDNS themselves. The forwarder has its own thread, so that queries
+//! cannot delay the agent.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -25,8 +25,8 @@ const QUERIES_MAX: usize = 256;
 /// The limit of TCP connections. Further ones wait in the kernel's backlog.
 const CONNECTIONS_MAX: usize = 64;
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
-/// The timeout for one server. A scheduler answers from memory; a resolver may have to recurse. The C library waits
-/// five seconds for the forwarder.
+/// The timeout for one server. A scheduler answers from memory; a resolver may have to recurse. Both timeouts are below
+/// the five seconds after which a client's C library stops waiting for the forwarder.
 const SERVICE_TIMEOUT: Duration = Duration::from_secs(1);
 const RESOLVER_TIMEOUT: Duration = Duration::from_secs(4);
 /// The interval between lookups of the schedulers' host names, and the timeout of one lookup.

@@ -22,7 +22,7 @@ use crate::spec::Exit;
 /// The size limit of a command's output. Only the last bytes are kept.
 const OUTPUT_BYTES_MAX: usize = 2048;
 
-/// Runs a command in the background and reports the result to the driver.
+/// Runs a command in the background and reports the result to the agent's event loop.
 pub(crate) fn run(launcher: &Arc<Launcher>, request: Box<CommandRequest>, events: &mpsc::Sender<Event>) {
     let (launcher, events) = (Arc::clone(launcher), events.clone());
     tokio::spawn(async move {

@@ -34,7 +34,8 @@ pub(super) async fn check(cluster: &ClusterArgs, machines: &[MachineId]) -> Resu
     )))
 }
 
-/// Returns true if a task is running, and asks for an ordered drain: its scheduler stops it, not the agent.
+/// Returns true for an active task with the ordered drain label. A drain leaves it to the scheduler to stop such a
+/// task.
 pub(super) fn is_ordered(task: &Task) -> bool {
     let mut labels = task.labels.iter().flat_map(|labels| &labels.labels);
     is_active(task) && labels.any(|label| label.key == ORDERED_DRAIN_LABEL && label.value() == "true")

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-/// Returns the cgroups whose names begin with `prefix`, at the top of every hierarchy and of its delegated part.
+/// Returns the cgroups whose names begin with `prefix`. Searches the root of every hierarchy, and the root of the
+/// subtree that is delegated to this user.
 pub fn cgroups_left(prefix: &str) -> Vec<PathBuf> {
     let mounts = std::fs::read_to_string("/proc/self/mounts").unwrap_or_default();
     let mut hierarchies: BTreeSet<PathBuf> = mounts

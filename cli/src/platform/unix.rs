@@ -17,8 +17,8 @@ use super::path_from_env;
 pub(crate) const OPENER: (&str, &[&str]) = (if cfg!(target_os = "macos") { "open" } else { "xdg-open" }, &[]);
 
 pub(crate) fn prepare_process() {
-    // mimalloc disables transparent huge pages for the process, which an agent's tasks would inherit. This call fails
-    // only on kernels without them.
+    // Re-enable transparent huge pages: mimalloc disables them for the process, and an agent's tasks would inherit that
+    // setting. The call fails only on kernels without huge pages.
     #[cfg(target_os = "linux")]
     let _ = rustix::thread::disable_transparent_huge_pages(false);
 }

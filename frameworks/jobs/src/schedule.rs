@@ -8,14 +8,15 @@ use crate::Millis;
 use crate::run::size_of_spec;
 use crate::spec::{JobSpec, Missed, ScheduleSpec};
 
-/// A run that would start more than this after its scheduled time is *missed*. A failover takes less time.
+/// A run that would start more than this after its scheduled time is *missed*. A scheduler failover is shorter, so it
+/// causes no missed runs.
 const LATE_MS: Millis = 60_000;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Schedule {
     pub(crate) spec: Arc<JobSpec>,
     pub(crate) record: ScheduleRecord,
-    /// The first time after `record.handled_ms`.
+    /// The first scheduled time after `record.handled_ms`.
     pub(crate) next_ms: Option<Millis>,
     /// The estimated stored size of each run, in bytes.
     pub(crate) size: u64,
@@ -26,11 +27,11 @@ pub(crate) struct Schedule {
 pub(crate) struct ScheduleRecord {
     pub(crate) submitted_by: Option<String>,
     pub(crate) submitted_ms: Millis,
-    /// All times up to this one have been started or skipped.
+    /// All runs that were scheduled up to this time have been started or skipped.
     pub(crate) handled_ms: Millis,
-    /// The number of the latest run, which may have left the history.
+    /// The number of the latest run, even if that run was since removed from the history.
     pub(crate) last_run: u64,
-    /// The latest time that was skipped because of `overlap` or `missed`.
+    /// The scheduled time of the latest run that the `overlap` or `missed` policy skipped.
     pub(crate) skipped_ms: Option<Millis>,
 }
 

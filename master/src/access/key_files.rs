@@ -2,7 +2,7 @@
 //!
 //! | file | contents |
 //! |---|---|
-//! | `cluster.key.next` | the staged key, adopted as soon as another master uses it |
+//! | `cluster.key.next` | the staged key; this master switches to it once another master has done so |
 //! | `cluster.key.new` | the committed key, installed at the next start |
 //! | `cluster.key.old` | the previous key, for secrets that are not re-encrypted yet |
 //!

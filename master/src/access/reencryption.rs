@@ -15,7 +15,7 @@ use proffer_proto::state::{Call, Entry, List, Put, answer, call};
 
 use crate::driver::{Handle, Request};
 
-/// The retry interval: this master may not be the leader yet.
+/// The delay between attempts. An attempt fails while this master is not the leader.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Re-encrypts the secrets that use the previous key, until none are left.

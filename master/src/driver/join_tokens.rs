@@ -1,4 +1,4 @@
-//! Limited-use join tokens, whose uses the registry counts.
+//! Use counts of limited-use join tokens. The counts are stored in the registry.
 //!
 //! A join token lets a new machine enter the cluster. "Spending" a token commits a registry change that counts one use;
 //! the reply waits for that commit. A level is a version of the registry's format; a group uses the highest level that
@@ -39,7 +39,7 @@ pub(super) struct PendingSpends(HashMap<u64, Reply>);
 impl Driver {
     /// Proposes one use of a token.
     pub(super) fn spend_token(&mut self, spend: SpendToken, reply: Reply) {
-        // The caller may have disconnected, here and below.
+        // Errors from `reply.send` are ignored, because the client may have disconnected.
         if !self.master.is_leader() {
             let _ = reply.send(Err(SpendError::NotLeading));
             return;

@@ -2,8 +2,6 @@
 //!
 //! During an upgrade some masters have no key yet. They answer a TLS handshake with an HTTP error, and the connection
 //! falls back to plaintext.
-//!
-//! A pin is the fingerprint by which clients recognize a cluster key.
 
 use std::fmt;
 use std::io;

@@ -48,7 +48,8 @@ pub struct ListenerConfig {
     pub hosts: Hosts,
     /// The TLS configuration. TLS is unavailable while it is `None`.
     pub certificates: Certificates,
-    /// True while this master is the leader, for clients that want only the leader.
+    /// True while this master is the leader. The TLS handshake checks it if a client asks to connect only to the
+    /// leader.
     pub is_leader: watch::Receiver<bool>,
 }
 

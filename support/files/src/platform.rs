@@ -70,7 +70,7 @@ mod native {
 
     impl OpenOptionsExt for OpenOptions {}
 
-    /// Reads and writes at an offset, which keep the file's position.
+    /// Positional reads and writes. They leave the file's position unchanged.
     pub trait FileExt {
         /// Reads some bytes. Threads may call this concurrently, if none of them uses the file's position.
         fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;

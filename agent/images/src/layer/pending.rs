@@ -1,5 +1,6 @@
-//! The deferred steps of unpacking a layer. They need the lower layers, which may still be downloading: hard links into
-//! them, and the owners and modes of implicit directories (parents that have no entry in the archive).
+//! The deferred steps of unpacking a layer. Two steps need the lower layers, which may still be downloading. One
+//! creates hard links to files of those layers. The other copies the owners and modes of implicit directories (parents
+//! that have no entry in the archive).
 
 use std::collections::BTreeMap;
 use std::io;
@@ -38,7 +39,10 @@ impl PendingLayer {
     /// Completes the layer from the lower layers.
     pub(crate) fn finish(mut self, lower_layers: &LayerStack) -> io::Result<()> {
         for path in std::mem::take(&mut self.directory.implicit_directories) {
-            let Some(entry) = lower_layers.find(&path, false)?.filter(|entry| entry.metadata.is_dir()) else {
+            let Some(entry) = lower_layers
+                .find(&path, /* follow */ false)?
+                .filter(|entry| entry.metadata.is_dir())
+            else {
                 continue;
             };
             let directory = self.directory.path.join(&path);
@@ -51,7 +55,7 @@ impl PendingLayer {
                 continue;
             }
             let entry = lower_layers
-                .find(target, false)?
+                .find(target, /* follow */ false)?
                 .filter(|entry| !entry.metadata.is_dir());
             let entry = entry.ok_or_else(|| {
                 let (path, target) = (path.display(), target.display());

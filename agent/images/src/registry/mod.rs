@@ -33,9 +33,9 @@ use crate::transport::{self, Download, Downloader, Proxies, Settings};
 const ATTEMPTS_MAX: u32 = 5;
 /// The minimum and maximum backoff for a busy server that sends no `Retry-After`.
 const BUSY_BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
-/// The timeout per registry for resolving the tag of a cached image.
+/// The total timeout per registry for resolving the tag of a cached image, including retries.
 const TAG_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
-/// The retry timeout for resolving the tag of a cached image.
+/// The time after which no further retry of that tag resolution starts.
 const TAG_CHECK_RETRY_TIME: Duration = Duration::from_secs(2);
 /// The size limit of a token or error response.
 const SHORT_BODY_BYTES_MAX: usize = 1 << 20;

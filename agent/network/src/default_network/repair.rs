@@ -67,7 +67,8 @@ impl DefaultNetwork {
         overdue.into_iter().try_for_each(|link| link.remove(&sockets.links))
     }
 
-    /// Returns the desired table. It is recomputed, because the host's DNS server may have changed.
+    /// Returns the desired table. It is recomputed, because the host's DNS server may have changed. With
+    /// `containers_only`, the table forwards only container traffic. Callers that just query the kernel pass `false`.
     fn table(&self, containers_only: bool) -> Table {
         Table {
             name: self.config.table.clone(),

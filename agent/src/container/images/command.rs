@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_image_fills_in_what_the_task_leaves_open() {
+    fn the_task_command_is_merged_with_the_image_defaults() {
         let words = |text: &str| text.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
         let run = |entrypoint: &str, image_command: &str, (shell, value): (bool, &str), arguments: &str| {
             let command = v1::CommandInfo {

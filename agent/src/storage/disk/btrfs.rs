@@ -1,5 +1,5 @@
-//! The btrfs back end: a subvolume with a quota group limit for each sandbox. Writes beyond it fail with `EDQUOT`, even
-//! for root.
+//! The btrfs back end: a subvolume with a quota group limit for each sandbox. Writes beyond the limit fail with
+//! `EDQUOT`, even for root.
 //!
 //! The agent does not enable btrfs quotas itself, because they slow down all users of the file system. The operator
 //! must enable them.
@@ -30,6 +30,7 @@ impl BackEnd for Btrfs {
 
     fn probe(&self, sandboxes: &Path) -> Result<String, Unusable> {
         if file_system(sandboxes) != MAGIC {
+            // An empty reason means that the back end is for another file system.
             return Err(String::new());
         }
         let probe = sandboxes.join(format!("{PROBE}-{}", std::process::id()));

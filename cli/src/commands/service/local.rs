@@ -30,7 +30,9 @@ pub(super) fn convert(file: &Path, into: Option<&Path>, format: Format) -> Resul
     }
     for application in applications().filter(|application| application.has_dependencies()) {
         let id = &application.id;
-        eprintln!("left out: the `dependencies` of {id}; \"proffer service run\" follows those of a Marathon file");
+        eprintln!(
+            "left out: the `dependencies` of {id}; to apply them, pass the Marathon file to \"proffer service run\""
+        );
     }
     for problem in applications().flat_map(|application| &application.invalid) {
         eprintln!("invalid: {problem}");

@@ -84,14 +84,14 @@ impl Services {
         let is_plain =
             |offer: &Offer| self.is_preferred(offer) && !offer.resources.iter().any(reservation::is_dedicated);
         let has_identities = self.plan.volume_sets().all().next().is_some();
-        if !has_identities && self.missing_in(role, true).next().is_none() && offers.iter().all(is_plain) {
-            return self.place_stateless(role, offers, decisions, false);
+        if !has_identities && self.missing_in(role, /* stable */ true).next().is_none() && offers.iter().all(is_plain) {
+            return self.place_stateless(role, offers, decisions, /* last_resort */ false);
         }
         let unused = self.place_stable(role, framework_id, offers, decisions);
         let remaining = unused.undedicated();
         let (preferred, avoided): (Vec<Offer>, Vec<Offer>) = remaining.partition(|offer| self.is_preferred(offer));
-        self.place_stateless(role, &preferred, decisions, false);
-        self.place_stateless(role, &avoided, decisions, true);
+        self.place_stateless(role, &preferred, decisions, /* last_resort */ false);
+        self.place_stateless(role, &avoided, decisions, /* last_resort */ true);
     }
 
     /// Places instances without persistent volumes. `last_resort` is true if the offers come from agents with upcoming

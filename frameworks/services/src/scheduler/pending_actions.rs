@@ -1,4 +1,5 @@
-//! Status messages that explain why the stop or start of an instance, or an `after_ready` step, is still pending.
+//! Status messages that explain why the stop or start of an instance, or an `after_ready` step, is still pending. A
+//! *member* is an instance of a service with `members`, and its *gate* is a command that must succeed before it stops.
 
 use super::Services;
 use super::task_commands::{Command, step_target};
@@ -49,7 +50,7 @@ impl Services {
 
     fn pending_start(&self, service: &Service, index: u32) -> Option<PendingAction> {
         let id = &service.spec.id;
-        // A member without its volumes waits for a place first.
+        // A stateful member without volumes is waiting for placement, and not for the previous member.
         let is_placed =
             || !service.spec.is_stateful() || self.plan.volume_sets().of(&InstanceId::new(id, index)).is_some();
         (service.waits_to_start(index) && is_placed()).then(|| PendingAction {

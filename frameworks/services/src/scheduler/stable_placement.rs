@@ -4,7 +4,7 @@
 //!
 //! A service whose templates list its members is placed in three steps, each on new offers:
 //! 1. Each member's volumes and reservation are requested.
-//! 2. An offer shows them, which confirms the member's host and ports.
+//! 2. An offer with those volumes and that reservation confirms the member's host and ports.
 //! 3. Once all members are confirmed, they are launched.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,6 +42,7 @@ pub(super) struct UnusedOffers<'a> {
     role: &'a str,
     framework_id: &'a str,
     by_agent: BTreeMap<&'a str, Vec<&'a Offer>>,
+    /// The ports that belong to instances with a stable identity, by agent.
     held_ports: BTreeMap<&'a str, BTreeSet<u16>>,
     /// The services for which this round destroys the volumes of a recently replaced instance.
     vacating: BTreeSet<String>,
@@ -62,7 +63,7 @@ impl UnusedOffers<'_> {
         volume_affinity::ids(&self.by_agent.remove(agent_id).unwrap_or_default())
     }
 
-    /// The offers without the reservations and ports of instances.
+    /// The offers, minus the reservations and ports that are dedicated to instances with a stable identity.
     pub(super) fn undedicated(&self) -> impl Iterator<Item = Offer> {
         self.by_agent.iter().flat_map(|(agent_id, offers)| {
             let held_ports = self.held_ports.get(agent_id).unwrap_or(&NO_PORTS);

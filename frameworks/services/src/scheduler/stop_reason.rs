@@ -1,5 +1,5 @@
-//! Kills of tasks. A task with a `before_stop` command is killed after its agent has confirmed the *stop reason*, which
-//! tells the command whether the instance will restart or is being removed.
+//! Kills of tasks. A task with a `before_stop` command is not killed until its agent has confirmed the *stop reason*,
+//! or a timeout has passed. The reason tells the command whether the instance will restart or is being removed.
 
 use std::collections::HashMap;
 

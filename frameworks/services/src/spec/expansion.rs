@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn templates_have_limits_that_stored_services_are_exempt_from() {
+    fn expansion_limits_apply_to_new_services_but_not_to_stored_ones() {
         for (placeholder, uses, instances, is_accepted) in [
             ("{{peers.p}}", 100, 1_000, true),
             ("{{peers.p}}", 101, 1_000, false),

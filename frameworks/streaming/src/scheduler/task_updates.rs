@@ -1,7 +1,8 @@
 //! Conversion of Mesos task status updates to [`TaskEvent`]s for the job's state machine.
 //!
 //! `TaskEvent::Lost` covers every failure of a worker. Its [`Fault`] names the cause: `Own` is an error in the job
-//! itself, `Agent` is a lost or drained agent, and `Others` is any other external cause, such as a kill.
+//! itself, `Hopeless` is such an error that no retry can fix, `Agent` is a lost or drained agent, and `Others` is any
+//! other external cause, such as a kill.
 
 use proffer_sdk::proto::exit::Exit;
 use proffer_sdk::proto::v1::task_status::Reason;

@@ -1,5 +1,5 @@
-//! Accounting for the resources of tasks, from launch to termination. A running task's resources count twice: as in use
-//! on its agent (`hold`), and towards the allocation of its framework role (`charge`).
+//! Accounting for the resources of tasks, from launch to termination. A running task's resources are recorded in two
+//! places: in the usage of its agent (`hold`), and in the allocation of its framework and role (`charge`).
 
 use proffer_proto::resources::Resources;
 use proffer_proto::{secrets, v1};
@@ -21,6 +21,7 @@ pub(crate) fn launch(
     backfill: Option<BackfillState>,
 ) {
     demand::record_launch(allocation, framework_role, agent, &resources);
+    // The last argument is `reported_by_agent`.
     let task = insert(allocation, slot, agent, framework_role, resources, message, false);
     allocation.tasks[task].backfill = backfill;
     allocation.counters.tasks += 1;

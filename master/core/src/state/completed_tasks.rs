@@ -11,11 +11,11 @@ use crate::state::task_record::TaskRecord;
 /// Terminal tasks whose last update was acknowledged, oldest first.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct CompletedTasks {
-    /// Keyed by completion sequence number.
+    /// Keyed by *position*: a sequence number in order of completion.
     tasks: SharedMap<u64, Arc<(TaskId, TaskRecord)>>,
-    /// The number of evicted tasks, which is the sequence number of the oldest entry.
+    /// The number of evicted tasks, which is the position of the oldest entry.
     evicted: u64,
-    /// The sequence number of each id. If an id was reused, the latest.
+    /// The position of the latest task with each id.
     positions: Lookup<TaskId, u64>,
 }
 
@@ -50,7 +50,7 @@ impl CompletedTasks {
         self.positions.contains_key(id)
     }
 
-    /// Returns the sequence numbers, oldest first.
+    /// Returns the positions, oldest first.
     pub(crate) fn positions(&self) -> impl Iterator<Item = u64> {
         self.tasks.iter().map(|(position, _)| *position)
     }
@@ -94,7 +94,7 @@ mod tests {
             completed.push(id.into(), TaskRecord::new(task(id, name)), 3);
         }
         let name = |id: &str| completed.get(&id.into()).map(|record| record.task().name);
-        assert_eq!(name("a").as_deref(), Some("3"), "the last of one id");
+        assert_eq!(name("a").as_deref(), Some("3"), "the latest task with this id");
         assert_eq!(name("b").as_deref(), Some("2"));
         assert_eq!(name("c").as_deref(), Some("4"));
         for name in ["5", "6"] {

@@ -65,7 +65,7 @@ mod tests {
     use crate::sample::healthy;
 
     #[test]
-    fn tasks_share_the_room_of_others() {
+    fn tasks_are_packed_into_the_free_capacity_of_other_agents() {
         let mut model = healthy(3, 0);
         let amounts = |cpus| Amounts {
             cpus,
@@ -82,11 +82,11 @@ mod tests {
             ..Task::default()
         };
         *model.tasks = vec![task(1000), task(1000), task(1000)];
-        let said = |model: &Model| describe_spare_capacity(model, &agent).unwrap();
-        assert_eq!(said(&model), "Other agents have capacity for all of them now.");
+        let estimate = |model: &Model| describe_spare_capacity(model, &agent).unwrap();
+        assert_eq!(estimate(&model), "Other agents have capacity for all of them now.");
         model.tasks.push(task(1000));
-        assert_eq!(said(&model), "Other agents have capacity for 3 of 4 tasks now.");
+        assert_eq!(estimate(&model), "Other agents have capacity for 3 of 4 tasks now.");
         *model.tasks = vec![task(3000)];
-        assert_eq!(said(&model), "No other agent has capacity for it now.");
+        assert_eq!(estimate(&model), "No other agent has capacity for it now.");
     }
 }

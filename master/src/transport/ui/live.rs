@@ -1,5 +1,5 @@
-//! Live updates of open pages: each has a stream of server-sent events with the changed fragments, at most once a
-//! second.
+//! Live updates of the web UI. Each open page has a stream of server-sent events, which delivers the changed fragments
+//! at most once a second.
 //!
 //! The stream carries state, not history, so a client that reconnects gets all fragments again. A caller's streams of
 //! the same page share the rendering. A stream ends when the caller's permissions change or its credential expires; the

@@ -16,7 +16,8 @@ pub(super) fn convert(fields: &mut FieldReader, draft: &mut Draft) {
     let required = fields.nullable("requirePorts", "true or false").unwrap_or(false);
     let numbers: Option<Vec<Value>> = fields.nullable("ports", "a list of ports from 0 to 65535");
     let definitions: Option<Vec<Value>> = fields.nullable("portDefinitions", "a list of ports");
-    // In a container network the mappings count. Marathon's exports repeat their service ports in the other two fields.
+    // In a container network, port mappings take precedence: an application exported from Marathon only repeats the
+    // mappings' service ports in `ports` and `portDefinitions`.
     if draft.spec.network.is_some() && convert_mappings(fields, draft) {
         return;
     }
@@ -55,7 +56,7 @@ pub(super) fn convert(fields: &mut FieldReader, draft: &mut Draft) {
     }
 }
 
-/// Finds or adds a fixed port for a health check, and returns its name.
+/// Returns the name of the port with the fixed number `number`, for a health check. Adds the port if it is missing.
 pub(super) fn fixed(draft: &mut Draft, number: u16) -> String {
     if let Some(port) = draft.spec.ports.iter().find(|port| port.port == number) {
         return port.name.clone();

@@ -84,7 +84,7 @@ struct Declaration {
     comments: Vec<String>,
     /// The primary key, for change records.
     key: Vec<String>,
-    /// True if the records name the key.
+    /// True if the records specify the key columns, and false if `key` is a guess.
     is_key_known: bool,
     /// True if the sample contains non-ASCII UTF-8.
     has_unicode: bool,

@@ -71,6 +71,7 @@ impl Planner {
         ctes: &Ctes,
         scope: &str,
     ) -> Result<Vec<FromItem<'a>>, PlanError> {
+        // True for RIGHT and FULL JOIN, which pad the left side with NULLs.
         let pads_left = |join: &Join| join_kind_and_constraint(join).is_ok_and(|(kind, _)| kind.is_outer(1));
         let is_padded = list.first().is_some_and(|item| item.joins.iter().any(pads_left));
         let mut tables = FromList {

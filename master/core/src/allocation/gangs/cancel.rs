@@ -27,8 +27,9 @@ pub(crate) fn cancel_unplaced(allocation: &mut Allocation, step: &mut Step<'_>, 
     cancel_gang(allocation, step, number, Reason::GangDeadline, &message);
 }
 
-/// Removes a gang without launching it. If the gang held resources, its framework enters a cooldown, during which its
-/// gangs may not hold resources. The cooldown lasts as long as the gang waited.
+/// Removes a gang without launching it. If the gang ever held resources while waiting (`has_held`), its framework
+/// enters a cooldown, during which no gang of that framework may hold resources. The cooldown lasts as long as the gang
+/// waited.
 fn cancel_gang(allocation: &mut Allocation, step: &mut Step<'_>, number: GangNumber, reason: Reason, message: &str) {
     let Some(gang) = launch::dequeue(allocation, step, number) else {
         return;

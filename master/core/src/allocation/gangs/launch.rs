@@ -45,6 +45,7 @@ pub(super) fn launch(allocation: &mut Allocation, step: &mut Step<'_>, number: G
     }
     let message = format!("gang {:?} was launched without this task", gang.id);
     report_dropped(allocation, step, framework, &surplus, Reason::GangSurplus, &message);
+    // With `together`, a member that terminates before all are running causes the others to be killed.
     if gang.together {
         startup::watch(allocation, number, framework, ids);
     }

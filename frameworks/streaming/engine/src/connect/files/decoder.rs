@@ -14,6 +14,7 @@ use crate::format::{BinaryFormat, Columns, Decoding};
 #[derive(Debug)]
 pub(super) enum FileDecoder {
     Lines(Decoding),
+    /// Binary records: an Avro container file, or length-delimited Protobuf messages.
     Framed(Decoding),
     Parquet(Columns),
 }
@@ -36,7 +37,7 @@ impl FileDecoder {
         })
     }
 
-    /// Reads the file of the option `schema`, on a worker.
+    /// Reads the file that the option `schema` names. Called on a worker.
     pub(super) fn load_schema(&mut self) -> Result<(), ConnectError> {
         if let FileDecoder::Framed(decoding) = self {
             *decoding = decoding.load_schema().map_err(super::schema_error)?;

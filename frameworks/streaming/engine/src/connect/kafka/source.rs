@@ -27,7 +27,8 @@ pub(in crate::connect) struct SourceConfig {
     settings: Settings,
     layout: ColumnLayout,
     decoding: Decoding,
-    /// The registry, and true if records with an id that it does not know are rejected.
+    /// The schema registry. The flag is true to reject records with an unknown schema id, and false to wait for the
+    /// schema.
     registry: Option<(Registry, bool)>,
 }
 

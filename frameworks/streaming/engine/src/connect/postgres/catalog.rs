@@ -1,4 +1,5 @@
-//! The definition of a table, read from the server's catalog. Statements are built from these names, not from options.
+//! The definition of a table, read from the server's catalog. SQL statements use the table and column names from the
+//! catalog, and not the text of the user's options.
 
 use tokio_postgres::Client;
 use tokio_postgres::types::Type;
@@ -11,7 +12,7 @@ const TABLE: &str = "
     FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
     WHERE c.oid = pg_catalog.to_regclass($1)";
 
-/// A column of a domain is reported with the domain's base type.
+/// Lists a table's columns. If a column's type is a domain, the query returns the domain's base type.
 const COLUMNS: &str = "
     WITH RECURSIVE types(attnum, oid) AS (
         SELECT attnum, atttypid FROM pg_catalog.pg_attribute WHERE attrelid = $1 AND attnum > 0 AND NOT attisdropped

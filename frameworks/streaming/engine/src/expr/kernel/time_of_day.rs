@@ -12,7 +12,8 @@ use crate::calendar::DAY;
 use crate::encoding::text;
 use crate::expr::function::Function;
 
-/// Adds to a TIME or subtracts from it. A result that is a TIME wraps around at midnight.
+/// Computes TIME + DATE, TIME - TIME, or TIME plus or minus an INTERVAL. A result that is a TIME wraps around at
+/// midnight.
 pub(super) fn calculate(function: &Function, operands: &[Operand], rows: usize) -> ArrayRef {
     let times = operands[0].values::<Time64MicrosecondType>();
     match operands[1].array.data_type() {

@@ -9,7 +9,7 @@ use crate::format::binary::Rows;
 use crate::format::column_lookup::{ColumnLookup, NameMatch};
 use crate::format::{Columns, DecodeError};
 
-/// The mapping of one writer schema to the columns.
+/// Decodes records of one Avro writer schema into columns.
 #[derive(Debug)]
 pub(in crate::format) struct RecordReader {
     schema: Arc<Schema>,
@@ -27,7 +27,7 @@ struct Step {
 }
 
 impl RecordReader {
-    /// Fails if no record type of the schema has a declared column.
+    /// Fails unless some record type of the schema has a field that matches a declared column.
     pub(in crate::format) fn new(schema: &Arc<Schema>, columns: &Columns) -> Result<RecordReader, DecodeError> {
         let record = |id: &TypeId| match &schema.types[*id] {
             Type::Record(fields) => Some((*id, steps(schema, fields, columns))),

@@ -8,7 +8,7 @@ use crate::format::protobuf;
 use crate::format::{EncodeError, Encoder, Records, avro};
 use crate::options::OptionError;
 
-/// Writes records without a header. It has no writer until the schema file is loaded.
+/// Encodes rows as bare records, without a header. The field is `None` until the schema file is loaded.
 #[derive(Debug)]
 pub(in crate::format) struct BinaryEncoder(Option<Writer>);
 

@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn each_element_is_a_line_where_it_was() {
+    fn each_element_becomes_a_line_at_the_same_offset() {
         let text = " [\n{\"a\": [1,\n2], \"b\": \"],\\\\\\\"[\"},\r\n{}\n]\n";
         assert_eq!(
             lines(text).unwrap(),

@@ -7,7 +7,8 @@ use crate::calendar::{Date, first_of_month};
 use crate::encoding::cells::Cell;
 use crate::format::binary::{MICROS_PER_DAY, twos_complement, unscaled};
 
-/// The schemas that may be imported without a reference, besides those in `google/protobuf/`.
+/// Returns the source of a built-in `.proto` file, which a schema may import without a schema registry reference. The
+/// files in `google/protobuf/` are built in too, but are not listed here.
 pub(super) fn file(name: &str) -> Option<&'static str> {
     Some(match name {
         "google/type/date.proto" => {

@@ -5,7 +5,7 @@
 //!
 //! ```text
 //! common block:    format version u8 (1)
-//!                  (any other length: an older format, from when results were emitted only at the end)
+//!                  (a block of another length is from a release that emitted only at the end of the input)
 //! key group block: with append-only input, for each partition, key · update time u32 · count u32 · rows
 //!                  (a deleted partition has no rows)
 //!                  with changelog input, for each row, row · count i32
@@ -66,7 +66,7 @@ pub struct UpdatingTop {
     changed: Vec<bool>,
     /// The changed partitions, with their previously emitted rows.
     previous_results: Vec<(u32, Vec<Box<[u8]>>)>,
-    /// The rows whose count changed since the last snapshot, if all rows are stored.
+    /// The rows whose count changed since the last snapshot. Used only for changelog input, where all rows are stored.
     unwritten: Vec<(u32, Box<[u8]>)>,
     /// True if the restored partitions were never emitted, because an older version emitted only at the end of the
     /// input.

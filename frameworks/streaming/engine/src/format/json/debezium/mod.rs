@@ -21,8 +21,8 @@ use crate::encoding::text::Timestamps;
 use crate::format::{Columns, DecodeError, Decoder, Patterns};
 use crate::options::OptionError;
 
-/// Decodes change records. If the job uses them, it also fills the engine's internal columns: [`DELETES`], which marks
-/// a deletion, and [`crate::changes::BEFORE`], which hold the primary key before an update.
+/// Decodes change records. It also fills the internal columns that the job uses: [`DELETES`] marks a deletion, and the
+/// columns with the prefix [`crate::changes::BEFORE`] hold the primary key before an update.
 #[derive(Debug)]
 pub(in crate::format) struct DebeziumDecoder {
     rows: JsonDecoder,
