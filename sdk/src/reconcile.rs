@@ -69,10 +69,12 @@ impl Reconciler {
         }
         if now >= self.next && !self.unanswered.is_empty() {
             self.next = now + self.backoff.next_delay();
-            let task = tasks
+            let unanswered = tasks
                 .iter()
                 .filter(|task| self.unanswered.contains(&task.task_id.value));
-            let pending: Vec<_> = task.map(|task| (task.task_id.clone(), task.agent_id.clone())).collect();
+            let pending: Vec<_> = unanswered
+                .map(|task| (task.task_id.clone(), task.agent_id.clone()))
+                .collect();
             // Drop tasks that have terminated or were forgotten.
             self.unanswered = pending.iter().map(|(task_id, _)| task_id.value.clone()).collect();
             calls.extend(

@@ -71,7 +71,8 @@ fn flush_container(socket: &Socket, address: Ipv4Addr) -> io::Result<()> {
     Ok(())
 }
 
-/// Deletes the entries of UDP traffic to these ports. Unlike TCP, UDP has no close that would remove them.
+/// Deletes the entries of UDP traffic to these ports. Unlike a TCP connection, a UDP flow is never closed, so its entry
+/// would remain.
 pub(crate) fn flush_udp_ports(socket: &Socket, ports: &[HostPort]) -> io::Result<()> {
     let udp = Protocol::Udp;
     let numbers = ports.iter().filter(|port| port.protocol == udp);

@@ -2,6 +2,7 @@
 
 use std::io;
 
+/// `LANDLOCK_CREATE_RULESET_VERSION`, the flag that queries the ABI version.
 const VERSION: libc::c_int = 1;
 
 /// Returns the kernel's Landlock ABI version. Fails if Landlock is unavailable.

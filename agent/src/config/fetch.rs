@@ -1,4 +1,4 @@
-//! The flags of the fetcher.
+//! The flags of the fetcher, which downloads the artifacts of tasks.
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -28,7 +28,7 @@ pub(crate) struct HostContext<'a> {
     pub root_allowed: bool,
     /// The task's validated privileges.
     pub confinement: &'a Confinement,
-    /// The resources that consist of whole devices or units.
+    /// The names of the resources that are allocated as whole devices or units, such as `gpus`.
     pub devices: &'a [String],
     /// The executor's ID; `None` for a command task.
     pub executor_id: Option<&'a str>,

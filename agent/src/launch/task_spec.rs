@@ -1,5 +1,5 @@
-//! Conversion of a `TaskInfo` to a [`ContainerSpec`], and of v1 resources to container limits. Its only I/O is the
-//! check for the host's shells.
+//! Conversion of a `TaskInfo` to a [`ContainerSpec`], and of v1 resources to container limits. The only I/O in this
+//! module checks which shells the host has.
 
 use std::collections::BTreeMap;
 

@@ -17,7 +17,7 @@ use crate::output::{self, Format, columns, or_dash};
 /// Input limit, far above the size of any token.
 const TOKEN_BYTES_MAX: u64 = 4096;
 
-/// Reads a token from standard input, verifies it, and stores it in a context, which
+/// Reads a token from standard input, verifies it, and stores it in a *context* (a named cluster and credential), which
 /// becomes the current one. The token is not an argument, because it would stay in the shell's history.
 pub(crate) async fn login(selection: &ClusterSelection) -> Result<(), Failure> {
     selection.context.as_deref().map(credentials::check_name).transpose()?;

@@ -58,7 +58,7 @@ pub(crate) struct Example {
 }
 
 impl Run {
-    /// `chunks` returns the stored chunks of a step.
+    /// `chunks` returns the stored task states of a step, which are split into chunks of consecutive task indices.
     pub(crate) fn new(spec: Arc<JobSpec>, record: RunRecord, mut chunks: impl FnMut(usize) -> Vec<Progress>) -> Self {
         let steps = spec.steps.iter().enumerate();
         Self {
@@ -86,7 +86,7 @@ impl Run {
         id.to_string()
     }
 
-    /// The run's estimated stored size in bytes, which counts towards its team's limits.
+    /// The run's estimated stored size in bytes, which counts towards the limits of its team (its top-level role).
     pub(crate) fn size(&self) -> u64 {
         self.base_size + self.record.examples.len() as u64 * EXAMPLE_BYTES
     }

@@ -1,8 +1,8 @@
 //! Uploaded archives on the scheduler's disk. The masters' state has only their checksums.
 //!
-//! A file is named `TEAM-ID`, with hashes of the top-level role and of the [`UploadId`]. It has the suffix `.part` until
-//! it is complete and verified. Archives that no unfinished run or schedule uses are a cache for retries and repeated
-//! submissions. All methods block.
+//! A file is named `TEAM-ID`, where `TEAM` is a hash of the top-level role and `ID` is a hash of the [`UploadId`]. It
+//! has the suffix `.part` until it is complete and verified. Archives that no unfinished run or schedule uses are a
+//! cache for retries and repeated submissions. All methods block.
 
 pub(crate) mod http_api;
 pub(crate) mod replication;
@@ -27,7 +27,8 @@ use sha2::{Digest as _, Sha256};
 use crate::request::RequestError;
 use crate::spec::UploadId;
 
-/// The limit on the archives of a top-level role. Each counts as at least one chunk, which limits their number too.
+/// The size limit of all archives of a top-level role. Each archive counts as at least [`UploadId::CHUNK_BYTES`], which
+/// limits their number too.
 const TEAM_BYTES_MAX: u64 = 2 << 30;
 
 /// The retention of an unused archive, which equals that of a finished run.

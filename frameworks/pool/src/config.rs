@@ -1,4 +1,4 @@
-//! The settings of a pool.
+//! The settings of a pool: a framework that starts and stops workers for another program.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ pub struct Config {
     pub framework: Framework,
     /// The Unix user of all workers, even of those whose image names another.
     pub user: Option<String>,
-    /// Uses revocable resources for workers that fit on no regular ones.
+    /// True to run a worker on revocable resources if it does not fit on regular resources.
     pub revocable: bool,
     /// The time for which workers keep running after the pool exits, so that the next pool of this name and role can
     /// take them over.

@@ -1,4 +1,5 @@
-//! The main loop: it subscribes, forwards the client's requests, and exits.
+//! The main loop of a worker pool. It subscribes to the masters, and serves the requests of the *client*, the program
+//! on standard input and output.
 
 use std::io::{self, Write as _};
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use crate::stdio::{self, BACKLOG_BYTES_MAX, Output, REQUEST_BATCH_MAX};
 
 /// The failover timeout of a pool without `recover`: its workers survive a crash or disconnection this long.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(30);
-/// The timeout at exit for the masters, and then for the client to read the last events.
+/// At exit, how long the pool waits for the masters to confirm, and then for the client to read the last events.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 const TICK: Duration = Duration::from_millis(200);
 
@@ -40,10 +41,10 @@ pub enum Error {
     Overflow,
 }
 
-/// Runs a pool on standard input and output. The completion of `interrupt` acts like the end of input.
+/// Runs a pool on standard input and output. When `interrupt` completes, the pool exits as it does at the end of input.
 ///
 /// # Errors
-/// The client has received the error as a fatal event, if it still reads.
+/// Any error is also sent to the client as a fatal event.
 pub async fn run(config: Config, interrupt: impl Future<Output = ()>) -> Result<(), Error> {
     let output = Output::start(io::stdout());
     let result = serve(&config, &output, interrupt).await;
@@ -74,7 +75,7 @@ async fn serve(config: &Config, output: &Output, interrupt: impl Future<Output =
     let mut framework = framework(config);
     match config.recover {
         Some(_) => recovery::resume(config, &mut framework).await?,
-        // The driver would search for a leader forever.
+        // Fail early if there is no leading master, because the SDK's driver would search for one forever.
         None => drop(config.operator().get_master().await?),
     }
     let pool = Arc::new(Mutex::new(Pool::new(Settings {

@@ -12,7 +12,7 @@ pub fn seconds_until(time: TimeInfo, now: Millis) -> f64 {
     (time.nanoseconds as f64 / 1e9 - now as f64 / 1e3).max(0.0)
 }
 
-/// Describes a reason.
+/// Describes a reason. In the returned text, "it" is the framework.
 pub fn detail(reason: &Reason, now: Millis) -> String {
     let seconds_left = reason.until.map(|time| seconds_until(time, now));
     let text = match reason.kind() {

@@ -1,4 +1,4 @@
-//! The role hierarchy: totals with child roles, fair shares, and the reasons why a role waits.
+//! The role hierarchy: totals that include child roles, fair shares, and the reasons why a role waits.
 //!
 //! Role names are paths such as `ads/web`. A role's fair share is the part of the cluster that its weight entitles it
 //! to, in thousandths.

@@ -35,7 +35,7 @@ impl Icon {
     }
 }
 
-/// Returns the symbol of a workload's health.
+/// Returns the icon of a workload's health.
 pub(crate) fn condition(condition: Condition) -> Icon {
     match condition {
         Condition::Good => Icon::Good,
@@ -46,7 +46,7 @@ pub(crate) fn condition(condition: Condition) -> Icon {
     }
 }
 
-/// Returns the symbol and label of an agent's state.
+/// Returns the icon and label of an agent's state.
 pub(crate) fn agent(state: AgentState) -> (Icon, &'static str) {
     match state {
         AgentState::Unreachable => (Icon::Bad, "unreachable"),
@@ -60,7 +60,7 @@ pub(crate) fn agent(state: AgentState) -> (Icon, &'static str) {
     }
 }
 
-/// Returns the symbol and label of a framework's state.
+/// Returns the icon and label of a framework's state.
 pub(crate) fn framework(state: FrameworkState) -> (Icon, &'static str) {
     match state {
         FrameworkState::Disconnected => (Icon::Bad, "disconnected"),
@@ -71,7 +71,7 @@ pub(crate) fn framework(state: FrameworkState) -> (Icon, &'static str) {
     }
 }
 
-/// Returns the symbol and label of a task's state. Only failures get the `Bad` symbol.
+/// Returns the icon and label of a task's state. Only failures get the `Bad` icon.
 pub(crate) fn task(state: TaskState) -> (Icon, &'static str) {
     match state {
         TaskState::TaskStaging | TaskState::TaskStarting => (Icon::Busy, "starting"),

@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_says_what_it_is_for() {
+    fn a_token_encodes_its_scope() {
         let authority = Authority::generate();
         let mut task = TaskAccess {
             framework_id: "5530e875-2-F0001".to_owned(),
@@ -55,7 +55,7 @@ mod tests {
         };
         let token: Token = issue(&authority, &task).unwrap().to_string().parse().unwrap();
         let Some(Caller::Task(scope)) = caller(&authority, &token) else {
-            panic!("it is not accepted")
+            panic!("the token was rejected")
         };
         assert_eq!((&scope.namespace, &scope.keys), (&task.namespace, &task.keys));
         assert_eq!(caller(&Authority::generate(), &token), None);

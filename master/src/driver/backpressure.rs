@@ -17,7 +17,7 @@ const LOW_WATERMARK: usize = 1000;
 /// batches, and offers of many agents share one event.
 const HIGH_WATERMARK: usize = 10_000;
 
-/// The streams whose queues have drained, as reported by their readers.
+/// The streams whose queues have drained, as reported by the tasks that write the queued events to the network.
 #[derive(Debug, Clone)]
 pub(super) struct DrainedStreams {
     streams: Arc<Mutex<Vec<StreamId>>>,

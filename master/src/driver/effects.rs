@@ -15,8 +15,8 @@ use crate::stream_queue::{SendError, Sent};
 
 /// The approximate size of a batch of proposals. Raft accepts or drops a batch as a whole.
 const PROPOSAL_BATCH_BYTES: usize = 256 << 10;
-/// Up to this many *readers*, the tasks that write a stream's queued messages to its connection, are woken directly
-/// from the driver's thread.
+/// The maximum number of *readers* that the driver's thread wakes directly. A reader is the task that takes a stream's
+/// messages from its queue and sends them.
 const DIRECT_WAKES_MAX: usize = 4;
 
 impl Driver {

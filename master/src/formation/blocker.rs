@@ -62,7 +62,7 @@ pub enum Blocker {
         PROTOCOL
     )]
     Protocol { peer: String, theirs: u32 },
-    /// A peer already has a cluster, and its announcement may still arrive.
+    /// A peer already belongs to a cluster, and may still confirm that this master is a member.
     #[error(
         "the master at {peer} belongs to cluster {cluster_id}, and has not yet confirmed that this \
          one is a member"

@@ -11,7 +11,7 @@ pub(super) enum FieldContent<'a> {
     Repeated(Cursor<'a>),
 }
 
-/// Iterates over the fields to write as JSON. It relies on prost encoding fields in the order of their numbers.
+/// Iterates over the fields to write as JSON. The fields in `bytes` must be ordered by number, as prost encodes them.
 pub(super) fn fields<'a>(
     message: &'static Message,
     bytes: &'a [u8],

@@ -1,4 +1,4 @@
-//! A cluster of real processes for integration tests, which `proffer dev` runs.
+//! A cluster of real processes for integration tests. It is started with `proffer dev`.
 
 use std::ffi::OsString;
 use std::fs::{self, File};

@@ -1,4 +1,4 @@
-//! File permissions that do not depend on the umask, and repair of existing ones.
+//! File permissions that do not depend on the umask, and repair of the permissions of existing files.
 
 use std::fs::{self, DirBuilder};
 use std::io;
@@ -73,7 +73,7 @@ pub fn deny_writing(path: &Path) -> io::Result<()> {
 /// itself becomes private only if it holds no other entries, because another entry may be an agent's work directory.
 ///
 /// # Errors
-/// The first mode that cannot be changed. The others are still changed.
+/// Returns the first failure to change a mode. The remaining entries are still processed.
 pub fn protect_state(directory: &Path, names: &[&str]) -> io::Result<()> {
     let (mut result, mut is_shared) = (Ok(()), false);
     for entry in fs::read_dir(directory)? {

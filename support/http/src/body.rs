@@ -59,7 +59,7 @@ pub(crate) fn with_timeout(request: Request<Incoming>) -> Request<axum::body::Bo
     }
 }
 
-/// Returns true for a gRPC stream, or for container input as RecordIO.
+/// Returns true for a gRPC stream, or for a RecordIO stream that feeds a container's standard input.
 fn is_stream(request: &Request<Incoming>) -> bool {
     let (path, content_type) = (request.uri().path(), request.headers().get(header::CONTENT_TYPE));
     let is_recordio = content_type.is_some_and(|value| value == "application/recordio");
@@ -82,7 +82,7 @@ impl Body for TimeoutBody {
         }
         let timer = self.timer.get_or_insert_with(|| Box::pin(sleep(TIMEOUT)));
         ready!(timer.as_mut().poll(context));
-        // Tonic responds with a status that it finds in the error's source chain.
+        // The error is a gRPC `Status`, because tonic sends the client any `Status` in an error's source chain.
         let text = format!("request body was not received within {} seconds", TIMEOUT.as_secs());
         Poll::Ready(Some(Err(Status::deadline_exceeded(text).into())))
     }

@@ -88,7 +88,7 @@ mod tests {
     use crate::{Authority, Purpose};
 
     #[test]
-    fn what_is_sealed_is_read_with_the_same_key_and_name_only() {
+    fn decryption_needs_the_same_key_and_name() {
         let authority = Authority::generate();
         let key = authority.derive(Purpose::Secrets);
         let sealed = key.seal("web/password", b"s3cret");

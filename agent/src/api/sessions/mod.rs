@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! LAUNCH_NESTED_CONTAINER_SESSION starts a session and streams its output -> ATTACH_CONTAINER_INPUT feeds it ->
-//! WAIT_CONTAINER returns its exit status -> REMOVE_CONTAINER removes it, unless it was evicted
+//! WAIT_CONTAINER returns its exit status -> REMOVE_CONTAINER removes it, unless it is no longer kept
 //! ```
 //!
 //! A session is killed when its output stream closes. If the client reads slowly, the program blocks, as on a full
@@ -40,7 +40,7 @@ pub(crate) use wire::{SessionId, split_container_id};
 const SESSIONS_MAX: usize = 256;
 /// The number of exited sessions that are kept for WAIT_CONTAINER.
 const EXITED_MAX: usize = 256;
-/// The capacity of an output stream.
+/// The maximum number of queued messages in an output stream.
 pub(crate) const OUTPUT_QUEUE_MAX: usize = 4;
 
 /// The stream of a program's output to a client. The sending task detects when the client drops it. An `Err` item ends

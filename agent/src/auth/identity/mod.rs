@@ -60,7 +60,7 @@ pub enum Error {
 
 impl Identity {
     /// Loads the certificate from `file`. If the file exists, the join token is ignored, even if it is expired or
-    /// unreadable. The exception is a token for a new cluster key, with which the agent joins again.
+    /// unreadable. But if the token is for a new cluster key, the agent uses it to join again.
     ///
     /// # Errors
     /// Fails if the certificate is unusable, or if there is no certificate and the token is invalid.

@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_user_is_named_in_many_ways() {
+    fn users_and_groups_resolve_by_name_or_id() {
         let passwd = "root:x:0:0:root:/root:/bin/sh\napp:x:100:101::/srv:/bin/sh\n";
         let group = "root:x:0:\nadm:x:4:app,x\napp:x:101:\nwheel:x:10:root\n";
         for (requested, ids, groups, home) in [
@@ -91,7 +91,7 @@ mod tests {
         assert_eq!(
             find("", "", "").unwrap().uid,
             0,
-            "an image of one program has no such files"
+            "root resolves in an image without /etc/passwd and /etc/group"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! The commands of isolator modules, and their responses.
+//! The commands that the agent sends to isolator modules (external plugin programs), and their responses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -46,7 +46,7 @@ pub(crate) struct Description {
 pub(crate) enum Scope {
     #[default]
     All,
-    /// Those that request one of its resources.
+    /// The containers that request one of the module's resources.
     Requested,
 }
 

@@ -57,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn points_are_apart_but_for_the_latest() {
+    fn all_points_except_the_latest_keep_the_minimum_spacing() {
         let mut history = History::default();
         for seconds in [0, 15, 30, 45] {
             history.push(seconds * 1000, 0);

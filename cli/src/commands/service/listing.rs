@@ -20,7 +20,7 @@ use crate::commands::{OutputArgs, list_first};
 use crate::exit::Failure;
 use crate::output::{Format, Formatted, OptionalText, columns, document, lines, optional, print, printable, yes_or_no};
 
-/// Maximum number of instances whose check output or refused binds are shown.
+/// Maximum number of instances for which the check output or the refused attempts to bind a port are shown.
 const INSTANCES_MAX: usize = 5;
 
 /// A number that may be absent.

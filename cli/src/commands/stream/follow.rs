@@ -1,4 +1,4 @@
-//! Waits for a streaming job or a change to it, and reports progress.
+//! Progress reports while the CLI waits for a streaming job to end, or for a change to the job to take effect.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! The placeholder `{{members "FORMAT" "SEPARATOR"}}`, which expands to one formatted entry for each instance.
+//! The placeholder `{{members "FORMAT" "SEPARATOR"}}`, which expands to one formatted entry for each *member* (instance
+//! of the service).
 //!
 //! The format has the fields `{index}`, `{index+N}`, `{host}` and `{port.NAME}`. Both strings have the escapes `\n`,
 //! `\r`, `\t`, `\"`, `\\`, `\{` and `\}`. The default separator is a comma.
@@ -8,8 +9,8 @@ use super::{Member, offset_of, port};
 /// The maximum combined length of the format and the separator.
 const BYTES_MAX: usize = 1024;
 
-/// A service's placeholders may expand to a limited number of addresses. A member's entry counts as one address for
-/// each this many bytes of the arguments.
+/// The expansion of a service's placeholders has a size limit, measured in addresses. For that limit, a member's entry
+/// counts as the length of the format and separator divided by this number, rounded up.
 const BYTES_PER_ADDRESS: usize = 64;
 
 /// A parsed format and separator.
@@ -67,7 +68,7 @@ impl<'a> MemberFormat<'a> {
         self.bytes.div_ceil(BYTES_PER_ADDRESS).max(1)
     }
 
-    /// Formats the members. One without a host, or without a port of the format, is omitted.
+    /// Formats the members. A member is omitted if it has no host, or lacks a port that the format names.
     pub(super) fn expand(&self, members: &[Member<'_>]) -> String {
         let entries = members.iter().filter(|(_, host, _)| !host.is_empty());
         let entries: Vec<String> = entries.filter_map(|member| self.entry(member)).collect();

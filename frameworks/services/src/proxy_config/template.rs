@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `services` | the services by id, each with `id`, `labels`, `ports` (names) and `instances`, which have `index`, `task_id`, `agent_id`, `host`, `address`, `ports` (numbers by name), `version`, `state`, `ready` |
 //! | `service.proxy[port]` | the granted `listen`, `hosts` and `mode`; see [`claims`](super::claims) |
-//! | `index` | the directory's change index |
+//! | `index` | the change index of the service discovery data |
 //! | `params.NAME` | a parameter from the operator |
 //! | `endpoint(instance, "http")` | address and port, `10.0.0.1:31000` or `[fd00::1]:31000` |
 //! | `TEXT is listen` | true for exactly `PORT` or `ADDRESS:PORT` |
@@ -44,7 +44,7 @@ pub struct Template {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rendered {
     pub text: String,
-    /// Warnings about skipped claims and instances.
+    /// Warnings about skipped instances, and about skipped *claims* (labels that ask for a host name or a listener).
     pub warnings: Vec<String>,
     /// The listeners of services, each with the id of its service.
     pub(super) listeners: Vec<(String, SocketAddr)>,

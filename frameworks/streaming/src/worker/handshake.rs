@@ -12,7 +12,7 @@
 //! proofs:   32 bytes from the connecting side, then 32 from the accepting side
 //! ```
 //!
-//! Plain numbers are lengths in bytes. Integers are big-endian.
+//! A bare number after a field is its length in bytes. Integers are big-endian.
 
 use std::fmt;
 

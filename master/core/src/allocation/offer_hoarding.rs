@@ -3,8 +3,8 @@
 //! A responsive scheduler answers an offer within milliseconds. After `contended_offer_timeout`, an offer is rescinded
 //! as soon as another framework waits for it. A framework *waits* if the allocator would grant it the offer's
 //! resources, it is not penalized, and it hoards no offer itself. An offer for which no framework waits lasts until its
-//! deadline. The holder's weight, quota and fair share do not protect its offer, unless quota keeps all other
-//! frameworks from getting the resources.
+//! deadline. The holder's weight, quota and fair share do not protect its offer, but the offer stays if quotas prevent
+//! all other frameworks from getting the resources.
 //!
 //! A framework whose offer is rescinded this way is penalized: it is served last, and gets only what no other framework
 //! wants.
@@ -60,7 +60,7 @@ pub(crate) struct Hoarding {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct HoardingRecord {
     level: PenaltyState,
-    /// The number of consecutive early rescinds.
+    /// The number of consecutive offers that were rescinded for hoarding.
     strikes: u32,
     /// The time at which the framework last became trusted.
     trusted_since: Timestamp,

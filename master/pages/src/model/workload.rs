@@ -6,12 +6,12 @@ use serde_json::Value;
 use super::{Millis, Model};
 use crate::text::quoted;
 
-/// The kind of services.
+/// The `kind` of a service.
 pub const SERVICE: &str = "service";
-/// The kind of streaming jobs.
+/// The `kind` of a streaming job.
 pub const JOB: &str = "job";
 
-/// The kind of batch jobs.
+/// The `kind` of a batch job.
 pub const BATCH: &str = "batch";
 
 /// A workload that a framework has published.
@@ -32,7 +32,7 @@ pub struct Workload {
     pub text: String,
     /// The reason for its state.
     pub reason: String,
-    /// The kind of finding that it raises; empty if none.
+    /// The kind of finding (detected problem) that it raises; empty if none.
     pub finding: String,
     /// When the workload entered its current `state`.
     pub since: Option<Millis>,

@@ -3,7 +3,7 @@
 //! ```text
 //! join      record the new member · make it a learner
 //! add       make the learner a voter, once it has caught up · remove the record of the member that it replaces
-//! remove    remove it from raft · remove its record; the leader transfers leadership instead
+//! remove    remove the member from raft · remove its record (a leader that is to be removed hands over instead)
 //! transfer  ask raft · wait for another leader
 //! ```
 //! A step waits for a proposal, a raft configuration change or a new leader, or is retried at the next tick. Operations

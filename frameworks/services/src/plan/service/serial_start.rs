@@ -1,4 +1,5 @@
-//! Serial start: with `members.start: serial`, a new member starts when the member before it is ready.
+//! Serial start: with `members.start: serial`, a new *member* (instance of a replicated service) starts when the member
+//! before it is ready.
 //!
 //! Only first starts wait. After a power cut the members may need each other to become ready, so ordering their
 //! restarts could deadlock.
@@ -25,11 +26,12 @@ impl Service {
         }
         let launched = self.slots.iter().rev().find(|(_, slot)| slot.task.is_some());
         let highest = self.highest_started.max(launched.map(|(index, _)| *index));
-        // After a failover or a re-creation, only its data may show that a member has run.
+        // After a scheduler failover or a re-creation of the service, a member's volumes may be the only evidence that
+        // it has run.
         let with_data = volume_sets.of_service(&self.spec.id).filter(|set| set.has_data());
         let with_data = with_data.map(|set| set.instance.index);
         let highest = highest.max(with_data.filter(|index| self.slots.contains_key(index)).max());
-        // An index that a scale-down has removed is new again.
+        // A member that a scale-down has removed counts as new if it is added again.
         self.highest_started = highest.min(self.slots.keys().next_back().copied());
         let missing = self.slots.iter().filter(|(_, slot)| slot.task.is_none());
         let missing: Vec<u32> = missing.map(|(index, _)| *index).collect();

@@ -1,5 +1,5 @@
-//! Translates a job's [`Graph`] into a dataflow of the `timely` library. Two auxiliary dataflows beside it carry
-//! backpressure acknowledgements, and the activity and watermark of each source.
+//! Translates a job's [`Graph`] into a dataflow of the `timely` library. One auxiliary dataflow carries backpressure
+//! acknowledgements, and another carries the activity and watermark of each source.
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::HashSet;

@@ -1,5 +1,5 @@
-//! Debezium's placeholder for a large (TOASTed) PostgreSQL value. Debezium sends it instead of the value if an update
-//! did not change the value, and so does the PostgreSQL source.
+//! Debezium's placeholder for a large (TOASTed) PostgreSQL value. If an update did not change such a value, Debezium
+//! and the engine's PostgreSQL source send the placeholder instead.
 //!
 //! The placeholder has a different form for each database type. The decoder recognizes any form ([`is_in_json`]), and
 //! writes the form of the column's declared type ([`write_json`]). Operators later find it in the decoded columns

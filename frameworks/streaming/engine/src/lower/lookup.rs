@@ -43,8 +43,8 @@ impl Plan {
         is_join.then(|| self.lookup_table(node.inputs[1])).flatten()
     }
 
-    /// Returns the order in which the nodes are lowered. The dead letters of a lookup table come from its joins, so they
-    /// and their consumers move behind the last join.
+    /// Returns the order in which the nodes are lowered. A lookup table's dead letters (rejected records) are produced
+    /// by its joins. So the dead-letter nodes and their consumers are lowered after the last join.
     pub(super) fn lowering_order(&self) -> Vec<usize> {
         let last_join = self
             .nodes

@@ -32,7 +32,7 @@ pub(crate) fn entries<'a>(reader: &mut Reader<'a>, mut read: impl FnMut(&mut Rea
     Some(())
 }
 
-/// Fails unless each common block is the one byte `version`.
+/// Fails unless each common block consists of a single byte that equals `version`.
 pub(crate) fn require_version(part: &Part<'_>, version: u8) -> Result<(), OperatorError> {
     let is_known = part.common.iter().all(|block| **block == [version]);
     is_known.then_some(()).ok_or_else(newer_version)

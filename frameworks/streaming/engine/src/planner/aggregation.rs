@@ -32,7 +32,7 @@ impl Grouped {
     /// Adds the bounds of the window, which follow the keys in `schema`. `input` has the windows of the input rows.
     fn add_window_bounds(&mut self, windowed: WindowGrouping, input: &Windows, schema: &Schema) {
         let (start, end) = (self.keys.len(), self.keys.len() + 1);
-        // Where sessions are grouped again, their starts are among the keys.
+        // If the input already consists of session windows, their start column is one of the grouping keys.
         let start_key = match input {
             Windows::Columns(Bounds {
                 start: Some(column), ..

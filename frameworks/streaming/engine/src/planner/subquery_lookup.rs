@@ -78,7 +78,8 @@ impl Lookup {
 }
 
 impl Planner {
-    /// Plans a predicate of WHERE as a lookup, if that is possible and exact.
+    /// Plans a predicate of WHERE as a lookup. Returns `None` if that is impossible, or if general decorrelation is
+    /// needed for correct casts or NULL handling.
     pub(super) fn filter_lookup(
         &self,
         predicate: &SubqueryPredicate<'_>,

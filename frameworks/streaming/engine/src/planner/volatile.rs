@@ -7,7 +7,8 @@
 //! - `NOW(column)` returns the clock reading that is stored in the column. Windows, OVER and FOR SYSTEM_TIME AS OF
 //!   still recognize it as processing time.
 //!
-//! Models and non-deterministic registered functions are volatile too: their results can change when a job is updated.
+//! Calls of ML models and of non-deterministic registered functions are volatile too: their results can change when a
+//! job is updated.
 
 use sqlparser::tokenizer::{Location, Span};
 
@@ -29,8 +30,8 @@ pub(super) fn with_call_identity(expr: Expr, at: Span) -> Expr {
     }
 }
 
-/// Mixes the position of a function's call into the identities of RAND() and UUID() in its body, so that two calls of
-/// the function get different values.
+/// Mixes the position at which a user-defined function is called into the identities of RAND() and UUID() in its body,
+/// so that two calls of the function get different values.
 pub(super) fn with_caller_identity(body: &Expr, at: Span) -> Expr {
     body.transform(&mut |expr| {
         let (Function::Random | Function::Uuid, [identity]) = expr.as_call()? else {

@@ -12,8 +12,8 @@ use super::Member;
 use super::placement::Remaining;
 
 /// Assigns the agent's remaining resources to unplaced members. Members that already accumulate on this agent come
-/// first. If `may_grow` is set, members without an agent follow. `capacity` is the part of the agent's total resources
-/// that the gang may use.
+/// first. If `may_grow` is set, members that have not picked an agent come next. `capacity` is the part of the agent's
+/// total resources that the gang may use.
 pub(super) fn accumulate(members: &mut [Member], remaining: &mut Remaining, capacity: &Resources, may_grow: bool) {
     let placements = members.iter().filter_map(|member| member.placement.as_ref());
     let local = placements.filter(|placement| placement.agent == remaining.agent);

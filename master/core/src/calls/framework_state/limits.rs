@@ -1,4 +1,4 @@
-//! Validation and size limits for framework state calls.
+//! Validation and size limits for calls to the framework state, the masters' key-value store for frameworks.
 
 use bytes::Bytes;
 use proffer_proto::state::{List, Put};
@@ -68,7 +68,7 @@ pub(super) fn check_value(value: &Bytes) -> Result<(), Rejection> {
     Err(Rejection::new("value", problem, accepted))
 }
 
-/// Checks that a secret's name has a role, and that the transport has encrypted its value.
+/// Checks that a secret's name has a role, and that the master's network layer has encrypted its value.
 pub(super) fn check_secret(namespace: &str, put: &Put) -> Result<(), Rejection> {
     if namespace != secrets::NAMESPACE {
         return Ok(());

@@ -1,4 +1,4 @@
-//! Writes to the framework state, and enforcement of its size limit.
+//! Writes to the framework state (the masters' key-value store for frameworks), and enforcement of its size limit.
 //!
 //! The bytes that pending writes may add count as used, so the limit holds no matter which of those writes succeed. A
 //! write that replaces an entry counts only the difference in size. If another write to the same key is pending, the

@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_task_that_redaction_changes_needs_redaction() {
+    fn needs_redaction_detects_sensitive_fields() {
         let status = |data: Option<&str>, message: Option<&str>| TaskStatus {
             data: data.map(Into::into),
             message: message.map(Into::into),

@@ -1,5 +1,5 @@
 //! Typed accessors for the agents, frameworks and tasks of a *view*, a read-only snapshot of the cluster. They avoid
-//! building protobuf messages.
+//! building protobuf messages. An object is *visible* if the caller has the permission to list it.
 
 use proffer_proto::v1::master::response::{get_agents, get_frameworks};
 use proffer_proto::v1::{self, TaskState};
@@ -31,7 +31,7 @@ impl View {
         Some(self.framework_at(*slot)).filter(|framework| self.filter().is_visible(framework.info()))
     }
 
-    /// The retained removed frameworks, oldest first.
+    /// The removed frameworks that the registry still keeps, oldest first.
     pub fn removed_frameworks(&self) -> impl Iterator<Item = get_frameworks::Framework> {
         let removed = self.registry.completed();
         let visible = removed.filter(|removed| self.filter().is_visible(&removed.info));

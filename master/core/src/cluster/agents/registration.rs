@@ -56,7 +56,8 @@ pub(crate) fn register(
             "was sent twice on one stream",
             "one Register, as the first message",
         );
-        reject(cluster, step, connection, rejection.to_string(), false);
+        let gone = false;
+        reject(cluster, step, connection, rejection.to_string(), gone);
         return;
     }
     cluster.connections.insert(connection, None);
@@ -64,7 +65,8 @@ pub(crate) fn register(
     register.agent.id = register.agent.id.filter(|id| !id.value.is_empty());
     if let Err(rejection) = check(&register) {
         let message = rejection.within("register").to_string();
-        return reject(cluster, step, connection, message, false);
+        let gone = false;
+        return reject(cluster, step, connection, message, gone);
     }
     let registration = Registration {
         connection,

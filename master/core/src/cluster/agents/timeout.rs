@@ -6,8 +6,8 @@
 //! | The agent is missing since the election, and at least half of the agents have reregistered | `agent_timeout`, counted from the time when half had reregistered |
 //! | The agent is missing since the election, and so are most agents | the longer `agent_reregister_timeout`, because a network fault is the likely cause |
 //!
-//! A disconnection is recorded as an `agent-away` event. Events are replicated, so the next leader can subtract the
-//! time that has already passed from the timeout.
+//! A disconnection is recorded as an `agent-away` event. Events are replicated, so the next leader can shorten the
+//! timeout by the time that has already passed. An agent is *attached* while it has an open stream to this master.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

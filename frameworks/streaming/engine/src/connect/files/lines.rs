@@ -33,7 +33,7 @@ const RELEASE_BYTES_MAX: usize = 256 << 10;
 const UNKNOWN_LINE_COUNT: u64 = u64::MAX;
 
 /// Encodes a read position for a snapshot: the offset in the decompressed text, whether an oversized line is being
-/// skipped, the line count, and, for a tailed file, its fingerprint.
+/// skipped, the line count, and, for a tailed file, its fingerprint (a hash of samples of its content).
 fn encode_position(position: LinePosition, fingerprint: Option<Fingerprint>) -> Vec<u8> {
     let mut bytes = position.offset.to_le_bytes().to_vec();
     bytes.push(u8::from(position.skipping));

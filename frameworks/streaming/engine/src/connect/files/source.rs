@@ -1,8 +1,8 @@
 //! The source of local files. Each file that matches a glob pattern is a *split*: a unit of input that one worker reads. A
 //! bounded source reads each file to its end, and an unbounded source tails it.
 //!
-//! A rotated log keeps its identity, so reading continues under its new name, even if that name no longer matches the
-//! pattern. Every worker lists the files itself, and reads only the splits that are assigned to it.
+//! A rotated log file remains the same split, so reading continues under its new name, even if that name no longer
+//! matches the pattern. Every worker lists the files itself, and reads only the splits that are assigned to it.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs;

@@ -75,7 +75,7 @@ pub(super) struct Signature {
     returns: DataType,
 }
 
-const fn fixed(
+const fn signature(
     name: &'static str,
     parameters: &'static [ArgumentType],
     function: Function,
@@ -115,7 +115,7 @@ const fn variadic_text(name: &'static str, arguments_min: usize, function: Funct
 }
 
 const fn math(name: &'static str, function: Math) -> Signature {
-    fixed(name, &[Float], Function::Math(function), DataType::Float64)
+    signature(name, &[Float], Function::Math(function), DataType::Float64)
 }
 
 const fn trim(name: &'static str, start: bool, end: bool) -> Signature {
@@ -129,49 +129,49 @@ const fn substring(name: &'static str) -> Signature {
 
 const fn split(name: &'static str, from_zero: bool) -> Signature {
     let function = Function::Split { from_zero };
-    fixed(name, &[Text, Text, Integer], function, DataType::Utf8)
+    signature(name, &[Text, Text, Integer], function, DataType::Utf8)
 }
 
 const fn extract(name: &'static str, part: Part) -> Signature {
-    fixed(name, &[Time], Function::Part(part), DataType::Int64)
+    signature(name, &[Time], Function::Part(part), DataType::Int64)
 }
 
 pub(super) static SIGNATURES: &[Signature] = &[
-    fixed("LOWER", &[Text], Function::Change(Change::Lower), DataType::Utf8),
-    fixed("UPPER", &[Text], Function::Change(Change::Upper), DataType::Utf8),
-    fixed("REVERSE", &[Text], Function::Change(Change::Reverse), DataType::Utf8),
-    fixed("INITCAP", &[Text], Function::Change(Change::Capital), DataType::Utf8),
-    fixed("MD5", &[Text], Function::Change(Change::Md5), DataType::Utf8),
-    fixed("SHA256", &[Text], Function::Change(Change::Sha256), DataType::Utf8),
+    signature("LOWER", &[Text], Function::Change(Change::Lower), DataType::Utf8),
+    signature("UPPER", &[Text], Function::Change(Change::Upper), DataType::Utf8),
+    signature("REVERSE", &[Text], Function::Change(Change::Reverse), DataType::Utf8),
+    signature("INITCAP", &[Text], Function::Change(Change::Capital), DataType::Utf8),
+    signature("MD5", &[Text], Function::Change(Change::Md5), DataType::Utf8),
+    signature("SHA256", &[Text], Function::Change(Change::Sha256), DataType::Utf8),
     with_optional("LPAD", &[Text, Integer, Text], 2, Function::Pad(true), DataType::Utf8),
     with_optional("RPAD", &[Text, Integer, Text], 2, Function::Pad(false), DataType::Utf8),
-    fixed("REPEAT", &[Text, Integer], Function::Repeat, DataType::Utf8),
-    fixed("UUID", &[], Function::Uuid, DataType::Utf8),
-    fixed("RAND", &[], Function::Random, DataType::Float64),
-    fixed("RANDOM", &[], Function::Random, DataType::Float64),
-    fixed("LENGTH", &[Text], Function::Length, DataType::Int32),
-    fixed("CHAR_LENGTH", &[Text], Function::Length, DataType::Int32),
-    fixed("CHARACTER_LENGTH", &[Text], Function::Length, DataType::Int32),
-    fixed("OCTET_LENGTH", &[Text], Function::Bytes, DataType::Int32),
+    signature("REPEAT", &[Text, Integer], Function::Repeat, DataType::Utf8),
+    signature("UUID", &[], Function::Uuid, DataType::Utf8),
+    signature("RAND", &[], Function::Random, DataType::Float64),
+    signature("RANDOM", &[], Function::Random, DataType::Float64),
+    signature("LENGTH", &[Text], Function::Length, DataType::Int32),
+    signature("CHAR_LENGTH", &[Text], Function::Length, DataType::Int32),
+    signature("CHARACTER_LENGTH", &[Text], Function::Length, DataType::Int32),
+    signature("OCTET_LENGTH", &[Text], Function::Bytes, DataType::Int32),
     trim("TRIM", true, true),
     trim("BTRIM", true, true),
     trim("LTRIM", true, false),
     trim("RTRIM", false, true),
     substring("SUBSTRING"),
     substring("SUBSTR"),
-    fixed("LEFT", &[Text, Integer], Function::Left(true), DataType::Utf8),
-    fixed("RIGHT", &[Text, Integer], Function::Left(false), DataType::Utf8),
+    signature("LEFT", &[Text, Integer], Function::Left(true), DataType::Utf8),
+    signature("RIGHT", &[Text, Integer], Function::Left(false), DataType::Utf8),
     variadic_text("CONCAT", 1, Function::Concat),
     variadic_text("CONCAT_WS", 2, Function::ConcatWith),
-    fixed("REPLACE", &[Text, Text, Text], Function::Replace, DataType::Utf8),
-    fixed("POSITION", &[Text, Text], Function::Position, DataType::Int32),
+    signature("REPLACE", &[Text, Text, Text], Function::Replace, DataType::Utf8),
+    signature("POSITION", &[Text, Text], Function::Position, DataType::Int32),
     split("SPLIT_PART", false),
     split("SPLIT_INDEX", true),
-    fixed("STARTS_WITH", &[Text, Text], Function::StartsWith, DataType::Boolean),
-    fixed("ENDS_WITH", &[Text, Text], Function::EndsWith, DataType::Boolean),
-    fixed("CONTAINS", &[Text, Text], Function::Contains, DataType::Boolean),
-    fixed("POWER", &[Float, Float], Function::Math(Math::Power), DataType::Float64),
-    fixed("ATAN2", &[Float, Float], Function::Math(Math::Atan2), DataType::Float64),
+    signature("STARTS_WITH", &[Text, Text], Function::StartsWith, DataType::Boolean),
+    signature("ENDS_WITH", &[Text, Text], Function::EndsWith, DataType::Boolean),
+    signature("CONTAINS", &[Text, Text], Function::Contains, DataType::Boolean),
+    signature("POWER", &[Float, Float], Function::Math(Math::Power), DataType::Float64),
+    signature("ATAN2", &[Float, Float], Function::Math(Math::Atan2), DataType::Float64),
     math("SQRT", Math::Sqrt),
     math("EXP", Math::Exp),
     math("LN", Math::Ln),
@@ -195,10 +195,10 @@ pub(super) static SIGNATURES: &[Signature] = &[
     extract("WEEK", Part::Of(Unit::Week)),
     extract("DAYOFMONTH", Part::Of(Unit::Day)),
     extract("DAYOFYEAR", Part::DayOfYear),
-    fixed("NOW", &[], Function::Now, EVENT_TIME),
-    fixed("PROCTIME", &[], Function::Now, EVENT_TIME),
-    fixed("CURRENT_TIMESTAMP", &[], Function::Now, EVENT_TIME),
-    fixed("LOCALTIMESTAMP", &[], Function::Now, EVENT_TIME),
+    signature("NOW", &[], Function::Now, EVENT_TIME),
+    signature("PROCTIME", &[], Function::Now, EVENT_TIME),
+    signature("CURRENT_TIMESTAMP", &[], Function::Now, EVENT_TIME),
+    signature("LOCALTIMESTAMP", &[], Function::Now, EVENT_TIME),
 ];
 
 /// The SQL name of a function with a fixed signature. Of several names, the first in [`SIGNATURES`] is used. That name

@@ -9,7 +9,7 @@ use crate::format::DecodeError;
 /// Names are copied wherever their type is used, so their length is limited.
 const NAME_BYTES_MAX: usize = 1_024;
 
-/// An index into the types of a [`Schema`]. Records refer to their fields' types by it, so they can be recursive.
+/// An index into the types of a [`Schema`]. Fields refer to their types by index, so a record type can be recursive.
 pub(super) type TypeId = usize;
 
 /// A parsed Avro schema.

@@ -26,7 +26,8 @@ pub(crate) struct Expressions {
     order: Vec<usize>,
     order_format: RowFormat,
     arguments: Vec<Argument>,
-    /// The row condition and the match condition of each variable, with the schemas of their terms.
+    /// Each variable's two conditions, with the schemas of their terms. The row condition reads only a row and its
+    /// predecessors. The match condition also depends on the variables that earlier rows matched.
     conditions: Vec<[Option<(Condition, SchemaRef)>; 2]>,
     measures: Vec<Term>,
 }

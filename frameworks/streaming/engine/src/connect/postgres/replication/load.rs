@@ -17,7 +17,7 @@ use super::walsender::{ExportedSnapshot, Walsender};
 use crate::connect::ConnectError;
 use crate::connect::postgres::raw::{self, Raw};
 
-/// The delay after which a pending creation of a slot is reported.
+/// If creating a slot takes longer than this, the wait is reported.
 const SLOT_REPORT_DELAY: Duration = Duration::from_secs(5);
 
 impl Session<'_> {
@@ -27,7 +27,8 @@ impl Session<'_> {
         if is_started {
             Slot::check(&self.client, &replication.slot, self.position.lsn).await?;
         } else {
-            // Wait for a job snapshot first. Without one, a restarted job would take the slot for another job's.
+            // Wait for a committed job snapshot before creating the slot. Otherwise a restarted job would assume that
+            // the slot belongs to another job.
             self.flush(Status::Behind).await;
             let committed = self.control.wait_for(|control| control.committed.is_some()).await;
             committed.map_err(|error| ConnectError::retriable("the job is stopping", error))?;
