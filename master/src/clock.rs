@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn a_small_difference_is_made_up_for_without_a_jump() {
+    fn a_small_difference_is_slewed() {
         let begin = Instant::now();
         for (set_to, after_ten_seconds, in_the_end) in [(1030, 1011, 1330), (970, 1009, 1270)] {
             let mut clock = Clock::at(begin, seconds(1000));
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_was_far_off_is_set() {
+    fn a_large_difference_is_stepped() {
         let begin = Instant::now();
         let mut clock = Clock::at(begin, seconds(0));
         assert!(clock.sync_to(begin + seconds(5), seconds(1_700_000_000)));

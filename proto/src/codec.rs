@@ -72,7 +72,8 @@ impl<T: Compiled> Encoder for CompiledEncoder<T> {
     type Error = Status;
 
     fn encode(&mut self, message: T, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        // Encode to a `Vec` first, because tonic's buffer would need a call for each byte of a tag or varint.
+        // Encode to a `Vec` first, because writing to tonic's buffer costs a function call for each byte of a tag or
+        // varint.
         buffer.put_slice(&message.encoded());
         Ok(())
     }

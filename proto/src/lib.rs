@@ -1,8 +1,8 @@
 //! Proffer's protocol: the messages of the v1 API and of the internal protocols, typed ids, exact resource arithmetic, the JSON
 //! mapping and RecordIO framing.
 //!
-//! The feature `grpc` (default) adds the gRPC services. Without it this crate does not depend on tokio, which the
-//! master's state machine relies on.
+//! The feature `grpc` (default) adds the gRPC services. Without it this crate does not depend on tokio, so the master's
+//! state machine can use the crate and stay free of tokio.
 
 #![warn(missing_docs)]
 

@@ -2,8 +2,8 @@
 //!
 //! Queueing a call never waits, because handlers queue calls synchronously. Instead, the inputs that cause calls, such
 //! as events and messages, are paused while the backlog is full. This cannot deadlock: background tasks send calls and
-//! read responses whatever the framework does, and one unread HTTP/2 stream never takes the whole window of its
-//! connection.
+//! read responses whatever the framework does, and one unread HTTP/2 stream never uses up its connection's flow-control
+//! window.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -53,7 +53,7 @@ impl CallBacklog {
     /// Waits until the backlog is not full. Cancel safe.
     pub(crate) async fn room(&self) {
         while self.is_full() {
-            // `notify_waiters` reaches this future from its creation on.
+            // Create the future before checking again. It gets every later `notify_waiters`, so no wake-up is lost.
             let shrunk = pin!(self.0.shrunk.notified());
             if self.is_full() {
                 shrunk.await;

@@ -1,4 +1,4 @@
-//! Errors of connecting a container.
+//! Errors from connecting a container to a network.
 
 use std::io;
 

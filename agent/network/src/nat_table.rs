@@ -36,6 +36,7 @@ const BATCH_END: u16 = 17;
 
 /// `struct nfgenmsg` for IPv4.
 const IPV4: [u8; 4] = [2, 0, 0, 0];
+/// The size of `struct nfgenmsg`, the header that precedes the attributes.
 pub(crate) const FIXED_BYTES: usize = 4;
 
 /// Attribute types. The name of the table is attribute 1 in all messages for rules, sets and elements.
@@ -54,7 +55,7 @@ pub(crate) const ELEMENT_DATA: u16 = 2;
 const PORTS: &str = "ports";
 /// The set of addresses in CNI networks, which are exempt from [`CONTAINERS_ONLY_RULE`].
 const CNI: &str = "cni";
-/// The comment of the rule that drops forwarded packets that do not belong to containers. The rule exists only if IP
+/// The comment that identifies the rule for dropping forwarded non-container packets. The rule exists only if IP
 /// forwarding was off before the agent enabled it.
 const CONTAINERS_ONLY_RULE: &str = "the host forwards for its containers alone";
 /// The maximum number of elements in one message.

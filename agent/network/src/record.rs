@@ -94,7 +94,7 @@ impl Records {
     }
 
     /// Reads all records, and deletes unreadable ones. That is safe: a record is written completely before its
-    /// container is connected, so such a container has nothing to undo.
+    /// container is connected, so a container with an unreadable record has nothing to undo.
     pub(crate) fn read_all(&self) -> io::Result<Vec<Record>> {
         let entries = match std::fs::read_dir(&self.0) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),

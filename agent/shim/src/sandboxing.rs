@@ -28,8 +28,8 @@ pub(crate) fn bound_capabilities(mask: u64) -> Result<(), Errno> {
         pid: 0,
     };
     let mut data = [CapabilityData::default(); 2];
-    // SAFETY: the header and the two data structures have the kernel's layout for this version and outlive the calls; the rest
-    // are numbers.
+    // SAFETY: the header and the two data structures have the kernel's layout for this version and outlive the calls;
+    // the other arguments are plain integers.
     unsafe {
         check(libc::syscall(libc::SYS_capget, &mut header, data.as_mut_ptr()))?;
         data.iter_mut().for_each(|half| half.inheritable = 0);
@@ -91,7 +91,7 @@ pub(crate) fn create_ruleset(access_rights: u64, scoped: u64) -> Result<Descript
         scoped,
     };
     let size = size_of::<RulesetAttributes>();
-    // SAFETY: the attributes and their size belong together and outlive the call.
+    // SAFETY: `size` is the size of `attributes`, which outlives the call.
     let ruleset = check(unsafe { libc::syscall(libc::SYS_landlock_create_ruleset, &attributes, size, 0) })?;
     Ok(Descriptor(ruleset as libc::c_int))
 }

@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_of_mesos_lead_to_the_same_pages() {
+    fn mesos_aliases_map_to_canonical_paths() {
         let canonical = |uri: &str| canonical_uri(&uri.parse().unwrap()).map(|uri| uri.to_string());
         assert_eq!(
             canonical("/slave(1)/api/v1/executor").as_deref(),

@@ -34,8 +34,8 @@ pub(crate) struct Caller {
 enum CallerOrigin {
     /// On another host, or on this one outside all containers.
     Outside,
-    /// In the container with this ID. A program that an operator execs in a container has its own cgroup, so its ID is
-    /// not that of the container.
+    /// In the container with this ID. An exec session has its own cgroup, so a caller in one gets an ID that differs
+    /// from the container's.
     Container(ContainerId),
     Unknown,
 }

@@ -33,8 +33,8 @@ pub(crate) fn create_private(directory: &Path) -> io::Result<()> {
 /// permissive.
 ///
 /// If `hide_sandboxes` is true, each container sees only its own sandbox, and the parent directories of sandboxes are
-/// made inaccessible to other users. Those of `running` containers stay traversable: an older agent may have started
-/// them without mounting their sandbox, so they reach it by its host path.
+/// made inaccessible to other users. The parent directories of `running` containers stay traversable. An older agent
+/// may have started such a container without mounting its sandbox, so the container uses the host path.
 pub(crate) fn repair_modes(layout: &Layout, runtime: &Path, running: &HashSet<ContainerId>, hide_sandboxes: bool) {
     for directory in [layout.work_dir(), runtime] {
         log_failure(directory, modes::deny_writing(directory));
@@ -43,7 +43,7 @@ pub(crate) fn repair_modes(layout: &Layout, runtime: &Path, running: &HashSet<Co
     for directory in directories.chain(RUNTIME_SUBDIRS.map(|name| runtime.join(name))) {
         log_failure(&directory, modes::set(&directory, PRIVATE_DIRECTORY));
     }
-    // Any process that can open a lock file can take the lock.
+    // Lock files must be private, because any process that can open one can take the lock.
     for file in [layout.lock(), layout.non_agent_disk_usage(), runtime.join("lock")] {
         log_failure(&file, modes::set(&file, PRIVATE_FILE));
     }

@@ -37,7 +37,7 @@ struct ReasonRow {
     /// The reason's name in the API.
     reason: &'static str,
     agents: u32,
-    /// The largest free resources on any one of the agents to which the reason applies.
+    /// The most resources that are free on a single agent, among the agents to which the reason applies.
     largest: ResourcesField,
     largest_agent_id: Option<String>,
     /// Seconds until the first of the offer filters expires.

@@ -16,7 +16,8 @@ use crate::preflight;
 const WRITABLE: &str = "/var/tmp";
 /// The ports that every agent offers, for tasks that request a port by number. The last range is for the `ingress` package.
 const FIXED_PORTS: &str = "80-80,443-443,1024-30999,31980-31999";
-/// Without root, tasks cannot bind privileged ports, and the agents share one set of ports. So only the first offers these.
+/// Without root, tasks cannot bind privileged ports, and the agents share one set of ports. So only the first agent
+/// offers these ports.
 const ROOTLESS_FIXED_PORTS: &str = "1024-30999";
 /// The default of `--ports`. With another range, the agents offer no fixed ports.
 const DYNAMIC_PORTS: RangeInclusive<u16> = 31_000..=31_999;
@@ -63,7 +64,8 @@ pub(super) fn parse_ports(text: &str) -> Result<RangeInclusive<u16>, String> {
     ports.ok_or_else(|| "a range of ports, such as 31000-31999, is accepted".to_owned())
 }
 
-/// Returns false, with a warning, if a resolver of the host listens on all addresses.
+/// Returns false, with a warning, if the DNS port cannot be bound, as when the host's resolver listens on all
+/// addresses.
 fn can_forward_dns(address: Ipv4Addr) -> bool {
     let bound = UdpSocket::bind((address, DNS_PORT)).and_then(|_| TcpListener::bind((address, DNS_PORT)));
     bound

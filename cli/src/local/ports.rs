@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reserved_port_is_refused_until_its_owner_listens_and_free_for_it_again_and_again() {
+    fn a_reserved_port_refuses_connections_and_can_be_bound_repeatedly() {
         let reserved = ReservedPort::consecutive("127.0.0.1:0", 3).expect("three free ports");
         for port in &reserved {
             for _ in 0..2 {
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_that_is_in_use_is_named() {
+    fn the_error_names_a_port_that_is_in_use() {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let address = listener.local_addr().expect("bound").to_string();
         let error = ReservedPort::consecutive(&address, 1).expect_err("in use");

@@ -70,7 +70,7 @@ pub struct Cluster {
     pub revocable: Vec<get_loans::Agent>,
 }
 
-/// A service's role, and which of its ancestor roles the caller may see. A preview omits the quotas of the other
+/// A service's role, and which of its ancestor roles the caller may see. A preview omits the quotas of hidden
 /// ancestors.
 #[derive(Clone, Copy, Debug)]
 pub struct Scope<'a> {

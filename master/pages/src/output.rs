@@ -7,9 +7,9 @@ use std::collections::VecDeque;
 
 use crate::text::visible;
 
-/// The number of matching lines that a search returns.
+/// The maximum number of matching lines that a search returns.
 const MATCHES_MAX: usize = 1_000;
-/// The size beyond which a search returns fewer lines.
+/// The size limit of all lines that a search returns.
 const MATCH_BYTES_MAX: usize = 256 << 10;
 /// A search cuts longer lines, because a decoded line can need many times its size in memory.
 const LINE_BYTES_MAX: usize = 64 << 10;

@@ -24,7 +24,7 @@ use crate::log::{Position, Totals, WriteProgress};
 use crate::reply_queue::Ticket;
 use crate::stream_queue::Outbox;
 
-/// The capacity of the queue of peer events. Senders wait while it is full.
+/// The capacity of the queue of events from other masters. Senders wait while it is full.
 pub(super) const PEER_EVENTS_LENGTH: usize = 1024;
 /// The maximum number of queued messages from one agent, so that it cannot starve others.
 pub const QUEUED_PER_AGENT_MAX: u32 = 256;
@@ -89,7 +89,8 @@ pub enum Request {
         credential: Option<String>,
         /// The queue of messages to the agent.
         outbox: Outbox<EncodedEvent>,
-        /// Holds back the agent's later messages until dropped, because they use another queue.
+        /// Blocks the agent's later messages until it is dropped. They use another queue, so they could otherwise
+        /// overtake this request.
         permit: OwnedSemaphorePermit,
     },
     /// Later messages of an agent's stream, in order.

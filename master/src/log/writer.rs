@@ -1,9 +1,9 @@
 //! The log writer thread, which owns the raft log and the snapshots so that the master's event loop (the driver) never
 //! blocks on the disk.
 //!
-//! It uses group commit: all queued writes share one sync. A write that needs no sync is briefly deferred to join the
-//! next. A snapshot that this master takes is saved on its own thread, while log writes continue. The log references
-//! the snapshot only once it is saved.
+//! It uses group commit: all queued writes share one sync. A write that needs no sync is briefly deferred, so that it
+//! can join the next group commit. A snapshot that this master takes is saved on its own thread, while log writes
+//! continue. The log references the snapshot only once it is saved.
 //!
 //! Each write has a number, and the driver learns of durability by polling the number of the last synced write.
 
@@ -47,7 +47,7 @@ pub enum WriteError {
 const ADVICE: &str =
     "The master is exiting; no acknowledged data is lost. Restart it once the disk works and has free space";
 
-/// Write counters since startup. Entries per sync show how effective group commit is.
+/// Write counters since startup. The ratio of `entries` to `syncs` shows how effective group commit is.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 pub struct Totals {
     pub syncs: u64,

@@ -1,4 +1,4 @@
-//! The cluster id check: a request may name its cluster, and every response names this one.
+//! The cluster id check: a request may name its cluster, and every response names this master's cluster.
 //!
 //! The id travels in an HTTP header in both directions. The check stops an agent or a scheduler from attaching to
 //! another cluster that has taken over a master's address.
@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn strangers_are_told_both_clusters() {
+    fn the_mismatch_message_names_both_clusters() {
         let cluster = Cluster::new("ab-1", "blue");
         assert!(cluster.matches(None));
         assert!(cluster.matches(Some(&HeaderValue::from_static("ab-1"))));

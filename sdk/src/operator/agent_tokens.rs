@@ -94,10 +94,10 @@ impl AgentTokens {
         Ok(certificate.map(|certificate| credential.to_agent(&certificate)))
     }
 
-    /// Returns a token for a call that requires this right, or `None` if the agent needs none.
+    /// Returns a token for a call that requires this permission, or `None` if the agent needs none.
     ///
     /// # Errors
-    /// Fails if the caller lacks the right or the masters do not respond.
+    /// Fails if the caller lacks the permission or the masters do not respond.
     pub async fn token(&self, right: Right) -> Result<Option<String>, CallError> {
         let credential = self.masters.credential();
         if credential

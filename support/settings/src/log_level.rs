@@ -12,7 +12,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_misspelt_level_is_not_taken_for_a_module() {
+    fn a_misspelt_level_is_rejected() {
         for good in ["info", "INFO", "info,raft=debug", "proffer_agent=trace", "off", ""] {
             assert_eq!(log_level(good).as_deref(), Ok(good));
         }

@@ -14,7 +14,7 @@ use super::{Error, system_error};
 use crate::container::cgroups::Unified;
 use crate::spec::ContainerId;
 
-/// A map and a cgroup's ID in it.
+/// A BPF map, and the cgroup ID that is the key of one container's entry.
 type Location = (Arc<OwnedFd>, u64);
 
 #[derive(Debug)]
@@ -46,7 +46,8 @@ impl BpfStorage {
         Ok(())
     }
 
-    /// Returns `None` if the container was launched without the program, or with an older one that has no storage.
+    /// Reads a container's counters. Returns `None` if it was launched without the BPF program, or with an older
+    /// version that has no storage.
     pub(super) fn read(&self, unified: &Unified, id: &ContainerId) -> Result<Option<[u64; map::COUNTERS]>, Error> {
         let known = self.locations.lock().get(id).cloned();
         let location = match known {

@@ -88,15 +88,16 @@ fn system_error(action: impl Into<String>) -> impl FnOnce(std::io::Error) -> Err
 /// The steps between the creation of the child process and its `execve`. The phases run in field order.
 #[derive(Debug, Default)]
 pub struct LaunchPlan {
-    /// The supervisor becomes process 1 of a new pid namespace.
+    /// True if the container's supervisor process (the shim) becomes process 1 of a new pid namespace.
     pub pid_namespace: bool,
     /// Other `CLONE_NEW*` flags.
     pub clone_flags: u64,
     /// The cgroup files that the supervisor monitors.
     pub watched: WatchedFiles,
-    /// The nodes of the container's devices and modules, for its `/dev`. Set before the isolators run.
+    /// The device nodes that assigned devices and isolator modules (plugins) add to `/dev`. Set before the isolators
+    /// run.
     pub devices: Vec<DeviceNode>,
-    /// The mounts of the container's devices and modules. Set before the isolators run.
+    /// The mounts that assigned devices and isolator modules add. Set before the isolators run.
     pub edit_mounts: Vec<Mount>,
     /// The path at which the image is mounted while OCI hooks run, if any do. Set before the isolators run.
     pub staged_root: Option<PathBuf>,

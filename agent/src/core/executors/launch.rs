@@ -1,7 +1,7 @@
 //! Launch of tasks on an executor: validation, start of a new executor, and delivery of the tasks.
 //!
-//! A *custom executor* is a framework's own program that runs tasks. A *pod* is the containers of a task group on the
-//! built-in default executor. See the [parent module](super).
+//! A *custom executor* is a framework's own program that runs tasks. A *pod* is the set of containers in which the
+//! built-in default executor runs a task group. See the [parent module](super).
 
 use proffer_proto::v1::task_status::Reason;
 use proffer_proto::{link, v1};

@@ -1,6 +1,6 @@
 //! Downloads a file, with redirects, retries and resumption.
 //!
-//! An interrupted download resumes with `Range` and `If-Range`, so it restarts if the file has changed (RFC 9110,
+//! An interrupted download resumes with `Range`. `If-Range` makes it start over if the file has changed (RFC 9110,
 //! sections 13.1.5 and 14).
 
 use std::fs::File;
@@ -15,7 +15,7 @@ use super::progress::Progress;
 
 /// The maximum number of attempts without progress.
 const ATTEMPTS_MAX: u32 = 5;
-/// The lower limit on attempts that applies if a cached copy can be used instead and no new data has arrived yet.
+/// The maximum number of attempts if a cached copy can serve as a fallback and no new data has arrived yet.
 const CACHED_ATTEMPTS_MAX: u32 = 2;
 
 /// The HTTP cache validators of a file.

@@ -11,8 +11,9 @@
 //! A set is *chosen* when the scheduler has selected an agent and requested the volumes, which may or may not exist
 //! yet. A running task or an offer shows that they exist.
 //!
-//! A service that uses `{{members}}` without volumes has empty sets. They hold no data, so they become obsolete when
-//! their agent is drained or lost, and at a scale-down.
+//! A service that uses the placeholder `{{members}}` (the list of its instances' addresses) is pinned too. If it has no
+//! volumes, its sets are empty. They hold no data, so they become obsolete when their agent is drained or lost, and at
+//! a scale-down.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,15 +25,15 @@ use crate::spec::{PortSpec, ScaleDown, ServiceSpec};
 
 use super::{Effect, InstanceId, Millis, Phase, Service, millis};
 
-/// How long the scheduler requests offers in order to destroy obsolete volumes, counted from when they became obsolete
-/// or the scheduler started. Later, volumes are destroyed only if they happen to be offered.
+/// How long the scheduler requests offers in order to destroy obsolete volumes. The period begins when they become
+/// obsolete, or when the scheduler starts. Later, volumes are destroyed only if they happen to be offered.
 const DESTROY_OFFERS_PERIOD: Millis = 60_000;
 
 /// How long the record of obsolete volumes is kept. There is a limit because their agent may never return.
 const OBSOLETE_RETENTION: Millis = 30 * 24 * 3_600_000;
 
-/// How long an instance without volumes waits for its agent by default. It is also the minimum timeout after an
-/// instance has waited for other members or services.
+/// How long an instance without volumes waits for its agent by default. It is also the minimum wait for the agent if
+/// the instance first had to wait for other instances or services.
 const AGENT_TIMEOUT: Millis = 30_000;
 
 /// The precision of the masters' resource amounts. A smaller increase of a volume's size is ignored.

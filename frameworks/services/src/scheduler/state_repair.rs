@@ -29,8 +29,8 @@ impl Services {
     }
 }
 
-/// Masters that are restored from a backup record the scheduler that was active at backup time as the active one, so
-/// the current scheduler stops. Its process keeps a snapshot of the state, and uses it to repair the store when it
+/// After the masters are restored from a backup, their state names the scheduler that was active at backup time, so the
+/// current scheduler steps down. Its process keeps a snapshot of the state, with which it repairs the store when it
 /// becomes active again.
 impl Drop for Services {
     fn drop(&mut self) {

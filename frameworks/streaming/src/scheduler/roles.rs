@@ -7,7 +7,7 @@ use proffer_sdk::{Context, Framework};
 use super::event_loop::{Message, Streaming};
 use super::record::Millis;
 
-/// The time for which each of several waiting roles gets offers.
+/// If several roles wait for offers, each gets them for this long before the next role does.
 const TIME_SLICE_MS: Millis = 1_500;
 /// The pause between two roles, in which other frameworks get the offers.
 const PAUSE_MS: Millis = 400;
@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn waiting_roles_take_turns_with_pauses_and_a_single_role_keeps_its_turn() {
+    fn waiting_roles_rotate_with_pauses_and_a_single_role_is_never_paused() {
         let mut rotation = RoleRotation::default();
         let script = [
             (0, "a", "a"),

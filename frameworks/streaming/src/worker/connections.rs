@@ -73,7 +73,7 @@ pub(super) struct Mesh {
 }
 
 /// Connects to all workers with lower indices, and waits for the others to connect. From then on, a peer that
-/// acknowledges nothing for `peer_timeout` is lost.
+/// acknowledges nothing for `peer_timeout` is considered lost.
 pub(super) async fn connect(
     identity: &LocalWorker,
     addresses: &[String],

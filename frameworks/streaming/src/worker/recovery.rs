@@ -30,7 +30,8 @@ use crate::assignment::{Assignment, CommitEntry, Ended, RESET_VARIABLE};
 use crate::report::Exit;
 
 const RETRY_DELAY: Duration = Duration::from_millis(200);
-/// The time that worker 0 waits for a missing object, which a shared file system may show late.
+/// The time that worker 0 waits for a missing object, because new files can appear with a delay on a shared file
+/// system.
 const MISSING_TIMEOUT: Duration = Duration::from_secs(3);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 

@@ -4,8 +4,8 @@
 //! service. Both states are stored in the registry (as `Standing`), so they survive failovers and disconnections. An
 //! operator can reactivate the agent at any time.
 //!
-//! A task with [`ORDERED_DRAIN_LABEL`] is left to its scheduler, which stops the task when the other instances of its
-//! service can do without it. The drain kills such a task only after `max_grace_period`.
+//! A task with [`ORDERED_DRAIN_LABEL`] is left to its scheduler, which stops the task once its service can tolerate
+//! losing that instance. The drain kills such a task only after `max_grace_period`.
 //!
 //! ```text
 //! (offered) --DRAIN_AGENT--> draining --tasks and then executors ended, updates acknowledged--> drained [--mark_gone--> gone]

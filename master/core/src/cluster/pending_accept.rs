@@ -1,5 +1,5 @@
-//! ACCEPT calls in progress. Such a call waits until one of its reservation or volume operations is committed to the
-//! registry.
+//! ACCEPT calls in progress. A call pauses at each reservation or volume operation until that operation is committed to
+//! the registry.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;

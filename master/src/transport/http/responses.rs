@@ -1,6 +1,4 @@
-//! The mapping from the core's results to HTTP statuses.
-//!
-//! The core is the master's state machine; it responds to each scheduler call.
+//! The mapping from the results of scheduler calls to HTTP statuses.
 
 use axum::http::{StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
@@ -33,7 +31,7 @@ impl Api {
         (!is_leader).then(|| redirect_to(leader, uri))
     }
 
-    /// Returns the response of a master that is not the leader, or not yet.
+    /// Returns the response of a master that is not the leader, or is elected but not ready yet.
     pub(super) fn not_leader(&self, uri: &Uri) -> Response {
         let other = self.handle.leader().filter(|leader| **leader != *self.address);
         redirect_to(other, uri)

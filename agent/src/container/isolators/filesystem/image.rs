@@ -2,9 +2,9 @@
 //! sandbox.
 //!
 //! This module adds steps to the *launch plan*, which runs in the new container before its program. The steps open
-//! `/sys`, the host's name resolution files and the sandbox, keep each in a numbered *slot*, change the root, and then
-//! mount them (all but the sandbox read-only). Mount points are resolved within the image, so the image's symlinks
-//! cannot point outside it.
+//! `/sys`, the host's name resolution files and the sandbox, and keep each in a numbered *slot*. They then change the
+//! root and mount the slots, of which only the sandbox is writable. Mount points are resolved within the image, so the
+//! image's symlinks cannot point outside it.
 
 use std::ffi::CStr;
 use std::path::Path;

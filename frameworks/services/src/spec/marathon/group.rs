@@ -68,7 +68,8 @@ impl Applications {
         Ok(result)
     }
 
-    /// Returns the stage of each application. One is deployed after all applications of earlier stages are ready.
+    /// Returns the deployment stage of each application. An application is deployed after all applications of earlier
+    /// stages are ready.
     ///
     /// # Errors
     /// The dependencies form a cycle.

@@ -1,6 +1,6 @@
 //! The sink operator and its two-phase commit. At the end of each *epoch* (the interval between two snapshots), the
-//! sink stages its output and returns a commit *handle*, which is stored in the snapshot. The output is published when
-//! that snapshot is committed.
+//! sink stages its output and returns a commit *handle*: the bytes that it needs to commit that output later. The
+//! handle is stored in the snapshot. The output is published when that snapshot is committed.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -47,14 +47,14 @@ impl Recovery {
         if Instant::now() < self.retry_at {
             return Err(ConnectError::Busy);
         }
-        let result = self.commit_and_sweep(sink);
+        let result = self.commit_restored_and_abort_rest(sink);
         if matches!(result, Err(ConnectError::Again { .. })) {
             self.retry_at = Instant::now() + RETRY_BACKOFF;
         }
         result
     }
 
-    fn commit_and_sweep(&mut self, sink: &mut dyn Sink) -> Result<(), ConnectError> {
+    fn commit_restored_and_abort_rest(&mut self, sink: &mut dyn Sink) -> Result<(), ConnectError> {
         let handles = self
             .handles
             .as_mut()

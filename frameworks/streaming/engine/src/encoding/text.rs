@@ -80,7 +80,8 @@ pub(crate) fn integer(text: &[u8]) -> Option<i64> {
     signed(value, negative)
 }
 
-/// Strips a fraction of zeros, as written by programs that store all numbers as doubles.
+/// Strips an all-zero fractional part, so `12.0` becomes `12`. Programs that store all numbers as doubles write
+/// integers that way.
 pub(crate) fn strip_zero_fraction(number: &[u8]) -> &[u8] {
     match number.iter().position(|byte| *byte == b'.') {
         Some(point) if number[point + 1..].iter().all(|byte| *byte == b'0') => &number[..point],
@@ -88,8 +89,8 @@ pub(crate) fn strip_zero_fraction(number: &[u8]) -> &[u8] {
     }
 }
 
-/// Strips surrounding whitespace, a plus sign, and a fraction of zeros from a number. The fraction of a number such as
-/// `1.000` is kept, because many locales write a thousand that way.
+/// Strips surrounding whitespace, a plus sign, and an all-zero fractional part from a number. A number such as `1.000`
+/// keeps its zeros, because many locales write a thousand that way.
 pub(crate) fn strip_decoration(text: &[u8]) -> &[u8] {
     let text = match text.trim_ascii() {
         [b'+', number @ ..] if matches!(number, [b'0'..=b'9' | b'.', ..]) => number,

@@ -64,7 +64,7 @@ fn digits(data_type: &DataType) -> Option<Digits> {
     }
 }
 
-/// Like [`digits`], but an integer literal has only as many digits as its value, not as its type.
+/// Like [`digits`], but for an integer literal it counts the digits of the value instead of the maximum of its type.
 fn digits_of(expr: &Expr) -> Option<Digits> {
     let Some(integer) = expr.as_integer() else {
         return digits(expr.data_type());

@@ -1,4 +1,5 @@
-//! The conversion of feature columns to the input tensors of a model.
+//! The conversion of feature columns to the input tensors of an ONNX model. An `Outlet` describes one input of the
+//! model.
 
 use std::fmt::Debug;
 use std::ops::Range;

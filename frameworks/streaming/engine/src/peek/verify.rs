@@ -1,4 +1,5 @@
-//! Verification of an inferred declaration: reads the input with the real source, and corrects what the sample missed.
+//! Verification of a CREATE statement (*declaration*) that was inferred from a sample of the input. It reads the input
+//! with the real source, and corrects the types and options that do not fit.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -20,8 +21,9 @@ const BYTES_MAX: u64 = 64 << 20;
 /// The maximum number of trial reads. A rejected record reports only one wrong column, so each correction needs another
 /// read.
 const RUNS_MAX: usize = 12;
-/// The interval at which brokers and registries are polled, and how long they may deliver nothing.
+/// The polling interval for Kafka brokers and schema registries.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// How long a broker or registry may deliver nothing.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The findings of one trial read.

@@ -58,7 +58,7 @@ pub(crate) enum Access {
     First(usize),
     /// The row at this offset from the last one.
     Last(usize),
-    /// The row of the partition, matched or not, that lies this far before the last one.
+    /// The row that lies this many rows before the last one in the partition, whether or not it is part of the match.
     Previous(usize),
     Aggregate(Aggregate),
 }
@@ -82,7 +82,7 @@ pub(crate) struct Rules {
     pub(crate) within_ms: Option<i64>,
     /// The variables with a *row condition*, which reads only the row and its predecessors in the partition.
     pub(crate) row_conditions: Variables,
-    /// The variables with a *match condition*, which depends on the variables of earlier rows.
+    /// The variables with a *match condition*, which depends on the variables that earlier rows matched.
     pub(crate) match_conditions: Variables,
     /// The number of rows before the start of a match that can be read.
     pub(crate) lookback: usize,

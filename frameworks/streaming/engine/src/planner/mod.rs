@@ -1,9 +1,9 @@
 //! The SQL planner: parses a script, binds and optimizes its queries, and builds a [`Plan`].
 //!
 //! The planner is deterministic and does no I/O. It sees connectors only through [`Connectors`]. The public entry
-//! points are in [`crate::sql`]. A parameter `scope` is the name prefix of the plan nodes that a method adds. A job
-//! keeps the *planner version* that wrote its state, so some code still produces the plans of version 1: see
-//! `version.rs`.
+//! points are in [`crate::sql`]. Where a method has a parameter `scope`, it is the name prefix of the plan nodes that
+//! the method adds. A job keeps the *planner version* that wrote its state, so some code still produces the plans of
+//! version 1: see `version.rs`.
 
 /// Builds the `Err` of a planner error from its position and a format string.
 macro_rules! plan_err {
@@ -81,12 +81,15 @@ use crate::plan::Plan;
 /// The stack size of the planning thread. Planning is recursive, and its frames are large in a debug build.
 const STACK_BYTES: usize = 64 << 20;
 
-/// Identifies the function of [`crate::sql`] that was called: `plan`, `plan_printed`, `plan_accepted` or `plan_at_end`.
+/// The planning mode. Each has its own entry point in [`crate::sql`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(crate) enum Mode {
     New,
+    /// A query without a sink prints its rows.
     Printed,
+    /// For a job that was accepted earlier: limits that later releases added do not apply.
     Accepted,
+    /// Like `Accepted`, for a job that predates changelogs: a query without windows emits only at the end of the input.
     AtEnd,
 }
 

@@ -4,7 +4,7 @@
 //! earlier declarations, so there is no recursion.
 //!
 //! Each script is planned on its own thread, and its routines are a thread-local of that thread, like its planner
-//! version. Otherwise every binder would need the planner.
+//! version. Otherwise every `Binder` would need a reference to the planner.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -27,7 +27,7 @@ use crate::models;
 use crate::options::Options;
 
 pub(super) const PREDICT: &str = "PREDICT";
-/// Limits on an inlined call. Each function that calls another one twice can double both.
+/// Limits on the size and depth of an inlined call. Both can double with each function that calls another one twice.
 const INLINED_NODES_MAX: usize = 10_000;
 const INLINED_DEPTH_MAX: usize = 250;
 /// Limit on the models of a script, because every worker loads all of them.
@@ -39,7 +39,7 @@ thread_local! {
 
 #[derive(Default)]
 struct Routines {
-    /// By upper-case name. `None` while the function's body is bound.
+    /// By upper-case name. `None` while the function's body is still being bound.
     functions: BTreeMap<String, Option<Arc<SqlFunction>>>,
     models: Vec<Arc<ScalarFunction>>,
 }

@@ -6,7 +6,7 @@
 //! <store>/<job id>/**  0600
 //! ```
 //! Workers of different teams can have the same user id if they run in container images. File permissions do not
-//! separate such workers. They rely on being unable to list the store or to guess the random id of another job.
+//! separate such workers. Their only protection is that no worker can list the store or guess another job's random id.
 
 use std::fs;
 use std::io;

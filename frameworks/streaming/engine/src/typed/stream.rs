@@ -17,8 +17,8 @@ use crate::operators::{Operator, Output};
 
 /// A stream of records, on all workers of a job.
 ///
-/// Closures get records by reference. Numeric fields that they do not read cost nothing, but strings are copied.
-/// Operations consume the stream; [`Clone`] it to branch.
+/// Closures get records by reference. A numeric field costs nothing unless the closure reads it. String fields are
+/// always copied. Operations consume the stream; [`Clone`] it to branch.
 #[must_use = "a stream has no effect unless it is consumed"]
 pub struct Stream<T> {
     pub(super) nodes: SharedNodes,
@@ -49,6 +49,7 @@ impl<T> Stream<T> {
 }
 
 impl<T: Record> Stream<T> {
+    /// Adds a stateless step. `rejects` is true if the step can reject rows, which become dead letters.
     pub(super) fn stateless<U: Record>(
         &self,
         kind: &'static str,
@@ -61,15 +62,17 @@ impl<T: Record> Stream<T> {
     }
 
     /// Adds the step that computes a `U` from each record for a stateful step: the key, and maybe the event time and
-    /// the arguments of aggregates. `schema` starts with the columns of a `U`. If it is wider, the record follows them.
+    /// the arguments of aggregates. `schema` starts with the columns of a `U`. Any further columns hold the original
+    /// record.
     pub(super) fn prepare<U: Record>(&self, schema: SchemaRef, make: impl FnMut(&T) -> U + 'static) -> Stream<U> {
         let prepare = Prepare::new(make, schema.clone());
-        let prepared = self.stateless("key", false, |_| Box::new(prepare));
+        let rejects = false;
+        let prepared = self.stateless("key", rejects, |_| Box::new(prepare));
         self.nodes.borrow_mut().widen(prepared.output.node, schema);
         prepared
     }
 
-    /// Adds a stateful step, whose input is this stream, partitioned by its leading `K`.
+    /// Adds a stateful step, whose input is this stream, partitioned by its first columns, which hold the key `K`.
     pub(super) fn stateful<K: Record, U: Record>(
         &self,
         kind: &'static str,

@@ -1,5 +1,5 @@
-//! Allocator queries for revocable resources: what can be lent, to whom, and who would preempt it. A *framework role*
-//! is one framework in one of its roles, the recipient of offers.
+//! Allocator queries for revocable resources: which idle resources of one role can be *lent* to another, to whom, and
+//! who would preempt them. A *framework role* is one framework in one of its roles, the recipient of offers.
 //!
 //! The queries are dry runs: they count lent resources as free, choose framework roles as an allocation would, and then
 //! restore the allocator's state.
@@ -75,7 +75,8 @@ impl HierarchicalAllocator {
     pub fn borrower(&mut self, slot: AgentSlot, resources: &Resources) -> Option<(FrameworkRoleSlot, Resources)> {
         self.agent(slot).filter(|agent| agent.active)?;
         self.simulate_free(slot, &[], resources.clone(), |allocator| {
-            let (_, framework_role, grant) = allocator.choose(slot, true)?;
+            let all_roles = true;
+            let (_, framework_role, grant) = allocator.choose(slot, all_roles)?;
             let part = match grant {
                 Grant::Whole => resources.clone(),
                 Grant::Part(part) => part,
@@ -94,8 +95,10 @@ impl HierarchicalAllocator {
         let previous_lent = agent.lent.clone();
         self.replace_lent(slot, ResourceVector::default());
         let grants = self.simulate_free(slot, &[], free, |allocator| {
-            let mut grants = Vec::new();
-            while let Some((_, framework_role, grant)) = allocator.choose_among(slot, true, &CandidateFilter::Regular) {
+            let (mut grants, all_roles) = (Vec::new(), true);
+            while let Some((_, framework_role, grant)) =
+                allocator.choose_among(slot, all_roles, &CandidateFilter::Regular)
+            {
                 let decision = allocator.grant(slot, framework_role, grant);
                 grants.push((framework_role, decision.resources));
             }

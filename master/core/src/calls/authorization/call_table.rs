@@ -16,7 +16,8 @@ use super::required_permission::RequiredPermission::{self, *};
 /// The handling of a call that arrives while the master knows no leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DuringElection {
-    /// The call waits briefly for the new leader. This suits every method with which clients search for the leader.
+    /// The call waits briefly for the new leader. Used for every method that clients call while they search for the
+    /// leader.
     Hold,
     /// The call goes to its handler immediately.
     Serve,
@@ -25,7 +26,7 @@ pub enum DuringElection {
 /// Every gRPC method: its path, the permission that it requires, and its handling during an election.
 pub const METHODS: &[(&str, RequiredPermission, DuringElection)] = &[
     ("/proffer.api.v1.Scheduler/Subscribe", Run, Hold),
-    // These two need a subscription, which ends with its leader.
+    // These two need a subscription, which does not survive a change of leader, so holding them would not help.
     ("/proffer.api.v1.Scheduler/Submit", Stream, Serve),
     ("/proffer.api.v1.Scheduler/SubmitMany", Stream, Serve),
     ("/proffer.api.v1.Operator/Submit", PerCall, Hold),

@@ -1,6 +1,6 @@
 //! The three tables of the Nexmark benchmark. Of every 50 events, one is a person, three are auctions, and 46 are bids.
 //!
-//! Each row, and the ids of the persons and auctions that exist by then, follow from the event number. So references
+//! The event number determines the row, and which person and auction ids exist at that point. So references
 //! between tables are consistent across workers. Half of the bids are for a hot auction, three quarters are by a hot
 //! bidder, and three quarters of the auctions have a hot seller.
 
@@ -71,6 +71,7 @@ enum Column {
     Number(Number),
     Time(Number),
     Text(Text),
+    /// The time at which the row was generated.
     Emitted,
 }
 

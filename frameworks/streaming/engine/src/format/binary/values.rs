@@ -17,7 +17,7 @@ pub(in crate::format) fn unscaled(bytes: &[u8]) -> Result<i128, Invalid> {
     bytes.iter().try_fold(sign, append).ok_or(Invalid::WideDecimal)
 }
 
-/// Encodes the unscaled value of a decimal. Also returns the offset of its shortest form.
+/// Encodes the unscaled value of a decimal. Also returns the number of leading bytes that the shortest encoding omits.
 pub(in crate::format) fn twos_complement(units: i128) -> ([u8; 16], usize) {
     let sign_bits = units.leading_zeros().max(units.leading_ones());
     (units.to_be_bytes(), (sign_bits as usize - 1) / 8)

@@ -52,7 +52,8 @@ pub(in crate::format) fn compile(
         .expect("the file was compiled under this name"))
 }
 
-/// The compiler does not check a map entry that is spelled out, and `prost-reflect` panics on an invalid one.
+/// Validates a map entry message. The compiler does not check one that is declared explicitly instead of with `map<K,
+/// V>`, and `prost-reflect` panics on an invalid one.
 fn is_valid_entry(entry: &MessageDescriptor) -> bool {
     let single = |number| {
         entry

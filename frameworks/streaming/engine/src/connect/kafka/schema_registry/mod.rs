@@ -38,7 +38,7 @@ pub(crate) struct Registry {
 }
 
 impl Registry {
-    /// Takes `registry`, and the options for its login and TLS.
+    /// Parses the option `registry` (the URL), and the registry's login and TLS options.
     pub(crate) fn parse(options: &mut Options) -> Result<Option<Registry>, OptionError> {
         let Some(url) = options.text("registry") else {
             return Ok(None);

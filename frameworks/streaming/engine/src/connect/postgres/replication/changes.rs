@@ -1,10 +1,11 @@
 //! Conversion of the table's inserts, updates and deletes to upserts and deletions.
 //!
-//! An update omits the large (TOASTed) values that it did not change. Each is replaced by the first of these:
+//! An update omits the large (TOASTed) values that it did not change. Each omitted value is replaced by the first of
+//! these that is available:
 //! 1. Its value in the old tuple, with `REPLICA IDENTITY FULL`.
 //! 2. A fixed placeholder value, which the engine later replaces by the value in the key's previous row.
 //! 3. Its value in the table, if the type has no placeholder or the engine has no previous row. That value may be newer
-//!    than the update. It then stems from a later change, which is still to come, so the row ends up right.
+//!    than the update. It then comes from a change that the stream will deliver later, so the final row is correct.
 
 use std::sync::LazyLock;
 use std::time::Duration;

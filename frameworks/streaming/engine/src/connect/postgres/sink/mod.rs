@@ -31,10 +31,10 @@ use crate::connect::{ConnectError, OptionError, Options, Sink, SinkContext, Sink
 const COMMIT_TABLE: &str = "proffer_commits";
 /// Above this size of uncommitted rows, the sink accepts no more until its earlier epochs are committed.
 const UNCOMMITTED_BYTES_MAX: usize = 64 << 20;
-/// The limit on one epoch, whose rows must be accepted before any of them can be committed.
+/// The size limit of one epoch's rows. They are all buffered, because none can be committed before the epoch ends.
 const EPOCH_BYTES_MAX: usize = 2 << 30;
 const RETRY_BACKOFF: Duration = Duration::from_millis(500);
-/// A transaction that takes this long is reported, and continues.
+/// A transaction that takes this long is reported as slow, but is not aborted.
 const SLOW_TRANSACTION: Duration = Duration::from_secs(15);
 
 #[derive(Debug)]
@@ -46,7 +46,8 @@ pub(in crate::connect) struct SinkConfig {
 }
 
 impl SinkConfig {
-    /// `has_operation` is true if `schema` ends with the column of the option `operation`.
+    /// `has_operation` is true if `schema` ends with the column for the change operation, which the option `operation`
+    /// names.
     pub(in crate::connect) fn parse(
         schema: &SchemaRef,
         has_operation: bool,
@@ -58,7 +59,7 @@ impl SinkConfig {
         if has_operation && !key.is_empty() {
             return Err(OptionError::new(OPERATION_OPTION, "no value, because key is set"));
         }
-        // The option selects the routing of rows to the sink.
+        // Only validated here. The option decides whether rows are routed to one worker or to all.
         options.flag(PARALLEL_OPTION, false)?;
         let types = wire_types(schema)?;
         let columns = schema.fields().iter().zip(&types);
