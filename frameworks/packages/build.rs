@@ -1,4 +1,4 @@
-//! Embeds every directory of `builtin`.
+//! Embeds the built-in packages, one for each directory in `builtin/`, into the binary.
 
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};

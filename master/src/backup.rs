@@ -57,7 +57,8 @@ pub enum Error {
     Occupied { path: PathBuf, cluster_id: String },
 }
 
-/// Encodes a backup file. This is slow for a large registry.
+/// Encodes a backup file. `cluster` is the cluster's name, and `version` is this program's release. Encoding is slow
+/// for a large registry.
 pub fn encode(cluster_id: &str, cluster: &str, version: &str, backup: &RegistryBackup) -> Vec<u8> {
     let registry = driver::snapshots::encode(&backup.image);
     backup_file::encode(&head(cluster_id, cluster, version, backup.position), &registry)

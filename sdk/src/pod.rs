@@ -62,12 +62,12 @@ impl Pod {
     /// Adds a sidecar that fails together with the main task. It has no ports of its own, and receives those of the
     /// main task.
     pub fn beside(self, task: impl Into<Task>) -> Self {
-        self.with(task.into(), false)
+        self.with(task.into(), /* apart */ false)
     }
 
     /// Adds a sidecar whose failure does not affect the other tasks, and which survives theirs.
     pub fn apart(self, task: impl Into<Task>) -> Self {
-        self.with(task.into(), true)
+        self.with(task.into(), /* apart */ true)
     }
 
     /// Limits the size of the shared directories, in MiB. The default is no limit.

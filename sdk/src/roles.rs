@@ -19,7 +19,8 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// How often to check whether a missing permission has been granted, and to retry a rejected UPDATE_FRAMEWORK.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The roles and the Unix user of a [shared](Framework::shared) framework, and the permissions of its scheduler's credential.
+/// The roles and the Unix user of a framework that [serves several roles](Framework::shared), and the permissions of
+/// its scheduler's credential.
 ///
 /// ```
 /// use proffer_sdk::{Framework, Roles};

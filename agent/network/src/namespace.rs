@@ -47,7 +47,7 @@ impl Namespace {
                 thread::park_timeout(delay);
                 #[allow(
                     deprecated,
-                    reason = "its successor is unsafe for flags that share descriptors, which this one is not"
+                    reason = "the replacement is `unsafe` because of the flag FILES, which is not used here"
                 )]
                 rustix::thread::unshare(UnshareFlags::NEWNET)?;
                 let namespace = Namespace {

@@ -22,7 +22,7 @@ pub fn signal_group(process: BorrowedFd<'_>, group: u32, signal: i32) -> io::Res
     };
     match (error.raw_os_error(), i32::try_from(group)) {
         (Some(libc::EINVAL), Ok(group)) if group > 1 => {
-            // SAFETY: a plain system call with integers. A group above 1 is never "every process".
+            // SAFETY: a plain system call with integers. `group > 1` rules out `kill(-1)`, a broadcast.
             match unsafe { libc::kill(-group, signal) } {
                 0 => Ok(()),
                 _ => Err(io::Error::last_os_error()),

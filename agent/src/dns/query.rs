@@ -2,10 +2,10 @@
 
 const HEADER_BYTES: usize = 12;
 const LABEL_BYTES_MAX: usize = 63;
-/// In the third byte of the header: the bit that marks a response, and the opcode with the bit that desires recursion.
+/// Masks for the header's third byte: the QR bit, and the opcode together with the RD (recursion desired) bit.
 const RESPONSE: u8 = 0x80;
 const OPCODE_AND_RECURSION: u8 = 0x79;
-/// In the fourth byte: the bit that offers recursion, and the response codes.
+/// Values of the fourth byte: the RA (recursion available) bit, and two response codes.
 const RECURSION_AVAILABLE: u8 = 0x80;
 const SERVFAIL: u8 = 2;
 const REFUSED: u8 = 5;

@@ -1,7 +1,8 @@
 //! The loopback addresses of a local cluster.
 //!
 //! Linux answers on all of 127.0.0.0/8, so each cluster takes a /24 of it, and each agent one address in that. The
-//! subnet is stored in the cluster's directory, because the members of a database store each other's addresses.
+//! subnet is stored in the cluster's directory and reused after a restart, because a replicated database that runs on
+//! the cluster remembers the addresses of its replicas.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -17,7 +18,7 @@ use crate::exit::Failure;
 const FILE: &str = "subnet";
 /// The host number of the first agent. The masters usually have 127.0.0.1.
 const FIRST_AGENT: u8 = 2;
-/// The host number and the port of the DNS server of services.
+/// The host number and the port of the DNS server that resolves service names.
 const DNS: (u8, u16) = (254, 8053);
 /// The number of subnets that a new cluster tries.
 const ATTEMPTS: usize = 64;
@@ -53,7 +54,7 @@ impl Subnet {
         self.address(FIRST_AGENT + index)
     }
 
-    /// The address of the DNS server of services.
+    /// The address of the DNS server that resolves service names.
     pub(super) fn dns(&self) -> SocketAddrV4 {
         SocketAddrV4::new(self.address(DNS.0), DNS.1)
     }

@@ -1,4 +1,4 @@
-//! A package's files and its `package.yaml`.
+//! A package's files and its `package.yaml`. A package is a set of templates that render to service specifications.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -28,6 +28,7 @@ pub struct Package {
     pub description: String,
     /// The options by name, in the order of the file.
     pub options: Vec<(String, OptionSpec)>,
+    /// The template of the instructions for connecting to the package's services.
     pub(crate) connect: String,
     pub files: Files,
 }

@@ -60,10 +60,10 @@ impl AgentList {
             list.insert(metadata, is_schedulable);
         };
         for info in &response.recovered_agents {
-            insert(info, true);
+            insert(info, /* is_reachable */ true);
         }
         for agent in &response.unreachable_agents {
-            insert(&agent.agent_info, false);
+            insert(&agent.agent_info, /* is_reachable */ false);
         }
         list
     }
@@ -83,8 +83,8 @@ impl AgentList {
     }
 
     /// Assigns an index out of `indices` to each agent that matches the constraints. An agent keeps its `previous`
-    /// index, or else takes the lowest one of its `tasks`, which are agent ids by index. Other schedulable agents get
-    /// the lowest unused indices.
+    /// index, or else takes the lowest index among the tasks on it. `tasks` maps each task's index to its agent id.
+    /// Other schedulable agents get the lowest unused indices.
     pub fn assign(
         &self,
         spec: &ServiceSpec,

@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_reads_back() {
+    fn a_change_round_trips() {
         let change = Change {
             body: Some(Body::RaiseLevel(RaiseLevel { level: 2 })),
             event: None,
@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_newer_version_wrote_is_refused_with_its_place() {
+    fn an_entry_from_a_newer_version_is_rejected_with_its_index() {
         // Field 1000 of a change.
         let newer = Bytes::from_static(&[ENTRY_CHANGE, 0xc2, 0x3e, 0]);
         let refusal = decode(3, &newer).unwrap_err().to_string();

@@ -77,6 +77,7 @@ impl PortsIsolator {
             map: storage.map().as_raw_fd(),
             task_address,
         };
+        // Loads a test program, because kernels before 5.12 reject the return value `ALLOW_PRIVILEGED`.
         if load(&[1..=1], settings).is_err() {
             settings.allow = ALLOW;
             load(&[1..=1], settings)?;

@@ -44,8 +44,8 @@ impl FailedPorts {
         self.agents.is_empty()
     }
 
-    /// Returns a copy of the offer without the failed ports, starting with the most recent failure. At most half of the
-    /// offer's ports are removed. `wanted` has the ports that services request by number, which are never removed.
+    /// Returns a copy of the offer without the failed ports. At most half of the offer's ports are removed, the most
+    /// recently failed first. `wanted` has the ports that services request by number, which are never removed.
     pub fn remove_from(&self, now: Millis, offer: &Offer, wanted: &BTreeSet<u16>) -> Offer {
         let mut offer = offer.clone();
         let Some(failures) = self.agents.get(&offer.agent_id.value) else {
@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_port_on_which_an_instance_failed_is_not_taken_again_while_there_are_others() {
+    fn a_failed_port_is_avoided_while_other_ports_are_free() {
         let mut failed = FailedPorts::default();
         let offer = testing::offer("o", "a1", 1.0, 64.0, 31_000..=31_003);
         let place = |failed: &FailedPorts, now: Millis, shape: TaskShape, wanted: &[u16]| {

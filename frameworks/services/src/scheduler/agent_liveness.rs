@@ -65,21 +65,23 @@ pub(crate) async fn poll_liveness(masters: Masters, catalogue: watch::Receiver<C
     let mut operator = OperatorClient::new(masters).timeout(POLL_TIMEOUT);
     let mut missing_since: HashMap<String, Instant> = HashMap::new();
     let mut agent_list: Option<Arc<AgentList>> = None;
-    let mut last = None;
+    let mut last_liveness = None;
     let mut last_drained = BTreeSet::new();
     let mut unresponsive = BTreeSet::new();
     loop {
         let mut interval = INTERVAL;
         let endpoints = probe_endpoints(&catalogue.borrow());
         let volume_agents = volume_agents(&catalogue.borrow());
+        // The tasks of services whose instances form one replicated system, such as a database.
         let members = member_tasks(&catalogue.borrow());
         let needs_list = catalogue
             .borrow()
             .services
             .values()
             .any(|service| service.spec.per_agent);
-        let is_needed =
-            |endpoints: &Endpoints| needs_list || !endpoints.is_empty() || !volume_agents.is_empty() || last.is_some();
+        let is_needed = |endpoints: &Endpoints| {
+            needs_list || !endpoints.is_empty() || !volume_agents.is_empty() || last_liveness.is_some()
+        };
         if let Some(endpoints) = endpoints.filter(is_needed) {
             match operator.get_agents().await {
                 Ok(agents) => {
@@ -104,11 +106,11 @@ pub(crate) async fn poll_liveness(masters: Masters, catalogue: watch::Receiver<C
                         unresponsive = unresponsive_agents(&metrics);
                     }
                     let liveness = assess_liveness(&agents, &unresponsive, &endpoints, &mut missing_since).await;
-                    if last.as_ref() != Some(&liveness) {
+                    if last_liveness.as_ref() != Some(&liveness) {
                         if sender.send(Message::AgentLiveness(liveness.clone())).is_err() {
                             return;
                         }
-                        last = Some(liveness);
+                        last_liveness = Some(liveness);
                     }
                 }
                 Err(error) => tracing::debug!(%error, "failed to fetch the agent list from the masters"),

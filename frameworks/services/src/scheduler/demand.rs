@@ -33,8 +33,8 @@ impl Services {
                 all.role_constraints.extend(of_role.role_constraints);
             }
         }
-        // Once a framework declares demand, the master makes only offers that match it, so a role without demand would
-        // get no offers. So demand is declared only if every role that needs offers has some.
+        // Once a framework declares demand, the master makes only offers that match it, and a role without demand would
+        // get none. So demand is declared only if every role that needs offers has some.
         let demand = match missing.len() == active.len() {
             true => placement::demand_by_role(missing),
             false => Vec::new(),

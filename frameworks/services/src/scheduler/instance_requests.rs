@@ -85,7 +85,7 @@ impl Services {
                     "an instance that waits to be replaced",
                 ));
             }
-            // Its `before_stop` command may already have removed it from its peers.
+            // Too late to cancel: the `before_stop` command may already have made the instance leave its peer group.
             (InstanceChange::CancelReplace, Some(_)) if slot.is_some_and(|slot| slot.killing) => {
                 return Err(reject(
                     "which is already stopping",

@@ -15,7 +15,7 @@ use crate::placeholders::{InstanceContext, Member, SERVICE_ADDRESSES_MAX, Servic
 use crate::plan::{Input, InstanceId, Launch, PortAssignment, Service, Slot};
 use crate::versions::Versions;
 
-/// The number of members that a message names.
+/// The maximum number of unplaced instances that are listed in the reason why a launch waits.
 const NAMED_MAX: usize = 5;
 
 /// The values that the templates of all instances of a service share.
@@ -45,7 +45,8 @@ impl SharedValues<'_> {
 }
 
 impl Services {
-    /// The template values for new or running `launches` of one blue-green side. They see each other as peers.
+    /// The template values for new or running `launches`, which see each other as peers. In a blue-green update, they
+    /// must all be on the same side.
     pub(super) fn shared_values<'a>(&'a self, service: &'a Service, launches: &[&'a Launch]) -> SharedValues<'a> {
         let references = service.references();
         let peers = match service.has_stable_identity() {
@@ -87,7 +88,7 @@ impl Services {
         }
     }
 
-    /// The addresses of all members if they are stable, and otherwise those of the ready instances.
+    /// The addresses of all instances if `target` keeps their addresses over restarts, otherwise of the ready ones.
     fn addresses(&self, target: &Service, port: &str) -> Vec<(String, u16)> {
         if !target.has_stable_identity() {
             let ready = serving(target).filter_map(|(_, slot)| address_of(slot, port));

@@ -21,14 +21,14 @@ pub(super) struct SizeReport {
     next_request_at: Millis,
     /// The size that the agent last tried to set.
     bytes: Option<u64>,
-    /// Why that failed.
+    /// The reason why the agent has not reached that size, if resizing failed.
     pending: Option<String>,
 }
 
 impl SizeReport {
     /// Why the volume does not have its recorded size. An agent of an older release never reports.
     fn obstacle(&self, volume: &PersistentVolume) -> Option<&str> {
-        // The two sides may round fractions of a MiB differently.
+        // The scheduler and the agent may round fractions of a MiB differently.
         let is_applied = |bytes: u64| (bytes >> 20) as f64 + 1.0 > volume.size;
         match (&self.pending, self.bytes) {
             (Some(reason), _) => Some(reason),
@@ -85,7 +85,7 @@ impl Services {
         }
     }
 
-    /// Sets the reason of running instances with a volume that is smaller than specified.
+    /// Explains in the status of each running instance why one of its volumes is still smaller than specified.
     pub(super) fn explain_volume_growth(&self, status: &mut ServiceStatus) {
         let (spec, version) = (&status.spec, status.instance_version);
         for instance in status
@@ -94,8 +94,11 @@ impl Services {
             .filter(|instance| instance.volumes.is_some())
         {
             let volume_set = self.plan.volume_sets().of(&InstanceId::new(&spec.id, instance.index));
-            let stays = instance.state == State::Running && instance.version == Some(version);
-            let mut volumes = volume_set.iter().filter(|_| stays).flat_map(|set| &set.volumes);
+            let is_running_current_version = instance.state == State::Running && instance.version == Some(version);
+            let mut volumes = volume_set
+                .iter()
+                .filter(|_| is_running_current_version)
+                .flat_map(|set| &set.volumes);
             let reason = volumes.find_map(|volume| {
                 if let Some(size) = volume.wanted_size(spec) {
                     return Some(growth_reason(

@@ -4,7 +4,7 @@
 //! <state-dir>/
 //!   lock                  held by the one process that may use the directory
 //!   framework-id
-//!   services/<id>.json    {"version": 3, "spec": {...}, "history": [...], ...}: its versions
+//!   services/<id>.json    {"version": 3, "spec": {...}, "history": [...], ...}: a service's versions
 //!   homes/<id>.json       the persistent volumes of an instance
 //!   restarts/<id>         the restart count of a service
 //!   tasks.log             one JSON object a line: {"launch": {...}} or {"forget": "<task id>"}

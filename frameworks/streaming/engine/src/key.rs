@@ -20,6 +20,7 @@ pub const KEY_GROUPS: usize = 4_096;
 /// A key group: less than [`KEY_GROUPS`].
 pub type KeyGroup = u16;
 
+/// The hash of a NULL value.
 pub(crate) const NULL: u64 = 0x6e75_6c6c_6e75_6c6c;
 
 /// Returns the key group of a hash: its highest bits, which leaves the lowest for hash tables.

@@ -1,4 +1,4 @@
-//! The worker process of a job. It runs as a task, with one thread of timely, the dataflow runtime.
+//! The worker process of a job. It runs as a task, and executes the dataflow on one thread, using the `timely` library.
 //!
 //! An *attempt* is one execution of a job, and an *epoch* is the interval between two snapshots. Worker 0 coordinates
 //! the others. Each worker goes through these steps:
@@ -94,6 +94,7 @@ use crate::report::Exit;
 
 /// The timeout of a request to the masters, after which it is retried and reported as a problem.
 const MASTERS_TIMEOUT: Duration = Duration::from_secs(3);
+/// The size limit of the bearer token for control requests.
 const TOKEN_BYTES_MAX: usize = 32;
 
 /// A worker has no arguments. Its assignment is in its environment.

@@ -5,15 +5,15 @@
 //! cost nothing and merge into larger offers.
 //!
 //! A framework's *backlog* has three parts: offers that await its answer, launches that await their first update, and
-//! updates that await its acknowledgement. The framework is *throttled* when the sum reaches the limit, and until it
-//! has fallen to half. Throttled frameworks share `Config::backlog_max`, so the total stays small if many overload the
-//! master together.
+//! updates that await its acknowledgement. The framework is *throttled* when the sum reaches a limit, and until the sum
+//! has fallen to half the limit. The limit is `Config::backlog_max` divided by the number of throttled frameworks, so
+//! the total stays small if many overload the master together.
 //!
-//! Work that a framework holds deliberately is not backlog, and must not throttle the framework:
+//! A framework may leave work unanswered on purpose, such as an offer that it keeps. Two rules exclude such work:
 //! - Answers are cumulative, like TCP's acknowledgements. An answer shows that everything sent before it has left the
 //!   queues too.
 //! - A part that gets no answer at all for [`STALL_TIMEOUT`] is *written off*: it no longer counts. The timeout runs on
-//!   the offer clock, which excludes delays in the master.
+//!   the *offer clock*, which advances only while the master keeps up with its inputs.
 
 use std::time::Duration;
 
@@ -97,7 +97,7 @@ impl Backlog {
     }
 }
 
-/// Returns the limit for each of this many throttled frameworks.
+/// Returns one framework's backlog limit, given the number of throttled frameworks.
 fn limit(step: &Step<'_>, throttled: usize) -> u64 {
     (step.config.backlog_max / throttled.clamp(1, SHARES_MAX) as u64).max(1)
 }

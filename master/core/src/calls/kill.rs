@@ -15,8 +15,8 @@ use crate::state::send;
 use crate::state::slots::{FrameworkSlot, TaskSlot};
 use crate::state::step::Step;
 
-/// Handles a scheduler's KILL. If the task still waits for an earlier operation or for its gang, it is never launched.
-/// If the task is unknown, the scheduler gets a status update as for RECONCILE.
+/// Handles a scheduler's KILL. If the task still waits for an earlier operation or for its gang (tasks that launch
+/// together), it is never launched. If the task is unknown, the scheduler gets a status update as for RECONCILE.
 pub(crate) fn kill(leader: &mut LeaderState, step: &mut Step<'_>, slot: FrameworkSlot, request: RequestId, call: Kill) {
     if let Err(rejection) = check_policy(call.kill_policy.as_ref()) {
         return step.effects.answer(request, Answer::Rejected(rejection.within("kill")));

@@ -20,7 +20,7 @@ const MEMBERS_LEVEL: u32 = 2;
 impl Driver {
     pub(in crate::driver) fn join(&mut self, new_member: Introduction, reply: oneshot::Sender<JoinAnswer>) {
         if let Some(answer) = self.check_join(&new_member) {
-            // The caller may have disconnected, here and below.
+            // Send errors are ignored, here and below: the new master may have disconnected.
             let _ = reply.send(answer);
             return;
         }

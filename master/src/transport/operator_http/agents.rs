@@ -62,7 +62,7 @@ pub(super) fn id(agent: &v1::AgentInfo) -> &str {
     agent.id.as_ref().map_or("", |id| &id.value)
 }
 
-/// Counts the agents that are active, disconnected or deactivated, and unreachable.
+/// Returns the numbers of active, inactive (disconnected or deactivated) and unreachable agents.
 pub(super) fn counts(view: &View) -> (usize, usize, usize) {
     let (mut active, mut inactive, mut unreachable) = (0, 0, 0);
     for agent in view.agents() {

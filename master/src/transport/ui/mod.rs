@@ -44,7 +44,7 @@ pub(super) struct Site {
     live: Arc<live::Streams>,
 }
 
-/// Extracts the state with the request's caller.
+/// Gives a handler a copy of the shared state that acts with the permissions of the request's caller.
 impl FromRequestParts<Site> for Site {
     type Rejection = Infallible;
 

@@ -1,4 +1,4 @@
-//! Keeps the agent's binary visible to tasks when it is under `/tmp`, which containers replace.
+//! Keeps the agent's binary visible to tasks when it is under `/tmp`. A container's own `/tmp` would hide it.
 //!
 //! The workers of streaming jobs and the tasks of the example frameworks run the same binary as the agent. A binary
 //! that was built for a quick test may be in `/tmp`.

@@ -24,7 +24,7 @@ impl EncodeError {
     }
 }
 
-/// A schema as a registry stores it.
+/// A schema in the form in which a schema registry stores it.
 #[cfg(feature = "kafka")]
 #[derive(Debug, Clone)]
 pub(crate) struct SchemaDefinition {

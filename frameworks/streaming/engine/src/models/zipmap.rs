@@ -1,8 +1,8 @@
 //! The removal of ZipMap from a model.
 //!
 //! By default, skl2onnx ends a classifier with a ZipMap node, which turns the tensor of probabilities into one map for
-//! each row. Reading these maps takes longer than a forest's inference. So the node becomes an Identity, and its
-//! output a tensor. The edit works on the Protobuf wire format, with the field numbers of `onnx.proto`.
+//! each row. Reading these maps takes longer than evaluating a random forest. So this module replaces the node with an
+//! Identity, which outputs the tensor. It edits the Protobuf wire format, with the field numbers of `onnx.proto`.
 
 use std::collections::HashSet;
 

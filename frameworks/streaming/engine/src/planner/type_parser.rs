@@ -21,6 +21,7 @@ pub(super) fn word(parser: &Parser<'_>, index: usize) -> String {
     }
 }
 
+/// Consumes `words` if they all come next, and returns true if it did.
 pub(super) fn skip(parser: &mut Parser<'_>, words: &[&str]) -> bool {
     let is_next = (0..)
         .zip(words)

@@ -16,7 +16,7 @@ const RANGE_BYTES: u64 = 32 << 20;
 pub struct Download {
     restore: Restore,
     pending_parts: VecDeque<PartLocation>,
-    /// The bytes received so far of the first missing part.
+    /// The bytes of the first pending part that have arrived so far.
     partial: Vec<u8>,
     received_bytes: u64,
     total_bytes: u64,

@@ -51,8 +51,8 @@ impl<'a> Permissions<'a> {
         self.satisfies(|principal| principal.grants.may_all(right))
     }
 
-    /// Returns true if the caller is named `principal` and has the `run` permission for some role. Principal names can
-    /// be reused, so the `run` permission for the role concerned must be checked separately.
+    /// Returns true if the caller is named `principal` and has the `run` permission for some role. A new principal can
+    /// reuse a removed one's name, so this is not enough: also check `run` for the role of the owned object.
     pub fn owns(&self, principal: &str) -> bool {
         self.satisfies(|caller| caller.name == principal && caller.grants.has(Right::Run))
     }
@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_right_is_that_of_its_own_roles() {
+    fn a_permission_applies_only_to_the_roles_it_is_granted_for() {
         let grant = |right: Right, role: &str| Grant {
             right: right.into(),
             roles: vec![role.to_owned()],

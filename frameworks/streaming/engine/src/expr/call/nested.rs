@@ -19,7 +19,7 @@ pub enum Nested {
     Array,
     /// `ROW(a, b, ...)`
     Row,
-    /// `a[n]`, from 1.
+    /// `a[n]`. The first element has index 1.
     Element,
     /// `r.name`, by the field's index.
     Field(usize),
@@ -33,7 +33,7 @@ pub enum Nested {
     Split,
     /// The sum of the elements.
     Sum,
-    /// The percentile of the elements at a fraction, with interpolation.
+    /// The interpolated percentile of the elements. The value is a fraction, such as 0.5 for the median.
     Percentile(f64),
     /// The ends of the CUMULATE windows that contain a timestamp.
     Ends {

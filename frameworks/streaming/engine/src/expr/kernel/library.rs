@@ -35,8 +35,8 @@ pub(super) fn call(function: &Library, operands: &[Operand], rows: usize, data_t
         }),
         Library::JsonExists(steps) => json::exists(operands[0].texts(), steps, rows),
         Library::StrToMap(pairs, keys) => texts(rows, |row, out| json::map_of(text(0, row)?, pairs, keys, out)),
-        Library::MapKeys => json::map_entries(operands[0].texts(), true, rows),
-        Library::MapValues => json::map_entries(operands[0].texts(), false, rows),
+        Library::MapKeys => json::map_entries(operands[0].texts(), /* wants_keys */ true, rows),
+        Library::MapValues => json::map_entries(operands[0].texts(), /* wants_keys */ false, rows),
         Library::ArrayDistinct => {
             distinct(operands[0].to_array(rows).as_list()).unwrap_or_else(|_| new_null_array(data_type, rows))
         }

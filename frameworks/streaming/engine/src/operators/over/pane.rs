@@ -28,6 +28,7 @@ pub(super) struct Partition {
     /// that wait for their frames to be complete.
     pub(super) rows: VecDeque<Box<[u8]>>,
     pub(super) open: usize,
+    /// The counters for ROW_NUMBER, RANK and DENSE_RANK.
     pub(super) number: i64,
     pub(super) rank: i64,
     pub(super) dense_rank: i64,

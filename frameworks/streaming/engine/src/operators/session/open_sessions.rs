@@ -17,7 +17,7 @@ struct Session {
     first: EventTime,
     last: EventTime,
     key: u32,
-    /// The next session of the key.
+    /// The slot of the key's next session, or [`NONE`].
     next: u32,
     /// Incremented when the slot is closed, to invalidate old timers.
     generation: u32,
@@ -29,9 +29,10 @@ pub(super) struct OpenSessions {
     gap: i64,
     sessions: Vec<Session>,
     free: Vec<u32>,
-    /// The first session of each key.
+    /// The slot of each key's first session. The sessions of a key form a linked list.
     heads: Vec<u32>,
     keys_in_use: usize,
+    /// A min-heap of (firing time, slot, generation).
     timers: BinaryHeap<Reverse<(EventTime, u32, u32)>>,
     changed: Vec<bool>,
     changed_keys: Vec<u32>,

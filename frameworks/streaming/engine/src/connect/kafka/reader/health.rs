@@ -69,7 +69,7 @@ impl Reader {
     /// Doubles the request timeout after a fetch timed out, if the brokers are reachable.
     ///
     /// The client library limits the total duration of a request, not its idle time. With a fixed timeout, a large
-    /// response could never pass a slow link.
+    /// response could never arrive in time over a slow link.
     pub(super) async fn adapt_timeout(&mut self, fetch_time: Duration) {
         let current = self.connection.request_timeout;
         if fetch_time >= REQUEST_TIMEOUT / 2 {

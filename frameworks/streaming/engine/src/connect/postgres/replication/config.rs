@@ -12,7 +12,7 @@ use crate::format::{self, Columns};
 pub(in crate::connect) struct SourceConfig {
     pub(super) database: Database,
     pub(super) table: TableName,
-    /// The schema of the batches: the columns to read and, for changes, [`DELETES`].
+    /// The schema of the batches: the columns to read, plus the deletion flag [`DELETES`] if changes are replicated.
     pub(super) schema: SchemaRef,
     /// The declared primary key. Empty while the options are only being validated, and for a bounded source.
     pub(super) key: Vec<String>,
@@ -29,7 +29,7 @@ pub(super) struct Replication {
 }
 
 impl SourceConfig {
-    /// The declared [`BEFORE`] columns name the primary key.
+    /// Parses the options. For each primary key column, `columns` has an internal column with the prefix [`BEFORE`].
     pub(in crate::connect) fn parse(columns: &Columns, options: &mut Options) -> Result<SourceConfig, OptionError> {
         format::check_types(columns.wanted())?;
         let declared = columns.declared().fields().iter();
@@ -52,7 +52,7 @@ impl SourceConfig {
         fields.filter(|field| field.name() != DELETES)
     }
 
-    /// Returns true if a row that has only its key fits the schema.
+    /// Returns true if the schema can represent a deletion, a row in which all columns but the key are NULL.
     pub(super) fn can_delete(&self) -> bool {
         let is_optional = |field: &Field| field.is_nullable() || self.key.contains(field.name());
         !self.key.is_empty() && self.fields().all(is_optional)

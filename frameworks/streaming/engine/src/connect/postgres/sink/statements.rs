@@ -66,7 +66,8 @@ impl Statements {
 }
 
 impl Staging {
-    /// The name depends on the columns, because one connection may commit handles from before and after an update.
+    /// The table's name includes a hash of its columns. A new version of the job may have different columns, and one
+    /// connection may commit handles of both versions.
     fn new(purpose: &str, columns: &[&Column]) -> Staging {
         let definitions = list(columns, |column| column.definition.clone());
         let name = format!(
