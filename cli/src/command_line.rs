@@ -32,7 +32,7 @@ fn command_for(name: Option<&str>) -> Command {
     Daemon::augment_subcommands(command).mut_subcommand(name, proffer_settings::with_config)
 }
 
-/// Returns the subcommand of one of the [`PROGRAMS`].
+/// Returns the subcommand of one of the [`PROGRAMS`], the daemons that read a settings file.
 pub(crate) fn program(name: &str) -> Command {
     let command = command();
     command.find_subcommand(name).cloned().unwrap_or_default()

@@ -18,7 +18,7 @@ use proffer_settings::{Effective, OrNever, Origins};
 
 use crate::stream_queue::QueueLimits;
 
-/// A shorter login code could be guessed.
+/// The minimum length of `--page-code`, the code that logs a browser in. A shorter code could be guessed.
 const PAGE_CODE_MIN: usize = 20;
 
 /// A list of addresses. The alias makes clap treat it as a single value.

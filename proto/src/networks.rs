@@ -16,8 +16,8 @@ pub const DEFAULT_FAILED_ATTRIBUTE: &str = "default-network-failed";
 /// A label of a task's `NetworkInfo`: the task stays in the host's network unless its image exposes a port.
 pub const IF_EXPOSED_LABEL: &str = "proffer.if-exposed";
 
-/// Returns true if an agent with these attributes has the network, or `None` if it lists no networks, as older agents
-/// do.
+/// Returns true if an agent with these attributes has the network, or `None` if the attribute is missing. Older
+/// agents do not report it.
 pub fn has_network(attributes: &[Attribute], network: &str) -> Option<bool> {
     let attribute = attributes.iter().find(|attribute| attribute.name == ATTRIBUTE)?;
     Some(attribute.set.as_ref()?.item.iter().any(|name| name == network))

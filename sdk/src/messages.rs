@@ -13,7 +13,7 @@ type Queued<M> = (M, Option<OwnedSemaphorePermit>);
 #[derive(Debug)]
 pub struct Sender<M> {
     messages: mpsc::UnboundedSender<Queued<M>>,
-    room: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 }
 
 #[derive(Debug)]
@@ -21,15 +21,15 @@ pub(crate) struct Receiver<M>(mpsc::UnboundedReceiver<Queued<M>>);
 
 pub(crate) fn channel<M>() -> (Sender<M>, Receiver<M>) {
     let (messages, receiver) = mpsc::unbounded_channel();
-    let room = Arc::new(Semaphore::new(QUEUED_MAX));
-    (Sender { messages, room }, Receiver(receiver))
+    let permits = Arc::new(Semaphore::new(QUEUED_MAX));
+    (Sender { messages, permits }, Receiver(receiver))
 }
 
 impl<M> Clone for Sender<M> {
     fn clone(&self) -> Self {
         Sender {
             messages: self.messages.clone(),
-            room: self.room.clone(),
+            permits: self.permits.clone(),
         }
     }
 }
@@ -54,7 +54,7 @@ impl<M> Sender<M> {
     /// ```
     pub async fn send_bounded(&self, message: M) -> Result<(), M> {
         // Dropping the receiver drops the queued permits, so this wait always ends.
-        let permit = self.room.clone().acquire_owned().await.ok();
+        let permit = self.permits.clone().acquire_owned().await.ok();
         self.push((message, permit))
     }
 
@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_bounded_send_waits_for_the_receiver_or_its_end() {
+    async fn a_bounded_send_waits_until_there_is_capacity_or_the_receiver_is_dropped() {
         let (sender, mut receiver) = channel();
         for number in 0..QUEUED_MAX {
             sender.send_bounded(number).await.unwrap();

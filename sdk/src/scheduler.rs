@@ -78,8 +78,9 @@ pub trait Scheduler: Send {
         async {}
     }
 
-    /// Called with resource offers. Offers that are neither used nor taken are declined when `offers` is dropped. After
-    /// a failover, offers are held back until reconciliation completes. See [`Options::reconcile_patience`].
+    /// Called with resource offers. Dropping `offers` declines those that were neither used nor removed with
+    /// [`Offers::take`]. After a failover, offers are held back until reconciliation completes. See
+    /// [`Options::reconcile_patience`].
     fn offers(&mut self, context: &mut Context<Self::Message>, offers: Offers) -> impl Future<Output = ()> + Send {
         async {}
     }

@@ -43,7 +43,7 @@ fn mount_points(working_directory: &Path) -> impl Iterator<Item = (PathBuf, Moun
 /// Returns true if these layers already have everything that [`WritableLayer::create_mount_points`] would create.
 pub(crate) fn has_mount_points(layers: &LayerStack, working_directory: &Path) -> bool {
     mount_points(working_directory).all(|(path, mount_point)| {
-        let entry = layers.find(&path, true).ok().flatten();
+        let entry = layers.find(&path, /* follow */ true).ok().flatten();
         entry.is_some_and(|entry| entry.metadata.is_dir() == (mount_point != MountPoint::File))
     })
 }
@@ -74,7 +74,8 @@ pub struct WritableLayer {
 }
 
 impl WritableLayer {
-    /// Describes a writable layer in `directory`. The image's `layers` are given uppermost first.
+    /// Describes a writable layer in `directory`. The image's `layers` are given uppermost first. `ids` is the range of
+    /// host ids to which the image's users and groups are mapped.
     pub fn new(directory: &Path, layers: impl Iterator<Item = PathBuf>, ids: Option<IdRange>) -> Self {
         let upper_path = directory.join("upper");
         WritableLayer {

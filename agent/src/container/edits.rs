@@ -10,7 +10,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::spec::ContainerSpec;
 
-/// Mount options that change nothing here: every mount is recursive, `nosuid`, `nodev`, and a slave of the host's.
+/// Mount options that change nothing here: every mount is recursive, `nosuid`, `nodev`, and has slave propagation.
 const IMPLIED_OPTIONS: [&str; 14] = [
     "bind",
     "rbind",
@@ -77,7 +77,7 @@ pub struct DeviceNode {
     pub writable: bool,
 }
 
-/// The users of a container, which own its device nodes.
+/// The host ids that determine who owns a container's device nodes. By default the task's user owns them.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct NodeOwner {
     /// The task's uid and gid on the host.

@@ -20,7 +20,7 @@ pub(crate) fn find(name: &str, default: Option<&str>) -> Result<User, Error> {
     users.next().ok_or_else(|| Error::Unknown(name.to_owned()))
 }
 
-/// Returns this process's user and its name. In a container the user may be unknown, and its name is then its number.
+/// Returns this process's user and its name. If `/etc/passwd` lacks the user, as in a container, the name is the uid.
 pub(crate) fn own() -> (String, User) {
     let (uid, gid) = (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw());
     let (passwd, number) = (read("/etc/passwd").unwrap_or_default(), uid.to_string());
@@ -72,7 +72,7 @@ mod tests {
     const GROUP: &str = "root:x:0:\naudio:x:29:adam,ada\nada:x:1000:ada\nvideo:x:44:adam\n";
 
     #[test]
-    fn a_user_has_its_primary_and_its_other_groups() {
+    fn lookup_returns_the_primary_and_supplementary_groups() {
         let ada = User {
             uid: 1000,
             gid: 1000,
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn the_default_user_stands_in_for_an_unknown_one_only() {
+    fn the_default_user_replaces_only_an_unknown_user() {
         assert_eq!(find("root", Some("nobody")).unwrap().uid, 0);
         assert!(find("no-such-user", Some("root")).is_ok());
         assert!(matches!(find("no-such-user", None), Err(Error::Unknown(_))));

@@ -66,7 +66,7 @@ pub(crate) async fn run_in(
     let mut input_task = tokio::spawn(forward_input(args.interactive, args.tty, id.clone(), calls));
     let mut signals = Signals::new()?;
     let mut is_forwarding = true;
-    // True if all output was written.
+    // `Ok(true)` if all of the program's output was written.
     let finished = loop {
         tokio::select! {
             message = messages.message() => {

@@ -31,7 +31,7 @@ pub enum Cause {
     Preempted,
     /// The agent or the launch was lost. The task may have run, and may have succeeded.
     Unknown,
-    /// Stopped because another member of its gang failed.
+    /// Stopped because another task of its gang (tasks that must run together) failed.
     GangFailed,
     Cancelled,
 }

@@ -70,7 +70,7 @@ enum Mode {
 }
 
 impl Spec {
-    /// Checks what placement depends on. The master and the agent check the rest at launch.
+    /// Parses the fields, and validates those that placement needs. The master and the agent check the rest at launch.
     pub(crate) fn parse(mut fields: Map<String, Value>) -> Result<Self, String> {
         fields.retain(|_, value| !value.is_null());
         let spec: Spec = serde_path_to_error::deserialize(Value::Object(fields))

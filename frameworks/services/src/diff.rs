@@ -65,7 +65,7 @@ fn compare_maps(field: &str, from: &Value, to: &Value) -> Vec<Difference> {
     names.into_iter().flat_map(compare).collect()
 }
 
-/// Compares two lists by position, after removing their common end. So one added or removed element is one difference.
+/// Compares two lists by position, without their common suffix. So one added or removed element is one difference.
 fn compare_lists(field: &str, from: &[Value], to: &[Value]) -> Vec<Difference> {
     let pairs = from.iter().rev().zip(to.iter().rev());
     let common = pairs.take_while(|(old, new)| old == new).count();
@@ -78,7 +78,7 @@ fn compare_lists(field: &str, from: &[Value], to: &[Value]) -> Vec<Difference> {
 }
 
 impl Difference {
-    /// Splits the difference into those of single values.
+    /// Splits the difference into one entry for each changed value.
     pub fn details(&self) -> Vec<FieldDiff> {
         let parts = self.parts();
         if !parts.is_empty() {

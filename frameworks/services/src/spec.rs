@@ -1,8 +1,8 @@
 //! The service specification, which users write in YAML or JSON.
 //!
 //! A parsed [`ServiceSpec`] is valid: all parsing goes through [`ServiceSpec::from_value`], which rejects unknown
-//! fields and invalid values by their paths. Every accepted field takes effect, and known but unsupported fields are
-//! rejected by name. Each part of a specification has its own file, with its type, parser and validation.
+//! fields and invalid values, and reports their paths. Every accepted field takes effect: known but unsupported fields
+//! are rejected too. Each part of a specification has its own file, with its type, parser and validation.
 //! The parts that batch jobs also have are in [`proffer_task_spec`].
 
 use std::collections::BTreeMap;

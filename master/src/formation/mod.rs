@@ -7,7 +7,7 @@
 //!
 //! ```text
 //! every master    generates and syncs its id, then keeps introducing itself to the others
-//! the first       once all are present and agree: creates the cluster, syncs it, announces it
+//! the founder     once all are present and agree: creates the cluster, syncs it, announces it
 //! the others      receive the announcement, sync it, acknowledge it
 //! every member    repeats the announcement to any initial member that still has no cluster
 //! ```

@@ -25,7 +25,7 @@ use crate::peers::PROTOCOL;
 use crate::peers::{Dial, Incoming};
 use crate::work_directory::AUTHENTICATION_LEVEL;
 
-/// The initial members, and the announcements to those that do not know the cluster yet.
+/// The initial members of the group. Announces the new cluster to those members that do not know it yet.
 #[derive(Debug, Clone)]
 pub struct Founders {
     members: Arc<[Member]>,

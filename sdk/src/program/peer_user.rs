@@ -8,12 +8,12 @@ use crate::platform;
 const ESTABLISHED: &str = "01";
 
 /// Returns true if this process's user owns the socket at `peer` that is connected to `port`. Only Linux has the
-/// tables, so elsewhere no peer passes.
+/// tables, so on other systems the result is always false.
 pub(super) fn is_own(peer: SocketAddr, port: u16) -> bool {
     let Some(uid) = platform::proc_uid() else {
         return false;
     };
-    // An IPv6 socket may have an IPv4 address.
+    // Search both tables: an IPv4 peer may use an IPv6 socket with an IPv4-mapped address.
     let mut tables = ["/proc/net/tcp", "/proc/net/tcp6"]
         .into_iter()
         .flat_map(fs::read_to_string);

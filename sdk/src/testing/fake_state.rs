@@ -52,6 +52,7 @@ impl FakeState {
         self.0.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 
+    /// Queues a fault to inject into a later call.
     pub(super) fn plan(&self, mishap: Mishap) {
         self.lock().faults.push_back(mishap);
     }

@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_that_of_the_rfc() {
+    fn matches_the_rfc_test_vectors() {
         for (plain, text) in [
             ("", ""),
             ("f", "my"),
@@ -73,12 +73,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_is_read(bytes: Vec<u8>) {
+        fn bytes_round_trip(bytes: Vec<u8>) {
             prop_assert_eq!(decode(&encode(&bytes)), Some(bytes));
         }
 
         #[test]
-        fn one_text_for_the_same_bytes(text in "[a-z2-7]{0,24}") {
+        fn only_the_canonical_encoding_is_accepted(text in "[a-z2-7]{0,24}") {
             if let Some(bytes) = decode(&text) {
                 prop_assert_eq!(encode(&bytes), text);
             }

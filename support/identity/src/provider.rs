@@ -69,7 +69,7 @@ pub(crate) fn mac(key: &[u8; 32], message: &[u8]) -> [u8; 32] {
     tag
 }
 
-/// AES-256-GCM. The output is a random nonce followed by the ciphertext.
+/// Encrypts with AES-256-GCM; `name` is the associated data. The output is a random nonce followed by the ciphertext.
 pub(crate) fn seal(key: &[u8; 32], name: &[u8], text: &[u8]) -> Vec<u8> {
     let nonce = random::<{ aead::NONCE_LEN }>();
     let mut sealed = text.to_vec();

@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_stream_breaks_off_when_its_reader_is_removed() {
+    async fn revocation_aborts_a_streaming_response() {
         let endless =
             futures_util::stream::iter([Ok::<_, io::Error>(Bytes::from("a"))]).chain(futures_util::stream::pending());
         let (remove, removed) = oneshot::channel::<()>();

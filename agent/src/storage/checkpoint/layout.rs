@@ -16,20 +16,20 @@
 //! ├── layers                                  0700, the files of container images: see `proffer_images`
 //! ├── volumes                                 0700; tasks reach their volumes through mounts
 //! │   └── <role, its slashes as %2F>
-//! │       └── <id of a persistent volume>     0700 once an image has used it
-//! │           └── <admission>-<version>       the volume's data, by when it was created: see `persistent_volumes`
+//! │       └── <id of a persistent volume>     0700 once a container with an image has used it
+//! │           └── <admission>-<version>       the volume's data; `Layout::volume` explains the name
 //! ├── volume-images                           0700, the disk images of volumes, at the same paths
 //! └── sandboxes                               0711; 0755 with `--shared-sandboxes`
-//!     └── <framework id>                      the same
+//!     └── <framework id>                      the same mode as `sandboxes`
 //!         ├── <task id, or that of a custom executor>    0700; with `--shared-sandboxes` 0755 unless it has an image
 //!         │   └── <container id>              the sandbox, owned by the task's user, 0750; with an image see `sandbox::share`
 //!         │       ├── stdout
 //!         │       └── stderr
-//!         └── <id of a default executor>      the same
+//!         └── <id of a default executor>      the same mode as <task id> above
 //!             └── <pod id>                    root:<group of a task's user> 0750
-//!                 ├── shared                  its shared volumes, same mode; limited by the executor's `disk`
+//!                 ├── shared                  the pod's shared volumes, same mode; limited by the executor's `disk`
 //!                 └── tasks                   root:root 0755
-//!                     └── <task id>           the sandbox of one of them, as above
+//!                     └── <task id>           the sandbox of one task of the pod, like <container id> above
 //! <runtime dir>                               the containerizer's; does not survive a reboot
 //! ```
 //!

@@ -17,10 +17,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The minimum interval between progress lines if standard error is not a terminal.
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The time without progress after which the reason why a step waits is printed.
+/// After this long without progress, the command prints why a step is waiting.
 const REASON_DELAY: Duration = Duration::from_secs(2);
 
-/// The timeout for an outage of the masters or the scheduler.
+/// The command fails if the masters or the scheduler are unavailable for this long.
 const OUTAGE_MAX: Duration = Duration::from_secs(600);
 
 const BAR_WIDTH: u64 = 20;

@@ -94,8 +94,8 @@ impl Manifests {
         }
     }
 
-    /// Returns the service of a file that has only one. A directory counts as several, so that the form of a command's
-    /// output does not depend on the number of its files.
+    /// Returns the service of a file that has only one. Always returns `None` for a directory, so that a command's
+    /// output format does not depend on how many files the directory has.
     pub(super) fn single(&self) -> Option<&ServiceSpec> {
         match &self.services[..] {
             [service] if !self.is_directory => Some(&service.spec),

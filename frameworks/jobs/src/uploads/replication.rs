@@ -1,4 +1,5 @@
-//! Replication of uploads between the active scheduler and its standbys, and their expiry.
+//! Replication of uploads (the archives of `--upload`) between the active scheduler and its standbys, and the deletion
+//! of expired uploads.
 //!
 //! A standby is a client of the active scheduler's API, through the masters. If only one of the two has an archive that
 //! is in use, the standby copies it to the other. So a formerly active scheduler also supplies the archives that its
@@ -45,7 +46,7 @@ pub(crate) async fn run(uploads: Arc<Uploads>, masters: Masters, namespace: Stri
             true => active.replicate(&uploads).await,
             false => Ok(()),
         };
-        // After a failed replication, the archives in use may be unknown.
+        // Do not prune after a failed replication, because the list of archives in use may be out of date.
         if result.is_ok() && Instant::now() >= prune_at {
             prune_at = Instant::now() + PRUNE_INTERVAL;
             let uploads = uploads.clone();

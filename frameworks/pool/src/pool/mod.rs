@@ -1,11 +1,11 @@
-//! The state machine of a pool. It does no I/O, and takes the time as an argument.
+//! The state machine of a pool, a framework that starts and stops workers for another program, its *client*. It does no
+//! I/O, and takes the time as an argument.
 //!
-//! A worker waits, is launched as a task, runs, and ends. A launch that never reached an agent makes it wait again.
+//! A worker waits, is launched as a task, runs, and ends. If its launch never reaches an agent, the worker waits again.
 //!
-//! - `ready` is the first event to the client, the program that requests workers. Requests that arrive earlier are
-//!   queued.
+//! - `ready` is the first event to the client. Requests that arrive earlier are queued.
 //! - A worker is removed exactly when its `ended` event is emitted.
-//! - `leave`, an eviction notice, follows `running` and is final: the pool stops the worker at the deadline.
+//! - `leave`, an eviction notice, comes after `running` and is never withdrawn: the worker is stopped at its deadline.
 //! - A task that belongs to no worker is killed.
 
 mod eviction;
@@ -33,7 +33,7 @@ use worker::Worker;
 pub(crate) type Millis = u64;
 
 const WORKERS_MAX: usize = 10_000;
-/// The timeout for the workers of a closing pool, after their grace period.
+/// The time for which a closing pool waits for its workers, beyond their longest kill grace period.
 const CLOSE_MARGIN: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone)]
@@ -43,6 +43,7 @@ pub(crate) struct Settings {
     pub(crate) nonce: String,
     pub(crate) user: Option<String>,
     pub(crate) revocable: bool,
+    /// True if workers keep running after [`Input::Hangup`], so that the next pool process can adopt them.
     pub(crate) recover: bool,
     pub(crate) drain_timeout: Millis,
 }
@@ -57,7 +58,7 @@ pub(crate) enum Input {
     Requests(Vec<Request>),
     /// The client is gone, or a signal has arrived.
     Hangup,
-    /// The masters have forgotten the demand.
+    /// The framework has subscribed again, so it must declare its demand (the task sizes that it wants) again.
     Resubscribed,
     Offers(Vec<Offer>),
     InverseOffer(Box<InverseOffer>),

@@ -6,12 +6,12 @@
 //! of an outage:
 //!
 //! ```text
-//!           most are silent                   most have returned                 10 s later  
-//!  (none) -----------------> holding        ------------------> settling       -------------> (none)
+//!          most are silent                         most have returned             10 s later
+//!  (none) -----------------> replacements on hold --------------------> settling ------------> (none)
 //!                                 |
-//!                                 | 30 s later, if some agent could take replacements
+//!                                 | 30 s later, if some agent could run replacements
 //!                                 v
-//!                             replaces
+//!                            instances are replaced
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -10,7 +10,7 @@ use super::Millis;
 pub const CRASH_LOOP_FAILURES: u32 = 5;
 
 /// The window in which restarts are counted to detect frequent restarts. A restart counts only if the instance had run
-/// for `backoff.reset_after_seconds`. An earlier failure increases the backoff instead.
+/// for `backoff.reset_after_seconds`. A failure after a shorter run increases the backoff instead.
 pub const RESTART_WINDOW: Millis = 10 * 60_000;
 
 /// The number of restarts of one instance within [`RESTART_WINDOW`] that counts as frequent.

@@ -31,7 +31,7 @@ pub(super) struct ProxyLimits<'a> {
 
 /// Adds `proxy` to each service, with `{"listen": …, "hosts": […], "mode": …}` for each port. Returns a warning for
 /// each skipped claim.
-pub(super) fn assign_claims(services: &mut [Value], rules: ProxyLimits<'_>) -> Vec<String> {
+pub(super) fn assign_claims(services: &mut [Value], limits: ProxyLimits<'_>) -> Vec<String> {
     let mut proxies: Vec<Map<String, Value>> = vec![Map::new(); services.len()];
     let mut claims = Vec::new();
     for (index, service) in services.iter().enumerate() {
@@ -50,7 +50,7 @@ pub(super) fn assign_claims(services: &mut [Value], rules: ProxyLimits<'_>) -> V
             };
             proxies[index].insert(port.to_owned(), json!({"listen": null, "hosts": [], "mode": mode}));
             for claim in proxy_labels::claims(port, label) {
-                // The sequence number orders the claims. A service without one counts as the oldest.
+                // A claim without a sequence number dates from its service's creation, or else counts as the oldest.
                 let sequence = service["claimed"][claim.key()].as_u64().or(service["created"].as_u64());
                 claims.push((sequence.unwrap_or_default(), id, index, claim));
             }
@@ -58,7 +58,7 @@ pub(super) fn assign_claims(services: &mut [Value], rules: ProxyLimits<'_>) -> V
     }
     claims.sort_by_key(|(sequence, id, ..)| (*sequence, *id));
     let mut granted = Granted {
-        rules,
+        limits,
         listeners: Vec::new(),
         hosts: HashMap::new(),
         host_counts: HashMap::new(),
@@ -98,7 +98,7 @@ pub(super) fn is_hostname(text: &str) -> bool {
 
 /// The granted claims, each with its service and port.
 struct Granted<'a> {
-    rules: ProxyLimits<'a>,
+    limits: ProxyLimits<'a>,
     listeners: Vec<(SocketAddr, String)>,
     hosts: HashMap<String, String>,
     /// The number of granted host names, by service id.
@@ -109,16 +109,16 @@ impl Granted<'_> {
     fn grant_listener(&mut self, owner: String, requested: &str) -> Result<(), String> {
         let address =
             listener::parse(requested).ok_or("the value is not a listen address; expected PORT or ADDRESS:PORT")?;
-        let rules = &mut self.rules;
-        let is_catch_all = rules.has_catch_all && rules.shared.contains(&address);
-        if !is_catch_all && rules.shared.iter().any(|shared| listener::overlap(*shared, address)) {
+        let limits = &mut self.limits;
+        let is_catch_all = limits.has_catch_all && limits.shared.contains(&address);
+        if !is_catch_all && limits.shared.iter().any(|shared| listener::overlap(*shared, address)) {
             return Err("the address overlaps the proxy's shared listener".to_owned());
         }
-        if !rules.ports.contains(&address.port()) {
+        if !limits.ports.contains(&address.port()) {
             return Err(format!(
                 "the port is outside the range that `listen_ports` allows, {}-{}",
-                rules.ports.start(),
-                rules.ports.end()
+                limits.ports.start(),
+                limits.ports.end()
             ));
         }
         if let Some((_, other)) = self
@@ -130,7 +130,7 @@ impl Granted<'_> {
         }
         // A claim that cannot be bound now is still recorded, or a later claim could take the port permanently.
         self.listeners.push((address, owner));
-        if is_catch_all { Ok(()) } else { (rules.probe)(address) }
+        if is_catch_all { Ok(()) } else { (limits.probe)(address) }
     }
 
     fn grant_host(&mut self, service: &str, owner: String, host: &str) -> Result<(), String> {
@@ -139,10 +139,10 @@ impl Granted<'_> {
         if !is_hostname(host) {
             return Err("the value is not a valid host name".to_owned());
         }
-        if host.len() > self.rules.host_bytes_max {
+        if host.len() > self.limits.host_bytes_max {
             return Err(format!(
                 "the host name is too long; the proxy accepts at most {} bytes",
-                self.rules.host_bytes_max
+                self.limits.host_bytes_max
             ));
         }
         if let Some(other) = self.hosts.get(&name) {
@@ -162,14 +162,14 @@ mod tests {
     use super::*;
 
     fn assign_claims(services: &mut [Value], host_bytes_max: usize, shared: Option<&str>) -> Vec<String> {
-        let rules = ProxyLimits {
+        let limits = ProxyLimits {
             host_bytes_max,
             shared: listener::shared(shared.unwrap_or_default()),
             has_catch_all: false,
             ports: 1..=u16::MAX,
             probe: &mut |_| Ok(()),
         };
-        super::assign_claims(services, rules)
+        super::assign_claims(services, limits)
     }
 
     fn service(id: &str, created: u64, labels: &[(&str, &str)]) -> Value {

@@ -12,7 +12,7 @@ pub(crate) const OPERATION_OPTION: &str = "operation";
 pub(crate) const TABLE_FORMAT: &str = "table";
 /// The option that limits the number of rows in a printed table.
 pub(crate) const ROWS_OPTION: &str = "rows";
-/// The option that makes all workers write to a PostgreSQL table with a key.
+/// The option that makes a PostgreSQL sink with a `key` write from all workers, instead of from one.
 pub(crate) const PARALLEL_OPTION: &str = "parallel";
 /// The prefix of a `path` in object storage.
 pub(crate) const S3_SCHEME: &str = "s3://";
@@ -58,7 +58,7 @@ pub fn has_end(options: &BTreeMap<String, String>) -> bool {
     }
 }
 
-/// Returns true if these options declare a lookup table, which joins query by key and nothing scans.
+/// Returns true if these options declare a lookup table. Such a table is never scanned: joins query it by key.
 pub(crate) fn is_lookup(options: &BTreeMap<String, String>) -> bool {
     has_option(options, "lookup", "true")
 }
@@ -74,13 +74,14 @@ pub fn accepts(schema: &SchemaRef, options: &BTreeMap<String, String>) -> Accept
     }
 }
 
-/// Returns the columns by which rows must be routed to a sink, or `None` if each worker writes its own rows. Without
-/// columns, one worker writes all rows.
+/// Returns the columns by which rows must be routed to a sink, or `None` if each worker writes its own rows. An empty
+/// list means that one worker writes all rows.
 pub(crate) fn routing_key(schema: &SchemaRef, options: &BTreeMap<String, String>) -> Option<Vec<usize>> {
     let is_postgres = has_option(options, "connector", "postgres");
     match accepts(schema, options) {
         _ if has_option(options, "format", TABLE_FORMAT) => Some(Vec::new()),
-        // In one transaction, a unique value can move from any row to any other.
+        // One writer by default: if a value of a unique column moves between the rows of two workers, their
+        // transactions can block each other.
         Accepts::Keys(_) if is_postgres && !has_option(options, PARALLEL_OPTION, "true") => Some(Vec::new()),
         Accepts::Keys(key) if is_postgres => Some(key),
         _ => None,

@@ -1,8 +1,8 @@
 //! The allocation cycle, which runs after each input or batch of inputs to the master. It offers free resources,
 //! rescinds offers that a framework holds for too long (*hoarded* offers), and preempts revocable resources.
 //!
-//! The functions that rescind or preempt only free resources, and return true if they did. This module then offers the
-//! resources again.
+//! Rescinding and preempting do not create offers. Those functions return true if they released resources, and this
+//! module then offers the resources again.
 
 use crate::allocation::offers::{self, NewOffers};
 use crate::allocation::{Allocation, admission, evacuation, gangs, offer_hoarding, optimistic, quota, revocable};
@@ -15,8 +15,8 @@ const OFFERS_IN_EVENT_MAX: usize = 512;
 
 /// Returns true if more inputs may be handled before the next cycle.
 pub(crate) fn may_postpone(allocation: &Allocation) -> bool {
-    // The next ACCEPT may name a copy of an optimistic offer whose original has ended. Only the cycle decides whether
-    // the copy is still valid.
+    // An optimistic offer goes to several frameworks as copies. Once the original has ended, its copies are detached,
+    // and the cycle must decide whether they are still valid before an ACCEPT names one.
     !optimistic::has_detached_copies(allocation)
 }
 
@@ -45,8 +45,8 @@ pub(crate) fn run(allocation: &mut Allocation, step: &mut Step<'_>) {
             make_offers(allocation, step, &mut new_offers);
         }
         if revocable::lend(allocation, step, &scan, &mut new_offers) {
-            // Lending removes free ports or set items, so an offer that is cut to a quota limit may now contain
-            // different ones. Existing offer filters do not cover that new selection, so it must be offered.
+            // Lending resources as revocable changes which ports and set items are free. An offer that is trimmed to a
+            // quota limit may now pick different ones, which no existing offer filter covers. So allocate again.
             make_offers(allocation, step, &mut new_offers);
         }
         revocable::end_scan(allocation, step);

@@ -47,6 +47,7 @@ pub struct Expr {
     kind: Kind,
     data_type: DataType,
     nullable: bool,
+    /// Counts this node's memory against the planning budget.
     charge: Charge,
 }
 

@@ -60,8 +60,8 @@ pub(crate) fn authorize_watch(
 
 /// Checks that the caller may read (`Right::Read`) or write (`Right::Manage`) keys of a namespace.
 ///
-/// The namespace of secrets requires the `admin` permission, so no other caller can watch it or request a task token
-/// for it.
+/// For [`NAMESPACE`], which holds the secrets, this requires the `admin` permission. So only an administrator can watch
+/// that namespace or request a task token for it.
 pub(super) fn may_use(
     step: &Step<'_>,
     caller: &Caller,

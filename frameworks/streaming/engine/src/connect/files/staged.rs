@@ -24,6 +24,7 @@ pub(super) struct StagedFile {
     created_at: Instant,
     /// For Parquet, the data that is still in memory.
     pub(super) parquet: Option<ParquetBuffer>,
+    /// The encoded Parquet data, kept for a retry if writing it failed.
     unwritten: Vec<u8>,
 }
 

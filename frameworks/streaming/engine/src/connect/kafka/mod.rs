@@ -1,8 +1,8 @@
 //! The `kafka` connector: a source of topics, and a sink with exactly-once delivery through transactions.
 //!
 //! On each worker, the Kafka client library runs on its own thread ([`reader`], [`writer`]), while the worker thread
-//! decodes and encodes records. Nothing outside this module uses the library. Each partition is one *split* of the
-//! source. Each *epoch*, the interval between two snapshots, is one transaction of the sink.
+//! decodes and encodes records. Nothing outside this module uses the library. Each partition is one *split* (unit of
+//! input) of the source. Each *epoch*, the interval between two snapshots, is one transaction of the sink.
 //!
 //! ```text
 //! topic/partition ──▶ reader: bounded prefetching ──▶ split: rows ──▶ dataflow

@@ -29,11 +29,13 @@ enum Key<Format> {
     Record(Vec<usize>, Format),
 }
 
+/// The schema registry, and the subjects (names) under which it stores the key schema and the value schema.
 #[derive(Debug, Clone)]
 struct Subjects {
     registry: Registry,
     key: String,
     value: String,
+    /// True to register new schemas, false to only look up their ids.
     registers: bool,
 }
 

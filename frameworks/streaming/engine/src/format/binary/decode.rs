@@ -1,4 +1,5 @@
-//! The decoder of Avro and Protobuf records. All writer schemas fill one batch, so rows keep their order.
+//! The decoder of Avro and Protobuf records. Records with different writer schemas (the schemas that they were encoded
+//! with) go into the same batch, so rows keep their order.
 
 use super::{BinaryFormat, BinaryOptions, RecordType, Rows, WriterSchema, split_header};
 use crate::batch::RecordBatch;
@@ -7,7 +8,7 @@ use crate::format::protobuf;
 use crate::format::{Columns, DecodeError, Decoder, avro};
 use crate::options::OptionError;
 
-/// The number of schemas that a decoder caches, and of messages for each schema.
+/// The cache limit of a decoder: at most this many schemas, and this many Protobuf message types for each schema.
 const CACHED_MAX: usize = 256;
 
 #[derive(Debug)]

@@ -24,7 +24,7 @@ pub(super) fn ratio(numerator: i256, denominator: i256) -> f64 {
     if rest.max(divisor) <= i256::from(1_i64 << f64::MANTISSA_DIGITS) || rest == i256::ZERO {
         return numerator.as_i128() as f64 / denominator.min(i128::MAX.into()).as_i128() as f64;
     }
-    // Long division to 64 bits. The last bit records a remainder, so the conversion rounds once.
+    // Long division to 64 bits. A remainder sets the last bit (a sticky bit), which avoids double rounding.
     let shift = divisor.leading_zeros() as i32 - rest.leading_zeros() as i32;
     match shift > 0 {
         true => divisor = divisor << shift as u8,

@@ -85,7 +85,12 @@ impl SelectList {
         if let Some(qualify) = &select.qualify {
             binder.columns = &columns;
             let condition = binder.condition(qualify)?;
-            items.push(Item::new(QUALIFY.to_owned(), condition, qualify.span(), true));
+            items.push(Item::new(
+                QUALIFY.to_owned(),
+                condition,
+                qualify.span(),
+                /* hidden */ true,
+            ));
             binder.columns = &relation.columns;
         }
         binder.ranking = None;
