@@ -1,7 +1,7 @@
 //! The file format of a registry backup.
 //!
 //! ```text
-//! magic 8 | length of the head u32 | head | registry | crc32c of all before u32      (numbers little-endian)
+//! magic (8 bytes) | head length (u32 LE) | head | registry | CRC-32C of all preceding bytes (u32 LE)
 //! ```
 //! The head (the file's header) and the registry (the masters' replicated state) are the protobuf messages
 //! [`BackupHead`] and [`Registry`].

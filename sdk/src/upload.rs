@@ -89,7 +89,7 @@ impl Destination {
         }
     }
 
-    /// Authenticates with the agent's own token instead of a scoped token.
+    /// Authenticates with the agent's own token instead of a short-lived scoped token from the masters.
     #[must_use]
     pub fn token(mut self, token: Option<String>) -> Self {
         self.token = token;

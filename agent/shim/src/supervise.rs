@@ -81,7 +81,8 @@ pub(crate) fn run(plan: &Plan<'static>, state_dir: Descriptor, signals: Descript
     // If the agent that started this container is alive, it receives the exit status through the pipe and persists it.
     // The `exit` file is then needed only by a restarted agent, and is written without fsync.
     let durable = syscalls::write(crate::REPORT, text.as_bytes()).is_err();
-    let _ = syscalls::write_record(state_dir, (c"exit.tmp", c"exit"), text.as_bytes(), (durable, true));
+    let replace = true;
+    let _ = syscalls::write_record(state_dir, (c"exit.tmp", c"exit"), text.as_bytes(), (durable, replace));
     syscalls::exit(0)
 }
 
@@ -91,12 +92,8 @@ fn fail(state_dir: Descriptor, mut report: Report, errno: Errno) -> ! {
     text.push(b"proffer-exit 1\n")
         .line(b"failed", Some(errno.unsigned_abs().into()))
         .push(b"end\n");
-    let _ = syscalls::write_record(
-        state_dir,
-        (c"exit.tmp", c"exit"),
-        text.as_bytes(),
-        (agent_is_gone(), true),
-    );
+    let (durable, replace) = (agent_is_gone(), true);
+    let _ = syscalls::write_record(state_dir, (c"exit.tmp", c"exit"), text.as_bytes(), (durable, replace));
     crate::report(report);
     syscalls::exit(1)
 }

@@ -84,7 +84,7 @@ impl Access {
         certificate.map(|certificate| Arc::clone(&certificate.settings))
     }
 
-    /// Returns the pin of the cluster's key, once there is a certificate.
+    /// Returns the pin (fingerprint) of the cluster's key, once there is a certificate.
     pub(crate) fn pin(&self) -> Option<Pin> {
         self.0.certificate.lock().as_ref()?.pin
     }

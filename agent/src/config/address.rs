@@ -9,8 +9,8 @@ const DEFAULT_ROUTE_PROBES: [IpAddr; 2] = [
     IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1)),
 ];
 
-/// Returns the host's address: the first of `names` that is an IP address, or else the `listen` address. If `listen` is
-/// a wildcard, returns the source address of the route to the masters, or of the default route.
+/// Returns the host's address: the first configured name in `names` that is an IP address, or else the `listen`
+/// address. If `listen` is a wildcard, returns the source address of the route to the masters, or of the default route.
 pub(super) fn detect_address(names: [Option<&str>; 2], listen: IpAddr, masters: &[String]) -> IpAddr {
     let mut literal = names.into_iter().flatten();
     let literal = literal.find_map(|name| name.trim_matches(['[', ']']).parse().ok());
@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_said_counts_before_what_is_found() {
+    fn a_configured_address_takes_precedence_over_detection() {
         let listen = "10.0.0.7".parse().unwrap();
         let address = |names, listen| detect_address(names, listen, &[]).to_string();
         assert_eq!(address([Some("192.0.2.9"), Some("node1")], listen), "192.0.2.9");

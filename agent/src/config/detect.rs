@@ -14,8 +14,8 @@ use crate::storage::disk::du;
 /// The default ports, below Linux's ephemeral range.
 const PORTS: (u64, u64) = (31_000, 31_999);
 
-/// The timeout for measuring the size of the work directory. The measurement is needed only until its result has been
-/// stored.
+/// The timeout for measuring the size of the work directory. Each agent start measures it until one measurement
+/// completes in time. That result is stored.
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Detects and adds whichever of cpus, mem, disk and ports the operator did not specify. Returns true if `disk` was
@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_others_have_written_is_not_offered_and_what_tasks_write_is_offered_again() {
+    fn detected_disk_excludes_other_programs_and_ignores_task_writes() {
         let directory = tempfile::tempdir().unwrap();
         let layout = Layout::new(directory.path());
         let size = || {

@@ -1,5 +1,5 @@
 //! The text syntax of resources and attributes: `name:value;name:value`. A value is a number, `[1-5,8-9]` or `{a,b}`.
-//! `mem` and `disk` may also be sizes, and attributes any text.
+//! `mem` and `disk` also accept a size such as `8GiB`. An attribute also accepts any text.
 
 use std::fmt::Write as _;
 

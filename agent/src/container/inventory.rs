@@ -22,6 +22,7 @@ use crate::spec::{ContainerId, DeviceUnit, Discovery, Policy};
 
 #[derive(Debug)]
 pub(crate) struct Inventory {
+    /// The devices that `--devices` lists by their device nodes.
     named: Vec<DeviceUnit>,
     discovery: Discovery,
     pub(crate) modules: Modules,
@@ -53,8 +54,8 @@ impl Inventory {
             discovery.cdi_dirs.clear();
         }
         let modules = Modules::new(&discovery, runtime_dir);
-        // A module process that outlived the previous agent could undo a cleanup. The directory exists after the first
-        // call.
+        // Kill module processes that outlived the previous agent, because they could undo a cleanup. The marker
+        // directory exists only if a module has ever been called.
         if modules.marker().exists() {
             proffer_plugins::kill_orphans(super::modules::MARKER, modules.marker());
         }

@@ -5,7 +5,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use crate::site;
 
-/// A page fragment that is replaced as a whole.
+/// A page fragment that is replaced as a whole. The browser receives it in an event named `part`.
 #[derive(Debug)]
 pub struct Fragment {
     id: String,
@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_event_has_its_data_line_by_line() {
+    fn each_line_of_an_event_gets_its_own_data_field() {
         let mut out = String::new();
         event(&mut out, "part", "room \n<p>\n</p>");
         assert_eq!(out, "event: part\ndata: room \ndata: <p>\ndata: </p>\n\n");

@@ -23,7 +23,7 @@ use super::{Event, Shared};
 const ENVELOPE_BYTES: usize = 512 << 10;
 /// A stream that stays open this long counts as accepted. The peer sends no acknowledgement: it responds only when it
 /// closes the stream.
-const SETTLED_AFTER: Duration = Duration::from_millis(250);
+const ACCEPTANCE_DELAY: Duration = Duration::from_millis(250);
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 const BACKOFF_FACTOR: f64 = 1.5;
@@ -105,15 +105,15 @@ impl Outgoing {
         let activity = self.shared.book.activity(self.id);
         let call = client.deliver(envelopes);
         tokio::pin!(call);
-        let settled = tokio::time::sleep(SETTLED_AFTER);
-        tokio::pin!(settled);
-        let mut is_settled = false;
+        let accepted = tokio::time::sleep(ACCEPTANCE_DELAY);
+        tokio::pin!(accepted);
+        let mut is_accepted = false;
         loop {
             tokio::select! {
                 response = &mut call => return disconnect_reason(response.map(|response| response.into_inner().refusal)),
-                () = &mut settled, if !is_settled => {
+                () = &mut accepted, if !is_accepted => {
                     tracing::info!(member = self.id, address, "connected to peer");
-                    (is_settled, self.is_logged) = (true, false);
+                    (is_accepted, self.is_logged) = (true, false);
                 }
                 () = self.queue.overflowed() => {
                     tracing::warn!(member = self.id, address, "peer is reading too slowly; dropping messages");

@@ -4,7 +4,7 @@
 //! queue, which is dropped when the subscription ends. The next SUBSCRIBE call carries all tasks and updates that are
 //! still unacknowledged.
 //!
-//! While too many calls wait, the driver delivers no events or messages, because each may cause more.
+//! While too many calls are queued, the driver delivers no events or messages, because their handlers may add calls.
 
 use std::ops::ControlFlow;
 use std::time::Duration;

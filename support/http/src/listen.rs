@@ -9,8 +9,8 @@ use tokio::net::{TcpListener, TcpSocket};
 const BACKLOG: u32 = 65_535;
 
 /// Binds a listener like [`TcpListener::bind`], but with a large backlog. The usual backlog of 128 is too small,
-/// because all agents connect to a new leader at once, as do all watching clients to a new scheduler. A client that
-/// finds the backlog full is delayed by a second or more.
+/// because all agents connect to a new leader at once, and all clients with a watch connect to a new scheduler. A
+/// client that finds the backlog full is delayed by a second or more.
 ///
 /// # Errors
 /// The address is in use, or is not local.
@@ -30,7 +30,7 @@ mod tests {
     use std::time::Duration;
 
     #[tokio::test]
-    async fn hundreds_of_callers_wait_to_be_accepted() {
+    async fn the_backlog_holds_hundreds_of_connections() {
         let listener = super::listen(([127, 0, 0, 1], 0).into()).unwrap();
         let address = listener.local_addr().unwrap();
         let connect = |_| TcpStream::connect_timeout(&address, Duration::from_secs(20));

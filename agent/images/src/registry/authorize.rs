@@ -1,5 +1,5 @@
-//! Registry authentication: basic authentication, or a bearer token from the token server (distribution,
-//! `spec/auth/token.md` and `spec/auth/oauth.md`).
+//! Registry authentication: basic authentication, or a bearer token from the token server. See
+//! `spec/auth/token.md` and `spec/auth/oauth.md` in the CNCF Distribution project.
 
 use http::header::{self, HeaderMap, HeaderValue};
 use http::{Method, StatusCode};
@@ -83,7 +83,10 @@ impl Registry {
             let url = transport::address(&format!("{realm}{separator}{parameters}")).map_err(token_error)?;
             let basic = login.and_then(|login| HeaderValue::try_from(login.basic()?).ok());
             let headers = HeaderMap::from_iter(basic.map(|basic| (header::AUTHORIZATION, basic)));
-            self.downloader.request(&Method::GET, &url, &headers, false).await
+            let allow_downgrade = false;
+            self.downloader
+                .request(&Method::GET, &url, &headers, allow_downgrade)
+                .await
         };
         let reply = reply.map_err(|error| match error {
             transport::Error::Transient(text) => RegistryError::Unreachable(format!("token server {realm}: {text}")),

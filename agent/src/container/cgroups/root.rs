@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn a_service_uses_the_unit_of_tasks_if_it_runs() {
+    fn an_agent_under_systemd_uses_the_tasks_unit_if_it_exists() {
         assert_eq!(root(&[UNIT], V2), IN_UNIT);
         assert_eq!(root(&[UNIT], V1), IN_UNIT);
         assert_eq!(root(&[], V2), "proffer/a");

@@ -1,7 +1,8 @@
 //! The `namespaces` isolator: private pid and IPC namespaces, so a task cannot see or signal other processes.
 //!
 //! The container's supervisor is process 1 of the container's pid namespace. In a container with an image, the program
-//! gets a second pid namespace inside that one, in which the program itself is process 1.
+//! gets a second pid namespace inside that one, in which the program itself is process 1. A shell command line gets no
+//! second namespace.
 
 use super::{Error, Isolator, LaunchPlan};
 use crate::spec::{ContainerSpec, EnforcementNote};

@@ -30,7 +30,7 @@ pub(super) const EXT4: ProjectQuota = ProjectQuota {
     name: "ext4",
     magic: 0xef53,
     advice: "ext4 enforces limits itself if it is created with `-O project,quota` and mounted with `prjquota`",
-    note: "project quotas, enforced by the kernel for all without CAP_SYS_RESOURCE",
+    note: "project quotas, enforced by the kernel for processes without CAP_SYS_RESOURCE",
 };
 
 #[derive(Debug)]

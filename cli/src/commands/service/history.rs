@@ -1,4 +1,4 @@
-//! `proffer service inspect` and `diff`: the specification of a version, and the differences between two.
+//! `proffer service inspect` and `diff`: print one version of a service's specification, or compare two versions.
 
 use proffer_services::ServiceSpec;
 use proffer_services::diff::{Difference, FieldDiff};
@@ -49,9 +49,9 @@ pub(super) async fn inspect(scheduler: &SchedulerArgs, args: &InspectArgs) -> Re
     )))
 }
 
-/// Encodes a specification, by default as YAML. A redacted one starts with a field that every parser rejects.
+/// Encodes a specification, by default as YAML. A redacted one starts with a marker field, so it cannot be submitted.
 fn encode_spec(format: Format, spec: &Value, is_redacted: bool) -> anyhow::Result<String> {
-    // Parsing restores the order of the fields. It fails for fields of a newer scheduler.
+    // Parsing restores the order of the fields. It fails if a newer scheduler has sent unknown fields.
     let ordered = match ServiceSpec::from_value(spec.clone()) {
         Ok(spec) => serde_yaml_ng::to_value(spec)?,
         Err(_) => serde_yaml_ng::to_value(spec)?,

@@ -20,12 +20,13 @@ const INTERVAL: Duration = Duration::from_millis(200);
 pub(crate) struct Rollout {
     id: String,
     version: u64,
-    /// The time for which the version's instances must stay ready (`update.min_ready_seconds`).
+    /// The observation period: how long the version's instances must stay ready (`update.min_ready_seconds`).
     min_ready: Duration,
+    /// True once the user was notified that the observation period has begun.
     is_announced: bool,
 }
 
-/// Submits a change, prints the new version, and waits if `--wait` says so.
+/// Submits a change, prints the new version, and with `--wait` waits for its rollout.
 pub(super) async fn change(
     client: &SchedulerClient,
     id: &str,

@@ -44,8 +44,8 @@ const INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) struct SchedulerClient {
     args: SchedulerArgs,
     route: Route,
-    /// If the scheduler belongs to another user, the error to return instead of sending a request with a body, because
-    /// a body may hold passwords.
+    /// Set if the scheduler belongs to another user. A request with a body then fails with this message, because a
+    /// body may hold passwords.
     distrust_reason: Option<String>,
 }
 

@@ -69,8 +69,8 @@ pub(crate) async fn follow(mut catalogue: watch::Receiver<Catalogue>, latest: wa
     }
 }
 
-/// The first change index is the Unix time in milliseconds. There is less than one change a millisecond, so indices
-/// keep growing across restarts.
+/// Returns the first *change index*, the number by which clients wait for later changes of the directory. It is the
+/// Unix time in milliseconds. There is less than one change a millisecond, so indices keep growing across restarts.
 fn first_index() -> u64 {
     let now = unix_time::now();
     u64::try_from(now.as_millis()).unwrap_or_default()

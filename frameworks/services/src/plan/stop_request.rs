@@ -11,11 +11,11 @@ pub struct StopRequest {
     /// The instance's task at the time of the request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub task_id: Option<String>,
-    /// The id of the volume set to destroy.
+    /// The id of the volume set (the instance's persistent volumes) to destroy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub volume_set: Option<String>,
     /// True if the instance was ready at the time of the request. Its data then counts as a live replica, and is
-    /// destroyed only while all other members are ready.
+    /// destroyed only while all other instances of the replicated service are ready.
     pub was_ready: bool,
 }
 

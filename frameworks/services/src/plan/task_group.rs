@@ -47,9 +47,9 @@ impl TaskGroup {
         }
         let sidecar = launch.sidecar(&update.task_id);
         let previous = self.reported.insert(update.task_id.clone(), update.state);
-        let has_returned = previous.is_some_and(ObservedState::is_terminal) && !update.is_terminal();
+        let has_reappeared = previous.is_some_and(ObservedState::is_terminal) && !update.is_terminal();
         let mut tasks_to_kill = Vec::new();
-        if self.is_broken() && has_returned {
+        if self.is_broken() && has_reappeared {
             tasks_to_kill.push(update.task_id.clone());
         }
         if !self.is_broken() && update.is_terminal() && sidecar.is_none_or(|sidecar| !sidecar.optional) {

@@ -53,8 +53,8 @@ pub enum RenderError {
     NoNewWorkers(PathBuf),
 }
 
-/// The JSON fields `labels` and `claimed` of a service. `claimed` has the order in which its labels claimed host names
-/// and listen addresses.
+/// The JSON fields `labels` and `claimed` of a service. Labels can request host names and listen addresses.
+/// `claimed` has the sequence numbers of those requests, which resolve conflicts between services.
 #[derive(Clone, Debug, PartialEq)]
 struct Labels(Value, Value);
 

@@ -1,7 +1,7 @@
 //! Autoscaling: passes samples to the autoscaler of a service, and carries out its decisions.
 //!
-//! A decision changes `instances` in the stored current version. It creates no version, so it neither displaces the
-//! history nor conflicts with a user's conditional change.
+//! A decision changes `instances` in the stored current version. It creates no version, so it neither pushes old
+//! versions out of the history nor conflicts with a user's conditional change.
 
 use std::collections::HashMap;
 
@@ -27,7 +27,8 @@ impl Services {
         let Some(policy) = policy.filter(|policy| policy.target == samples.target) else {
             return;
         };
-        // After a failover a stable version is `rolling` until all its instances are ready, but that is no update.
+        // After a failover a stable version is `rolling` until all its instances are ready. That must not pause
+        // scaling.
         let is_updating = service.outdated() > 0 || service.rollout.is_rolling() && !versions.is_stable();
         let paused = match () {
             () if !context.is_connected() => Some("paused while the scheduler has no master"),

@@ -1,8 +1,8 @@
 //! The retention of generated values: random values, such as passwords, that the scheduler creates once for a service.
 //!
 //! The values are stored with the service's versions. When the service is removed, they are copied to the records of
-//! its persistent volumes, because the data depends on them. A new service with the same id inherits the volumes and
-//! the values.
+//! its persistent volumes (*volume sets*), because the stored data depends on the values. A new service with the same
+//! id inherits the volumes and the values.
 
 use proffer_sdk::Context;
 

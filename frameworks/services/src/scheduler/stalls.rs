@@ -42,9 +42,9 @@ impl Stalls {
     /// master in that time.
     pub(super) fn check(&mut self, now: Millis, connected: bool) -> Option<Millis> {
         let gap = now.saturating_sub(self.last_run_at);
-        let is_outage = !self.connected || gap >= STALL_MS;
+        let is_stall = !self.connected || gap >= STALL_MS;
         (self.last_run_at, self.connected) = (now, connected);
-        is_outage.then_some(gap)
+        is_stall.then_some(gap)
     }
 }
 
@@ -53,10 +53,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn time_without_a_master_or_without_heartbeats_is_an_outage() {
+    fn time_without_a_master_or_without_heartbeats_is_a_stall() {
         let mut stalls = Stalls::new(0);
         let checks = [(300, true), (800, true), (9_000, true), (9_100, false), (9_400, true)];
-        let outages = checks.map(|(now, connected)| stalls.check(now, connected));
-        assert_eq!(outages, [Some(300), None, Some(8_200), None, Some(300)]);
+        let stall_times = checks.map(|(now, connected)| stalls.check(now, connected));
+        assert_eq!(stall_times, [Some(300), None, Some(8_200), None, Some(300)]);
     }
 }

@@ -24,6 +24,7 @@ pub const PORT_MAPPINGS_MAX: usize = 64;
 /// A mapping from a host port to a container port.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct PortMapping {
+    /// The name of the host port, one of the service's `ports`.
     pub port: String,
     /// The port inside the container's network.
     pub container_port: u16,

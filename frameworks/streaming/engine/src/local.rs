@@ -79,7 +79,9 @@ struct JobStatus {
     is_killed: bool,
     workers: Vec<(mpsc::Sender<Order>, Option<Thread>)>,
     epochs_in_flight_max: u64,
+    /// The metrics of each worker, by vertex name.
     measures: Vec<Vec<(String, Measures)>>,
+    /// The counts of the rows that each worker has dropped.
     losses: Vec<Vec<Loss>>,
     committed: u64,
     problems: Vec<(String, Option<String>)>,

@@ -12,7 +12,7 @@ use crate::text::{bytes, name};
 /// The file type bits of a mode.
 const FILE_TYPE_MASK: u32 = 0o170_000;
 const DIRECTORY_TYPE: u32 = 0o040_000;
-/// The maximum number of links to other instances. The service's page lists all.
+/// The maximum number of links to other instances of the task's service. The service's own page lists them all.
 const INSTANCE_LINKS_MAX: usize = 20;
 
 pub(super) fn show(view: &View<'_>, framework: &str, id: &str, path: &str) -> PageResult {
@@ -71,7 +71,7 @@ pub(super) fn show(view: &View<'_>, framework: &str, id: &str, path: &str) -> Pa
     PageContent::new(heading, sections).into()
 }
 
-/// Builds the chips that switch between standard output and standard error, and the one that clears the search.
+/// Builds the buttons that switch between standard output and standard error, and a button that clears the search.
 fn streams(view: &View<'_>, path: &str, link: impl Fn(&str) -> String) -> Vec<Choice> {
     const STREAMS: [&str; 2] = ["stdout", "stderr"];
     let search = view.query.get("q").unwrap_or_default();

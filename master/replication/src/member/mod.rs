@@ -1,7 +1,7 @@
 //! The raft member and its inputs.
 //!
 //! Besides the raft node, a member tracks pending writes and the messages that wait for them ([`PendingWrites`]),
-//! proposals, reads, and a membership change. Its outputs are in `ready.rs`.
+//! proposals, reads, and a membership change. `ready.rs` produces the member's outputs.
 
 mod early_election;
 mod membership_change;
@@ -57,7 +57,7 @@ pub struct Start {
     pub snapshot: Snapshot,
     /// All entries after the snapshot, optionally preceded by retained earlier ones.
     pub entries: Vec<Entry>,
-    /// An index that is known to be committed from a source other than the raft log, or 0.
+    /// An index that the application has already applied, which proves that it is committed. 0 if there is none.
     pub committed: u64,
 }
 

@@ -48,7 +48,7 @@ struct Cookie {
     lifetime: Duration,
 }
 
-/// Returns the login routes, which every master serves itself.
+/// Returns the login routes. Every master serves them without forwarding to the leader.
 pub(in crate::transport) fn router(handle: Handle, authority: Option<Arc<Authority>>, codes: LoginCodes) -> Router {
     Router::new()
         .route(PAGE, get(page))

@@ -14,6 +14,7 @@ use proffer_images::tar::with_entry_name;
 use super::{Budget, entry_path};
 use crate::storage::confined_path::ConfinedDirectory;
 
+// Signatures: the end of central directory record, its Zip64 form and locator, and the central and local file headers.
 const END: [u8; 4] = *b"PK\x05\x06";
 const END_64: [u8; 4] = *b"PK\x06\x06";
 const LOCATOR_64: [u8; 4] = *b"PK\x06\x07";

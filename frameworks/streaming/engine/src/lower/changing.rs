@@ -77,6 +77,7 @@ impl Lowering<'_> {
                 let join = Box::new(StreamJoin::with_bounded(&spec, *bounded));
                 return self.vertex(index, node, spec.keys.map(Route::ByKey).into(), join, &[]);
             }
+            // `Deliver` consolidates a changelog to its net changes for a sink.
             Step::Deliver {
                 keys: Some(keys),
                 in_order: true,
@@ -92,6 +93,7 @@ impl Lowering<'_> {
                 let consolidator = BufferedConsolidator::new(&schema, keys.as_deref());
                 (Box::new(consolidator.allowing_duplicates(allows_duplicates)), route)
             }
+            // `Settle` reduces a changelog to its final rows, at the end of the input.
             Step::Settle => {
                 let route = whole_row(&schema);
                 (Box::new(FinalRows::new(schema, route.clone())), route)

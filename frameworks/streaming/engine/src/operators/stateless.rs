@@ -35,7 +35,7 @@ impl Operator for Filter {
         let mask = mask
             .as_boolean_opt()
             .ok_or_else(|| OperatorError(format!("filter {} is not BOOLEAN", self.0)))?;
-        // A NULL is not TRUE; the kernel drops its row.
+        // `true_count` excludes NULLs, and `filter_record_batch` drops their rows.
         if mask.true_count() == batch.num_rows() {
             output.emit(batch);
         } else {

@@ -69,7 +69,7 @@ pub struct RegisterError(String);
 /// ```
 ///
 /// # Errors
-/// The name is invalid, built in or already registered, or a type is not one of SQL.
+/// The name is invalid, built in or already registered, or a parameter or the result has no SQL type.
 pub fn register_function(function: ScalarFunction) -> Result<(), RegisterError> {
     let key = check_function_name(&function.name).map_err(RegisterError)?;
     let mut types = function.parameters.iter().chain(std::iter::once(&function.returns));

@@ -1,4 +1,4 @@
-//! Gang scheduling: tasks on one or many agents that are launched atomically.
+//! Gang scheduling. A *gang* is a set of tasks, its *members*, that are launched atomically on one or many agents.
 //!
 //! ```text
 //! ACCEPT with a gang --enough members fit--> (launched: all in one step)
@@ -56,7 +56,7 @@ pub(crate) struct Gangs {
     pub(crate) waiting: BTreeMap<GangNumber, Gang>,
     /// The members of waiting gangs, by framework.
     members: BTreeMap<FrameworkSlot, BTreeMap<v1::TaskId, GangNumber>>,
-    /// Launched gangs with `together` whose members are not all running yet.
+    /// The launched gangs that have the option `together`, until all their members are running.
     starting: BTreeMap<GangNumber, StartingGang>,
     /// Agents whose free resources may have changed.
     changed: BTreeSet<AgentSlot>,
@@ -82,7 +82,7 @@ pub(crate) struct Gang {
     pub(crate) deadline: Timestamp,
     /// If true, a member that terminates before all are running causes the others to be killed.
     together: bool,
-    /// The resources held for the gang, by agent.
+    /// The resources held for the gang (withheld from offers), by agent.
     withheld: BTreeMap<AgentSlot, WithheldNumber>,
     /// True if the gang has ever held resources.
     has_held: bool,

@@ -21,7 +21,7 @@ pub(super) struct LaunchTarget<'a> {
 /// Validates a task and returns its resources, without an allocation role.
 ///
 /// # Errors
-/// The field path is relative to the task.
+/// The task is invalid. The rejection names the field by its path within the task.
 pub(super) fn check_task(info: &v1::TaskInfo, target: &LaunchTarget<'_>) -> Result<Resources, Rejection> {
     ids::check_chosen(&info.task_id.value, "task_id.value")?;
     if info.agent_id != *target.agent {

@@ -1,4 +1,4 @@
-//! Length-delimited Protobuf files, as Java's `writeDelimitedTo` writes them: each message follows its length, a varint.
+//! Length-delimited Protobuf files, as Java's `writeDelimitedTo` writes them: a varint length precedes each message.
 
 use super::framed::{FrameError, Framing, Position, Step, Window};
 use crate::connect::{ReadResult, Rejected};

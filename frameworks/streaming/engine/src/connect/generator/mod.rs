@@ -48,6 +48,7 @@ impl Config {
         let generator: Arc<dyn RowGenerator> = match options.text("kind").as_deref() {
             Some("bids") => Arc::new(bids::Bids::parse(schema, splits, options)?),
             Some("nexmark") => Arc::new(nexmark::Nexmark::parse(schema, options)?),
+            // The second argument of `Fields::parse` selects sequential values instead of random ones.
             None | Some("random") => Arc::new(fields::Fields::parse(schema, false, options)?),
             Some("sequence") => Arc::new(fields::Fields::parse(schema, true, options)?),
             Some(_) => return Err(OptionError::new("kind", "one of bids, nexmark, random, sequence")),

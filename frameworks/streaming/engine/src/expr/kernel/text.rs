@@ -74,6 +74,7 @@ pub(super) fn call(function: &Function, operands: &[Operand], rows: usize) -> Ar
                 Some(())
             })
         }
+        // The SQL function LEFT if `left` is true, and otherwise RIGHT.
         Function::Left(left) => {
             let count = operands[1].values::<Int64Type>();
             texts(rows, |row, out| {

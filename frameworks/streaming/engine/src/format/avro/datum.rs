@@ -1,11 +1,12 @@
-//! Reading of Avro values. Nothing is allocated for a length or count in the input, and the work is linear in its size.
+//! Reading of Avro values. Lengths and counts in the input never cause an allocation. The work is linear in the input's
+//! size.
 
 use super::schema::{Schema, Temporal, Type, TypeId};
 use crate::encoding::cells::Cell;
 use crate::encoding::varint;
 use crate::format::binary::{DEPTH_MAX, Invalid, JsonText, MICROS_PER_DAY, unscaled};
 
-/// The limit on the nested values of a record, which grows by [`VALUES_PER_BYTE`] for each byte. Nulls and empty
+/// A record may contain this many nested values, plus [`VALUES_PER_BYTE`] for each of its bytes. Nulls and empty
 /// records take no bytes, so the input's size alone does not bound their number.
 const VALUES_MAX: usize = 65_536;
 const VALUES_PER_BYTE: usize = 8;

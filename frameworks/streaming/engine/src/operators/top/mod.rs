@@ -1,7 +1,7 @@
 //! Top-N: emits the first rows of each partition at the end of their window, or of the input.
 //!
 //! Ties are broken by all remaining columns, so the result does not depend on the arrival order. Rows whose window is
-//! NULL or has fired are late, and go unchanged to output 1.
+//! NULL or has fired are late. They are emitted unchanged on a separate output for late rows.
 
 mod partitions;
 #[cfg(test)]

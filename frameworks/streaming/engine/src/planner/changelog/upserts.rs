@@ -1,5 +1,5 @@
-//! Nodes that turn upserts into changelogs. An upsert replaces the earlier row of its key without retracting it. Tables
-//! and windows with allowed lateness produce upserts.
+//! Nodes that turn upserts into changelogs. An upsert replaces the earlier row of its key without retracting it.
+//! Upserts come from tables, and from windows that allow late rows.
 //!
 //! `old` is the index of a node in the plan before changelog planning.
 

@@ -4,8 +4,8 @@
 //! chunks of rows with their [position](position::Position) through a bounded channel. A *job snapshot* is the stored
 //! state of the job, and a *database snapshot* is PostgreSQL's consistent view of the table.
 //!
-//! 1. A new job checks that its replication slot does not exist, and creates it after a job snapshot records that. So
-//!    a job never takes over the slot of another job, and always recognizes its own.
+//! 1. A new job checks that its replication slot does not exist, and records the result in a job snapshot. Only then
+//!    does it create the slot. So a job never takes over the slot of another job, and always recognizes its own.
 //! 2. It loads the table in key order, in the database snapshot that the slot exports.
 //! 3. An interrupted load gets a new database snapshot from a temporary slot. It first applies the changes up to that
 //!    snapshot, and then continues after the last key. No row ever returns to an earlier version.
