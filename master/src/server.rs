@@ -1,8 +1,9 @@
 //! Startup and shutdown of a master: the listener, the work directory, the bootstrap of the group, and the event loop
 //! (the driver).
 //!
-//! A master that has a cluster, or creates one alone, starts its driver before it accepts connections. A master that
-//! waits for peers serves only the bootstrap calls ([`crate::formation`]) until its group is formed.
+//! A master that already belongs to a cluster, or creates a single-master one, starts its driver before it accepts
+//! connections. A master that waits for peers serves only the bootstrap calls ([`crate::formation`]) until its group is
+//! formed.
 
 use std::io::IsTerminal as _;
 use std::net::SocketAddr;

@@ -1,7 +1,7 @@
 //! The task state machine: terminal states and legal transitions.
 //!
 //! A task is staging, optionally starting, running, optionally being killed, and then terminal. In between it may
-//! become unreachable or unknown, from which it can return in any state.
+//! become unreachable or unknown. Any state may follow those two.
 
 use crate::v1::TaskState;
 
@@ -89,7 +89,7 @@ mod tests {
     ];
 
     #[test]
-    fn legal_moves_of_a_task() {
+    fn legal_state_transitions() {
         let mut table = String::new();
         for from in ALL {
             let row: String = ALL

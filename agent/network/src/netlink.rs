@@ -28,7 +28,7 @@ const DONE: u16 = 3;
 const HEADER_BYTES: usize = 16;
 /// The largest buffer that the kernel fills.
 const RECEIVE_BYTES: usize = 64 << 10;
-/// The send buffer size that every kernel allows. A whole batch must fit.
+/// The send buffer size that every kernel allows. A whole batch (an nftables transaction) must fit in it.
 const SEND_BYTES: usize = 212_992;
 /// The receive timeout. The kernel normally responds immediately.
 const TIMEOUT: Duration = Duration::from_secs(10);

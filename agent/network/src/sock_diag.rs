@@ -83,13 +83,13 @@ mod tests {
             match socket_cgroup(local, peer) {
                 Ok(id) => assert_ne!(id, 0),
                 Err(error) => {
-                    proffer_skip::skip!("the kernel does not tell: {error}");
+                    proffer_skip::skip!("failed to look up a socket's cgroup: {error}");
                     return;
                 }
             }
             drop(listener);
-            let nobody = SocketAddr::new(local.ip(), 1);
-            let error = socket_cgroup(nobody, local).unwrap_err();
+            let unused = SocketAddr::new(local.ip(), 1);
+            let error = socket_cgroup(unused, local).unwrap_err();
             assert_eq!(error.kind(), io::ErrorKind::NotFound, "{error}");
         }
     }

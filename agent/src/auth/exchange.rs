@@ -74,7 +74,7 @@ impl Exchange {
         }
     }
 
-    /// Requests a scoped token for a principal.
+    /// Requests a scoped token for a principal. In the protocol, a scoped token is named `Pass`.
     pub(crate) async fn scoped_token(&self, principal: &Principal, request: PassRequest) -> Result<String, Status> {
         match self.call(&principal.credential, call::Body::Pass(request)).await? {
             Some(answer::Body::Pass(pass)) => pass.token.ok_or_else(unexpected_response),

@@ -5,8 +5,8 @@
 //!                                     \-- all other names ---------> the host's resolvers, or --container-dns
 //! ```
 //!
-//! The forwarder listens on port 53 of a loopback address that stays the same across agent restarts. The default
-//! network reaches it through NAT. The host's own `resolv.conf` is never changed.
+//! The forwarder listens on port 53 of a loopback address that stays the same across agent restarts. Containers in the
+//! default bridge network reach it through NAT. The host's own `resolv.conf` is never changed.
 
 mod forwarder;
 mod query;

@@ -16,9 +16,9 @@ pub(crate) fn state_path(name: &str) -> Result<PathBuf, Failure> {
     Ok(directory.join(name))
 }
 
-/// Creates a cluster's directory, or takes over an existing one of this user, and closes it to other users.
+/// Creates a cluster's directory, or takes over an existing one of this user, and denies other users access.
 pub(crate) fn create_private_directory(directory: &Path) -> Result<(), Failure> {
-    // Commands find the cluster's token through a link in this directory.
+    // Fail early if the user has no link directory. Commands find the cluster's token through a link there.
     administrators::directory().ok_or_else(|| Failure::unsupported(NO_HOME))?;
     let failed = |error| Failure::failed(format!("cannot create {}: {error}", directory.display()));
     modes::create_directory(directory, modes::PRIVATE_DIRECTORY).map_err(failed)?;

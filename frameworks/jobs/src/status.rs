@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::Millis;
 use crate::cause::Cause;
 
-/// A run, or a schedule.
+/// The status of one run (execution) of a job, or of a schedule that starts such runs.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct JobStatus {
     /// `NAME.RUN` for a run, and `NAME` for a schedule.
@@ -20,7 +20,7 @@ pub struct JobStatus {
     pub priority: i32,
     pub submitted_by: Option<String>,
     pub submitted_ms: Millis,
-    /// The time of the schedule that started the run.
+    /// If a schedule started the run: the time at which the run was due.
     pub scheduled_ms: Option<Millis>,
     pub finished_ms: Option<Millis>,
     pub tasks: TaskCounts,
@@ -81,7 +81,7 @@ pub struct TaskCounts {
 pub struct StepStatus {
     pub name: String,
     pub state: StepState,
-    /// The names of other steps, by the field that has them, such as `after`.
+    /// The steps that this step depends on, grouped by the field of the specification that lists them, such as `after`.
     pub dependencies: BTreeMap<String, Vec<String>>,
     pub image: Option<String>,
     /// `hidden` without the permission `read`.

@@ -78,7 +78,8 @@ impl Store {
         Ok(())
     }
 
-    /// Writes the dirty keys, and waits for as long as no master leads. Keys that are refused stay dirty.
+    /// Writes the dirty keys, in phases that are each durable before the next begins. Retries while no master leads. A
+    /// key stays dirty if the masters reject its write.
     pub(crate) async fn commit(&mut self, queue: &mut Queue) -> Result<(), CommitError> {
         let mut phases: [Vec<(Key, Option<Bytes>)>; Key::PHASES] = Default::default();
         for key in &queue.dirty {

@@ -1,4 +1,4 @@
-//! The template language: Jinja with `${{ }}` for expressions, so that `{{ }}` remains for the services scheduler.
+//! The template language: Jinja with `${{ }}` for expressions, because the services scheduler expands `{{ }}` later.
 //!
 //! A string that an expression prints never passes through the YAML parser. It is printed as a *token*: the string in
 //! hexadecimal, between two private-use characters. [`decode`] restores the string in the parsed document. So quotes,
@@ -35,7 +35,7 @@ pub(crate) fn environment(files: &Files) -> Environment<'static> {
     let mut environment = Environment::new();
     environment.set_syntax(syntax.expect("the delimiters are distinct"));
     environment.set_undefined_behavior(UndefinedBehavior::Strict);
-    // With auto-escaping, the output of macros and blocks is marked as safe, and so stays YAML.
+    // With auto-escaping, the output of macros and blocks is marked as safe, so it is not encoded as a token.
     environment.set_auto_escape_callback(|_| AutoEscape::Custom("token".into()));
     environment.set_formatter(|out, _, value| Ok(out.write_str(&format_value(value)?)?));
     let files = files.clone();
@@ -71,7 +71,7 @@ pub(crate) fn explain(file: &str, error: &Error) -> crate::Error {
 
 fn format_value(value: &Value) -> Result<String, Error> {
     match value.as_str() {
-        // A user's value has one line, so a text with several was laid out by the template.
+        // A user's value is a single line. Multi-line text therefore comes from the template, and is not encoded.
         Some(text) if value.is_safe() || text.is_empty() || text.contains('\n') => Ok(text.to_owned()),
         Some(text) => Ok(encode(&decode(text))),
         None if value.is_undefined() || value.is_none() => Ok(String::new()),

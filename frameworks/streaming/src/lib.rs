@@ -8,9 +8,9 @@
 //! | [`main`] | the entry point of a job written in Rust |
 //!
 //! # Snapshot commits
-//! At the end of each epoch the workers of a job write a snapshot. Worker 0 of the latest attempt commits it by
-//! updating one entry in the masters' state. Before the scheduler launches an attempt, it writes the attempt's number
-//! into that entry. So older workers cannot commit, and a job keeps running without its scheduler.
+//! The workers of a job write snapshots periodically. Worker 0 commits each snapshot by updating one entry in the
+//! masters' state, so a job keeps running without its scheduler. Before the scheduler launches an *attempt* (one run of
+//! the workers), it writes the attempt's number into that entry. So the workers of older attempts cannot commit.
 
 #![warn(missing_docs)]
 

@@ -33,7 +33,7 @@ pub(crate) struct WorkerSummary {
 }
 
 impl WorkerSummary {
-    /// Sums the vertices of a worker or a job, which must have their `inputs` and `lag_ms`.
+    /// Sums the metrics of a worker's or a job's vertices. Each vertex must have its `inputs` and `lag_ms` filled in.
     pub(crate) fn of(vertices: &[Vertex], memory_bytes: u64) -> Self {
         let inputs: BTreeSet<&String> = vertices.iter().flat_map(|vertex| &vertex.inputs).collect();
         let sources = vertices.iter().filter(|vertex| vertex.inputs.is_empty());

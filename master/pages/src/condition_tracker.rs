@@ -51,9 +51,9 @@ mod tests {
     use super::*;
     use crate::model::Master;
 
-    fn observe(watch: &mut ConditionTracker, at: Millis, answers: bool) -> Option<Millis> {
+    fn observe(watch: &mut ConditionTracker, at: Millis, is_reachable: bool) -> Option<Millis> {
         let master = Master {
-            is_reachable: Some(answers),
+            is_reachable: Some(is_reachable),
             ..Master::default()
         };
         let mut model = Model {
@@ -66,14 +66,14 @@ mod tests {
     }
 
     #[test]
-    fn a_beginning_is_known_if_somebody_looked_before() {
+    fn a_start_time_is_known_only_after_a_recent_observation() {
         let mut watch = ConditionTracker::default();
-        assert_eq!(observe(&mut watch, 0, false), None, "at the first look");
+        assert_eq!(observe(&mut watch, 0, false), None, "first observation");
         assert_eq!(observe(&mut watch, 1000, false), None);
         assert_eq!(observe(&mut watch, 2000, true), None);
         assert_eq!(observe(&mut watch, 3000, false), Some(3000));
         assert_eq!(observe(&mut watch, 4000, false), Some(3000));
         assert_eq!(observe(&mut watch, 5000, true), None);
-        assert_eq!(observe(&mut watch, 60_000, false), None, "nobody looked for long");
+        assert_eq!(observe(&mut watch, 60_000, false), None, "after a long gap");
     }
 }

@@ -1,7 +1,7 @@
 //! Builds a [`Model`] from the operator API's responses, for both the web UI and `proffer status`.
 //!
-//! A few facts, such as since when an agent has been unresponsive, are in no other response, so they are read from
-//! metrics. The API calls a workload a subject.
+//! A few facts are available only as metrics, such as the time at which an agent became unresponsive. The API's term
+//! for a workload (a service or job) is "subject".
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::Ipv4Addr;
@@ -73,7 +73,7 @@ pub mod metric {
     const THROTTLED: (&str, &str) = ("proffer/frameworks/", "/held_back");
     const QUEUE_DELAY: (&str, &str) = ("proffer/queues/", "/delay_ms");
 
-    /// Returns the metric with a queue's standing delay. It exists only while there is one.
+    /// Returns the metric with a queue's standing delay (a waiting time that stays high). It is otherwise absent.
     pub fn queue_delay(queue: &str) -> String {
         format!("{}{queue}{}", QUEUE_DELAY.0, QUEUE_DELAY.1)
     }

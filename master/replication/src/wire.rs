@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_message_reads_back() -> Result<(), MessageError> {
+    fn a_message_round_trips() -> Result<(), MessageError> {
         let mut message = Message::default();
         message.set_msg_type(MessageType::MsgAppend);
         (message.from, message.to, message.term) = (1, u64::MAX, 300);

@@ -14,7 +14,7 @@ use super::{Driver, Error, EventCursor, Request, Stopping};
 use crate::fatal;
 use crate::peers::Event;
 
-/// The maximum number of peer events in a turn.
+/// The maximum number of peer events in a *turn*, one iteration of the main loop.
 const PEER_EVENTS_MAX: usize = 512;
 /// The maximum number of inputs that share one allocation cycle and one wake-up of the connections. It bounds the
 /// latency that batching adds.

@@ -24,7 +24,8 @@ pub struct TokenRejected {
     pub reason: String,
 }
 
-/// Tries the given masters until one responds. `dial` must trust only the token's cluster.
+/// Tries the given masters until one responds. The connector `dial` must trust only the token's cluster.
+/// `blockers` receives the latest failure, which is displayed as the reason why this master has not joined yet.
 ///
 /// # Errors
 /// The token was rejected.

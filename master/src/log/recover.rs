@@ -6,7 +6,7 @@
 //! 1. The log consists of the segments with the highest consecutive sequence numbers. Older ones are left over from an
 //!    interrupted compaction.
 //! 2. Every frame is replayed. A torn frame is allowed only at the end of the last segment, with no valid frame after
-//!    it, and a blank segment only as the last one. Anything else is corruption, and recovery fails.
+//!    it. Only the last segment may be blank. Anything else is corruption, and recovery fails.
 //! 3. The entries must follow the snapshot without a gap.
 //! 4. Only then is the disk modified: the torn tail is truncated, the last segment is rewritten, and leftovers are
 //!    removed.

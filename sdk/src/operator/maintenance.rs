@@ -8,8 +8,8 @@ use super::{OperatorClient, missing};
 use crate::calls::CallError;
 
 impl OperatorClient {
-    /// Kills an agent's tasks and stops offering its resources. Returns once the request is committed, and GET_AGENTS
-    /// shows when the agent is drained. `grace` caps each task's own grace period. With `mark_gone` the drained agent
+    /// Kills an agent's tasks and stops offering its resources. Returns once the request is committed. Poll GET_AGENTS
+    /// to see when the drain is complete. `grace` caps each task's own grace period. With `mark_gone` the drained agent
     /// can never reregister.
     pub async fn drain_agent(
         &mut self,

@@ -3,7 +3,8 @@
 //! Only the leader serves calls. A follower returns gRPC `UNAVAILABLE`, with the metadata `proffer-leader: host:port` if it
 //! knows the leader. The search runs in rounds. A round tries each configured master at most once, and follows redirects
 //! immediately. The previous leader comes last, because it has just failed. Unsuccessful rounds are separated by exponential
-//! backoff with jitter. A follower holds calls during an election, so a search usually succeeds in its first round.
+//! backoff with jitter. A follower delays its response until an election is over, so a search usually succeeds in its
+//! first round.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,6 @@
 //! Matches and targets of iptables: `include/uapi/linux/netfilter/xt_*.h` of Linux. iptables-nft embeds them in nftables rules.
+//!
+//! A [`Match`] is yes, no or maybe, and `min` is the AND of two results. A condition that is not evaluated gives maybe.
 
 use super::packet::Packet;
 use super::trace::{Match, Verdict};

@@ -44,6 +44,7 @@ pub(super) async fn get_usage(State(api): State<Api>, Query(parameters): Query<Q
         }))
     });
     let containers: Vec<Value> = containers.collect();
+    // The field `together` is the total usage of all containers.
     let body = json!({ "together": history.total, "pressure": history.pressure, "containers": containers });
     Ok(Json(body).into_response())
 }

@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_busy_master_has_time_for_its_handshake() {
+    async fn a_slow_handshake_may_exceed_the_connect_timeout() {
         const LIMIT: Duration = Duration::from_millis(200);
         let authority = Arc::new(Authority::generate());
         let settings = client::settings(authority.pin(), None);

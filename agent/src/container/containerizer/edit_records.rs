@@ -1,6 +1,7 @@
 //! The on-disk records of containers that use devices or isolator modules (the operator's plugin programs). They hold
-//! the container's *edits*: the variables, device nodes, mounts, hooks and groups that these add. A record is written
-//! before the first module is called, and removed after the last cleanup, so a restarted agent can finish that cleanup.
+//! the container's *edits*: the variables, device nodes, mounts, hooks and groups that its devices and modules add. A
+//! record is written before the first module is called, and removed after the last cleanup, so a restarted agent can
+//! finish that cleanup.
 //!
 //! ```text
 //! <runtime_dir>/edits/<id>/    the OCI bundle that hooks get

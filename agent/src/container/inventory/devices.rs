@@ -10,7 +10,7 @@ use crate::container::cdi;
 use crate::container::edits::ContainerEdits;
 use crate::spec::{DeviceUnit, Discovery, GPUS};
 
-/// The CDI kinds that are offered as `gpus`. Any other kind is a resource of its own name.
+/// The CDI kinds that are offered as `gpus`. Any other kind is offered as a resource named after the kind.
 const GPU_KINDS: [&str; 2] = ["nvidia.com/gpu", "amd.com/gpu"];
 /// The device nodes that a container needs in addition to `/dev/nvidiaN` to use any NVIDIA GPU.
 const NVIDIA_SHARED: [&str; 4] = ["nvidiactl", "nvidia-uvm", "nvidia-uvm-tools", "nvidia-modeset"];

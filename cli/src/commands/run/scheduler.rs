@@ -21,7 +21,7 @@ use super::network::Network;
 /// exits, or until a second interrupt kills it.
 const INTERRUPT_GRACE: Duration = Duration::from_secs(24 * 3600);
 
-/// An event that the scheduler reports to the command.
+/// An event that the scheduler reports to `proffer run`.
 pub(super) enum Event {
     Subscribed(FrameworkId),
     Launched(TaskLocation),
@@ -35,7 +35,7 @@ pub(super) enum Event {
     Ended(Box<TaskStatus>),
 }
 
-/// A request from the command to its scheduler.
+/// A request from `proffer run` to its scheduler.
 #[derive(Debug)]
 pub(super) enum TaskControl {
     /// Stop the task gracefully.
@@ -69,7 +69,7 @@ pub(super) struct RunScheduler {
     /// Offers of agents without this network are declined.
     pub(super) required_network: Option<String>,
     pub(super) launched: Option<TaskId>,
-    /// The last report of refused binds that the user has seen.
+    /// The last report shown to the user about ports that the agent did not let the task bind.
     pub(super) refused_binds: String,
     pub(super) events: mpsc::UnboundedSender<Event>,
 }

@@ -14,15 +14,15 @@ use crate::spec::GROUP;
 
 /// The least time between two `waiting` events of a worker.
 const WAITING_INTERVAL: Millis = 5_000;
-/// The time for which other agents are preferred to one on which a worker has failed.
+/// After a worker fails on an agent, other agents are preferred for this long.
 const FAILURE_PENALTY: Millis = 300_000;
-/// Leaves room for a suffix within the masters' limit of 255 bytes.
+/// The maximum length of a task id's prefix. It leaves room for a unique suffix within the masters' limit of 255 bytes.
 const TASK_ID_PREFIX_BYTES_MAX: usize = 200;
 
 /// The demand of the waiting workers.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Demand {
-    /// The number of workers by their resources.
+    /// The number of waiting workers for each shape (the resources of one worker, as text).
     pub(crate) counts: BTreeMap<String, u32>,
     /// An agent is useful if it has all attributes of one of these sets.
     pub(crate) attributes: BTreeSet<BTreeMap<String, String>>,

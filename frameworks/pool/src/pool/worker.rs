@@ -1,4 +1,5 @@
-//! The state of one worker.
+//! The state of one *worker*: a task that the pool runs for its client program. Until the worker is placed on an agent,
+//! the client gets `waiting` events that explain the delay.
 
 use std::time::Duration;
 
@@ -18,6 +19,7 @@ const WAITING_DELAY_MS: u64 = 500;
 
 #[derive(Debug)]
 pub(super) struct Worker {
+    /// Orders the workers by the time of their request.
     pub(super) sequence: u64,
     /// Empty for a recovered worker, which is never launched again.
     pub(super) spec: Box<Spec>,

@@ -1,12 +1,13 @@
 //! Agent maintenance: instances are replaced elsewhere before an agent is released.
 //!
 //! An inverse offer announces a maintenance window. Until shortly before the window, the scheduler declines the inverse
-//! offer, with a filter that makes the master repeat it in time. The scheduler accepts the inverse offer once all
-//! instances on the agent are being killed.
+//! offer, with a filter that expires when the instances must begin to move. The scheduler accepts the inverse offer
+//! once all instances on the agent are being killed.
 //!
 //! When an operator drains an agent, the agent itself kills its tasks. At the first status update about such a kill,
-//! the scheduler starts replacing all instances on that agent. The agent does not kill the tasks of services with
-//! `members`: the scheduler finds the drain by polling the masters, and stops those tasks one at a time.
+//! the scheduler starts replacing all instances on that agent. The exception is a service with the `members` field,
+//! whose instances (*members*) form one replicated system. The agent kills no member. The scheduler detects the
+//! drain by polling the masters, and stops the members one at a time.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;

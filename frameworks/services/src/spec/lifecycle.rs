@@ -16,7 +16,7 @@ pub const AFTER_READY_MAX: usize = 16;
 /// The size limit of `before_stop`, `members.gate` and the command of an `after_ready` step.
 const HOOK_BYTES_MAX: usize = 16 * 1024;
 
-/// The policy of a service whose instances form a cluster. They stop one at a time.
+/// The policy of a service whose instances, its *members*, form one replicated system. Members stop one at a time.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct MembersPolicy {
     pub start: StartOrder,

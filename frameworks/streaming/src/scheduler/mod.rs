@@ -1,5 +1,5 @@
 //! The streaming scheduler. [`run`] starts it in the current process, and [`main_with`] is the entry point of the
-//! program.
+//! program. A *pure* module does no I/O. Worker 0 of a job reports the status of the whole job.
 //!
 //! | module | contents |
 //! |---|---|

@@ -1,5 +1,5 @@
 //! Starts and stops the monitors of each job's current attempt (execution): status polling, TCP probes of the workers'
-//! hosts, and the check that its snapshots are visible on the scheduler's host.
+//! hosts, and the check that the job's snapshots are visible on the scheduler's host.
 
 use proffer_sdk::Context;
 use proffer_sdk::proto::v1::TaskState;
@@ -93,7 +93,7 @@ impl Streaming {
             tracing::warn!(
                 job = name,
                 agent_id,
-                "agent does not kill tasks when asked; placing jobs on other agents for a while"
+                "agent has not carried out a kill request; temporarily placing jobs on other agents"
             );
             self.silent_agents.exclude(now, agent_id);
         }

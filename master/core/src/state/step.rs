@@ -15,7 +15,9 @@ pub(crate) struct Step<'a> {
     pub(crate) config: &'a Config,
     pub(crate) registry: &'a Registry,
     pub(crate) history: &'a EventHistory,
+    /// The number of proposals so far.
     pub(crate) proposed: &'a mut u64,
+    /// The number of leadership checks (confirmations by a majority, for linearizable reads) so far.
     pub(crate) leadership_checks: &'a mut u64,
     pub(crate) now: Timestamp,
     pub(crate) effects: &'a mut Effects,

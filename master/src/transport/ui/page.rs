@@ -20,7 +20,7 @@ use crate::transport::operator_http::forward::FORWARDED_BY;
 use crate::view;
 
 const HTML: &str = "text/html; charset=utf-8";
-/// The most instances of a service whose status is fetched. For more, a fetch every second is too expensive.
+/// A service's status is not fetched if it has more instances than this: fetching it every second would cost too much.
 const STATUS_INSTANCES_MAX: u64 = 2_000;
 
 /// The parts of a request that select and style a page.

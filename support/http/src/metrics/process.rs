@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_kernel_tells_how_this_process_is() {
+    fn usage_is_read_from_proc() {
         let usage = Usage::now();
         assert!(usage.resident_bytes.is_some_and(|bytes| bytes > 100 << 10), "{usage:?}");
         let file = fs::File::open("/proc/self/stat").unwrap();
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_program_may_have_any_name() {
+    fn a_command_name_may_contain_parentheses() {
         let stat = "17 (a) b (c) S 1 2 3 4 5 6 7 8 9 10 250 50 0 0 20 0 1 0 700 8 9";
         let expected = (Duration::from_secs(3), Duration::from_secs(7));
         assert_eq!(cpu_and_start_time(stat), Some(expected));

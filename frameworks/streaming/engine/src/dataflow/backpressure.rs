@@ -1,8 +1,8 @@
 //! Backpressure between workers, and from asynchronous operators. The queues of timely, the dataflow library, are unbounded.
 //!
 //! Bytes sent to another worker are *in flight* until that worker acknowledges them. A worker has *credit* while its
-//! bytes in flight are below a limit, and its sources read only then. This bounds the queues in front of the slowest
-//! operator, except where operators emit more rows than they receive.
+//! bytes in flight are below a limit, and its sources pause while it has no credit. This bounds the queues in front of
+//! the slowest operator, except where operators emit more rows than they receive.
 
 use std::cell::{Cell, RefCell};
 

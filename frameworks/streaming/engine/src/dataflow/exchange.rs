@@ -17,7 +17,9 @@ use crate::key;
 /// Sends each row of a batch to the worker that owns its key group.
 pub(super) struct HashExchange {
     columns: Vec<usize>,
+    /// The index of this worker.
     index: usize,
+    /// Counts the unacknowledged bytes sent to other workers, for backpressure.
     credit: Rc<Credit>,
     hashes: Vec<u64>,
     rows: Vec<Vec<u32>>,

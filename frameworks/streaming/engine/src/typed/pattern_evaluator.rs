@@ -1,4 +1,5 @@
-//! The evaluator for patterns in Rust: it calls their closures with decoded records.
+//! The evaluator for event patterns of the typed Rust API. As in MATCH_RECOGNIZE, a pattern consists of named
+//! *variables*, each with a condition. The conditions are closures, which the evaluator calls with decoded records.
 
 use std::any::type_name;
 use std::cmp::Ordering;

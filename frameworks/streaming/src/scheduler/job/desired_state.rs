@@ -1,4 +1,4 @@
-//! Reconciliation of a job with its desired state: stop, drain, update, rescale and moves off draining agents.
+//! Reconciliation of a job with its desired state: stop, drain, update, rescale, and migration from draining agents.
 //!
 //! In the job's record, `wish` is the desired state, and `begin` is a user's request to start from a savepoint or
 //! without state. A worker's *shape* is its resources and role. A *placement* is the agent and resources of one worker.

@@ -15,7 +15,8 @@ pub(super) fn hide(script: &str) -> String {
         let is_secret = ["password", "secret", "jaas", "headers."]
             .iter()
             .any(|part| key.contains(part));
-        // These options name a file or a variable. The name of a header is arbitrary, and its value is literal.
+        // A `_file` or `_env` option only names a file or a variable, so it is shown. A header is always hidden,
+        // because it holds the value itself, even if its name has such a suffix.
         let is_reference = (key.ends_with("_file") || key.ends_with("_env")) && !key.contains("headers.");
         shown.extend([before, "="]);
         rest = after;

@@ -12,7 +12,7 @@ use crate::state::time::Timestamp;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// Serves framework roles under an unmet guarantee, up to that guarantee.
+    /// Serves the framework roles whose quota guarantee is not met yet, up to that guarantee.
     Guaranteed,
     /// Serves all framework roles from the resources that are not kept free for quota guarantees.
     Fair,
@@ -25,6 +25,7 @@ pub(super) enum Grant {
     Part(Resources),
 }
 
+/// The reason why nothing may be offered. `Limit` and `Headroom` come from quota: see [`Eligibility`].
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Ineligible {
     Reserved,

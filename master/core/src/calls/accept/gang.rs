@@ -19,10 +19,12 @@ use crate::state::sequence_numbers::OfferNumber;
 use crate::state::slots::{FrameworkRoleSlot, FrameworkSlot};
 use crate::state::step::Step;
 
+/// The maximum number of tasks (members) in a gang.
 const MEMBERS_MAX: usize = 10_000;
+/// The maximum number of waiting gangs per framework.
 const WAITING_MAX: usize = 64;
 
-/// Handles an ACCEPT with a gang, which has already been moved out of `call`. `converted_offers` are the exclusive
+/// Handles an ACCEPT with a gang. `gang` was taken out of `call`. `converted_offers` are the exclusive
 /// offers that were created for this ACCEPT from optimistic (shared) offers. They are released if the call is rejected.
 pub(super) fn accept(
     leader: &mut LeaderState,

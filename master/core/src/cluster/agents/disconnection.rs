@@ -44,6 +44,7 @@ pub(super) fn detach(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot
     allocation::deactivate_agent(cluster, step, slot);
     pending_accept::abandon_queued(cluster, step, slot);
     pending_updates::remove_untracked(cluster, slot);
+    // A deliberate bug, which tests enable to prove that they would detect it.
     if step.config.has_planted_bug(PlantedBug::TasksLostOnDisconnect) {
         let termination = tasks::Termination {
             state: TaskState::TaskGone,

@@ -3,6 +3,7 @@
 use arrow_array::{Array, BooleanArray};
 use arrow_buffer::{BooleanBuffer, NullBuffer};
 
+/// Evaluates `IS TRUE` or `IS FALSE`, depending on `truth`. NULL is neither.
 pub(super) fn is(condition: &BooleanArray, truth: bool) -> BooleanBuffer {
     let values = match truth {
         true => condition.values().clone(),
@@ -44,7 +45,7 @@ fn result_nulls(left: &BooleanArray, right: &BooleanArray, absorbing: bool) -> O
 mod tests {
     use super::*;
 
-    /// `t` and `f`, and NULLs that hide true (`T`) or false (`F`).
+    /// Builds an array: `t` is TRUE and `f` is FALSE. `T` and `F` are NULLs whose value bit is set or clear.
     fn truths(letters: &str) -> BooleanArray {
         let values = letters.chars().map(|letter| letter.eq_ignore_ascii_case(&'t'));
         let known = letters.chars().map(char::is_lowercase);
@@ -52,7 +53,7 @@ mod tests {
     }
 
     #[test]
-    fn null_counts_only_where_the_other_side_does_not_decide() {
+    fn null_propagates_unless_the_other_operand_is_absorbing() {
         let (left, right) = (truths("ttttffffTTTTFFFF"), truths("tfTFtfTFtfTFtfTF"));
         assert_eq!(and(&left, &right), truths("tfFFffffFfFFFfFF"));
         assert_eq!(or(&left, &right), truths("tttttfFFtFFFtFFF"));
