@@ -5,7 +5,8 @@ use std::path::Path;
 
 use crate::platform::IS_LINUX;
 
-/// The long-running programs in this build. Each reads a settings file, and can be started through a link named `proffer-NAME`.
+/// The long-running programs in this build. Each reads a settings file, and can be started through a link named
+/// `proffer-NAME`.
 pub(crate) const PROGRAMS: &[&str] = if IS_LINUX { LINUX_PROGRAMS } else { &[] };
 
 const LINUX_PROGRAMS: &[&str] = &[
@@ -35,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_link_stands_for_a_command() {
+    fn the_link_name_selects_the_subcommand() {
         let check = |given: &[&str], expected: &[&str]| {
             assert_eq!(arguments(given.iter().map(OsString::from)), expected);
         };

@@ -5,12 +5,12 @@ use proffer_proto::compiled::Compiled;
 
 use crate::stream_queue::QueuedSize;
 
-/// The size limit of one subscriber's event queue. Together with the event being written and the connection's buffers,
-/// a stalled subscriber costs 16 MiB.
+/// The size limit of one subscriber's event queue. A stalled subscriber costs 16 MiB: this queue, the event being
+/// written, and the connection's buffers.
 pub const WAITING_BYTES_MAX: usize = 15 << 20;
 
 /// The overhead of a queued event: its queue slot and allocator padding.
-const EVENT_BYTES: usize = 80;
+const EVENT_OVERHEAD_BYTES: usize = 80;
 
 /// A protobuf-encoded event.
 #[derive(Debug)]
@@ -24,6 +24,6 @@ impl EncodedEvent {
 
 impl QueuedSize for EncodedEvent {
     fn weight(&self) -> usize {
-        self.0.len() + EVENT_BYTES
+        self.0.len() + EVENT_OVERHEAD_BYTES
     }
 }

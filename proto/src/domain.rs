@@ -57,8 +57,8 @@ mod tests {
         let domain = parse("eu-west/a").expect("two names");
         assert_eq!((region(&domain), zone(&domain)), (Some("eu-west"), Some("a")));
         assert_eq!(show(&domain), "eu-west/a");
-        for is_forbidden in ["", "eu", "eu/", "/a", "eu/a/b", "e u/a"] {
-            assert!(parse(is_forbidden).is_err(), "{is_forbidden}");
+        for invalid in ["", "eu", "eu/", "/a", "eu/a/b", "e u/a"] {
+            assert!(parse(invalid).is_err(), "{invalid}");
         }
     }
 }

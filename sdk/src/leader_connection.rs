@@ -35,7 +35,7 @@ struct Inner {
     next_attempt_at: Instant,
     /// The last error for each address, since a leader last responded.
     last_errors: BTreeMap<String, String>,
-    /// The addresses of the masters that have rejected the credential since any master last accepted it.
+    /// The addresses of the masters that have rejected the credential. Cleared when a leader responds.
     denied_by: BTreeSet<String>,
     /// The masters whose last attempt failed because their cluster key does not match the credential.
     key_mismatches: BTreeSet<String>,

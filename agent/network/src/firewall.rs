@@ -1,7 +1,8 @@
 //! Detection of host firewalls that cut containers off.
 //!
-//! A packet must pass every base chain of its hook, so a rule in the agent's own table cannot overrule another table's drop. The agent
-//! therefore traces typical packets through the other tables, without sending any, and reports a chain that is certain to drop one.
+//! A packet must pass every base chain of its netfilter hook, so the agent's own table cannot overrule a drop in
+//! another table. The agent therefore simulates how typical packets traverse the other tables, and reports any chain
+//! that is certain to drop such a packet.
 
 mod legacy;
 mod nftables;
@@ -17,8 +18,8 @@ use self::remedy::BlockingChain;
 use self::trace::Table;
 use crate::netlink::Socket;
 
-/// Returns a message that names the blocking firewalls and the command that allows the traffic, or `None` if it may
-/// pass.
+/// Returns a message that names the blocking firewalls and the command that allows the traffic, or `None` if no
+/// firewall is certain to block the traffic.
 pub(crate) fn check(socket: &Socket, traffic: &Traffic<'_>) -> io::Result<Option<String>> {
     let mut blocking = Vec::new();
     for table in nftables::tables(socket)? {

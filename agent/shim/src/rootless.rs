@@ -14,7 +14,7 @@ use crate::syscalls::{self, Errno, check};
 static IS_ENABLED: AtomicBool = AtomicBool::new(false);
 static HAS_USER_NAMESPACES: AtomicBool = AtomicBool::new(false);
 
-/// Sets the mode of this process and of all that it forks.
+/// Enables rootless mode for this process and its future children.
 pub(crate) fn enable(has_user_namespaces: bool) {
     IS_ENABLED.store(true, Relaxed);
     HAS_USER_NAMESPACES.store(has_user_namespaces, Relaxed);
@@ -53,7 +53,7 @@ impl Ids {
 
 /// Tests whether the namespaces of a container can be set up, and exits with the errno or zero. A user namespace alone
 /// proves nothing: AppArmor may deny its capabilities, and a container runtime that masks files in `/proc` prevents
-/// mounting it.
+/// mounting a new `/proc`.
 pub(crate) fn probe() -> ! {
     let ids = Ids::current();
     let namespaces = libc::CLONE_NEWUSER | libc::CLONE_NEWPID | libc::CLONE_NEWNS | libc::CLONE_NEWIPC;

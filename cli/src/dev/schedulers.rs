@@ -37,7 +37,7 @@ const SERVICES_ROLE: &str = "services";
 /// The settings of the schedulers.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct SchedulerOptions<'a> {
-    /// The tasks' user must be able to execute it.
+    /// The `proffer` executable. The Unix user of the tasks must be able to run it.
     pub(super) program: &'a Path,
     pub(super) directory: &'a Path,
     /// The default user of tasks; `None` if they may run as root.
@@ -89,7 +89,8 @@ impl Schedulers {
                 ],
                 directory: directory.join(name),
             };
-            started.push((name, LocalProcess::start_in(spec, true)?));
+            let own_process_group = true;
+            started.push((name, LocalProcess::start_in(spec, own_process_group)?));
         }
         let mut schedulers = Vec::new();
         for (name, mut process) in started {

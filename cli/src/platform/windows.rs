@@ -40,8 +40,8 @@ pub(crate) fn user_name() -> Option<String> {
     std::env::var("USERNAME").ok()
 }
 
-/// Returns the user's directory for configuration files. Its access control list keeps other users from reading the
-/// credentials, so `XDG_CONFIG_HOME` cannot move it. Unlike `APPDATA`, it is not copied to a profile server.
+/// Returns the user's directory for configuration files. `XDG_CONFIG_HOME` is ignored, because the credentials rely on
+/// the access control list of `LOCALAPPDATA`. Unlike `APPDATA`, this directory is not copied to a profile server.
 pub(crate) fn config_directory() -> Option<PathBuf> {
     path_from_env("LOCALAPPDATA")
 }

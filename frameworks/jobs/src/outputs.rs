@@ -26,7 +26,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 #[derive(Debug, Serialize, Deserialize)]
 pub struct StepOutputs {
     pub name: String,
-    /// True for an array or a gang.
+    /// True if the step's tasks have indices: it is a task array, or a gang (tasks that are launched together).
     pub is_indexed: bool,
     /// The indices of the tasks that have succeeded.
     pub succeeded: Vec<u32>,
@@ -37,7 +37,7 @@ pub struct StepOutputs {
 /// The outputs of one task.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct TaskOutputs {
-    /// The paths in the sandbox, each with true if the file is executable.
+    /// Maps each file's path in the sandbox to whether the file is executable.
     pub files: BTreeMap<String, bool>,
     /// The declared outputs that do not exist.
     pub missing: Vec<String>,

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use proffer_proto::v1::{Offer, OfferId};
 use proffer_sdk::{Context, Offers};
 
-/// The time for which an offer is held. Even with one tick of delay, it is below the masters' timeout for offers that
-/// other frameworks need.
+/// The time for which an offer is held. Even if the offer is declined one timer tick late, it stays within the masters'
+/// timeout for offers that other frameworks need.
 const HOLD: Duration = Duration::from_millis(600);
 
 #[derive(Debug, Default)]
@@ -43,7 +43,7 @@ impl HeldOffers {
         self.offers.retain(|(offer, _)| !ids.contains(&offer.id));
     }
 
-    /// Declines the expired offers, or all if no worker waits.
+    /// Declines the expired offers, or all offers if no worker is waiting for resources.
     pub(crate) fn release<M>(&mut self, context: &mut Context<M>, has_waiting: bool) {
         let now = Instant::now();
         let released = self.offers.extract_if(.., |(_, expiry)| !has_waiting || now >= *expiry);

@@ -1,4 +1,4 @@
-//! The connection between the SDK's driver and the state machine.
+//! The worker pool's scheduler: feeds events from the SDK's driver to the `Pool` state machine, and runs its effects.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,18 +16,18 @@ use crate::pool::{Demand, Effect, Input, Launched, Millis, Pool};
 use crate::stdio::Output;
 use crate::{monitor, recovery};
 
-/// With more sets of attributes than this, the pool sets no offer constraints and declines the useless offers.
+/// If workers require more distinct attribute sets than this, no offer constraints are set. Unfit offers are declined.
 const CONSTRAINT_GROUPS_MAX: usize = 16;
 
 #[derive(Debug)]
 pub(crate) enum Message {
     Input(Input),
-    /// The framework's tasks, listed after a takeover.
+    /// The framework's tasks, listed after this process took the framework over from an earlier pool process.
     Tasks(Vec<Task>),
 }
 
 pub(crate) struct PoolScheduler {
-    /// Shared, because the driver drops its scheduler when it fails.
+    /// Shared, so that the pool's state survives when a failing driver drops this scheduler.
     pub(crate) pool: Arc<Mutex<Pool>>,
     pub(crate) output: Output,
     pub(crate) config: Config,
@@ -76,7 +76,7 @@ impl PoolScheduler {
         context.revive();
     }
 
-    /// Adopts the listed tasks that run, and kills all others.
+    /// Adopts the listed tasks that are running, and kills all others.
     fn ready(&mut self, context: &mut Context<Message>, listed: &[Task]) {
         let is_running = |task: &&Task| {
             let known = context.tasks().get(&task.task_id);

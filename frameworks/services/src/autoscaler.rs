@@ -12,7 +12,7 @@ use crate::spec::{Autoscale, AutoscaleTarget, TOLERANCE};
 /// The number of consecutive rounds in which the load must be high.
 const SCALE_UP_ROUNDS: u32 = 3;
 
-/// One scale-up adds at most this many instances, or doubles their number if that is more.
+/// One scale-up adds at most this many instances or the current number of instances, whichever is larger.
 const SCALE_UP_STEP: u32 = 4;
 
 /// The number of sample intervals for which an instance must be ready before its samples count.
@@ -21,7 +21,7 @@ const WARM_UP_INTERVALS: u64 = 3;
 /// The age at which a sample is stale. A longer gap between two rounds restarts the windows.
 pub(crate) const STALE_AFTER_MS: u64 = 15_000;
 
-/// A scale-down tolerates one instance without a sample among this many.
+/// A scale-down is allowed only if at most one in this many instances has no sample.
 const INSTANCES_PER_MISSING_SAMPLE: usize = 10;
 
 /// The state of one desired instance in a round.

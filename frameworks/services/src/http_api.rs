@@ -8,7 +8,7 @@
 //! GET    /v1/services/{id}/versions    the version history
 //! GET    /v1/services/{id}/spec        the specification; ?version=N for an earlier one
 //! GET    /v1/services/{id}/diff        the differences between two versions; ?from=A&to=B
-//! GET    /v1/services/{id}/generated   the generated values; needs `run`
+//! GET    /v1/services/{id}/generated   the service's generated random values; needs the permission `run`
 //! POST   /v1/services/{id}/plan        a dry run of a specification
 //! POST   /v1/services/{id}/scale       {"instances": 3}
 //! POST   /v1/services/{id}/restart     restarts all instances
@@ -17,7 +17,7 @@
 //! POST   /v1/services/{id}/instances/{index}/replace    with ?destroy_volumes=true; DELETE cancels
 //! GET    /v1/discovery                 ready instances and a change index; supports long polling
 //! GET    /v1/endpoints                 the ports of ready instances; ?service=<id> for one service
-//! GET    /v1/catalogue                 all of this at once
+//! GET    /v1/catalogue                 a snapshot of all services and their instances
 //! GET    /metrics                      all services, for Prometheus
 //! GET    /health                       whether the scheduler is subscribed
 //! ```

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `proxy.NAME.listen` | a dedicated listener for the service's port NAME: `PORT` or `ADDRESS:PORT` |
 //! | `proxy.NAME.host` | host names that the proxy's shared listener routes to the port |
-//! | `proxy.NAME.mode` | `tcp`, or HTTP |
+//! | `proxy.NAME.mode` | `tcp` to proxy the port as TCP; the default is HTTP |
 //!
 //! If two services claim the same host name or listener, the earlier claim wins. A claim normally dates from the
 //! creation of its service. A claim that is added later gets its own sequence number, so that an old service cannot
@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_claim_counts_from_when_it_takes_effect_until_it_is_dropped() {
+    fn a_claim_is_numbered_when_added_and_forgotten_when_removed() {
         let spec = |hosts: &str, mode: &str| {
             let labels = format!("{{proxy.http.host: {hosts}, proxy.http.mode: {mode}}}");
             ServiceSpec::from_yaml(&format!(

@@ -11,7 +11,7 @@ use crate::model::{Agent, AgentState, Model};
 use crate::state_labels::Icon;
 use crate::text::{count, name, percent, pluralize, share};
 
-/// With more agents, tiles have no links.
+/// With more agents than this, links lead to racks instead of single agents.
 const LINKED_AGENTS_MAX: usize = 600;
 /// The width that all zones share, in pixels.
 const WIDTH: u32 = 1130;

@@ -54,7 +54,7 @@ pub(crate) struct Column<'a, T> {
 }
 
 impl<'a, T> Column<'a, T> {
-    /// Creates a text column, which sorts ascending first.
+    /// Creates a text column. Its initial sort order is ascending.
     pub(crate) fn text(
         key: &'static str,
         title: &'static str,
@@ -70,7 +70,7 @@ impl<'a, T> Column<'a, T> {
         }
     }
 
-    /// Creates a numeric column, which sorts descending first.
+    /// Creates a numeric column. Its initial sort order is descending.
     pub(crate) fn number(
         key: &'static str,
         title: &'static str,

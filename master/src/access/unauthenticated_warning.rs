@@ -1,7 +1,6 @@
 //! An hourly warning about unauthenticated callers, while the cluster does not require authentication.
 //!
-//! The warning names each caller that would be locked out once authentication is required. A closed cluster is one that
-//! requires authentication.
+//! The warning names each caller that would be locked out once authentication is required.
 
 use std::time::Duration;
 
@@ -26,6 +25,7 @@ pub async fn warn_periodically(handle: Handle, callers: UnauthenticatedCallers) 
 }
 
 async fn warn_once(handle: &Handle, callers: &UnauthenticatedCallers) {
+    // A closed cluster already requires authentication.
     if handle.access().is_closed() {
         return;
     }

@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep_until};
 use super::coalescing::Coalescing;
 use super::queue_delay::QueueDelay;
 
-/// The total cost that each queue holds.
+/// The maximum total cost of the requests in one queue.
 const CAPACITY: u32 = 8192;
 
 /// A request queue.
@@ -47,8 +47,8 @@ impl Queue {
         }
     }
 
-    /// Returns the cost that one turn takes. Schedulers get more than agents, because their calls complete work that
-    /// has begun, while agents' messages free resources for new work.
+    /// Returns the total cost that the driver takes from this queue in one turn. Schedulers get more than agents,
+    /// because their calls complete work that has begun, while agents' messages free resources for new work.
     fn quantum(self) -> u32 {
         match self {
             Self::Operators => 256,

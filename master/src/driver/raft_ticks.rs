@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn ticks_that_were_missed_are_left_out() {
+    async fn missed_ticks_are_skipped() {
         let mut ticks = Ticks::start();
         assert!(ticks.take() && !ticks.take());
         tokio::time::advance(PERIOD * 3 / 2).await;

@@ -14,7 +14,7 @@ use super::{Driver, MastersError, RegistryBackup};
 use crate::fatal;
 use crate::log::Position;
 
-/// The minimum size of new log entries that triggers a snapshot regardless of their number.
+/// The minimum total size at which new log entries trigger a snapshot by size alone, however few they are.
 const BYTES_MIN: u64 = 4 << 20;
 
 /// The state that decides when the next snapshot is due.

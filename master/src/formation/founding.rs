@@ -1,4 +1,4 @@
-//! Validation of a new group's initial configuration.
+//! Validation of the initial configuration of a new raft group of masters.
 //!
 //! The founder is the master that creates the cluster, and a `Founding` is the initial configuration that it announces:
 //! the cluster id and the members.
@@ -12,7 +12,7 @@ use crate::peers::PROTOCOL;
 /// Checks that this member can start with the configuration.
 ///
 /// # Errors
-/// The reason why it cannot.
+/// The protocol version differs, the cluster id is missing, or the member ids are invalid or lack `member`.
 pub fn check(founding: &Founding, member: u64) -> Result<(), String> {
     let Founding {
         protocol,

@@ -16,8 +16,8 @@ use crate::faults;
 /// The segment size limits.
 #[derive(Debug, Clone, Copy)]
 pub struct Options {
-    /// The minimum size at which a segment is closed. Between the limits, the size is proportional to the registry,
-    /// because space is allocated and freed in whole segments.
+    /// The minimum size at which a segment is closed. Between the limits, the segment size is proportional to the size
+    /// of the latest snapshot, because disk space is allocated and freed in whole segments.
     pub segment_bytes_min: u64,
     /// The maximum size at which a segment is closed.
     pub segment_bytes_max: u64,
@@ -39,7 +39,7 @@ const SEGMENT_DIVISOR: u64 = 8;
 #[derive(Debug)]
 pub(super) struct ClosedSegment {
     pub(super) name: String,
-    /// The last index when the next segment was started.
+    /// The index of the log's last entry at the time when this segment was closed.
     pub(super) last: u64,
 }
 
@@ -68,6 +68,7 @@ pub struct Wal<D: Disk = Directory> {
     /// The index of the last entry, or of the snapshot if there is none.
     pub(super) last: u64,
     pub(super) builder: FrameBuilder,
+    /// True once a write has failed. All later writes are then rejected.
     pub(super) failed: bool,
 }
 

@@ -57,7 +57,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for CoalescingStream<S> {
         self.write_after_yield(context, |stream, context| stream.poll_write(context, bytes))
     }
 
-    /// Vectored writes still work when a caller uses them, because HTTP/1.1 would otherwise copy large responses.
+    /// Still works although `is_write_vectored` is false, because HTTP/1.1 would otherwise copy large responses.
     fn poll_write_vectored(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -89,15 +89,15 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn all_that_are_ready_have_their_turn_before_each_write() {
+    async fn other_ready_tasks_run_before_each_write() {
         let (near, mut far) = tokio::io::duplex(100);
-        let mut gathered = CoalescingStream::new(near);
+        let mut coalescing = CoalescingStream::new(near);
         for message in [b"one", b"two"] {
-            let had_turn = Arc::new(AtomicBool::new(false));
-            let other = had_turn.clone();
+            let has_run = Arc::new(AtomicBool::new(false));
+            let other = has_run.clone();
             tokio::spawn(async move { other.store(true, Ordering::Relaxed) });
-            gathered.write_all(message).await.unwrap();
-            assert!(had_turn.load(Ordering::Relaxed));
+            coalescing.write_all(message).await.unwrap();
+            assert!(has_run.load(Ordering::Relaxed));
             let mut read = [0; 3];
             far.read_exact(&mut read).await.unwrap();
             assert_eq!(&read, message);

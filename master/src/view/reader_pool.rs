@@ -1,7 +1,7 @@
 //! The reader pool: two low-priority threads that encode large API responses and do other expensive work for read
 //! requests.
 //!
-//! A busy master leaves these threads little time. The reads that diagnose an overload therefore run at normal
+//! On a busy master these threads get little CPU time. The reads that diagnose an overload therefore run at normal
 //! priority, and are rate-limited instead.
 
 use std::sync::LazyLock;
@@ -69,8 +69,8 @@ static NEXT_PRIORITY_JOB: Mutex<Option<Instant>> = Mutex::const_new(None);
 #[derive(Debug)]
 pub struct PriorityPermit(MutexGuard<'static, Option<Instant>>);
 
-/// Waits for a permit. One job runs at a time, and is followed by a pause of its own length. So these jobs use at most
-/// half of one thread.
+/// Waits for a permit. One job runs at a time, and the next one waits for as long as that job took. So these jobs use
+/// at most half of one thread.
 pub async fn priority_permit() -> PriorityPermit {
     let next = NEXT_PRIORITY_JOB.lock().await;
     if let Some(start) = next.filter(|start| *start > Instant::now()) {

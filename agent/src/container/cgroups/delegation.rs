@@ -36,7 +36,7 @@ fn find(mounted: Mounted, own_cgroups: &str, may_manage: impl Fn(&Path) -> bool)
             let (controllers, path) = line.split_once(':')?.1.split_once(":/")?;
             controllers.split(',').any(|name| name == controller).then_some(path)
         })?;
-        // Such a cgroup is outside of this process's cgroup namespace.
+        // A path that starts with `..` is outside of this process's cgroup namespace.
         let own = mount.join(Some(own).filter(|own| !own.starts_with(".."))?);
         let managed = own.ancestors().take_while(|path| path.starts_with(mount));
         managed.filter(|path| may_manage(path)).last().map(Path::to_owned)
@@ -54,7 +54,7 @@ fn find(mounted: Mounted, own_cgroups: &str, may_manage: impl Fn(&Path) -> bool)
 pub(crate) fn enable_controllers(cgroup: &Path) -> Vec<&'static str> {
     let mut controllers = CONTROLLERS.to_vec();
     controllers.retain(|name| is_available(cgroup, name));
-    // Only the host's root cgroup lacks this file, and may keep its processes.
+    // Only the host's root cgroup lacks `cgroup.type`. The root may enable controllers while it has processes.
     let is_root = !cgroup.join("cgroup.type").exists();
     if controllers.is_empty() || !(is_root || move_processes(cgroup)) {
         return Vec::new();
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_above_or_beside_the_own_cgroup_is_used() {
+    fn cgroups_outside_the_delegated_subtree_are_not_used() {
         assert_eq!(
             find(hybrid(), "0::/a\n", |path| path.ends_with("b")),
             Mounted::default()

@@ -27,7 +27,7 @@ use crate::spec::{ContainerId, ContainerSpec, DeviceUnit, Resources};
 /// The metrics of each container, by module. A module that failed has `{"error": MESSAGE}`.
 pub type ModuleUsage = BTreeMap<ContainerId, BTreeMap<String, Value>>;
 
-/// Assigns units and calls the modules' `prepare`. The container's cgroups must exist.
+/// Assigns units to the container and calls the modules' `prepare`. The container's cgroups must exist.
 pub(super) fn prepare(inner: &Inner, spec: &ContainerSpec) -> Result<Option<EditRecord>, String> {
     let modules = modules_for(inner, &spec.resources)?;
     if modules.is_empty() && spec.resources.devices.is_empty() {
@@ -68,7 +68,7 @@ pub(super) fn prepare(inner: &Inner, spec: &ContainerSpec) -> Result<Option<Edit
     }
     record.device_edits = device_edits;
     if spec.image.is_none() {
-        // These hooks change the root file system, which would be the host's.
+        // `createContainer` hooks change the root file system, which is the host's for a container without an image.
         for edits in [&mut record.device_edits, &mut record.module_edits] {
             edits.hooks.retain(|hook| hook.hook_name != HookName::CreateContainer);
         }

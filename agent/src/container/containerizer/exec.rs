@@ -29,7 +29,7 @@ use crate::spec::{ContainerId, ContainerSpec, Exit, WindowSize};
 
 /// The namespaces to join. The supervisor is already in the pid namespace.
 const NAMESPACES: u64 = (CLONE_NEWNS | CLONE_NEWCGROUP | CLONE_NEWUTS | CLONE_NEWIPC | CLONE_NEWNET) as u64;
-/// The namespaces that a rootless agent's containers do not share with the host. It may not join the others.
+/// The namespaces to join on a rootless agent. Its containers share the others with the host, and joining those fails.
 const ROOTLESS_NAMESPACES: u64 = (CLONE_NEWNS | CLONE_NEWIPC) as u64;
 /// The device number of `/dev/ptmx`.
 const PTMX: (u32, u32) = (5, 2);
@@ -54,6 +54,7 @@ pub struct ExecProcess {
     pub errors: Option<OwnedFd>,
     terminal: Option<OwnedFd>,
     supervisor: Arc<OwnedFd>,
+    /// The pidfd of the program; `None` if it exited before the pidfd was opened.
     main: Option<OwnedFd>,
     main_pid: u32,
     exit_receiver: watch::Receiver<Option<Exit>>,
@@ -72,6 +73,7 @@ impl ExecProcess {
     /// Signals the program's process group. `SIGKILL` reaches all descendants. Succeeds if the program has exited.
     pub fn signal(&self, signal: i32) -> io::Result<()> {
         if signal == Signal::KILL.as_raw() {
+            // On SIGTERM, the supervisor kills the program and all its descendants.
             let _ = container::signal(&self.supervisor, Signal::TERM);
             return Ok(());
         }

@@ -35,7 +35,7 @@ pub(super) struct StarterSettings {
 /// Sends requests to the starter process, and respawns it if it was killed.
 #[derive(Debug)]
 pub(super) struct Starter {
-    /// This field is declared first so that it is dropped before `process`, which may still be forking the standby.
+    /// Declared first, so that it is dropped before `process`: the starter process may still be forking the standby.
     standby: Mutex<Option<StandbySupervisor>>,
     settings: StarterSettings,
     process: Mutex<StarterProcess>,

@@ -40,7 +40,7 @@ pub(super) async fn run(scheduler: &SchedulerArgs, args: &RemoveArgs) -> Result<
     let mut removed = installation.removed_services();
     if let Some((id, service)) = removed.find(|(_, service)| needs_policy(service, args.destroy_data)) {
         let text = match service["spec"]["persistence"]["scale_down"] == policy(true) {
-            true => format!("`{id}` is already being removed, and its data destroyed"),
+            true => format!("`{id}` is already being removed, and its data will be destroyed"),
             false => format!("`{id}` is already being removed, and keeps its data; {reinstall}"),
         };
         return Err(Failure::rejected(text));
@@ -84,7 +84,7 @@ pub(super) async fn run(scheduler: &SchedulerArgs, args: &RemoveArgs) -> Result<
     Ok(())
 }
 
-/// Deletes a service. The scheduler applies `persistence.scale_down` to its volumes, so that is set first.
+/// Deletes a service. The scheduler applies `persistence.scale_down` to its volumes, so this sets that field first.
 pub(super) async fn service(
     client: &SchedulerClient,
     id: &str,

@@ -1,4 +1,4 @@
-//! `proffer service run` and `plan`: apply the services of a file or a directory, or preview that.
+//! `proffer service run` and `plan`: apply the services of a file or a directory, or preview the changes.
 
 use std::path::PathBuf;
 
@@ -35,9 +35,9 @@ impl ManifestArgs {
     }
 }
 
-/// Submits the services in order. Several services first get a dry run, so that nothing changes if the scheduler would
-/// reject one of them. Services are grouped into *stages* by their dependencies, and each stage must be ready before
-/// the next is submitted.
+/// Submits the services in order. If there are several, a dry run comes first, so that nothing changes if the scheduler
+/// would reject one of them. Services are grouped into *stages* by their dependencies, and each stage must be ready
+/// before the next is submitted.
 pub(super) async fn run(scheduler: &SchedulerArgs, args: &ManifestArgs, change: &ChangeArgs) -> Result<(), Failure> {
     let manifests = args.read()?;
     let services = &manifests.services[..];
@@ -96,7 +96,7 @@ pub(crate) async fn submit_each(
     Ok(rollouts)
 }
 
-/// Prints the plan of each service. Each assumes that the others stay as they are.
+/// Prints the plan of each service. Each plan assumes that the other services do not change.
 pub(super) async fn plan(scheduler: &SchedulerArgs, args: &ManifestArgs, format: Format) -> Result<(), Failure> {
     let manifests = args.read()?;
     let mut plans = dry_run(&SchedulerClient::find(scheduler).await?, &manifests).await?;

@@ -1,4 +1,4 @@
-//! The limits on stored runs. They apply to each *team*: a top-level role with the roles below it.
+//! The limits on stored runs of jobs. They apply to each *team*: a top-level role with the roles below it.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -21,7 +21,7 @@ const FINISHED_PER_JOB_MAX: usize = 20;
 const RETENTION_MS: Millis = 7 * 86_400_000;
 
 /// The time for which a finished run is exempt from `FINISHED_PER_JOB_MAX`, so that a waiting client sees its result.
-const RESULT_MS: Millis = 60_000;
+const RESULT_GRACE_MS: Millis = 60_000;
 
 const PRUNE_INTERVAL_MS: Millis = 60_000;
 
@@ -71,7 +71,7 @@ impl Queue {
         for (time, key, run) in finished {
             let of_job = jobs.entry(&run.spec.name).or_default();
             *of_job += 1;
-            if now - time > RETENTION_MS || *of_job > FINISHED_PER_JOB_MAX && now - time > RESULT_MS {
+            if now - time > RETENTION_MS || *of_job > FINISHED_PER_JOB_MAX && now - time > RESULT_GRACE_MS {
                 expired.push(key);
                 continue;
             }

@@ -1,5 +1,5 @@
-//! Queries to masters and agents, to explain why tasks failed or wait. The queries block the event loop, so each has a
-//! short timeout. A failed query only makes the explanation less detailed.
+//! Queries to masters and agents, to explain why tasks have failed or are waiting. The queries block the event loop, so
+//! each has a short timeout. A failed query only makes the explanation less detailed.
 
 use std::collections::HashMap;
 use std::time::Duration;

@@ -14,7 +14,7 @@ pub type Millis = u64;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct InstanceId {
     pub service: String,
-    /// The instance index, which normally counts from 0.
+    /// The instance index. Indices start at 0, or at `SECOND_SIDE_START` on the second side of a blue-green update.
     pub index: u32,
 }
 

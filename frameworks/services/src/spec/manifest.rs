@@ -1,5 +1,5 @@
-//! Manifests: files with any number of services, as YAML documents or lists, whose `files` entries may take their
-//! content from a local file, the `source`.
+//! Manifests: files with any number of services, as YAML documents or lists. An entry of a service's `files` may name a
+//! local file, its `source`, that provides the content.
 //!
 //! Only clients read manifests. The scheduler gets one service at a time, with the content of each source filled in.
 
@@ -13,8 +13,7 @@ use super::{FILES_BYTES_MAX, ServiceSpec, document, marathon};
 /// The field that marks the printed form of a redacted specification.
 pub const REDACTED: &str = "redacted";
 
-/// Returns the bytes of the file at a path, or the reason why it cannot be read. It need not read more than one byte past
-/// [`FILES_BYTES_MAX`].
+/// A function that reads the `source` file at a path. The function may stop reading one byte past [`FILES_BYTES_MAX`].
 pub type SourceReader<'a> = dyn FnMut(&str) -> std::io::Result<Vec<u8>> + 'a;
 
 /// One service of a manifest.

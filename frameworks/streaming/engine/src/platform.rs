@@ -93,7 +93,7 @@ mod native {
         io::Error::new(io::ErrorKind::Unsupported, "Unix sockets are not supported on Windows")
     }
 
-    /// Directories contain no pipes.
+    /// A plain open cannot block here, because Windows has no named pipes in ordinary directories.
     pub(crate) fn open_without_blocking(path: &Path) -> io::Result<File> {
         File::open(path)
     }

@@ -30,7 +30,7 @@ pub struct Scaler {
 }
 
 impl Scaler {
-    /// Returns a better number of workers between `least` and `most`, if there is one.
+    /// Returns the number of workers to rescale to, between `least` and `most`, or `None` to keep the current number.
     pub fn decide(
         &mut self,
         now: Millis,

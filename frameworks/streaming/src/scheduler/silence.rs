@@ -76,6 +76,6 @@ mod tests {
         silent.clear("a");
         assert!(!silent.is_excluded(now, "a"));
         silent.exclude(now, "a");
-        assert!(!silent.is_excluded(now + 30_000, "a"), "it begins anew");
+        assert!(!silent.is_excluded(now + 30_000, "a"), "the backoff is reset");
     }
 }

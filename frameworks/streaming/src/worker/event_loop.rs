@@ -36,8 +36,9 @@ use crate::report::{Exit, Phase, Status, Stop, Trouble, Vertex, WorkerError, wor
 use crate::worker_summary::{DetailedStatus, WorkerSummary};
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
-/// The timeouts for reporting a fatal error, and for the peers to exit.
+/// The timeout for reporting a fatal error.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+/// The time to wait for the other workers to exit.
 const PEER_EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An input of the event loop.
@@ -65,7 +66,7 @@ pub(super) enum Input {
     CommittedSnapshot(CommittedSnapshot),
     /// The job's completion was committed.
     CompletionCommitted,
-    /// The progress that the masters lost by being restored from a backup has been written back to them.
+    /// The masters were restored from an older backup, and the job's later progress has now been written back to them.
     CaughtUp,
     /// A newer attempt (execution of the job) has replaced this one.
     Fenced(String),

@@ -12,9 +12,9 @@ use proffer_stream_engine::state::manifest::Manifest;
 
 use crate::assignment::Assignment;
 
-/// The environment variable with the path of the task's sandbox. [`PRIVATE_TMP`] is the directory in the sandbox that
-/// is mounted as the task's `/tmp`.
+/// The environment variable with the path of the task's sandbox.
 const SANDBOX_VARIABLE: &str = "MESOS_SANDBOX";
+/// The directory in the sandbox that is mounted as the task's `/tmp`.
 const PRIVATE_TMP: &str = ".tmp";
 /// The sandbox path in a task with an image.
 const SANDBOX_IN_IMAGE: &str = "/mnt/mesos/sandbox";
@@ -81,8 +81,8 @@ fn is_on_root_file_system(path: &Path) -> bool {
     path.ancestors().find_map(device) == device(Path::new("/"))
 }
 
-/// Returns true if the path resolves into one of the directories. A missing path counts by its nearest existing
-/// ancestor.
+/// Returns true if the path resolves into one of the directories. If the path does not exist, its nearest existing
+/// ancestor is tested.
 fn is_within(path: &Path, directories: &[&Path]) -> bool {
     let directories: Vec<_> = directories.iter().filter_map(|directory| file_id(directory)).collect();
     let existing = path.ancestors().find_map(|path| path.canonicalize().ok());

@@ -1,9 +1,10 @@
 //! Paced sending of many task statuses: reconciliation responses, and unacknowledged updates after a subscription.
 //!
 //! A scheduler uses *reconciliation* to ask for task states: explicitly for the tasks that it lists, or implicitly for
-//! all of its tasks. Statuses are sent in batches to keep steps short. The next batch waits until the scheduler has
-//! read most of the previous one, so a framework cannot flood itself or delay others. Each status reflects the state at
-//! the time it is sent. Implicit reconciliations that arrive during a pass are coalesced into one more pass.
+//! all of its tasks. Statuses are sent in batches, to keep each step of the state machine short. The next batch waits
+//! until the scheduler has read most of the previous one, so a framework cannot flood itself or delay others. Each
+//! status reflects the state at the time it is sent. Implicit reconciliations that arrive during a pass over the tasks
+//! are coalesced into one more pass.
 
 use std::collections::VecDeque;
 use std::ops::Bound;
@@ -24,7 +25,7 @@ const EXPLICIT_MAX: usize = 100_000;
 /// The statuses that remain to be sent to one framework.
 #[derive(Debug, Default)]
 pub(crate) struct UpdateReplay {
-    /// The pass over unacknowledged updates: the start of its next batch.
+    /// The start of the next batch of unacknowledged updates, while they are being resent.
     pending: Option<Bound<UpdateKey>>,
     /// Tasks from explicit reconciliation.
     explicit: VecDeque<Task>,

@@ -29,10 +29,10 @@ pub(crate) struct Task {
     pub(crate) launch_sequence: u64,
     /// The uuid of the last acknowledged update.
     pub(crate) acknowledged: Option<[u8; 16]>,
-    /// A kill that was requested while the agent was disconnected.
+    /// A kill that was requested while the agent was disconnected, with its optional kill policy.
     pub(crate) kill: Option<Box<Option<KillPolicy>>>,
-    /// Set if the task is a backfill task: it runs on resources held for a waiting gang, and is killed when the gang
-    /// needs them.
+    /// Set for a backfill task. It runs on resources held for a waiting *gang* (tasks that are launched all or none),
+    /// and is killed when the gang needs them.
     pub(crate) backfill: Option<BackfillState>,
     /// True if the task was killed to preempt its revocable resources.
     pub(crate) preempted: bool,

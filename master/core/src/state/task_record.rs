@@ -30,7 +30,7 @@ pub(crate) struct TaskRecord {
     latest: Option<(Option<Uuid>, i32)>,
     /// The number of statuses in `encoded`.
     statuses: u8,
-    /// The encoded message, including the statuses, without the fields above.
+    /// The encoded message with its statuses. `state`, `sent_state` and `unacknowledged` are filled in on each read.
     encoded: Vec<u8>,
 }
 

@@ -1,4 +1,4 @@
-//! Status reports of a member and its peers.
+//! Status reports of a raft member and its peers.
 
 use raft::eraftpb::ConfState;
 use raft::{ProgressState, StateRole};
@@ -29,6 +29,7 @@ pub struct Status {
     pub committed: u64,
     /// The highest index delivered to the application.
     pub applied: u64,
+    /// The index of the last log entry.
     pub last: u64,
     /// The voters, sorted.
     pub voters: Vec<u64>,

@@ -1,4 +1,4 @@
-//! The scheduler call handler. SUBSCRIBE returns an event stream, and every other call a status.
+//! The scheduler call handler. SUBSCRIBE returns an event stream; every other call returns an HTTP status.
 
 use std::time::Instant;
 
@@ -93,8 +93,8 @@ impl Api {
         }
     }
 
-    /// Logs a rejected call of a subscribed scheduler. Many clients ignore the status, and then wait forever for the
-    /// tasks of an ACCEPT. The rejected value is not logged, because it may be a secret.
+    /// Logs a rejected call of a subscribed scheduler. Many clients ignore the HTTP status, and then wait forever for
+    /// the tasks of an ACCEPT. The rejected value is not logged, because it may be a secret.
     fn warn_rejected(&self, head: &Parts, rejection: &Rejection) {
         let stream_id = stream_id(&head.headers).unwrap_or_default();
         if let Some(framework) = self.subscriptions.claim_warning(&stream_id, Instant::now()) {

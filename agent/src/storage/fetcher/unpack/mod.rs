@@ -37,8 +37,8 @@ pub(super) fn unpack(
         Format::TarZst => tar::unpack(Compression::Zstd.read(input)?, destination, budget),
         Format::Gz => {
             // Strips `.gz` like gunzip(1). An `output_file` without that suffix is used as it is.
-            let is_packed = name.extension().is_some_and(|ending| ending.eq_ignore_ascii_case("gz"));
-            let name = if is_packed {
+            let has_gz_suffix = name.extension().is_some_and(|ending| ending.eq_ignore_ascii_case("gz"));
+            let name = if has_gz_suffix {
                 name.with_extension("")
             } else {
                 name.to_owned()
@@ -54,6 +54,7 @@ pub(super) fn unpack(
 pub(super) struct Budget<'a> {
     bytes_left: u64,
     entries_left: u64,
+    /// Returns false once the fetch is cancelled.
     is_wanted: &'a dyn Fn() -> bool,
 }
 

@@ -2,7 +2,7 @@
 
 use serde_json::{Number, Value};
 
-/// The fields with a number or a list of numbers, at any depth of an application. So are all that end in `Seconds`.
+/// The fields that hold a number or a list of numbers, at any depth. Fields named `...Seconds` are numeric too.
 const NUMERIC_FIELDS: &[&str] = &[
     "instances",
     "cpus",
@@ -31,7 +31,7 @@ pub(super) fn normalize(value: &mut Value) {
             fields.retain(|_, value| !value.is_null());
             for (name, value) in fields {
                 match (name.as_str(), value) {
-                    // The keys of these maps are the user's own.
+                    // The user chooses these keys, so a key such as `port` does not mark a numeric field.
                     ("env" | "labels", Value::Object(map)) => map.retain(|_, value| !value.is_null()),
                     (name, value) if NUMERIC_FIELDS.contains(&name) || name.ends_with("Seconds") => {
                         parse_numbers(value);

@@ -50,7 +50,7 @@ pub trait Decoder: fmt::Debug + Send {
     /// Decodes a record. On failure, nothing of it is kept.
     fn record(&mut self, record: &[u8]) -> Result<(), DecodeError>;
 
-    /// Reads the column names from the header of a file. Fails if it names none of the declared columns.
+    /// Reads the column names from the header of a file. Fails if the header has none of the declared columns.
     fn header(&mut self, record: &[u8]) -> Result<(), DecodeError> {
         let _ = record;
         Ok(())
@@ -76,7 +76,7 @@ pub trait Decoder: fmt::Debug + Send {
     /// The number of buffered rows.
     fn rows(&self) -> usize;
 
-    /// The size of the buffered rows, for a format in which they can be much larger than their records.
+    /// The size of the buffered rows in bytes. Only formats whose rows can be much larger than their records report it.
     fn expanded_bytes(&self) -> usize {
         0
     }

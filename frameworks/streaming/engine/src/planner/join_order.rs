@@ -1,8 +1,8 @@
 //! Join ordering: the order in which the tables of FROM are joined, and the join at which each condition is applied.
 //!
-//! Tables are joined in the written order, with one exception: a table goes first if it has a more selective kind of
-//! condition, such as an equality, with the tables joined so far. The order depends only on the script, so a restarted
-//! job gets the same plan and finds its state. No table moves across a RIGHT or FULL JOIN.
+//! Tables are joined in the written order, with one exception: a later table moves ahead if its join condition with the
+//! tables joined so far is of a more selective kind, such as an equality. The order depends only on the script, so a
+//! restarted job gets the same plan and finds its state. No table moves across a RIGHT or FULL JOIN.
 
 use std::collections::BTreeSet;
 use std::ops::Range;

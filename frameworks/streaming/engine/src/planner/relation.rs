@@ -13,10 +13,10 @@ use crate::batch::{DataType, EVENT_TIME, Field, Schema, SchemaRef};
 use crate::expr::{Expr, Function, Value};
 use crate::plan::{Descending, Window};
 
-/// Placeholder columns for the bounds of a deferred window.
+/// Placeholder columns for the bounds of a window that no node assigns yet: see [`Windows::Pending`].
 pub(super) const WINDOW_START: usize = 1 << 40;
 pub(super) const WINDOW_END: usize = WINDOW_START + 1;
-/// The placeholder column for a deferred ROW_NUMBER.
+/// The placeholder column for a ROW_NUMBER that no node computes yet.
 pub(super) const ROW_NUMBER_COLUMN: usize = WINDOW_START + 2;
 /// The first placeholder column for aggregates.
 pub(super) const FIRST_AGGREGATE_COLUMN: usize = WINDOW_START + 3;
@@ -44,7 +44,7 @@ pub(super) struct Column {
     pub(super) name: String,
     /// An expression over the node's columns.
     pub(super) expr: Expr,
-    /// True if `*` omits it.
+    /// True if `SELECT *` omits the column.
     pub(super) hidden: bool,
 }
 
@@ -70,7 +70,7 @@ pub(super) enum Windows {
     Columns(Bounds),
 }
 
-/// A deferred window assignment.
+/// A window assignment that has no node yet.
 #[derive(Debug, Clone)]
 pub(super) struct Pending {
     pub(super) window: Window,

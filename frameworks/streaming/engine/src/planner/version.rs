@@ -30,14 +30,14 @@ const ORIGIN: &str = "proffer.origin";
     script = script.number()
 )]
 pub struct VersionMismatch {
-    /// The version of the job's state. In a job without state, the version of the first script that it planned.
+    /// The version of the job's state or, for a job without state, of the first script that the job planned.
     pub state: PlannerVersion,
     /// The version of the script.
     pub script: PlannerVersion,
 }
 
-/// The planner version in effect during a call of [`for_state`], and any mismatch found so far. A planning thread gets
-/// a copy, and returns it updated.
+/// The planner version in effect during a call of [`for_state`], and any mismatch found so far. When planning runs on
+/// another thread, that thread gets a copy of the scope, and returns the updated copy.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Scope {
     version: Option<PlannerVersion>,

@@ -13,7 +13,7 @@
 //! A framework role is offered all free resources of an agent that it may use: unreserved ones, and those reserved for
 //! its role or an ancestor. An agent is skipped if:
 //!
-//! - the preferences exclude it (GPUs, region, offer constraints);
+//! - the framework's preferences exclude it (GPUs, region, offer constraints);
 //! - its free resources are below the minimum offer size;
 //! - the framework has requested specific task sizes (*shapes*), and none of them fits;
 //! - an offer filter covers its free resources.
@@ -26,8 +26,8 @@
 //!
 //! - *Limit*: no offer takes a role's consumption above its limit. Offers are cut to fit.
 //! - *Guarantee*: the unmet part of every guarantee is kept free as *headroom*. Framework roles under an unmet
-//!   guarantee are served first. Of a resource kind with a guarantee, they get only the guaranteed amount. The rest is
-//!   then shared fairly.
+//!   guarantee are served first. In that first stage they get no more than the guaranteed amount of each guaranteed
+//!   resource kind. The rest is then shared fairly.
 
 mod bitset;
 mod constraints;
@@ -73,8 +73,8 @@ pub struct Decision {
     pub framework_role: FrameworkRoleSlot,
     /// The resources, without an allocation role.
     pub resources: Resources,
-    /// True if this was the recipient's one trial offer after a penalty (priority `Once`): another framework role would
-    /// have taken some of the resources.
+    /// True if this offer uses up the recipient's trial. After a penalty for holding offers too long, a framework role
+    /// gets only one offer that another framework role would also take (priority `Once`).
     pub consumed_priority: bool,
 }
 

@@ -92,7 +92,7 @@ fn parse_amounts(map: &BTreeMap<String, value::Scalar>) -> Result<BTreeMap<Strin
     map.iter().map(parse_entry).collect()
 }
 
-/// SET_QUOTA: gives a role without quota a guarantee and an equal limit.
+/// SET_QUOTA: sets a guarantee and an equal limit for a role that has no quota yet.
 pub(crate) fn parse_set_quota(request: &QuotaRequest) -> Result<super::RoleUpdate, Rejection> {
     let path = "set_quota.quota_request".to_owned();
     let quota = parse_request(request).map_err(|rejection| rejection.within(&path))?;

@@ -64,9 +64,10 @@ impl Deferred {
 pub(crate) fn recover(cluster: &mut Cluster, step: &mut Step<'_>) {
     for (id, stored) in step.registry.frameworks.iter() {
         let registered = Timestamp::from_millis_i64(stored.registered_ms);
+        let recovered = true;
         let framework = Framework {
             disconnection_recorded: stored.failover_deadline_ms.is_some(),
-            ..Framework::new(id.clone(), stored.info.clone(), true, registered)
+            ..Framework::new(id.clone(), stored.info.clone(), recovered, registered)
         };
         let slot = allocation::add_framework(cluster, framework);
         framework_roles::apply_info(cluster, slot, stored.info.clone(), SubscriptionOptions::default());

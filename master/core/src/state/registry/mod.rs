@@ -29,7 +29,7 @@ pub use roles::WEIGHT_DEFAULT;
 pub(crate) use shared_map::SharedMap;
 pub use snapshot::RegistrySnapshot;
 
-/// The *level* (format version) of a registry that has none recorded.
+/// The default *level* (format version), for a registry that has not recorded one.
 const LEVEL_FIRST: u32 = 1;
 /// The prefix of a framework's own state namespace. The framework id follows.
 pub const OWNED_PREFIX: &str = "framework/";
@@ -46,7 +46,7 @@ pub(crate) struct Registry {
     gone: Arc<VecDeque<wire::Gone>>,
     gone_ids: BTreeSet<v1::AgentId>,
     pub(crate) members: Members,
-    /// Zero if no level is recorded.
+    /// The format version, or zero if none is recorded.
     level: u32,
     pub(crate) maintenance: wire::Maintenance,
     pub(crate) roles: Roles,

@@ -74,7 +74,7 @@ fn reader(
     )?)
 }
 
-/// Returns `columns` after checking that Parquet supports the types of those that the job uses.
+/// Checks that Parquet supports the type of each column that the job uses, and returns a copy of `columns`.
 pub(super) fn columns(columns: &Columns) -> Result<Columns, OptionError> {
     check_types(columns.wanted())?;
     Ok(columns.clone())
@@ -88,6 +88,7 @@ struct ParquetRows {
     /// For each used column: its index in the reader's batches and its field in the file, or `None` if the file lacks
     /// it.
     sources: Vec<Option<(usize, FieldRef)>>,
+    /// The read position, in rows from the start of the file.
     rows: u64,
     ended: bool,
 }

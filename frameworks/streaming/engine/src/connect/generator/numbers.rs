@@ -1,4 +1,4 @@
-//! Row numbers of a batch, and pseudo-random numbers derived only from them.
+//! The row numbers of a generated batch, and pseudo-random numbers that are deterministic for each row number.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! The HTTP source: accepts records as the lines of POST requests. A request is acknowledged when it has been read, or
-//! when its snapshot is committed.
+//! The HTTP source: accepts records as the lines of POST requests. A request is acknowledged once it has been read or,
+//! with the option `answer = 'committed'`, once its records are in a committed snapshot.
 //!
 //! The total size of queued requests is bounded. When the queue is full, a request waits for a while, and then gets 503
 //! with `Retry-After`.

@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_position_is_read_as_it_was_written() {
+    fn a_position_round_trips_through_bytes() {
         for end in [None, Some(0), Some(99)] {
             let position = Position {
                 next: 7,

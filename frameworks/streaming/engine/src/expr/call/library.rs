@@ -24,7 +24,7 @@ pub enum Library {
         /// True if a NULL value becomes `null`. Otherwise its member is omitted.
         keeps_nulls: bool,
     },
-    /// An array of JSON texts.
+    /// Builds a JSON array from JSON texts.
     JsonArray {
         /// True if a NULL becomes `null`. Otherwise it is omitted.
         keeps_nulls: bool,
@@ -49,15 +49,15 @@ pub enum Library {
     UrlEncode,
     /// Decodes `application/x-www-form-urlencoded`.
     UrlDecode,
-    /// BYTES as base64.
+    /// Encodes BYTES as base64.
     ToBase64,
-    /// Base64 as BYTES.
+    /// Decodes base64 to BYTES.
     FromBase64,
     /// Converts a UTC timestamp to local time. The second argument is the name of the time zone.
     ToLocalTime,
     /// Converts a local time to a UTC timestamp. The second argument is the name of the time zone.
     FromLocalTime,
-    /// A registered function or a model.
+    /// Calls a user-defined function, or the ONNX model of a `PREDICT`.
     Scalar(Arc<ScalarFunction>),
 }
 

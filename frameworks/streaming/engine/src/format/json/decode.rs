@@ -42,7 +42,9 @@ enum RecordError {
     NotObject,
     /// The column with this index cannot hold the value.
     Mistyped(usize),
+    /// The NOT NULL column with this index got `null`.
     Null(usize),
+    /// The record has no member for a NOT NULL column.
     Missing(DecodeError),
 }
 

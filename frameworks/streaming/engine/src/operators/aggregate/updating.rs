@@ -55,7 +55,9 @@ pub struct UpdatingAggregate {
     operation: Option<usize>,
     /// True for an aggregate without GROUP BY, which emits one row even for empty input.
     is_scalar: bool,
+    /// True on the one worker that emits the row of such an aggregate.
     owns_scalar_group: bool,
+    /// The groups and their accumulators.
     pane: Pane,
     empty_state: Vec<u8>,
     previous_results: Vec<ChangedGroups>,

@@ -8,8 +8,8 @@
 //! outer side, late or not. It emits an unmatched row when the row expires, or at once if the row has already expired
 //! on arrival.
 //!
-//! Snapshots store a number with each row of an outer side, so that a later incremental snapshot can list the rows that
-//! have matched in the meantime.
+//! Snapshots store a row number with each row of an outer side. A later incremental snapshot uses these numbers to list
+//! the rows that have matched in the meantime.
 
 use std::collections::HashMap;
 
@@ -47,6 +47,7 @@ pub struct StreamJoin {
     sides: [Side; 2],
     /// Which inputs are bounded. When a bounded input ends, the buffer of the other side is dropped.
     bounded: [bool; 2],
+    /// The time by which the output may lag the watermark.
     delay_ms: i64,
     watermark: EventTime,
     restored_watermarks: RestoredWatermarks,

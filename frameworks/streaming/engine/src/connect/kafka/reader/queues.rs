@@ -23,7 +23,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// The approximate overhead of a record, excluding its key and value.
 const RECORD_OVERHEAD_BYTES: usize = 160;
 
-/// An error that stops a partition: retriable, or needing intervention.
+/// An error that stops the fetching of a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum FetchError {
     Retriable(String),

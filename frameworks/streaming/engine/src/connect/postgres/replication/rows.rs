@@ -25,7 +25,7 @@ pub(super) struct Rows {
     builder: BatchBuilder,
     /// One decoder for each column that is read from the table.
     decoders: Vec<ColumnDecoder>,
-    /// The decoder of the deletion flag, if it follows those columns.
+    /// The decoder of the deletion flag, if the schema has that column after the table's columns.
     deletes: Option<ColumnDecoder>,
     pub(super) types: Vec<Type>,
     result: ReadResult,
@@ -52,7 +52,7 @@ impl Rows {
         })
     }
 
-    /// Appends a row. One that cannot be decoded becomes a dead letter, and deletes the stale row of its key.
+    /// Appends a row. If decoding fails, the row becomes a dead letter, and its key is deleted so no stale row remains.
     pub(super) fn upsert(&mut self, table: &SourceTable, values: &Values<'_>, lsn: Lsn) {
         let bytes: usize = values.iter().flatten().map(|value| value.len()).sum();
         self.result.bytes += bytes as u64;
@@ -77,7 +77,7 @@ impl Rows {
         if self.deletes.is_some() {
             let key_bytes = table.key.iter().filter_map(|column| values[*column]).map(<[u8]>::len);
             self.result.bytes += key_bytes.sum::<usize>() as u64;
-            // A key that cannot be decoded has no row.
+            // If the key cannot be decoded, no row with that key was ever emitted, so there is nothing to delete.
             let _ = self.append(values, table.key.iter().copied(), true);
         }
     }

@@ -56,7 +56,7 @@ impl Unit {
     }
 }
 
-/// The temporal types by the last part of their names, which Debezium and Kafka Connect share.
+/// The temporal types by their unqualified names, which are the same in Debezium and Kafka Connect.
 const TEMPORAL: [(&str, Encoding); 9] = [
     ("Date", Encoding::Date),
     ("Timestamp", Encoding::Timestamp(Unit::Milliseconds)),
