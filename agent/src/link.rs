@@ -46,7 +46,7 @@ pub(crate) async fn run(
     events: mpsc::Sender<Event>,
 ) {
     let mut search = LeaderSearch::new(masters, SearchPolicy::LOW_LOAD);
-    // The connection to a follower is kept, to ask that follower again as long as it knows no leader.
+    // The connection to a follower is cached, because the agent polls that follower until it knows a leader.
     let mut cached_channel: Option<(String, Channel)> = None;
     // The last logged failure of each master.
     let mut logged: BTreeMap<String, String> = BTreeMap::new();

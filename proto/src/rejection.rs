@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// An invalid value in a request, by the path of its field.
+/// An invalid value in a request, identified by the path of its field.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Rejection {
     /// Path from the outermost message, such as `accept.operations[0].launch`; empty for the whole message.
@@ -17,7 +17,7 @@ pub struct Rejection {
 impl Rejection {
     /// Creates a rejection of `field`. `problem` continues a sentence that begins with the field.
     ///
-    /// Both may quote input, so each is shortened to about 1 KiB.
+    /// `field` and `problem` may quote input, so each is shortened to about 1 KiB.
     pub fn new(field: impl Into<String>, problem: impl Into<String>, accepted: impl Into<String>) -> Self {
         Self {
             field: shorten(field.into()),
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_grows_from_the_inside_out() {
+    fn enclosing_fields_are_prepended_to_the_path() {
         let rejection = Rejection::new("value", "is NaN", "a number")
             .within("scalar")
             .at(1)

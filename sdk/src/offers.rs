@@ -1,8 +1,8 @@
 //! Placement of tasks on offers.
 //!
 //! A [`Matcher`] tracks the remaining resources of a set of offers while it places tasks one by one. It combines offers
-//! from the same agent and role, uses reserved resources before unreserved ones, and ignores persistent volumes, shared
-//! resources, and what is reserved for one instance of a service or for the growth of a volume.
+//! from the same agent and role, and uses reserved resources before unreserved ones. It ignores persistent volumes,
+//! shared resources, and reservations for a specific service instance or for growing a volume.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::{Duration, SystemTime};

@@ -31,8 +31,8 @@ const LAYERS_PARALLEL: usize = 6;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The subdirectory with the private caches. Each holds the images that were pulled with one set of task credentials.
 const PRIVATE_CACHES: &str = "private";
-/// The number of attempts of a pull that runs out of disk space. One eviction may not be enough, because concurrent
-/// pulls can use up the freed space.
+/// The maximum number of attempts of a pull that runs out of disk space. Evicting cached images once may not be enough,
+/// because concurrent pulls can use up the freed space.
 const ATTEMPTS_MAX: u32 = 3;
 
 #[derive(Debug, Clone)]
@@ -46,6 +46,7 @@ pub struct Settings {
     pub retry_timeout: Duration,
     /// The directory of local archives and OCI layouts, which take precedence over registries.
     pub local: Option<PathBuf>,
+    /// The file with the mirrors, CA and proxy of each registry.
     pub registries: Option<PathBuf>,
     /// The agent's `config.json` with registry credentials.
     pub docker_config: Option<PathBuf>,

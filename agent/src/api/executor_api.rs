@@ -5,8 +5,8 @@
 //! token. The agent then asks the kernel whether the client runs in the executor's container. If the cluster requires
 //! authentication, a client with a token must also run in a container, so a leaked token is useless elsewhere.
 //!
-//! The response to SUBSCRIBE is an event stream, framed as RecordIO over HTTP. Any other call gets its response once
-//! its effects are in the agent's journal.
+//! The response to SUBSCRIBE is an event stream, framed as RecordIO over HTTP. Any other call is answered only after
+//! the agent has written the call's effects to its journal.
 
 use std::convert::Infallible;
 use std::time::Duration;

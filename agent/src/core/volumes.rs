@@ -10,7 +10,7 @@
 //! destroyed; then it is created empty. A volume that the layout does not mention keeps its data too. Data is thus
 //! removed only when the master explicitly destroys a volume, never because the master or the agent lost state.
 //!
-//! A volume's size includes the disk that is reserved with [`GROWS_VOLUME_LABEL`] for it.
+//! A volume grows through disk reservations that name it in [`GROWS_VOLUME_LABEL`]. Its size includes them.
 
 use proffer_proto::lifecycle::{GROWS_VOLUME_LABEL, Reply};
 use proffer_proto::link::{self, LayoutApplied, agent_message};

@@ -33,13 +33,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_that_was_just_being_started_does_not_keep_the_next_agent_out() {
+    fn locking_waits_for_a_child_that_inherited_the_lock() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("lock");
         let first = File::create(&path).unwrap();
         assert!(exclusive(&first).unwrap());
         let second = File::create(&path).unwrap();
-        assert!(!exclusive(&second).unwrap(), "the first one has it");
+        assert!(!exclusive(&second).unwrap(), "the first file holds the lock");
         let mut started = Command::new("/bin/sh")
             .args(["-c", "read line; exec <&-"])
             .stdin(Stdio::piped())

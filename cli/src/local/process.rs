@@ -73,7 +73,7 @@ pub struct ProcessSpec {
     pub name: String,
     pub program: PathBuf,
     /// The arguments, without `--address-file`, which is added at each start. The process writes its address to that
-    /// file once it serves.
+    /// file once it accepts requests.
     pub args: Vec<String>,
     pub environment: Vec<(String, String)>,
     /// The directory for its state, log and address file.
@@ -92,7 +92,8 @@ pub struct LocalProcess {
 impl LocalProcess {
     /// Starts the process; it appends to `log` in its directory.
     pub fn start(spec: ProcessSpec) -> Result<Self, LocalError> {
-        Self::start_in(spec, false)
+        let own_process_group = false;
+        Self::start_in(spec, own_process_group)
     }
 
     /// Like [`Self::start`], optionally in its own process group, where Ctrl-C in a terminal does not reach it.

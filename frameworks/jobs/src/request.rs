@@ -14,7 +14,7 @@ pub(crate) struct Request {
     pub(crate) reply: oneshot::Sender<Result<Value, RequestError>>,
 }
 
-/// An id is `NAME` or `NAME.RUN`.
+/// The requested action. Each id argument is a job's `NAME`, or `NAME.RUN` for one of its runs.
 #[derive(Debug)]
 pub(crate) enum Action {
     List,
@@ -27,7 +27,7 @@ pub(crate) enum Action {
     Cancel(String),
     Retry(String),
     ListOutputs(String),
-    /// An id, a step and an index.
+    /// Locates the sandbox of one task, given the id, the step's name and the task's index.
     LocateOutputs((String, String, u32)),
 }
 

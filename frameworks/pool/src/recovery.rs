@@ -12,7 +12,7 @@ use proffer_sdk::operator::{AccessClient, OperatorClient};
 
 use crate::config::Config;
 
-/// The label of a framework that the next pool of its principal, name and role takes over.
+/// The label that marks a framework as recoverable: the next pool with the same principal, name and role takes it over.
 const RECOVER_LABEL: &str = "proffer/pool-recover";
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -43,7 +43,7 @@ pub(crate) async fn resume(config: &Config, framework: &mut FrameworkInfo) -> Re
     Ok(())
 }
 
-/// Lists the framework's tasks. Retries until a leader knows all agents.
+/// Lists the framework's tasks. Retries while the list is incomplete, as it is until all agents have reregistered.
 pub(crate) async fn tasks(mut operator: OperatorClient, framework_id: FrameworkId) -> Vec<Task> {
     loop {
         match operator.get_tasks().await {

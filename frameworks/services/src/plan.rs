@@ -60,7 +60,7 @@ pub enum Input {
     Put(Box<DesiredService>),
     /// The autoscaler changed the number of instances.
     Scaled { service: String, instances: u32 },
-    /// The agents of the cluster; `None` once no per-agent service needs them.
+    /// The agents of the cluster; `None` once no service with `instances: per-agent` needs the list.
     Agents(Option<Arc<AgentList>>),
     /// A service was removed.
     Remove(String),
@@ -70,15 +70,15 @@ pub enum Input {
     Drain(String),
     /// An agent is no longer being drained.
     Undrain(String),
-    /// The tasks of services with `members` on agents that an operator drains. The scheduler, not the agent, stops
-    /// these tasks.
+    /// The tasks on draining agents that the scheduler, not the agent, must stop. They belong to services with the
+    /// field `members`, whose instances form one replicated system.
     DrainedTasks(BTreeSet<String>),
     /// The stored requests to restart or replace instances. Must follow the recovery of launches and volumes.
     StopRequests {
         service: String,
         requests: Vec<StopRequest>,
     },
-    /// The command of the [`Gate`] with this serial number has succeeded.
+    /// The [`Gate`] with this serial number has passed. A gate is a command that must succeed before an instance stops.
     GatePassed { service: String, serial: u64 },
     /// An agent is killing or has killed this task, perhaps for a previous scheduler.
     Killing(String),

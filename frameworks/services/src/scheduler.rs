@@ -72,6 +72,7 @@ pub struct Services {
     plan: Plan,
     store: Store,
     clock: Clock,
+    /// Tracks when the event loop last ran, and whether it was connected to a master.
     stalls: Stalls,
     catalogue: watch::Sender<Catalogue>,
     /// The version history of each service that is not removed.
@@ -80,7 +81,7 @@ pub struct Services {
     counts: SchedulerStats,
     /// The placement time of each task that is not running yet.
     placed: HashMap<String, Instant>,
-    /// Ports that other programs seem to use.
+    /// Ports that are probably in use by programs outside the cluster.
     failed_ports: FailedPorts,
     /// The tasks that were removed from service discovery, and will be killed once clients have had time to notice.
     draining: HashSet<String>,
@@ -92,11 +93,11 @@ pub struct Services {
     unsaved_volume_sets: BTreeSet<String>,
     inverse_offers: InverseOffers,
     roles: Roles,
-    /// The masters' secrets, of which only the versions are used.
+    /// The client for the secrets that the masters store. Only their versions are used, not their values.
     secrets: State,
     /// The subscribed roles that are not suppressed.
     active_roles: BTreeSet<String>,
-    /// False after the master rejected a framework update. Offer constraints are only hints, so they are then omitted.
+    /// Whether offer constraints are sent. They are only hints, so they are dropped if the master rejects an update.
     sends_constraints: bool,
     check_outputs: CheckOutputs,
     autoscalers: autoscaling::Autoscalers,

@@ -34,8 +34,8 @@ impl<'a> Document<'a> {
         })
     }
 
-    /// Converts numbers and booleans in `env`, `labels` and `array` to their source text, such as `1.10` rather than 1.1. This
-    /// works only for YAML.
+    /// Converts numbers and booleans in `env`, `labels` and `array` to their source text, such as `1.10` rather than
+    /// 1.1. This works only for YAML.
     pub fn with_source_text(mut self) -> Value {
         if let Some(text) = self.yaml {
             restore_source_text(&mut self.value, YamlDeserializer::from_str(text));

@@ -7,8 +7,9 @@
 //! registry.values/17   the value that the log entry 17 wrote
 //! ```
 //!
-//! A record starts with the version, followed by 0 and the value, or by 1 and the length and checksum of the file. A
-//! file is written before the record that references it, and removed only after the record's removal is flushed.
+//! A sled record has the version and a tag byte. Tag 0 is followed by the value, and tag 1 by the file's length and
+//! checksum. A file is written before the record that references it, and removed only after the record's removal is
+//! flushed.
 //!
 //! Framework state is the key-value store that the masters offer to frameworks. The version of a value is the index of
 //! the raft log entry that wrote it.
@@ -21,7 +22,7 @@ use bytes::Bytes;
 
 use super::Error;
 
-/// Larger values are stored in files.
+/// The size limit of a value that is stored inline in its record. Larger values are stored in files.
 const IN_RECORD_MAX: usize = 2048;
 const INLINE: u8 = 0;
 const IN_FILE: u8 = 1;

@@ -36,8 +36,8 @@ pub struct Running {
     pub ended: oneshot::Receiver<Result<(), Error>>,
 }
 
-/// Starts the driver's thread. On return the registry is restored, and a single master is the leader. Call this from
-/// the transport's tokio runtime.
+/// Starts the driver's thread. On return the registry is restored and, in a cluster of one master, this master is the
+/// leader. Call this from the transport's tokio runtime.
 ///
 /// # Errors
 /// The contents of the work directory cannot be used.

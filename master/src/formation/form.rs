@@ -1,4 +1,5 @@
-//! The I/O loop of a [`Formation`]: polls the other masters, handles their calls and writes the result.
+//! The I/O loop that forms a new raft group of masters. It drives the [`Formation`] state machine: polls the other
+//! masters, handles their calls and writes the initial configuration to disk.
 //!
 //! An introduction is the message in which a master reports its member id, address, version and cluster to another
 //! master. The founder is the master that creates the cluster, and a `Founding` is the initial configuration that it
@@ -29,7 +30,7 @@ pub enum PeerCall {
     /// An announcement that the group is founded.
     Founded {
         founding: Founding,
-        /// Receives the verdict. Dropped if the configuration cannot be written.
+        /// Receives this master's response. Dropped if the configuration cannot be written.
         reply: oneshot::Sender<Founded>,
     },
 }

@@ -25,7 +25,7 @@ pub(super) struct HeldCalls(Arc<Inner>);
 #[derive(Debug)]
 struct Inner {
     leader: watch::Receiver<Option<String>>,
-    /// True while no leader has been known for [`HOLD_TIMEOUT`].
+    /// True if this master has been without a known leader for at least [`HOLD_TIMEOUT`].
     timed_out: watch::Receiver<bool>,
     permits: Semaphore,
 }

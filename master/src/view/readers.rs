@@ -21,8 +21,8 @@ use crate::driver::Handle;
 
 /// The limit on responses in progress. Later requests wait, and identical ones share the next response.
 const CONCURRENT_MAX: usize = 2;
-/// A response that has waited this long for its readers releases its permit. Time spent waiting for the pool does not
-/// count, because more concurrency would only slow each response.
+/// A response that has waited this long for slow clients stops counting towards [`CONCURRENT_MAX`]. Time spent waiting
+/// for the thread pool is excluded, because more concurrency would then only slow each response.
 const IDLE_MAX: Duration = Duration::from_secs(1);
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 

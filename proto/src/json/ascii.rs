@@ -32,7 +32,7 @@ mod tests {
     use crate::v1::scheduler::{Event, event};
 
     #[test]
-    fn text_is_ascii_and_means_the_same() {
+    fn output_is_ascii_and_decodes_to_the_same_message() {
         let message = "a \"b\"\n ü € \u{1f600} \u{7f}";
         let event = Event {
             error: Some(event::Error {

@@ -20,8 +20,8 @@ pub fn write_durably(path: &Path, content: impl AsRef<[u8]>) -> io::Result<()> {
     write_synced(path, content.as_ref(), PUBLIC_FILE)
 }
 
-/// Like [`write_durably`], for a file that only its owner may read. On Windows its directory must ensure that: see
-/// [`platform`].
+/// Like [`write_durably`], for a file that only its owner may read. On Windows the file's directory must restrict
+/// access instead: see [`platform`].
 pub fn write_private(path: &Path, content: impl AsRef<[u8]>) -> io::Result<()> {
     write_synced(path, content.as_ref(), PRIVATE_FILE)
 }
@@ -59,11 +59,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_is_replaced_and_nothing_else_is_left() {
+    fn a_file_is_replaced_and_no_temporary_file_remains() {
         let directory = std::env::temp_dir().join(format!("proffer-whole-file-{}", std::process::id()));
         fs::create_dir_all(&directory).unwrap();
         let path = directory.join("address");
-        fs::write(temporary_path(&path), "left of a crash").unwrap();
+        fs::write(temporary_path(&path), "left by a crash").unwrap();
         write_private(&path, "one").unwrap();
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, PRIVATE_FILE);
         for is_durable in [false, true] {

@@ -25,9 +25,9 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_first_byte_is_left_to_be_read() {
+    async fn detection_does_not_consume_the_first_byte() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        for (said, expected) in [
+        for (sent, expected) in [
             (&b"GET /"[..], false),
             (b"PRI *", false),
             (b"\x16\x03\x01\x00\x05", true),
@@ -35,12 +35,12 @@ mod tests {
         ] {
             let mut peer = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
             let (mut stream, _) = listener.accept().await.unwrap();
-            peer.write_all(said).await.unwrap();
+            peer.write_all(sent).await.unwrap();
             peer.shutdown().await.unwrap();
             assert_eq!(is_tls(&stream).await.unwrap(), expected);
-            let mut heard = Vec::new();
-            stream.read_to_end(&mut heard).await.unwrap();
-            assert_eq!(heard, said);
+            let mut received = Vec::new();
+            stream.read_to_end(&mut received).await.unwrap();
+            assert_eq!(received, sent);
         }
     }
 }

@@ -78,7 +78,7 @@ struct MapInfo {
     value_size: u32,
 }
 
-/// Creates a map. `name` has the same limits as a program name.
+/// Creates a map. `name` has the same limits as the name of a BPF program.
 pub fn create(name: &str) -> io::Result<OwnedFd> {
     let mut attributes = CreateAttributes {
         map_type: MAP_TYPE_CGROUP_STORAGE,

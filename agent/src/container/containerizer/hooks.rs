@@ -22,10 +22,11 @@ pub(super) const CREATE: [HookName; 3] = [HookName::Prestart, HookName::CreateRu
 const OCI_VERSION: &str = "1.0.2";
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Writes the bundle. Returns the path at which the image must be mounted while the [`CREATE`] hooks run, if any do.
+/// Writes the bundle. If the container has an image and [`CREATE`] hooks, returns the path at which the image must be
+/// mounted while those hooks run.
 pub(super) fn write_bundle(inner: &Inner, spec: &ContainerSpec, edits: &ContainerEdits) -> io::Result<Option<PathBuf>> {
     let bundle = inner.edit_records.bundle(&spec.id);
-    // Unlike the sandbox, the bundle cannot be changed by a task.
+    // The mount point is in the bundle, not in the sandbox, so that a task cannot tamper with it.
     let staged =
         (spec.image.is_some() && CREATE.iter().any(|name| edits.has_hook(*name))).then(|| bundle.join("rootfs"));
     staged.iter().try_for_each(std::fs::create_dir)?;
@@ -57,7 +58,7 @@ pub(super) fn write_bundle(inner: &Inner, spec: &ContainerSpec, edits: &Containe
     Ok(staged)
 }
 
-/// Runs the hooks of one name, in order, until one fails.
+/// Runs the hooks of the life cycle stage `name`, in order, until one fails.
 pub(super) fn run(
     inner: &Inner,
     id: &ContainerId,

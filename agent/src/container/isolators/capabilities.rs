@@ -35,7 +35,7 @@ impl Isolator for CapabilitiesIsolator {
         let text = match self.allowed {
             0 => "no_new_privs, an empty bounding set".into(),
             allowed => format!(
-                "no_new_privs, a bounding set of what a task requests from {}",
+                "no_new_privs, a bounding set of the capabilities that a task requests, out of {}",
                 Policy::names(allowed)
             ),
         };

@@ -1,4 +1,4 @@
-//! The `pids` isolator: limits a container's processes and threads, which contains fork bombs.
+//! The `pids` isolator: limits the number of a container's processes and threads, to stop fork bombs.
 
 use std::sync::Arc;
 

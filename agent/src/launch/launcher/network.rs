@@ -1,5 +1,5 @@
-//! The network step of a launch: connects the container, or its pod (the group of containers that it shares a network
-//! with), to the requested networks.
+//! The network step of a launch: connects the container or its pod to the requested networks. A *pod* is a group of
+//! containers that share a network.
 
 use std::path::PathBuf;
 

@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_innermost_and_last_mount_says_whether_it_is_shared() {
+    fn the_innermost_topmost_mount_decides_if_a_path_is_shared() {
         let mounts = "27 1 254:0 / / rw - ext4 /dev/vda rw\n\
                       28 27 254:1 / /srv rw,noatime shared:7 - ext4 /dev/vdb rw\n\
                       29 28 254:1 /x /srv/a\\040b rw master:7 - ext4 /dev/vdb rw\n\

@@ -8,7 +8,7 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
 use tokio::io::unix::AsyncFd;
 
-/// The read buffer. Events carry no names, because only files are watched.
+/// The size of the read buffer. Events carry no names, because only files are watched.
 const EVENTS_BYTES: usize = 1024;
 
 #[derive(Debug)]
@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_change_is_told_once() {
+    async fn a_change_is_reported_once() {
         let mut file = tempfile::NamedTempFile::new().unwrap();
         let watch = Watch::new().unwrap();
         watch.add(file.as_file()).unwrap();

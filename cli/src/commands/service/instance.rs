@@ -62,7 +62,7 @@ fn route(id: &str, index: u32, action: &str, destroy_volumes: bool, args: &Chang
     format!("{}/instances/{index}/{action}{separator}{}", path(id), query.join("&"))
 }
 
-/// With `--wait`, waits until the instance is ready again.
+/// With `--wait`, waits until the instance is ready again. `old` has its task id and volumes before the request.
 async fn wait(client: &SchedulerClient, id: &str, index: u32, old: &Value, args: &ChangeArgs) -> Result<(), Failure> {
     let Some(seconds) = args.wait else { return Ok(()) };
     let started = Instant::now();

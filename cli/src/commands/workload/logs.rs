@@ -22,8 +22,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Longer lines are split, so that an endless line needs bounded memory.
 const LINE_BYTES_MAX: usize = 64 * 1024;
 
-/// Prints the output of the selected instances, or of the sidecar that `sidecar` names in each. With `--follow`, it
-/// also prints the output of tasks that replace them, until it is interrupted.
+/// Prints the output of the selected instances, or of their sidecar if `sidecar` names one. With `--follow`, it
+/// also prints the output of replacement tasks, until it is interrupted.
 pub(crate) async fn run(
     scheduler: &SchedulerArgs,
     selector: &InstanceSelector,
@@ -38,7 +38,7 @@ pub(crate) async fn run(
         }
         warn(format_args!("{failure}; waiting for one"));
     }
-    // All copies share this function's poll of the task list.
+    // A *copy* prints the output of one task. Only this function polls the task list, and shares it with all copies.
     let (active, _) = watch::channel(active_ids(&history));
     let start_copy = |copies: &mut JoinSet<_>, (index, task): (u32, Task), options: &LogOptions| {
         // With several instances, each line is prefixed with the instance's name.

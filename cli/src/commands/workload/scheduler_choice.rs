@@ -1,6 +1,6 @@
 //! Selection of a trusted scheduler among frameworks with the same name.
 //!
-//! Anyone who may run frameworks can give a framework any name, and the specification of a service or job can hold
+//! Anyone who may run frameworks can give a framework any name. The specification of a service or job can hold
 //! passwords. So a specification is not sent to a scheduler just because its name matches. A scheduler is *trusted* if
 //! an administrator set it up (it is *official*), or if its owner has all roles of the caller. [`Me`] holds the
 //! caller's name and permissions.
@@ -15,7 +15,7 @@ use crate::exit::Failure;
 #[derive(Debug)]
 pub(crate) struct SchedulerChoice<'a> {
     pub(crate) framework: &'a Framework,
-    /// Why the scheduler must not be sent a specification, if it is not trusted. It may still be queried.
+    /// Set if the scheduler is untrusted. Such a scheduler may be queried, but must not be sent a specification.
     pub(crate) distrust_reason: Option<String>,
 }
 

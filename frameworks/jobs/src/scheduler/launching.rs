@@ -95,7 +95,7 @@ impl<'a> Round<'a> {
         self.task_ids.len() >= TASKS_MAX || self.bytes >= BYTES_MAX
     }
 
-    /// The positions of the agents that have the step's role and meet its constraints.
+    /// The indices in `agents` of the agents that offer resources to the step's role and meet the step's constraints.
     fn eligible(&self, step: &Launchable) -> Vec<usize> {
         let violated = step.spec.steps[step.step].task.violated_constraint();
         let is_eligible =

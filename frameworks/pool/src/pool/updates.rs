@@ -1,4 +1,4 @@
-//! Handling of task status updates: each marks a worker as running, ends it, or retries its launch.
+//! Handling of task status updates: an update marks a worker as running or terminated, or retries its launch.
 
 use proffer_proto::exit::Exit;
 use proffer_proto::lifecycle::REFUSED_BINDS_LABEL;
@@ -23,6 +23,7 @@ impl Pool {
             return;
         };
         if !is_over(state) && state != TaskState::TaskUnreachable {
+            // `started` is infinite until the task has a start time.
             if task.started.is_infinite() && state != TaskState::TaskStaging {
                 task.started = status.timestamp.unwrap_or(now as f64 / 1000.0);
             }

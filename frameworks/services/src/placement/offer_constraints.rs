@@ -84,7 +84,7 @@ pub(crate) fn demand_by_role<'a>(
     all
 }
 
-/// CPUs, memory, disk, the number of ports, and GPUs and custom resources.
+/// CPUs, memory, disk, the number of ports, and the extended resources (GPUs and custom resources) by name.
 type Shape<'a> = (f64, f64, f64, usize, Vec<(&'a str, f64)>);
 
 fn shape(spec: &ServiceSpec) -> Shape<'_> {

@@ -56,7 +56,7 @@ impl ServiceSpec {
         volumes.filter_map(|volume| Some((volume, volume.persistent_mib()?)))
     }
 
-    /// The volumes without the sizes of persistent ones, which change without a restart.
+    /// The volumes, with the sizes of persistent ones set to 0, because a size change needs no restart.
     pub(super) fn volumes_without_sizes(&self) -> Vec<VolumeSpec> {
         let mut volumes = self.volumes.clone();
         for volume in &mut volumes {

@@ -29,7 +29,7 @@ pub enum Change {
     Stop,
     /// Stop immediately.
     Cancel,
-    /// Stop immediately and remove the job. Its snapshot store is left alone.
+    /// Stop immediately and remove the job. Its snapshots are not deleted.
     Forget,
 }
 

@@ -35,7 +35,7 @@ pub(super) enum CommitRequest {
     },
     /// Record the job's completion and final counters.
     End(Ended, Vec<VertexTotals>),
-    /// Write back progress that the masters lost when they were restored from a backup. The attempt then ends.
+    /// Write the job's newer progress back to masters that were restored from an older backup. The attempt then stops.
     CatchUp(LostProgress),
 }
 

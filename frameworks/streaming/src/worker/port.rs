@@ -1,6 +1,6 @@
 //! The worker's only port, shared by peer connections and HTTP. The first byte distinguishes them.
 //!
-//! Pending connections are limited in number and in time.
+//! A connection is *pending* until it has identified itself. Pending connections are limited in number, and time out.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -22,7 +22,7 @@ use super::http_api::HttpApi;
 
 const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(5);
 const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
-/// The limits on connections that have not yet identified themselves as a peer or as HTTP, and on HTTP connections.
+/// The maximum number of pending connections.
 const PENDING_MAX: usize = 256;
 const HTTP_CONNECTIONS_MAX: usize = 64;
 const BIND_RETRY_DELAY: Duration = Duration::from_millis(10);

@@ -6,7 +6,7 @@
 //! instead.
 //!
 //! An agent may reregister with a total below its usage, or with two tasks on one port. Its usage is then recomputed at
-//! every change, and none of an overcommitted resource is free.
+//! every change, and the free amount of an overcommitted resource is zero.
 
 use std::collections::BTreeSet;
 
@@ -22,6 +22,7 @@ pub(crate) struct AgentUsage {
     pub(crate) used: Resources,
     /// The agent's real resources that are set aside for the revocable resources in `used`.
     pub(crate) backing: Resources,
+    /// True if a resource, such as a port, is used twice.
     pub(crate) has_overlap: bool,
     pub(crate) offers: BTreeSet<OfferNumber>,
     pub(crate) withheld: BTreeSet<WithheldNumber>,

@@ -1,5 +1,5 @@
 //! Feature gating by registry level, for rolling upgrades. The *registry level* is the format version of the replicated
-//! state. It rises once all masters support it.
+//! state. The level is raised once all masters support the higher one.
 
 use crate::state::step::Step;
 

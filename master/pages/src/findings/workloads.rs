@@ -7,8 +7,8 @@ use crate::links;
 use crate::model::{BATCH, JOB, Millis, Model, Workload};
 use crate::text::{count, name, quoted};
 
-/// The findings that schedulers may report: the kind, how many milliseconds it must last before it is reported, and the
-/// text of a finding that combines several workloads.
+/// The findings (detected problems) that schedulers may report. Each entry has the kind, the grace period in
+/// milliseconds before it is reported, and the text for a finding that combines several workloads.
 const WORKLOAD_FINDINGS: [(&str, Millis, &str); 8] = [
     ("service-failing", 0, "services are failing, or their rollouts failed"),
     ("service-short", 60_000, "services have too few instances"),

@@ -3,10 +3,10 @@
 //!
 //! The order within a `Ready`:
 //! 1. A leader's messages are sent immediately, in parallel with the write.
-//! 2. Entries and a snapshot go to the disk, and into memory, where raft reads them before they are durable.
+//! 2. New entries and any snapshot are written to disk. Raft reads them from a copy in memory, without waiting.
 //! 3. A follower's messages wait for the write.
-//! 4. Committed entries are delivered, that is, returned to the application. Raft releases them only once the local
-//!    disk has them.
+//! 4. Committed entries are delivered, that is, returned to the application. Raft releases them only once they are
+//!    durable on the local disk.
 
 use protobuf::Message as _;
 use raft::eraftpb::{ConfChange, ConfChangeV2, Entry, EntryType, Message, MessageType};
@@ -16,11 +16,12 @@ use crate::member::{Error, Member};
 use crate::output::Outcome;
 
 impl Member {
-    /// Appends the pending outcomes. Call it after every other method that changes the member.
+    /// Appends the pending outcomes. Call it after each call of a method that changes the member.
     ///
     /// # Errors
     /// A fatal error: the member must stop.
     pub fn drive(&mut self, outcomes: &mut Vec<Outcome>) -> Result<(), Error> {
+        // The log lacks an entry that this member once acknowledged to the leader.
         if let Some(acknowledged) = self.lost_index {
             let last = self.node.raft.raft_log.last_index();
             return Err(Error::LogTooShort {

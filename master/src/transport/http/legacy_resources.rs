@@ -1,6 +1,6 @@
 //! Conversion of resources to the legacy format, for frameworks without the MULTI_ROLE or RESERVATION_REFINEMENT
-//! capability. Such frameworks compare resources field by field, so fields that they do not know must be removed, and
-//! they expect a reservation in the `role` field.
+//! capability. Such frameworks compare resources field by field, so fields that they do not know must be removed.
+//! They also expect a reservation in the `role` field.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -26,6 +26,7 @@ impl Sink for Blackhole {
         Ok(None)
     }
 
+    /// Does nothing, because `prepare` never returns a transaction to commit.
     fn commit(&mut self, _handle: &[u8]) -> Result<(), ConnectError> {
         Ok(())
     }

@@ -1,5 +1,5 @@
 //! The timestamps of the dataflow: a pair of an *epoch* (the interval between two snapshots) and a watermark. One
-//! timestamp precedes another only if both components do (the product order).
+//! timestamp is at most another only if that holds for both components (the product order).
 //!
 //! A *frontier* is the set of lower bounds on the timestamps that can still arrive, as tracked by the `timely` library.
 //! The frontier's lowest epoch triggers snapshots, and its lowest watermark fires windows, independently of each other.

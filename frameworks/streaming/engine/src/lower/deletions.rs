@@ -23,8 +23,8 @@ pub(super) fn records(spec: &SourceSpec, schema: &SchemaRef) -> (Columns, Schema
     declared.push(Arc::clone(&deletes));
     let mut head: Vec<Box<dyn Operator>> = Vec::new();
     let mut added = spec.schema.fields().len()..declared.len();
-    // The declared `BEFORE` columns name the primary key. PostgreSQL's source deletes an old key itself, so only
-    // Debezium fills them.
+    // The `BEFORE` columns hold a row's primary key before an update. Only Debezium fills them: the PostgreSQL source
+    // emits the delete of an old key itself, and uses their names only to learn the primary key.
     if spec.is_cdc() && spec.primary_key.iter().all(|key| *key < spec.used.len()) {
         let before = |key: &Field| Field::new(format!("{BEFORE}{}", key.name()), key.data_type().clone(), true);
         declared.extend(spec.primary_key.iter().map(|key| Arc::new(before(schema.field(*key)))));

@@ -9,6 +9,7 @@ struct LogFormat {
     line: &'static str,
     /// The name, type and regex of each field.
     fields: &'static [(&'static str, &'static str, &'static str)],
+    /// The regex that extracts the timestamp, and its `TO_TIMESTAMP` pattern.
     time: (&'static str, &'static str),
 }
 
@@ -53,7 +54,7 @@ pub(super) fn infer(text: &str) -> Option<Declaration> {
     let mut computed: Vec<String> = log.fields.iter().map(field).collect();
     computed.push(match pattern.contains("yyyy") {
         true => format!("at AS TO_TIMESTAMP(REGEXP_EXTRACT(line, '{time}'), '{pattern}')"),
-        // The year follows the fractional seconds.
+        // In an error log the year comes after the optional fractional seconds, so it is extracted separately.
         false => format!(
             "at AS TO_TIMESTAMP(REGEXP_EXTRACT(line, '{time}') || ' ' || REGEXP_EXTRACT(line, ' ([0-9]{{4}})\\]'), '{pattern} yyyy')"
         ),

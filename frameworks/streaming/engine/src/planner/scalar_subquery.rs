@@ -23,7 +23,7 @@ use crate::expr::{Comparison, Expr, Function, Nested, Value};
 use crate::plan::{JoinKind, Kind, Window};
 
 /// Each planned subquery is declared to the binder as a hidden column, whose expression is the placeholder. The
-/// column's name is this prefix followed by the subquery's usage and SQL text, so the binder can look it up.
+/// column's name is this prefix followed by the [`SubqueryUsage`] and the SQL text, so the binder can look it up.
 const DECLARATION: &str = "subquery: ";
 
 /// A subquery that the binder found and that is not planned yet.
@@ -56,7 +56,10 @@ fn placeholder(subquery: Expr, arguments: impl IntoIterator<Item = Expr>) -> Exp
     let arguments = arguments.into_iter().map(|argument| (String::new(), argument));
     let fields = std::iter::once(("subquery".to_owned(), subquery)).chain(arguments);
     let row = Expr::row(fields.collect());
-    let field = row.field("subquery", true).filter(|_| data_type != DataType::Null);
+    let match_case = true;
+    let field = row
+        .field("subquery", match_case)
+        .filter(|_| data_type != DataType::Null);
     field.unwrap_or_else(|| Expr::null(data_type))
 }
 

@@ -21,7 +21,7 @@ pub struct PartLocation {
     pub epoch: u64,
     /// True if it replaces all earlier parts of this participant and worker.
     pub base: bool,
-    /// The first and last key group in the part, or `None` if all workers need the part.
+    /// The first and last key group (hash bucket of keys) in the part, or `None` if all workers need the part.
     pub groups: Option<(KeyGroup, KeyGroup)>,
     /// The path of the object that contains it.
     pub path: String,
@@ -90,7 +90,9 @@ pub struct SnapshotCollector {
     waiting: Vec<VecDeque<PartLocation>>,
     /// For each worker, the newest reported epoch.
     reported: Vec<u64>,
+    /// For each participant and worker, the parts of the latest complete snapshot, in restore order.
     chains: BTreeMap<(String, usize), Vec<PartLocation>>,
+    /// The latest epoch that all workers have reported.
     complete: u64,
     /// True if the restored job had already read all input.
     finished: bool,

@@ -13,9 +13,9 @@ pub const LAST: u64 = u64::MAX;
 pub struct WrittenPart {
     /// The participant's name, the same on all workers.
     pub participant: String,
-    /// True if it replaces all earlier parts.
+    /// True for a full part, which replaces the participant's earlier parts; false for an incremental part.
     pub base: bool,
-    /// The first and last key group in the part, or `None` if all workers need the part.
+    /// The first and last key group (hash bucket of keys) in the part, or `None` if all workers need the part.
     pub groups: Option<(KeyGroup, KeyGroup)>,
     /// The encoded part.
     pub bytes: Bytes,

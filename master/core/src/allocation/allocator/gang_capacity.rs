@@ -31,9 +31,10 @@ impl HierarchicalAllocator {
         let Some((framework_role, _)) = self.find_eligible(slot, agent_slot) else {
             return Resources::new();
         };
+        // Plain resources are neither reserved nor revocable. Quota applies to them.
         let (mut all, mut plain) = (ResourceVector::default(), ResourceVector::default());
         for entry in resources {
-            // The allocator has interned every resource kind that an agent has, so this lookup succeeds.
+            // The lookup cannot fail: the allocator has interned the resource kinds of all agents.
             let Some(kind) = self.kinds.find(entry.name()) else {
                 continue;
             };

@@ -8,7 +8,7 @@ use crate::state::slots::{AgentSlot, FrameworkRoleSlot};
 use crate::state::step::Step;
 use crate::state::time::Timestamp;
 
-/// The number of agents scanned per step, in addition to the dirty ones.
+/// The number of agents that one full scan searches for idle resources, besides those that have changed.
 const AGENTS_PER_SCAN: usize = 1000;
 
 /// Offers the idle resources of the agents in `scan` as revocable. A full scan also covers the next `AGENTS_PER_SCAN`
@@ -87,7 +87,8 @@ fn lend_on(
         };
         allocation.agent_usage[agent].backing += &select_backing(&idle, &part);
         allocation.allocator.charge(framework_role, &part);
-        let number = offers::create(allocation, step, framework_role, agent, part, false);
+        let is_trial = false;
+        let number = offers::create(allocation, step, framework_role, agent, part, is_trial);
         allocation.revocable.totals.offers += 1;
         offers::announce(allocation, number, &allocation.offers[&number], new_offers);
     }

@@ -33,7 +33,7 @@ fn has_bytes(data_type: &DataType) -> bool {
     }
 }
 
-/// Rejects a cast of PostgreSQL's `'\x00ff'` to BYTES, which would silently yield the UTF-8 of those six characters.
+/// Rejects casting a PostgreSQL hex string such as `'\x00ff'` to BYTES. The cast would silently keep it as UTF-8 text.
 pub(in crate::expr) fn check_cast(value: &Expr, data_type: &DataType) -> Result<(), CallError> {
     match (value.as_literal(), data_type) {
         (Some(Value::Text(text)), DataType::Binary) if text.starts_with("\\x") => Err(CallError::at(

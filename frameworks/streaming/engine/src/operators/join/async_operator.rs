@@ -4,7 +4,7 @@ use crate::connect::{ConnectError, Waker};
 use crate::operators::{OperatorError, Output};
 
 /// An operator that accepts a batch at once, and completes its rows later, in order. It has one input and no snapshot
-/// state. Its output 1 carries dead letters. No method blocks.
+/// state. Its second output (index 1) carries dead letters. No method blocks.
 ///
 /// Of the methods of [`Operator`](crate::operators::Operator), the worker calls `open`, `batch`, `is_ready` and
 /// `state_bytes`.
@@ -15,6 +15,6 @@ pub trait AsyncOperator {
     /// Takes the responses that have arrived. Returns the error that keeps rows waiting, if there is one.
     fn poll(&mut self) -> Option<&ConnectError>;
 
-    /// Emits the results of leading rows of the oldest incomplete batch, and returns the number of those input rows.
+    /// Emits the results of the completed rows at the front of the oldest pending batch. Returns their input row count.
     fn emit_completed(&mut self, output: &mut Output) -> Result<usize, OperatorError>;
 }

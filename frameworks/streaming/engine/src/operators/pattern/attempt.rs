@@ -4,6 +4,8 @@
 //! A *thread* is a state of the automaton and the *path* that led to it: the pattern variable of each row so far,
 //! stored as *runs* of consecutive rows with one variable. Threads are ordered by preference. When a thread reaches the
 //! end of the pattern, it becomes the best match so far, and the threads after it are dropped.
+//!
+//! A variable's *match condition* depends on the path. Its *row condition* depends only on the input rows.
 
 use super::rows::{NO_RUN, Path, Run};
 use crate::plan::{Automaton, Rules, Target, Variables};
@@ -31,7 +33,7 @@ pub(super) struct Scratch {
     threads: Vec<Thread>,
     /// For each state, the last generation in which it got a thread.
     seen: Vec<u64>,
-    /// Threads that enter one state in one generation have the same future, so only the first is kept.
+    /// Numbers the groups of threads that will behave alike. Only a group's first thread to enter a state is kept.
     generation: u64,
 }
 

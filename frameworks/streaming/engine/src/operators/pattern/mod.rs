@@ -1,8 +1,8 @@
 //! Pattern matching, for MATCH_RECOGNIZE and for the Rust API.
 //!
 //! The rows of each partition are *released* in order of event time when the watermark passes them. A late row goes to
-//! output 1. An *attempt* searches for the best match that starts at one row. If it fails, the next attempt starts at
-//! the following row. If it succeeds, the `AFTER MATCH SKIP` strategy selects the next start.
+//! the side output (output 1). An *attempt* searches for the best match that starts at one row. If it fails, the next
+//! attempt starts at the following row. If it succeeds, the `AFTER MATCH SKIP` strategy selects the next start.
 //!
 //! A snapshot holds only the rows. Attempts are computed again after a restart, so the state does not depend on the
 //! pattern or its conditions. An incremental snapshot has all rows of each changed partition.
@@ -74,7 +74,7 @@ pub(crate) trait Evaluator: fmt::Debug {
     /// Evaluates a condition for the candidate row of each view.
     fn test(&mut self, variable: usize, scope: Scope, views: &[View<'_>]) -> Result<BooleanBuffer, OperatorError>;
 
-    /// Emits the results of matches. `keys` has a row for each.
+    /// Emits the results of matches. `keys` has the partition key of each match.
     fn emit(&mut self, keys: Vec<ArrayRef>, matches: &[View<'_>], output: &mut Output) -> Result<(), OperatorError>;
 }
 
@@ -93,7 +93,7 @@ pub(crate) struct PatternMatcher<E> {
     records: Records,
     /// The number of rows in all partitions.
     row_count: usize,
-    /// The slots to search when the watermark reaches a time: that of a row, or the deadline of an attempt.
+    /// The slots to search when the watermark reaches each time. A time is a row's event time or an attempt's deadline.
     timers: BTreeMap<EventTime, Vec<u32>>,
     watermark: EventTime,
     restored_watermarks: RestoredWatermarks,

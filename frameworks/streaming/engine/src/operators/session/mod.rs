@@ -3,7 +3,7 @@
 //! A row starts a session, extends a session at either end, or merges several sessions. A session fires (emits its
 //! result) when the watermark reaches its end, which is one gap after its last row. The event time of the result is one
 //! millisecond before the end, so the output watermark lags by 1 ms. Rows whose session would already have fired are
-//! late, and go unchanged to output 1.
+//! late, and go unchanged to the side output for late rows (output 1).
 //!
 //! For each key that changed, a snapshot stores all open sessions, which replace those in earlier snapshots. Merges
 //! therefore need not be recorded. A snapshot also stores the watermark, so that a restore can drop the sessions that
@@ -51,7 +51,7 @@ pub struct SessionAggregate {
     empty_state: Vec<u8>,
     /// Scratch accumulators for merging sessions.
     scratch: Vec<Box<dyn Accumulator>>,
-    /// Sessions whose last millisecond is at or before this have fired.
+    /// A session has fired if its last millisecond is at or before this watermark.
     watermark: EventTime,
     restored_watermarks: RestoredWatermarks,
     hashes: Vec<u64>,

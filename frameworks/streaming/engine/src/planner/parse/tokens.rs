@@ -1,4 +1,4 @@
-//! Token passes before parsing: limits on nesting and list length, and rewrites of syntax that `sqlparser` lacks.
+//! Preprocessing of SQL tokens: limits on nesting and list length, and rewrites of syntax that `sqlparser` lacks.
 
 use sqlparser::ast::{Expr, Query, Select};
 use sqlparser::keywords::Keyword;

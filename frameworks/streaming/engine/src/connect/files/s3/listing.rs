@@ -47,7 +47,7 @@ impl KeyFilter {
         if let Some(pattern) = &self.pattern {
             return pattern.matches_key(key);
         }
-        // Spark and Hive keep metadata and unfinished files under such names.
+        // Spark and Hive keep metadata and unfinished files under names that start with `.` or `_`.
         let is_hidden = |name: &str| name.starts_with('.') || (name.starts_with('_') && !name.contains('='));
         key.strip_prefix(&self.prefix).is_some_and(|rest| {
             let is_below = self.prefix.is_empty() || rest.is_empty() || rest.starts_with('/');
@@ -60,7 +60,7 @@ impl KeyFilter {
 #[derive(Debug)]
 pub(super) struct Listing {
     pub(super) started_at: Instant,
-    /// The split name of each object. Listing stops after more than [`OBJECTS_MAX`].
+    /// The split name of each object. The listing stops early once it has more than [`OBJECTS_MAX`] objects.
     pub(super) splits: BTreeSet<String>,
 }
 

@@ -25,18 +25,18 @@ use crate::batch::{RecordBatch, SchemaRef};
 use crate::connect::network::Background;
 use crate::connect::{ConnectError, OptionError, Options, Sink, SinkContext, SinkFactory};
 
-/// Readers of a whole bucket skip names with a leading underscore.
+/// The default prefix of staged objects. Its leading underscore makes readers of the whole bucket skip them.
 const STAGING_PREFIX_DEFAULT: &str = "_staging";
 const OBJECT_BYTES_MAX: u64 = 32 << 20;
-/// The memory of all open objects, above which the largest ones are closed.
+/// The memory limit of all open objects. Above it, the largest ones are closed.
 const OPEN_BYTES_MAX: u64 = 64 << 20;
-/// The memory of all unfinished uploads, above which the sink applies backpressure.
+/// The memory limit of all unfinished uploads. Above it, the sink applies backpressure.
 const UPLOAD_BYTES_MAX: u64 = 64 << 20;
 /// The memory that an object is assumed to take besides its data. It bounds the number of small objects.
 const OVERHEAD_BYTES: u64 = 16 << 10;
 const CONCURRENT_REQUESTS_MAX: usize = 8;
-/// How long the first call of `commit` or `sweep` after a restart blocks, unless a request fails. The cleanup of a
-/// cancelled job makes only that one call.
+/// The maximum time that the first `commit` or `sweep` after a restart waits for its requests. It waits because the
+/// cleanup of a cancelled job makes only that one call.
 const RECOVERY_WAIT: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
