@@ -3,8 +3,8 @@
 //!
 //! The journal records of a step are appended as one batch, whose sequence number is its *ticket*. The step's other
 //! effects, and those of all later steps, wait in one queue until that batch is on disk. Launches are the exception: a
-//! launch starts at once, but waits for its batch at a *gate* (a oneshot channel) just before the program is executed.
-//! If the batch never reaches the disk, recovery removes what the launch created.
+//! launch starts immediately, but waits for its batch at a *gate* (a oneshot channel) just before the program is
+//! executed. If the batch never reaches the disk, recovery removes what the launch created.
 
 mod executor_streams;
 mod full_disk;
@@ -36,7 +36,7 @@ use full_disk::FullDisk;
 
 /// The maximum number of events per batch.
 const EVENTS_MAX: usize = 256;
-/// The length of the queue to the master from which optional messages (see [`is_droppable`]) are dropped.
+/// Optional messages (see [`is_droppable`]) are dropped once the queue to the master has this length.
 const QUEUED_BEFORE_DROPPING: usize = 4096;
 /// How long a leaving agent waits for the cleanup of its containers.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);

@@ -20,7 +20,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn codes_go_to_other_hosts_over_tls_alone() {
+    fn login_urls_of_remote_hosts_use_https() {
         for (master, code, expected) in [
             ("n1:5050", None, "http://n1:5050/ui/"),
             ("127.0.0.1:5050", Some("x"), "http://127.0.0.1:5050/ui/login?code=x"),

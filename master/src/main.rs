@@ -2,8 +2,8 @@
 
 use clap::Parser;
 
-/// A master handles many small messages. With this allocator it launches 20 % more tasks a second than with the
-/// system's (`cargo bench -p proffer-tests --bench cluster-scale`).
+/// A master handles many small messages. With this allocator it launches 20 % more tasks a second than with the system
+/// allocator (`cargo bench -p proffer-tests --bench cluster-scale`).
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

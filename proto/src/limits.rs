@@ -16,7 +16,7 @@ pub const SMALL_METADATA_BYTES_MAX: usize = 64 << 10;
 /// shape against every agent.
 pub const SHAPES_MAX: usize = 64;
 
-/// The paths of the gRPC methods whose request is a stream. Their bodies have no timeout.
+/// The paths of the client-streaming gRPC methods. Their request bodies have no timeout.
 pub const REQUEST_STREAMS: [&str; 6] = [
     "/proffer.api.v1.AgentLink/Attach",
     "/proffer.api.v1.AgentOperator/Input",

@@ -2,8 +2,8 @@
 //!
 //! [`Resources`] holds a quantity for each [`Key`], which is a resource's name and properties. A quantity is a
 //! fixed-point amount, ranges of numbers, or a set of strings. The entries are normalised (one non-empty entry per key,
-//! sorted), so equal resources compare equal. A disk that cannot be split, such as a persistent volume, is counted in
-//! whole copies.
+//! sorted), so equal resources compare equal. A disk that cannot be split, such as a persistent volume, can be added or
+//! subtracted only as a whole.
 
 mod key;
 mod ranges;

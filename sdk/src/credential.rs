@@ -19,8 +19,8 @@ use http::{HeaderValue, Uri};
 use proffer_http::tls::{self, Connector};
 use proffer_identity::{Kind, Pin, Token, administrators, certificate_pem, client};
 
-/// How often a token file is read again, because it can be replaced while the program runs. The administrator's token
-/// is replaced daily.
+/// The reload interval of a token file, which can be replaced while the program runs. The administrator's token is
+/// replaced daily.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(600);
 
 /// The environment variable that contains a token, or `@` followed by the path of a token file.

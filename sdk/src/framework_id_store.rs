@@ -21,7 +21,7 @@ impl FrameworkIdStore {
         Self { state }
     }
 
-    /// Reads the stored id. Waits indefinitely for the masters, so any error is permanent.
+    /// Reads the stored id. Retries indefinitely while the masters are unavailable, so a returned error is permanent.
     pub(crate) async fn read(&self) -> Result<Option<FrameworkId>, StateError> {
         let entry = self.retry(|| self.state.get(KEY)).await?;
         let id = entry.map(|entry| String::from_utf8_lossy(&entry.value).into_owned());

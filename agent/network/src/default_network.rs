@@ -43,7 +43,7 @@ pub(crate) struct DefaultNetwork {
     /// records the same fact, but is lost when somebody flushes the rules.
     forwarding_marker: PathBuf,
     state: Mutex<State>,
-    /// The last check of whether the host supports this network. Lock it before `state`.
+    /// The result of the last check that the host supports this network. Lock this mutex before `state`.
     inspection: Mutex<Inspection>,
     sockets: OnceLock<Sockets>,
 }

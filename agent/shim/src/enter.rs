@@ -6,7 +6,7 @@
 //! cgroups and namespaces.
 //!
 //! The supervisor writes no state or exit file. It kills all its descendants and exits when the program exits, when the
-//! agent requests it or dies, or when the container terminates.
+//! agent asks it to stop, when the agent dies, or when the container terminates.
 
 use proffer_shim::plan::Plan;
 use proffer_shim::record::{Process, Report, Stage};
@@ -38,7 +38,7 @@ pub(crate) fn fork(
 }
 
 /// Like [`fork`], for a rootless agent. A process cannot leave a user namespace that it has joined, so a helper process
-/// joins the container's, forks the supervisor and exits. The agent reaps the helper too.
+/// joins the container's user namespace, forks the supervisor and exits. The agent reaps the helper too.
 pub(crate) fn fork_rootless(container: Descriptor, report_pipe: Descriptor) -> Result<i64, Errno> {
     if !rootless::has_user_namespaces() {
         return fork_and_report(report_pipe, Process::default());
@@ -59,9 +59,11 @@ pub(crate) fn fork_rootless(container: Descriptor, report_pipe: Descriptor) -> R
     syscalls::exit(0)
 }
 
-/// Forks the supervisor. The report names `helper` in place of a task.
+/// Forks the supervisor. The `task` field of the report to the agent carries `helper`, the helper process of
+/// [`fork_rootless`], if any.
 fn fork_and_report(report_pipe: Descriptor, helper: Process) -> Result<i64, Errno> {
-    let [barrier_read, barrier_write] = syscalls::pair(true)?;
+    let is_pipe = true;
+    let [barrier_read, barrier_write] = syscalls::pair(is_pipe)?;
     let forked = syscalls::fork(libc::CLONE_PARENT);
     if forked == Ok(0) {
         syscalls::close(barrier_write);

@@ -29,7 +29,7 @@ pub struct Task {
     pub(super) refused_binds: Option<RefusedBinds>,
     /// Its executor; `None` for a command task.
     pub executor: Option<String>,
-    /// The ID of the first task of its group.
+    /// For a task in a task group: the ID of the group's first task.
     pub group: Option<String>,
     /// The UUIDs of recently acknowledged updates from the task's executor, to detect updates that the executor sends
     /// again.
@@ -38,7 +38,7 @@ pub struct Task {
     /// the task is removed when it terminates.
     pub muted: bool,
     pub(super) lifecycle: Lifecycle,
-    /// The deadline of its before-stop command, while that runs.
+    /// While the task's before-stop command runs: its deadline, at which the stop signal is sent.
     pub(super) signal_at: Option<Timestamp>,
     pub(super) delivery: Delivery,
     pub(super) timer: Option<Timestamp>,

@@ -23,7 +23,7 @@ pub(crate) struct UpdateCounts {
     pub(crate) failed_count: usize,
 }
 
-/// A handle to the running framework, which stops after its last task.
+/// A handle to the running framework. The framework stops when its last task has terminated.
 #[derive(Debug)]
 pub(crate) struct UpdateTracker {
     pub(crate) counts: watch::Receiver<UpdateCounts>,

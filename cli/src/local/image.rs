@@ -12,8 +12,8 @@ use proffer_files::modes;
 use proffer_images::checksum;
 use serde_json::{Value, json};
 
-/// Builds an image whose entry point is `program`, and returns its size in bytes. An agent finds it if `layout` is in
-/// its `--image-dir`.
+/// Builds an image whose entry point is `program`, and returns its size in bytes. An agent finds the image if `layout`
+/// is in its `--image-dir`.
 ///
 /// The program and its shared libraries have the same paths in the image as on this machine.
 pub fn pack(program: &Path, layout: &Path) -> io::Result<u64> {

@@ -19,13 +19,14 @@ use crate::spec::{GANG_MAX, StepSpec};
 /// The number of indices in a chunk. It is part of the stored format.
 const CHUNK_TASKS: u32 = 256;
 
-// A gang changes its state in one write.
+// A gang (tasks that start together) must fit into one chunk, so that its state changes in one write.
 const _: () = assert!(GANG_MAX <= CHUNK_TASKS);
 
 /// A task fails after this many dropped launches in a row, because the cause is then probably permanent.
 const DROPS_MAX: u32 = 20;
 
-/// No unstarted task is launched while this many wait for a retry. This bounds the state of a step whose tasks all fail.
+/// While this many tasks wait for a retry, no unstarted task is launched. This bounds the state of a step whose tasks
+/// all fail.
 const RETRYING_MAX: usize = 10_000;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -55,7 +56,7 @@ pub(crate) struct Attempt {
     pub(crate) agent_id: String,
     #[serde(flatten)]
     pub(crate) used: Used,
-    /// True if this process has requested its kill.
+    /// True if this scheduler process has asked the master to kill the task.
     #[serde(skip)]
     pub(crate) is_killed: bool,
 }

@@ -1,9 +1,9 @@
 //! Generation of proxy configurations and other files from the discovery directory.
 //!
 //! [`Template`] renders the response of `GET /v1/discovery`, which lists services and their instance addresses.
-//! [`Output`] validates the result, installs it and reloads the proxy; an unchanged result does nothing. [`Workers`]
-//! detects whether the proxy has loaded the new configuration. [`Renderer`] combines them, and keeps one service's bad
-//! labels from blocking the updates of the others.
+//! [`Output`] validates the result, installs it and reloads the proxy; it skips these steps if the result is unchanged.
+//! [`Workers`] detects whether the proxy has loaded the new configuration. [`Renderer`] combines them, and keeps one
+//! service's bad labels from blocking the updates of the others.
 
 mod claims;
 mod listener;

@@ -51,15 +51,16 @@ pub struct Versions {
     /// The creation sequence number; 0 if an older release stored the service.
     #[serde(default)]
     pub created: u64,
-    /// The order of the proxy claims that were added after the service was created.
+    /// The sequence numbers of the proxy claims (requested host names and listeners) added after the service's
+    /// creation.
     #[serde(default, skip_serializing_if = "ClaimSequences::is_empty")]
     pub claimed: ClaimSequences,
     /// The first index of the instances that get traffic. Blue-green updates alternate it between 0 and
     /// [`SECOND_SIDE_START`](crate::plan::SECOND_SIDE_START).
     #[serde(default)]
     pub base: u32,
-    /// The permission to resolve `{{service.NAME.PORT}}` across roles. By referenced service: the role in which the
-    /// author of a change was allowed to list it, or `all`.
+    /// The permission to resolve `{{service.NAME.PORT}}` across roles. Maps each referenced service to the role in
+    /// which the author of the change was allowed to list that service, or to `all`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub visible_services: BTreeMap<String, String>,
     /// The requests to restart or replace single instances. Some may have been carried out.
@@ -74,7 +75,7 @@ pub struct Versions {
     /// The generated values of all versions. They are removed before the history is shown.
     #[serde(default, skip_serializing_if = "GeneratedValues::is_empty")]
     pub generated: GeneratedValues,
-    /// The versions of the secrets whose change restarts the service, as the instances use them.
+    /// For each secret whose change restarts the service: the version of the secret that the instances use.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub secret_versions: BTreeMap<String, u64>,
     /// The earlier versions, oldest first.

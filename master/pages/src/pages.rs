@@ -49,7 +49,7 @@ pub struct Extras {
     pub service: Option<Value>,
     /// A service's version history.
     pub versions: Option<Result<Value, String>>,
-    /// The status of a run of a batch job, or of its schedule if it has no run.
+    /// The status of a batch job's run. For a job without a run, the status of the job's schedule.
     pub run: Option<Result<Value, String>>,
     /// A batch job's runs, newest first.
     pub runs: Option<Value>,

@@ -1,4 +1,4 @@
-//! The outputs of a member: events and I/O requests.
+//! The outputs of a Raft group member: events and I/O requests.
 
 use bytes::Bytes;
 use raft::eraftpb::{Entry, HardState, Message, Snapshot};

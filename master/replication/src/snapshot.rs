@@ -40,8 +40,8 @@ impl Mark {
     }
 }
 
-/// Builds the snapshot that all initial members start from, at index 1 and term 1. Without that snapshot, a new member
-/// would replay the log from the start and end up with no configuration.
+/// Builds the snapshot that all initial members start from, at index 1 and term 1. The initial voters are listed only
+/// in this snapshot, so a new member that replayed just the log would not learn them.
 pub fn bootstrap(voters: &[u64], data: Vec<u8>) -> Snapshot {
     let group = ConfState {
         voters: voters.to_vec(),

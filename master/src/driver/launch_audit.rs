@@ -2,7 +2,7 @@
 //!
 //! Only the master's state machine (the core) knows which tasks of a call are really launched, so the driver reads the
 //! launches from the messages that the core sends to agents. There is one event for each accepted offer, and for each
-//! agent of a gang (a group of tasks that start together). Launches are logged only to an audit file.
+//! agent of a gang (a group of tasks that start together). Launches are logged only if an audit file is configured.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -61,7 +61,7 @@ struct LaunchRecord {
     caller: Caller,
     /// The framework's name.
     framework: String,
-    /// The user of each task.
+    /// The Unix user of each task, by task id.
     tasks: BTreeMap<String, String>,
 }
 

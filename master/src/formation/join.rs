@@ -1,4 +1,4 @@
-//! Joining an existing group: the master finds the leader and becomes a learner.
+//! Joining an existing Raft group: the master finds the leader and becomes a learner.
 //!
 //! An introduction is the message in which a master reports its member id, address, version and cluster to another
 //! master. While the master waits, it publishes the latest problem for its health endpoint.
@@ -79,7 +79,7 @@ async fn request_join(dial: &Dial, address: &str, me: &Introduction) -> Result<j
     body.ok_or_else(|| "the master sent an empty response to the join request".to_owned())
 }
 
-/// Returns the introduction of a master without a cluster.
+/// Returns the introduction of a master that has not joined a cluster yet.
 pub(crate) fn introduction(me: &proffer_proto::registry::Member) -> Introduction {
     Introduction {
         protocol: PROTOCOL,

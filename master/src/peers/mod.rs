@@ -62,9 +62,9 @@ pub enum Event {
     Message(Box<Message>),
     /// Messages to this member were lost. Reported once for each disconnect and each queue overflow.
     Unreachable(u64),
-    /// The process of this member, the leader, has exited: its stream closed, and its port refuses connections.
+    /// This member was the leader, and its process has exited: its stream closed, and its port refuses connections.
     Down(u64),
-    /// The result of sending a `MsgSnapshot`, reported for each one.
+    /// The result of sending a snapshot. Every `MsgSnapshot` causes one such event.
     SnapshotSent {
         id: u64,
         /// True if the recipient accepted the whole snapshot.

@@ -31,8 +31,8 @@ use crate::view::{SharedResponse, is_streamed};
 /// The path of `Operator.Submit`.
 pub(super) const PATH: &str = "/proffer.api.v1.Operator/Submit";
 
-/// A call with a large response is itself only a few bytes long, so a call longer than this goes to tonic without being
-/// decoded first.
+/// The size limit for decoding a call here. Calls with large responses are only a few bytes long, so a longer call goes
+/// straight to tonic.
 const READ_CALL_BYTES_MAX: usize = 4096;
 
 /// The state of the `Operator.Submit` handler.

@@ -88,6 +88,7 @@ struct State {
     refusals: Vec<(call::Type, Status)>,
     operator_answers: HashMap<i32, master::Response>,
     state_store: FakeState,
+    /// True if `SubmitMany`, which streams calls, is disabled, as on an older master.
     lacks_call_streams: bool,
     /// True while agents are still reregistering, so that no task is reported as unknown.
     is_recovering: bool,

@@ -2,7 +2,8 @@
 //!
 //! Any web page can make its visitor's browser send requests to the visitor's machine and network. Browsers mark such
 //! requests with `Origin` and `Sec-Fetch-Site`, and send a JSON or protobuf body only after a CORS preflight, which
-//! these servers never allow. With DNS rebinding a page looks same-origin, but the `Host` header exposes it.
+//! these servers never allow. With DNS rebinding a page looks same-origin, but the `Host` header still has the
+//! attacker's domain.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -72,7 +73,7 @@ pub fn check<B>(request: &Request<B>, hosts: &Hosts) -> Result<(), Refusal> {
 /// must carry a header that proves its origin. `check_origin` has already validated those headers.
 fn is_own_form<B>(request: &Request<B>) -> bool {
     let headers = request.headers();
-    let has_header = |name: &str, value: &[u8]| headers.get(name).is_some_and(|allowed| allowed.as_bytes() == value);
+    let has_header = |name: &str, value: &[u8]| headers.get(name).is_some_and(|actual| actual.as_bytes() == value);
     request.uri().path().starts_with(FORM_PATH_PREFIX)
         && has_header("content-type", b"application/x-www-form-urlencoded")
         // A cross-site page cannot make a browser add a custom header.
@@ -90,7 +91,7 @@ pub fn check_origin<B>(request: &Request<B>, hosts: &Hosts) -> Result<(), Refusa
         deny_cross_site(headers, host, hosts)?;
     }
     if is_grpc(headers) {
-        // Browsers cannot use HTTP/2 without TLS, and gRPC clients use nothing else.
+        // gRPC clients always use HTTP/2. Requiring it keeps browsers out, which cannot use HTTP/2 without TLS.
         return match request.version() {
             Version::HTTP_2 => Ok(()),
             _ => Err(Refusal::new(
@@ -132,7 +133,7 @@ pub fn is_grpc(headers: &HeaderMap) -> bool {
 /// Returns true for a top-level navigation, such as a followed link. The linking site cannot read the response.
 fn is_followed_link<B>(request: &Request<B>) -> bool {
     let headers = request.headers();
-    let has_header = |name: &str, value: &[u8]| headers.get(name).is_some_and(|allowed| allowed.as_bytes() == value);
+    let has_header = |name: &str, value: &[u8]| headers.get(name).is_some_and(|actual| actual.as_bytes() == value);
     *request.method() == Method::GET
         && has_header("sec-fetch-mode", b"navigate")
         && has_header("sec-fetch-dest", b"document")

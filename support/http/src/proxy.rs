@@ -47,7 +47,7 @@ enum HostPattern {
     Subdomains(String),
 }
 
-/// `host:port`, without the login.
+/// Shows `host:port`, without the credentials.
 impl fmt::Display for Proxy {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(self.url.authority().map_or("", |authority| authority.as_str()))

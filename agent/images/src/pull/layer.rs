@@ -44,7 +44,7 @@ impl LayerLocks {
 
 pub(super) enum UnpackedLayer {
     Complete(Arc<Layer>),
-    /// The layer still needs the lower layers.
+    /// The layer cannot be finished until the lower layers are unpacked.
     Staged(StagedLayer),
 }
 

@@ -1,4 +1,4 @@
-//! Sample packets of the traffic that containers need, for tracing through a firewall.
+//! Sample packets of container traffic. They are traced through the host's firewall rules to find blocked traffic.
 
 use std::net::{Ipv4Addr, SocketAddrV4};
 

@@ -22,7 +22,7 @@ const DATA_VERDICT: u16 = 2;
 pub(super) const TCP: u8 = 6;
 pub(super) const UDP: u8 = 17;
 
-/// A match or an action. The `bool` of a match is false for its negation.
+/// A match or an action. In a match with a `bool`, `false` negates the match.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Expression<'a> {
     /// The destination is an address of this host.
@@ -51,7 +51,7 @@ pub(super) enum Expression<'a> {
     SnatToDestination,
     /// Neither the source nor the destination is in a set of addresses.
     NeitherIn(&'a str),
-    /// Lowers the maximum segment size in a TCP SYN to what the routes of both directions carry.
+    /// Lowers the maximum segment size in a TCP SYN to fit the MTU of the routes in both directions.
     ClampSegmentSize,
     Count,
     Accept,
@@ -63,19 +63,22 @@ impl Expression<'_> {
     pub(super) fn put(self, rule: Message) -> Message {
         match self {
             Expression::LocalDestination => {
-                // `RTN_LOCAL` is the type of the destination's address.
+                // Look up the type of the destination address, and compare it with `RTN_LOCAL`.
                 let (result_type, of_destination, local) = (3u32, 2u32, 2u32);
                 let rule = append(rule, "fib", |fib| {
                     with_numbers(fib, &[(1, FIRST), (2, result_type), (3, of_destination)])
                 });
                 compare(rule, true, &local.to_ne_bytes())
             }
+            // 12 and 16 are the offsets of the source and destination addresses in the IPv4 header.
             Expression::From(subnet, is_match) => in_subnet(rule, 12, subnet, is_match),
             Expression::To(subnet, is_match) => in_subnet(rule, 16, subnet, is_match),
+            // The meta keys 6, 7 and 16 are `NFT_META_IIFNAME`, `NFT_META_OIFNAME` and `NFT_META_L4PROTO`.
             Expression::InputInterface(prefix, is_match) => compare(meta(rule, 6), is_match, prefix.as_bytes()),
             Expression::OutputInterface(prefix, is_match) => compare(meta(rule, 7), is_match, prefix.as_bytes()),
             Expression::Protocol(protocol) => compare(meta(rule, 16), true, &[protocol]),
             Expression::Port(port) => compare(destination_port(rule, FIRST), true, &port.to_be_bytes()),
+            // The conntrack keys 0 and 2 are `NFT_CT_STATE` and `NFT_CT_STATUS`.
             Expression::Established => connection(rule, 0, 2 | 4),
             Expression::IsDnat => connection(rule, 2, 1 << 5),
             Expression::DnatByMap(map) => {

@@ -1,4 +1,4 @@
-//! Allocation-free decoding of a launch plan, the agent's instructions for one container. The shim uses it.
+//! The shim's allocation-free decoder for launch plans. A plan has the agent's instructions for one container.
 
 use std::ffi::CStr;
 

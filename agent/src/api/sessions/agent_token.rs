@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_is_made_once_and_is_root_s_alone() {
+    fn the_token_file_is_created_once_with_mode_0600() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("token");
         let secret = AgentToken::open(&path).unwrap();

@@ -96,7 +96,7 @@ fn reopen_pipe(container: &Container, number: i32) -> io::Result<Option<OwnedFd>
     let path = format!("/proc/{}/fd/{number}", container.supervisor_pid());
     let flags = OFlags::WRONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
     let opened = rustix::fs::open(path, flags, Mode::empty());
-    // Checked after the open, to rule out pid reuse.
+    // Check only after the open that the supervisor is alive, which proves that its pid was not reused.
     if container.supervisor_exits_within(0)? {
         return Ok(None);
     }

@@ -43,6 +43,7 @@ pub(crate) struct ImageSettings {
     pub(crate) name: String,
     /// The digest that the name resolved to.
     pub(crate) digest: String,
+    /// The image's id in the image store.
     image: String,
     /// The container's user and groups, as host IDs.
     uid: u32,

@@ -1,9 +1,9 @@
 //! The `volumes` isolator: mounts host paths, sandbox directories, persistent volumes and secrets into a container.
 //!
 //! The mounts are steps of the *launch plan*, which runs in the new container before its program. One step opens a
-//! volume's source into a numbered *slot* while the host's mounts are visible; another mounts it after all other
-//! mounts. A secret is written to a file in the runtime directory, which only root can enter, and is removed with the
-//! container.
+//! volume's source into a numbered *slot* while the host's mounts are visible; a later step attaches the source at its
+//! target, after all other mounts. A secret is written to a file in the runtime directory, which only root can enter,
+//! and is removed with the container.
 //!
 //! A rootless agent without user namespaces cannot mount. It puts a symbolic link to the source into the sandbox.
 

@@ -22,7 +22,7 @@ pub(crate) struct Overview<'a> {
     pub(crate) last_success_ms: Option<Millis>,
     /// True if the job has a schedule, or a run that is unfinished or has finished recently.
     pub(crate) is_current: bool,
-    /// The failed run to report. A scheduled job's failure is reported until a later run succeeds. Another job's
+    /// The failed run to report. A scheduled job's failure is reported until a later run succeeds. An unscheduled job's
     /// failure is reported while that run is the latest and is recent.
     pub(crate) failure: Option<Failure<'a>>,
 }
@@ -30,7 +30,7 @@ pub(crate) struct Overview<'a> {
 #[derive(Debug)]
 pub(crate) struct Failure<'a> {
     pub(crate) run: JobStatus,
-    /// The step, the cause and the size of the largest group of failed tasks.
+    /// The most frequent failure: its step, its cause and the number of tasks.
     pub(crate) largest_group: Option<(&'a str, Cause, u64)>,
 }
 
@@ -60,7 +60,7 @@ impl Queue {
             .map(|run| &run.spec)
             .or(schedule.map(|schedule| &schedule.spec))?;
         let is_recent = |run: &&Run| run.record.finished.is_some_and(|(_, time)| now - time < RECENT_MS);
-        let decisive = match schedule {
+        let reported_run = match schedule {
             Some(_) => newest_first().find(|run| matches!(run.state(), RunState::Succeeded | RunState::Failed)),
             None => latest.filter(is_recent),
         };
@@ -74,8 +74,8 @@ impl Queue {
             has_schedule: schedule.is_some(),
             next_ms: schedule.and_then(|schedule| schedule.next_ms),
             last_success_ms: successes.map(|(_, time)| time).max(),
-            is_current: schedule.is_some() || !unfinished.is_empty() || decisive.is_some(),
-            failure: decisive.filter(|run| run.state() == RunState::Failed).map(failure),
+            is_current: schedule.is_some() || !unfinished.is_empty() || reported_run.is_some(),
+            failure: reported_run.filter(|run| run.state() == RunState::Failed).map(failure),
         })
     }
 }

@@ -16,10 +16,10 @@
 
 #![warn(missing_docs)]
 
-// Derived code refers to this crate by name, even inside it.
+// Code from derive macros refers to this crate by name, even when it is expanded inside this crate.
 extern crate self as proffer_stream_engine;
 
-/// The version of Arrow that batches and the arguments of [`sql::ScalarFunction`] have.
+/// The Arrow crate, in the version used for batches and for the arguments of [`sql::ScalarFunction`].
 pub use arrow_array;
 
 pub mod batch;

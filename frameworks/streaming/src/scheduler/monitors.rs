@@ -21,11 +21,11 @@ use crate::assignment::SNAPSHOT_PREFIX;
 use crate::report::Phase;
 use crate::worker_summary::{DetailedStatus, WorkerSummary};
 
-/// The latest metrics of each job's workers, by job name, with the number of their attempt.
+/// The latest metrics of each job's workers, by job name, with the number of the job's attempt (execution).
 pub(super) type WorkerSummaries = Arc<Mutex<BTreeMap<String, (u64, Vec<WorkerSummary>)>>>;
 
-/// The prefixes of the keys that workers write: the entry that names a job's committed snapshot, and its last fatal
-/// error.
+/// The prefixes of the keys that workers write: the entry that names a job's committed snapshot, and the job's last
+/// fatal error.
 const PREFIXES: [&str; 2] = [SNAPSHOT_PREFIX, "last-words/"];
 /// The status poll interval right after a launch, and the number of polls that use it.
 const FAST_POLL: (Duration, u32) = (Duration::from_millis(5), 400);
@@ -53,6 +53,7 @@ async fn watch(state: State, prefix: &'static str, sender: Sender<Message>) {
         let mut watch = state.watch(prefix);
         let error = loop {
             let entry = match watch.next().await {
+                // A guard entry only tells older schedulers that the job needs a newer one.
                 Ok(Change::Put(entry)) if guarded_id(&entry).is_some() => continue,
                 Ok(Change::Put(entry)) => entry,
                 Ok(Change::Deleted { .. } | Change::Current) => continue,

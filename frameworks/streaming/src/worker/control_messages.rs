@@ -1,4 +1,4 @@
-//! Control messages between worker 0, the coordinator, and the other workers: JSON with a 32-bit length prefix. They
+//! Control messages between the coordinator (worker 0) and the other workers: JSON with a 32-bit length prefix. They
 //! arrive in order, which the coordinator relies on.
 
 use std::io;

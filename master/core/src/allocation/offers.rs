@@ -31,17 +31,18 @@ pub(crate) struct Offer {
     /// backlog.
     pub(crate) sequence: u64,
     pub(crate) created_at: Timestamp,
-    /// The reading of the offer clock when the offer was made. That clock excludes delays in the master.
+    /// The creation time on the *offer clock*, a clock for offer timeouts that excludes delays in the master.
     pub(crate) clock_reading: Duration,
     /// The time at which the offer is rescinded unconditionally.
     pub(crate) deadline: Option<Timestamp>,
     /// After this time, the offer is rescinded as soon as another framework waits for it.
     pub(crate) rescindable_after: Option<Timestamp>,
-    /// Set if the resources belong to a waiting gang, which lends them for short tasks only.
+    /// Set if the resources belong to a waiting gang (tasks that launch together), which lends them to short tasks
+    /// only.
     pub(crate) backfill: Option<BackfillLease>,
 }
 
-/// The offers made in this step, which are sent at its end.
+/// The offers made in the current step of the master's state machine. They are sent when the step ends.
 pub(crate) type NewOffers = BTreeMap<FrameworkSlot, Vec<v1::Offer>>;
 
 pub(crate) enum OfferLookup {

@@ -1,11 +1,11 @@
 //! EXPLAIN: the reasons why a framework role is not offered more, per agent. A *framework role* is one framework in one
 //! of its roles, the recipient of offers.
 //!
-//! The allocator evaluates every agent with the same code that makes offers. After each step, all resources that can be
-//! offered have been offered, so there is a reason for every resource that is still free. This module adds the reasons
-//! that the allocator does not know: why an agent or framework role is inactive, and which offers or gangs hold the
-//! other resources. Each agent is counted under exactly one reason. In the response, a framework role is called a
-//! `Claim`.
+//! The allocator evaluates every agent with the same code that makes offers. After each step of the master, all
+//! resources that can be offered have been offered, so there is a reason for every resource that is still free. This
+//! module adds the reasons that the allocator does not know: why an agent or framework role is inactive, and which
+//! offers or gangs hold the other resources. Each agent is counted under exactly one reason. In the response, a
+//! framework role is called a `Claim`.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +26,7 @@ use crate::state::slots::{AgentSlot, FrameworkRoleSlot, FrameworkSlot};
 use crate::state::step::Step;
 use crate::state::time::Timestamp;
 
-/// The maximum number of agent and framework role pairs per call, which bounds the length of the step.
+/// The maximum number of (agent, framework role) pairs per call, which bounds how long the call blocks the master.
 const EVALUATIONS_MAX: usize = 500_000;
 
 pub(crate) fn explain(

@@ -2,9 +2,9 @@
 //! framework.
 //!
 //! When a framework is removed, its tasks are killed, but they keep their ports and memory until their containers are
-//! gone. Meanwhile their resources are in use, but count towards no framework's allocation. A task in a reregistering
-//! agent's report also becomes an orphan if the master knows it on another agent, or if it was launched under the
-//! agent's former id.
+//! gone. Meanwhile their resources are in use, but count towards no framework's allocation. A task that a reregistering
+//! agent reports also becomes an orphan in two cases: the master has that task on another agent, or the task was
+//! launched under the agent's former id.
 //!
 //! An orphan is removed by its terminal update, by the agent's next reregistration, or with the agent.
 
@@ -57,7 +57,7 @@ pub(crate) fn remove_all(cluster: &mut Cluster, agent: AgentSlot) {
     }
 }
 
-/// Handles a status update if it belongs to an orphan, and otherwise returns it. The master itself acknowledges an
+/// Consumes the status update of an orphan. Returns any other update unchanged. The master itself acknowledges an
 /// orphan's update, unless the orphan's framework was removed, in which case the agent expects no acknowledgement.
 pub(crate) fn consume_update(
     cluster: &mut Cluster,

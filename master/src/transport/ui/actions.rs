@@ -65,7 +65,8 @@ pub(super) async fn change(site: Site, request: Request) -> Response {
     }
 }
 
-/// Checks for an error from the scheduler, which may reject what the master allowed.
+/// Checks the response to a request that was forwarded to a scheduler, which may reject an action that the master
+/// allowed.
 fn check_scheduler_response(answer: Answer) -> Result<(), Refusal> {
     let Answer::Response(response) = answer else {
         return Ok(());

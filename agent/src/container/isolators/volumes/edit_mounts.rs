@@ -1,5 +1,6 @@
-//! The mounts that devices and isolator modules add to a container, such as a GPU driver's libraries. They are attached
-//! after the task's volumes. Their sources come from the operator, so `--host-volumes` does not restrict them.
+//! *Edit mounts*: the mounts that devices and isolator modules add to a container, such as a GPU driver's libraries.
+//! They are attached after the task's volumes. Their sources come from the operator, so `--host-volumes` does not
+//! restrict them.
 
 use std::path::PathBuf;
 

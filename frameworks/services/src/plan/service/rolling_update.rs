@@ -1,4 +1,5 @@
-//! The batches of a rolling update: which outdated instances to kill next, and when a blue-green update switches.
+//! The batches of a rolling update: which outdated instances to kill next, and when a blue-green update switches
+//! traffic to the new version. A *gate* is a command that must succeed in an instance before that instance stops.
 
 use super::{Service, progress_timeout};
 use crate::plan::rollout::{InstanceCounts, RolloutState, UpdateBounds};

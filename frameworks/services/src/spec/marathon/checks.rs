@@ -39,7 +39,7 @@ pub(super) fn convert(fields: &mut FieldReader, draft: &mut Draft) {
     }
 }
 
-/// Converts `check` to a readiness check, which also never restarts an instance.
+/// Converts `check` to a readiness check, because neither restarts an instance when it fails.
 fn convert_check(fields: &mut FieldReader, draft: &mut Draft) -> Option<ReadinessCheck> {
     for (spec_path, source_path) in [
         ("readiness.http.port", "check.http.portIndex"),

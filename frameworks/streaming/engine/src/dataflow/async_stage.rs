@@ -1,7 +1,7 @@
 //! The driver of an [`AsyncOperator`] and the stateless operators after it.
 //!
-//! Each input batch keeps its *capabilities*, timely's right to emit at a timestamp, until all its rows are complete.
-//! So the results have the timestamp of their input batch, and no watermark or snapshot overtakes them.
+//! Each input batch keeps its *capabilities* (in timely dataflow, the right to emit at a timestamp) until all its rows
+//! are complete. So the results have the timestamp of their input batch, and no watermark or snapshot overtakes them.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -31,7 +31,7 @@ pub(super) struct AsyncStage {
     rest: Vec<Box<dyn Operator>>,
     shared: WorkerContext,
     meter: Meter,
-    /// Closed while the operator accepts no batches.
+    /// The backpressure signal to upstream vertices. It is closed while the operator accepts no batches.
     gate: Rc<Gate>,
     /// The batches that the operator has not accepted yet.
     backlog: VecDeque<(Capabilities, RecordBatch)>,
@@ -69,7 +69,7 @@ impl AsyncStage {
         }
     }
 
-    /// Passes batches to the operator, and emits the completed rows. `watermark` is that of the input.
+    /// Passes batches to the operator, and emits the completed rows. `watermark` is the input watermark.
     pub(super) fn poll(&mut self, watermark: EventTime, emit: &mut Emit<'_>) {
         let started_at = Instant::now();
         self.poll_operator();
@@ -83,7 +83,7 @@ impl AsyncStage {
         self.meter.record_busy_time(started_at);
     }
 
-    /// Lets the operator take its responses, and reports a new problem or the recovery.
+    /// Polls the operator for responses. Reports a new error, or that the previous error has cleared.
     fn poll_operator(&mut self) {
         let error = asynchronous(&mut self.operator).poll();
         let problem = error.map(|error| with_causes(error));

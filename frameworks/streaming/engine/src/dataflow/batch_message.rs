@@ -1,5 +1,5 @@
-//! The message that travels along the edges of the dataflow: one Arrow batch. A message to another worker also has its
-//! sender (`origin`) and size, which the receiver acknowledges for credit-based backpressure.
+//! The message that travels along the edges of the dataflow: one Arrow batch. A message to another worker also carries
+//! its sender (`origin`) and its size. The receiver acknowledges that size, for credit-based backpressure.
 //!
 //! Within a process, a message is not serialized. Between processes, it is an Arrow IPC message without its schema.
 //! Both sides have the schema from the plan, and look it up by its hash, the *fingerprint*.

@@ -1,6 +1,6 @@
-//! Matching of the field names of records to the declared columns of a source. An exact match wins. Otherwise names
-//! match case-insensitively, unless that is ambiguous. The *used* (or *wanted*) columns are the declared columns that
-//! the job reads.
+//! Lookup of a source's declared columns by the field names in a record. An exact match wins. Otherwise names match
+//! case-insensitively, unless that is ambiguous. The *used* (or *wanted*) columns are the declared columns that the job
+//! reads.
 
 use std::collections::{HashMap, HashSet};
 

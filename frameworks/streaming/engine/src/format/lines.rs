@@ -3,7 +3,7 @@
 //! In CSV, a newline inside quotes does not end a record. A multi-line record with invalid quoting is returned line by
 //! line, so an unclosed quote loses one line and not the rest of the stream.
 //!
-//! Lines end with LF or CRLF, or with CR if the start of the stream has only CRs.
+//! Lines end with LF or CRLF, or with CR if that is the only line ending at the start of the stream.
 
 use std::fmt;
 use std::io::{self, Read};

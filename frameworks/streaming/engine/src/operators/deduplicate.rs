@@ -1,4 +1,4 @@
-//! Deduplication: emits the first row of each key at once, and stores only the keys.
+//! Deduplication: emits the first row of each key immediately, and stores only the keys.
 //!
 //! A snapshot has one block that is common to all keys, and blocks for each key group:
 //!

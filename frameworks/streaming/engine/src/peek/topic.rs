@@ -14,7 +14,7 @@ use crate::connect::{ConnectError, Options};
 use crate::encoding::json_nested::{Kind, Node};
 use crate::format::{BATCH_BYTES_MAX, Columns, Decoding, WriterSchema, split_header};
 
-/// The limits of the sample: the records for each schema, and the number of schemas.
+/// The limits of the sample: the number of records per schema, and the number of schemas.
 const RECORDS_MAX: usize = 2_000;
 const SCHEMAS_MAX: usize = 64;
 /// The options that describe the records, and not the connection.
@@ -39,11 +39,11 @@ pub(super) fn input(url: &str, options: &[(String, String)]) -> Result<Input, Pe
         let message = format!("{key} would be printed in the generated SQL: use {key}_env or {key}_file");
         return Err(PeekError::Unknown(message));
     }
-    let fixed = [("connector", "kafka"), ("brokers", brokers), ("topic", topic)];
-    let fixed = fixed.map(|(key, value)| (key.to_owned(), value.to_owned()));
+    let from_url = [("connector", "kafka"), ("brokers", brokers), ("topic", topic)];
+    let from_url = from_url.map(|(key, value)| (key.to_owned(), value.to_owned()));
     Ok(Input {
         name: super::identifier(topic, "topic"),
-        options: fixed.into_iter().chain(options.iter().cloned()).collect(),
+        options: from_url.into_iter().chain(options.iter().cloned()).collect(),
         is_topic: true,
     })
 }

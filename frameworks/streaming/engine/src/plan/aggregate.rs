@@ -11,7 +11,7 @@ pub struct Aggregate {
     pub argument: Option<usize>,
     /// True if duplicates count once.
     pub distinct: bool,
-    /// The BOOLEAN column of FILTER: rows where it is not TRUE are ignored.
+    /// The BOOLEAN column of the FILTER clause. Only rows in which it is TRUE are aggregated.
     pub filter: Option<usize>,
     /// The type of the result.
     pub data_type: DataType,

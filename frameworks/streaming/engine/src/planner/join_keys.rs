@@ -55,8 +55,8 @@ impl Planner {
         self.find_source(node, |_| true, is_unbounded).is_none()
     }
 
-    /// Returns the name of an unbounded source that makes the node's output grow without limit. The outputs of tables,
-    /// and of aggregates and top-N nodes without windows, are assumed to stay small.
+    /// Returns the name of an unbounded source that makes the node's output grow without limit. Tables, non-windowed
+    /// aggregates and non-windowed top-N nodes are assumed to have small outputs.
     pub(super) fn growing_source(&self, node: usize) -> Option<&str> {
         let grows = |kind: &Kind| {
             !matches!(

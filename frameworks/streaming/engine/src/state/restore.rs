@@ -32,8 +32,8 @@ impl Restore {
         }
     }
 
-    /// The snapshot of a job that had read all its input. Only the output that its sinks staged remains to be
-    /// committed.
+    /// The snapshot of a job that had read all its input. The only remaining work is to commit the staged output of its
+    /// sinks.
     pub fn finished(groups: Range<usize>) -> Restore {
         Restore {
             finished: true,

@@ -27,9 +27,9 @@ pub(crate) struct GangSubmission {
     /// The number of members that must fit for the gang to launch.
     pub(crate) minimum: usize,
     pub(crate) max_wait: Duration,
-    /// If true, a member that terminates before all are running causes the others to be killed.
+    /// All-or-nothing start: if a member (a task of the gang) terminates before all are running, the others are killed.
     pub(crate) together: bool,
-    /// The filter duration for the unused part of the offers.
+    /// The duration of the offer filter on the unused part of the offers.
     pub(crate) filter_duration: Duration,
 }
 

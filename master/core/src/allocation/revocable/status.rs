@@ -10,7 +10,7 @@ use crate::state::agent::Agent;
 use crate::state::slots::{AgentSlot, FrameworkRoleSlot};
 use crate::state::time::Timestamp;
 
-/// Counters since the election.
+/// Counters since this master became the leader.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Totals {
     pub(crate) offers: u64,
@@ -22,7 +22,7 @@ pub(crate) struct Totals {
     pub(crate) killed: u64,
 }
 
-/// The borrowers on an agent, and the deadline of its preemption, if any.
+/// The framework roles that hold revocable resources on an agent, and the deadline of the agent's preemption, if any.
 pub(crate) struct Loans {
     pub(crate) borrowers: Vec<(FrameworkRoleSlot, Resources)>,
     pub(crate) until: Option<Timestamp>,

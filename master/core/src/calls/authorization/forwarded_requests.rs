@@ -49,7 +49,8 @@ pub(crate) fn authorize_ask(
 }
 
 /// Returns the roles in which a framework may run workloads: the roles for which its principal has the `run`
-/// permission, or every role if the framework has no principal.
+/// permission, or every role if the framework has no principal. An unknown principal gets no role if the cluster
+/// requires authentication (`is_closed`), and every role otherwise.
 pub(crate) fn served_roles<'a>(access: &'a Access, framework: &FrameworkInfo) -> Vec<&'a str> {
     match access.principal(framework.principal()) {
         Some(principal) => principal.grants.roles(Right::Run).collect(),

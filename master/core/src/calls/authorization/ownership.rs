@@ -3,8 +3,8 @@
 //! The checks use only the data that the masters have stored about the framework, and never trust the data in the call.
 //!
 //! A framework's owner is stored as a principal name. An administrator can remove that principal and create another
-//! with the same name. So a principal that is newer than the framework owns it only while that principal has the
-//! `run` permission for every role that the framework uses.
+//! with the same name. So if the principal was created after the framework, it counts as the owner only while it has
+//! the `run` permission for every role that the framework uses.
 
 use std::collections::BTreeSet;
 
@@ -28,8 +28,8 @@ pub(super) struct Target<'a> {
     caller: &'a Caller,
     permissions: Permissions<'a>,
     info: &'a FrameworkInfo,
-    /// For a *shared scheduler*, which runs the workloads of several teams, the roles in which it may run them. Empty
-    /// for other frameworks.
+    /// The roles in which a *shared scheduler* (one that serves several teams) may run workloads. Empty for other
+    /// frameworks.
     served: Vec<&'a str>,
     /// Every role in which the framework may have had tasks.
     roles: BTreeSet<&'a str>,

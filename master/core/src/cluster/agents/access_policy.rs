@@ -1,5 +1,6 @@
-//! The access policy that the master sends to agents with a certificate, so that they can protect their own API. It
-//! says whether authentication is required (`closed`), and lists the tokens that may read metrics (`figures`).
+//! The access policy with which agents protect their own API. The master sends it to each agent that has a certificate.
+//! The policy says whether authentication is required (`closed`), and lists the tokens that may read metrics
+//! (`figures`).
 
 use proffer_proto::link::Access;
 use proffer_proto::link::master_message::Body as ToAgent;

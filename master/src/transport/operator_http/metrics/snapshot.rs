@@ -86,7 +86,7 @@ fn tasks(cluster: &Cluster) -> Vec<Named> {
     states.map(metric).collect()
 }
 
-/// Returns the metrics without a Mesos name that the web UI and `proffer status` need.
+/// Returns the metrics that Mesos lacks. The web UI and `proffer status` use them.
 fn extensions(cluster: &Cluster, visibility: &Visibility, throttled: &[&FrameworkId]) -> Vec<Named> {
     let waiting = cluster
         .roles

@@ -3,8 +3,8 @@
 //!
 //! Acknowledged records are durable, but invisible until an `EndTxn` request commits them. That request identifies the
 //! transaction by producer id and producer epoch, regardless of its sender, and is idempotent. So a snapshot stores
-//! both numbers, and any worker can commit. `InitProducerId` aborts the open transaction of its transactional id, so it
-//! is never sent for an id that a snapshot may contain.
+//! both numbers, and any worker can commit. An `InitProducerId` request aborts the open transaction of a transactional
+//! id, so it is never sent for an id that a snapshot may contain.
 //!
 //! The client library has no API for this, so raw requests are sent over its authenticated connections.
 
@@ -57,7 +57,7 @@ const END_TXN_WITH_EPOCH: ApiVersions = ApiVersions {
     newest: 5,
 };
 
-/// A worker's settings for naming transactions, and their timeout.
+/// A worker's transaction settings: the parts of its transactional ids, and the transaction timeout.
 #[derive(Debug, Clone)]
 pub(super) struct Transactions {
     pub(super) prefix: String,
@@ -89,8 +89,8 @@ pub(super) struct TransactionalId {
     pub(super) prefix: String,
     pub(super) attempt: u64,
     pub(super) worker: usize,
-    /// The index of the producer on its worker. A worker has several: it writes with one, while the transactions of the
-    /// others wait for their snapshots.
+    /// The index of the producer on its worker. A worker has several producers: it writes with one, while the
+    /// transactions of the others wait for their snapshots to be committed.
     pub(super) slot: usize,
 }
 

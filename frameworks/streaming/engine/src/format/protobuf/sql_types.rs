@@ -89,7 +89,7 @@ fn sql_type(kind: &Kind, parents: &[&str], budget: &mut TypeBudget) -> DataType 
             {
                 DataType::Struct(fields(message, parents, budget).into())
             }
-            // The scale of a decimal is in each value, not in the schema.
+            // Recursive and oversized messages become text. So do decimals, whose scale varies from value to value.
             _ => DataType::Utf8,
         },
     }

@@ -1,4 +1,4 @@
-//! The accumulator for exact SUM, MIN and MAX of DECIMALs. A *slot* is the number of a group of the GROUP BY.
+//! The accumulator for exact SUM, MIN and MAX of DECIMALs. A *slot* is the index of one GROUP BY group.
 
 use std::sync::Arc;
 

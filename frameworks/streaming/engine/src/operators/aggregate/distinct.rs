@@ -16,7 +16,8 @@ use crate::operators::groups::{RowFormat, canonical_doubles};
 use crate::state::codec::{Reader, put_bytes};
 
 pub(super) fn new(argument: Option<&DataType>) -> Box<dyn Accumulator> {
-    let format = RowFormat::new(argument.cloned().map(|argument| (argument, false)));
+    let descending = false;
+    let format = RowFormat::new(argument.cloned().map(|argument| (argument, descending)));
     match argument.and_then(DataType::primitive_width) {
         Some(4) => Box::new(CountDistinct::<FixedWidthSet<4>>::new(format)),
         Some(8) => Box::new(CountDistinct::<FixedWidthSet<8>>::new(format)),

@@ -1,5 +1,5 @@
 //! Aggregates that support retractions by keeping a sorted multiset of each group's values: MIN, MAX, percentiles,
-//! DISTINCT aggregates and others. A *slot* is the number of a group of the GROUP BY.
+//! DISTINCT aggregates and others. A *slot* is the index of one GROUP BY group.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,8 +30,8 @@ pub(super) enum MultisetFunction {
     /// The greatest value. A ROW whose first field is NULL is skipped.
     Greatest,
     Any,
-    /// The value with the earliest time or, if `last`, with the latest. Among equal times, the least or the greatest
-    /// value wins.
+    /// The value with the earliest time or, if `last`, with the latest. Ties go to the least value or, if `last`, to
+    /// the greatest.
     ByTime {
         last: bool,
     },
@@ -57,9 +57,10 @@ impl Multiset {
             }
             _ => argument.into_iter().cloned().collect(),
         };
+        let descending = false;
         Multiset {
             function,
-            format: RowFormat::new(types.into_iter().map(|data_type| (data_type, false))),
+            format: RowFormat::new(types.into_iter().map(|data_type| (data_type, descending))),
             values: Vec::new(),
             size: 0,
         }

@@ -62,7 +62,7 @@ impl Matcher {
         }
     }
 
-    /// A matcher for pairs of which only the hashes of the keys are known to be equal.
+    /// A matcher for pairs whose key hashes are equal, but whose keys may differ.
     pub(super) fn comparing_keys(spec: &JoinSpec) -> Matcher {
         let mut matcher = Matcher::new(&spec.inputs[LEFT], &spec.schema, spec.condition.as_ref());
         let [left, right] = [0, 1].map(|side| types_of(&spec.inputs[side], &spec.keys[side]));
@@ -73,8 +73,8 @@ impl Matcher {
         matcher
     }
 
-    /// Emits all matches between `probe` and `other_side`. Marks the buffered rows that matched in `other_side`. Marks
-    /// the probing rows that matched in `matched`, unless that slice is empty.
+    /// Emits all matches between `probe` and `other_side`. `other_side` records which of its rows matched. `matched`
+    /// records which probing rows matched, unless that slice is empty.
     pub(super) fn probe(
         &mut self,
         probe: &ProbeBatch<'_>,

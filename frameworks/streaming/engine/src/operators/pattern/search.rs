@@ -14,7 +14,8 @@ use crate::batch::{END, ROWS_MAX, row_text};
 use crate::operators::{OperatorError, Output};
 use crate::plan::Variables;
 
-const ABANDONED: &str = "the pattern search skipped a start row, because it led to more than 1000 partial matches";
+const START_ROW_SKIPPED: &str =
+    "the pattern search skipped a start row, because it led to more than 1000 partial matches";
 
 /// Buffers that are reused between searches.
 #[derive(Debug, Default)]
@@ -27,7 +28,7 @@ pub(super) struct Buffers {
     runs: Vec<Run>,
 }
 
-fn members(variables: Variables) -> impl Iterator<Item = usize> {
+fn indices_of(variables: Variables) -> impl Iterator<Item = usize> {
     (0..(Variables::BITS - variables.leading_zeros()) as usize).filter(move |variable| variables >> variable & 1 == 1)
 }
 
@@ -42,13 +43,13 @@ impl<E: Evaluator> PatternMatcher<E> {
                     active.push(slot);
                 }
             }
-            members(self.rules.match_conditions).try_for_each(|variable| self.test_threads(variable))?;
+            indices_of(self.rules.match_conditions).try_for_each(|variable| self.test_threads(variable))?;
         }
         self.emit(output)?;
         for &slot in slots {
             let partition = &mut self.partitions[slot as usize];
             self.row_count -= partition.trim(self.rules.lookback);
-            // Deadlines only increase, so a partition with a timer gets its next one when that fires.
+            // Deadlines only increase, so a partition gets a new timer only after its current timer has fired.
             let deadline = partition.deadline(&self.rules);
             if deadline < END && partition.timer <= self.watermark {
                 partition.timer = deadline;
@@ -58,7 +59,7 @@ impl<E: Evaluator> PatternMatcher<E> {
         Ok(())
     }
 
-    /// Releases the rows up to the watermark, and evaluates their row conditions.
+    /// Makes the rows up to the watermark available to the search, and evaluates their row conditions.
     fn release(&mut self, slots: &[u32]) -> Result<(), OperatorError> {
         let (records, evaluator) = (&self.records, &self.evaluator);
         let ties = |one: &Row, other: &Row| evaluator.compare_ties(records.get(one.record), records.get(other.record));
@@ -74,7 +75,7 @@ impl<E: Evaluator> PatternMatcher<E> {
             };
             let views: Vec<View<'_>> = rows.iter().map(view).collect();
             let mut satisfied = vec![!self.rules.row_conditions; rows.len()];
-            for variable in members(self.rules.row_conditions) {
+            for variable in indices_of(self.rules.row_conditions) {
                 let results = self.evaluator.test(variable, Scope::Row, &views)?;
                 for (satisfied, result) in satisfied.iter_mut().zip(&results) {
                     *satisfied |= Variables::from(result) << variable;
@@ -113,7 +114,7 @@ impl<E: Evaluator> PatternMatcher<E> {
                     let names = self.keys.iter().chain([&self.time]);
                     let names = names.map(|column| self.input.field(*column).name());
                     let row = RecordBatch::try_from_iter(names.zip(columns))?;
-                    output.warn(ABANDONED, 1, row_text(&row, 0..row.num_columns(), 0));
+                    output.warn(START_ROW_SKIPPED, 1, row_text(&row, 0..row.num_columns(), 0));
                 }
             }
         }

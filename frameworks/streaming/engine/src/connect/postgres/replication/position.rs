@@ -1,8 +1,8 @@
 //! The read position of the PostgreSQL source, which job snapshots store as JSON with a format version.
 //!
 //! A position names a state of the table: its rows at `lsn`, plus the first `changes` changes of the transaction that
-//! commits there. For each key that the initial load has passed, the job has the row of that state. For any other key,
-//! the job has either the row of that state or no row yet.
+//! commits there. The job has every row of that state whose key the initial load has reached. Rows with later keys may
+//! still be missing.
 
 use std::fmt;
 
