@@ -7,7 +7,7 @@
 // Much code is unused on other platforms, so only the Linux build reports dead code.
 #![cfg_attr(not(target_os = "linux"), allow(dead_code))]
 
-/// Shadows the standard macro, so that no message passes untrusted control characters to a terminal.
+/// Shadows the standard macro, to keep untrusted control characters in messages from reaching the terminal.
 macro_rules! eprintln {
     ($($argument:tt)+) => {
         $crate::output::message(format_args!($($argument)+))

@@ -59,8 +59,8 @@ pub(crate) enum Daemon {
     Agent(Box<proffer_agent::Args>),
 }
 
-/// Runs a streaming worker, if the arguments ask for one. It starts before clap: a job may have many workers, and each
-/// would keep the memory of the whole command tree.
+/// Runs a streaming worker, if the arguments ask for one. This bypasses clap, because a job may have many workers, and
+/// each would keep clap's whole command tree in memory.
 pub(crate) fn run_unparsed() -> Option<ExitCode> {
     #[cfg(feature = "streaming")]
     if std::env::args_os().skip(1).eq(["stream-worker"]) {

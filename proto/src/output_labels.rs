@@ -3,14 +3,14 @@
 
 use crate::v1;
 
-/// The task label that enables output backpressure, with the value `true`.
+/// The task label that enables output backpressure if its value is `true`.
 pub const ATTACHED: &str = "output_attached";
 /// The status label with the number of bytes of `stdout` and `stderr` that an attached task has stored.
 pub const BYTES: &str = "output_bytes";
 /// The label of a task's terminal status, with the bytes that could not be stored.
 pub const LOST_BYTES: &str = "output_lost_bytes";
 
-/// Returns the number in a label of a status.
+/// Parses the value of a status label as a number.
 pub fn count(status: &v1::TaskStatus, key: &str) -> Option<u64> {
     value(status.labels.as_ref(), key)?.parse().ok()
 }

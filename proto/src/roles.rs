@@ -57,7 +57,7 @@ mod tests {
         for good in ["*", "web", "a/b/c", "a-b", "ünïcode"] {
             assert_eq!(check(good, "role"), Ok(()), "{good}");
         }
-        for is_forbidden in [
+        for bad in [
             "",
             "/",
             "a/",
@@ -71,7 +71,7 @@ mod tests {
             "a\\b",
             &"r".repeat(256),
         ] {
-            assert_eq!(check(is_forbidden, "role").expect_err(is_forbidden).field, "role");
+            assert_eq!(check(bad, "role").expect_err(bad).field, "role");
         }
         assert!(is_below("a/b", "a"));
         assert!(!is_below("ab", "a"));

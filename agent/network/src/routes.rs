@@ -72,7 +72,7 @@ impl Routes {
             };
             match rustix::net::netdevice::index_to_name(socket.as_fd(), *index) {
                 Ok(name) if !name.starts_with(NAME_PREFIX) => return Ok(Some((route.destination, name))),
-                // The link of a container may have gone since the snapshot.
+                // Not a conflict: the interface belongs to a container, or was deleted after the routes were read.
                 Ok(_) | Err(Errno::NODEV) => {}
                 Err(errno) => return Err(errno.into()),
             }

@@ -9,8 +9,8 @@
 //!   ([`crate::enter`]).
 //! - Pre-fork a supervisor, which receives its plan later.
 //!
-//! Orders that are in flight when the agent dies are still executed. The container's program then runs only if its
-//! `state` file can still be created.
+//! Orders that are in flight when the agent dies are still executed. An agent abandons a launch by creating the
+//! container's `state` file first. The container's program runs only if that has not happened.
 
 use proffer_shim::plan::{ORDER_ENTER, ORDER_HOST_PIDS, ORDER_WAIT, Plan};
 use proffer_shim::record::{Process, Stage};
@@ -74,8 +74,8 @@ fn report_fork_failure(report_pipe: Descriptor, forked: Result<i64, Errno>) {
     }
 }
 
-/// Runs a supervisor. `input` is the plan, or the socket over which it arrives. `ids` are to be mapped in its new user
-/// namespace, if it has one.
+/// Runs a supervisor. `input` is the plan, or the socket over which the plan arrives. If the supervisor has a new user
+/// namespace, `ids` are the user and group IDs to map there.
 fn supervisor(input: Descriptor, report_pipe: Descriptor, is_preforked: bool, ids: Option<rootless::Ids>) -> ! {
     let shim = syscalls::current_process().unwrap_or_default();
     match start(input, report_pipe, is_preforked, shim, ids) {

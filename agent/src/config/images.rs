@@ -69,8 +69,8 @@ const DEFAULT_IDS: IdRange = IdRange {
     first: 700_000_000,
     count: 65_536,
 };
-/// The default range of earlier releases. It is kept if an image store for it exists, because the files in that store,
-/// in running containers and in host volumes are owned by these IDs.
+/// The default range of earlier releases. An agent keeps using this range if it has an image store for it, because the
+/// files in that store, in running containers and in host volumes are owned by these IDs.
 const LEGACY_IDS: IdRange = IdRange {
     first: 500_000,
     count: 65_536,

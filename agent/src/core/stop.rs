@@ -2,7 +2,7 @@
 //!
 //! The *before-stop command* is an optional shell command that runs in the task's container. It may use four fifths of
 //! the grace period. The signal follows whether or not the command succeeds, so the program always has time to shut
-//! down. A command that an agent restart interrupts runs again.
+//! down. If an agent restart interrupts the command, it runs again.
 
 use std::time::Duration;
 
@@ -64,7 +64,7 @@ pub(super) fn command_finished(core: &mut Core, name: &TaskName, result: Command
     if task.signal_at.take().is_none() || !task.is_alive() {
         return;
     }
-    // The command may stop the program itself, and is then killed with the container.
+    // A command that stops the program is killed with the container, which does not count as a failure.
     let error = result.error.filter(|_| !result.has_container_exited);
     if let Some(error) = &error {
         tracing::warn!(
@@ -81,8 +81,8 @@ pub(super) fn command_finished(core: &mut Core, name: &TaskName, result: Command
     core.set_timer(name);
 }
 
-/// Adds the failure of the before-stop command to a terminal status. The output goes to `data`, which needs the `read`
-/// permission.
+/// Adds the failure of the before-stop command to a terminal status. The command's output goes into the field `data`,
+/// which only callers with the `read` permission see.
 pub(super) fn report_failure(task: &Task, draft: &mut StatusDraft) {
     let Some(CommandOutcome {
         error: Some(error),

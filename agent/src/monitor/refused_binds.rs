@@ -10,7 +10,7 @@ use crate::core::Input;
 use crate::event::Event;
 use crate::spec::ContainerId;
 
-/// The first and the longest interval. Most programs bind their ports as they start.
+/// The initial and the maximum poll interval. Polling slows down, because most programs bind their ports at start-up.
 const INTERVAL_MIN: Duration = Duration::from_millis(500);
 const INTERVAL_MAX: Duration = Duration::from_secs(5);
 

@@ -1,7 +1,7 @@
 //! The bundled framework for batch jobs: arrays, steps with dependencies, gangs and schedules.
 //!
 //! A *job* is a named specification with one or more *steps*. A step has *tasks*, each with an index. A *run* is one
-//! execution of a job, such as `nightly.7`, and an *attempt* is one launch of a task.
+//! execution of a job, such as `nightly.7`, and an *attempt* is one launch of a task. A *pure* module does no I/O.
 //!
 //! | module | contents |
 //! |---|---|

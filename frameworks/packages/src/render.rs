@@ -13,8 +13,8 @@ use crate::package::MANIFEST;
 use crate::{Error, Package, Values, check_name, template};
 
 impl Package {
-    /// Renders the services of the installation `name`, in the order of their files. There is at least one.
-    /// `previous` has the installed values in an upgrade, and `values` then also has the `revision`.
+    /// Renders the services of the installation `name`, in the order of their files. There is at least one. In an
+    /// upgrade, `previous` has the currently installed values, and `values` includes the `revision`.
     pub fn render(&self, name: &str, values: &Values, previous: Option<&Values>) -> Result<Vec<ServiceSpec>, Error> {
         check_name(name)?;
         let environment = template::environment(&self.files);

@@ -69,7 +69,7 @@ pub struct ServiceStatus {
     pub update: Update,
     /// True if the service is being removed.
     pub removed: bool,
-    /// The desired number of instances, also of a per-agent service.
+    /// The desired number of instances. It is also set for a per-agent service, which runs one on each matching agent.
     pub wanted: u32,
     /// Why a per-agent service has no instance to start.
     #[serde(skip_serializing_if = "Option::is_none", rename = "waits_for")]
@@ -90,7 +90,7 @@ pub struct ServiceStatus {
     /// The persistent volumes that are kept for instances that a scale-down has removed.
     #[serde(skip_serializing_if = "Vec::is_empty", rename = "kept_volumes")]
     pub retained_volumes: Vec<VolumeLocation>,
-    /// The stops, serial starts and `after_ready` steps that wait.
+    /// The postponed actions: stops, serial starts and `after_ready` steps.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub pending: Vec<PendingAction>,
 }

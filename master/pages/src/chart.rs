@@ -23,7 +23,7 @@ pub enum Unit {
     Percent,
 }
 
-/// The possible axis maxima for seconds. Half of each is also a round number.
+/// The possible axis maxima for seconds. Half of each is a round number too, for the middle label.
 const AXIS_SECONDS: [f64; 14] = [
     1.0, 2.0, 4.0, 10.0, 20.0, 60.0, 120.0, 240.0, 600.0, 1200.0, 3600.0, 7200.0, 14_400.0, 86_400.0,
 ];

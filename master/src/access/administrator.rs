@@ -13,7 +13,8 @@ use crate::driver::Handle;
 
 /// The file's name in the work directory.
 pub const FILE: &str = "admin";
-/// How often the token's age is checked. Expiry uses wall-clock time, which jumps after a suspend.
+/// How often the token's age is checked. The age is polled because expiry uses wall-clock time, which jumps after a
+/// suspend.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
 /// Longer than `RENEWAL_INTERVAL`, so that a token that was read just before a renewal is still usable.
@@ -72,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_token_is_renewed_by_the_time_of_day() {
+    fn renewal_follows_the_wall_clock() {
         let issued = SystemTime::now();
         assert!(!is_due(Some(issued), issued + RENEWAL_INTERVAL - CHECK_INTERVAL));
         assert!(is_due(Some(issued), issued + TOKEN_TTL), "the machine slept");

@@ -6,8 +6,8 @@
 //!            1 entry      index u64 | term u64 | type u8 | data length u32 | context length u32 | data | context
 //!            2 hard state term u64 | vote u64 | commit u64
 //!            3 truncate   index u64             entries from here on are void
-//!            4 snapshot   index u64 | term u64  the log is complete up to here by a snapshot
-//!            5 start      sequence u64 | first u64, only at the start of a segment
+//!            4 snapshot   index u64 | term u64  a snapshot covers the log up to here
+//!            5 start      segment number u64 | first entry index u64, only at the start of a segment
 //! ```
 //! All numbers are little-endian. Both checksums (CRC-32C) also cover the segment's random id and the frame's offset,
 //! so a frame is valid only at its own position.

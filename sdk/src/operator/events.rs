@@ -26,8 +26,8 @@ impl OperatorClient {
         self.submit(call).await?.get_events.ok_or_else(|| missing("get_events"))
     }
 
-    /// Returns a description of the data that the last response lacked, if any. Responses are incomplete after a leader
-    /// election, until all agents have reregistered.
+    /// Returns what was missing from the last response, or `None` if it was complete. Responses are incomplete after a
+    /// leader election, until all agents have reregistered.
     pub fn incomplete(&self) -> Option<&Incomplete> {
         self.incomplete.as_ref()
     }

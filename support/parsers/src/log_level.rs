@@ -6,7 +6,7 @@ const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
 /// parse them.
 ///
 /// # Errors
-/// A description of the expected syntax. A filter without any level is rejected, because a misspelt level would be
+/// The error describes the expected syntax. A filter without any level is rejected, because a misspelt level would be
 /// taken for a module name and silence all other logs.
 pub fn log_level(text: &str, is_filter: impl FnOnce(&str) -> bool) -> Result<String, String> {
     let mut words = text.split([',', '=']);

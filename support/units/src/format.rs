@@ -17,8 +17,8 @@ pub fn format_count(number: u64) -> String {
     text
 }
 
-/// Formats a fixed-point number given in thousandths. Below 100 it has at most three digits (`1.25`, `22.5`); larger numbers are
-/// rounded to an integer.
+/// Formats a fixed-point number given in thousandths. A number below 100 gets at most three digits (`1.25`, `22.5`);
+/// larger numbers are rounded to an integer.
 pub fn format_thousandths(thousandths: u64) -> String {
     let (whole, fraction) = (thousandths / 1000, thousandths % 1000);
     let text = match whole {

@@ -60,7 +60,7 @@ pub(crate) use self::layer::LayerLocks;
 #[derive(Debug)]
 struct Blob {
     name: String,
-    /// The layer's name in the cache if its files depend on the lower layers. It is derived from the OCI ChainID.
+    /// The cache name that is used if the layer's files depend on the lower layers. It is derived from the OCI ChainID.
     chain_name: String,
     /// The digest of the uncompressed archive.
     diff_id: Option<Checksum>,

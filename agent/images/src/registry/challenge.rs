@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn challenges_are_written_in_many_ways() {
+    fn syntax_variants_of_challenges_are_parsed() {
         let bearer = |realm: &str, service: Option<&str>, scope: Option<&str>| {
             Some(Challenge::Bearer {
                 realm: realm.into(),

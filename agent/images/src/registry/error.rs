@@ -21,6 +21,7 @@ pub(crate) enum RegistryError {
     },
     /// A connection failed.
     Unreachable(String),
+    /// The credential helper failed.
     Helper(String),
     /// A permanent error response. The text completes a sentence that begins with the registry's name.
     Rejected(String),

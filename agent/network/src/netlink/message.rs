@@ -1,4 +1,4 @@
-//! Encoding and decoding of netlink messages: a header, a fixed part, and nested attributes.
+//! Encoding and decoding of netlink messages: the netlink header, a family-specific header, and nested attributes.
 
 use super::{ACKNOWLEDGE, HEADER_BYTES, REQUEST};
 
@@ -13,12 +13,12 @@ pub(crate) struct Message {
 }
 
 impl Message {
-    /// Creates a request with its type, flags and fixed part.
-    pub(crate) fn new(kind: u16, flags: u16, fixed: &[u8]) -> Self {
+    /// Creates a request with its type, flags and family-specific header, such as `struct rtmsg`.
+    pub(crate) fn new(kind: u16, flags: u16, family_header: &[u8]) -> Self {
         let mut bytes = vec![0; HEADER_BYTES];
         bytes[4..6].copy_from_slice(&kind.to_ne_bytes());
         bytes[6..8].copy_from_slice(&(flags | REQUEST).to_ne_bytes());
-        bytes.extend(fixed);
+        bytes.extend(family_header);
         Message { bytes }
     }
 
@@ -55,7 +55,7 @@ impl Message {
         message
     }
 
-    /// Appends raw bytes, such as the fixed part of an attribute.
+    /// Appends raw bytes, such as a fixed-size struct inside an attribute.
     pub(crate) fn with_bytes(mut self, bytes: &[u8]) -> Self {
         self.bytes.extend(bytes);
         self

@@ -7,8 +7,8 @@
 //! If the cluster requires authentication, a caller needs a scoped token. The agent token then still works, but only
 //! from the agent's machine.
 //!
-//! With `--exchange-credentials`, a caller may also present its credential for the masters. The agent then requests the
-//! scoped token for each call, and checks it like any other.
+//! With `--exchange-credentials`, a caller may also present its credential for the masters. For each call, the agent
+//! then exchanges that credential for a scoped token, and checks the token as usual.
 
 use std::sync::Arc;
 

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use proffer_images::IdRange;
 use proffer_shim::plan::USERS_ARGUMENT;
 
-/// A cache of user namespaces by ID range. An agent normally has one.
+/// A cache of user namespaces by ID range. An agent normally has only one namespace.
 #[derive(Debug)]
 pub(super) struct UserNamespaces {
     shim: PathBuf,
@@ -54,11 +54,11 @@ impl UserNamespaces {
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
             .spawn()?;
-        let namespaces = map(&mut child, ids);
+        let namespace = map(&mut child, ids);
         // EOF makes the child exit.
         drop(child.stdin.take());
         child.wait()?;
-        namespaces
+        namespace
     }
 }
 

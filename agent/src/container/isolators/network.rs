@@ -24,7 +24,8 @@ pub(super) struct NetworkIsolator {
     unified: Arc<Unified>,
     programs: Vec<OwnedFd>,
     counters: BpfStorage,
-    /// A warning if this host may not match sockets to their container's cgroup; see [`socket_matching_warning`].
+    /// A warning if this host might fail to attribute sockets to their container's cgroup; see
+    /// [`socket_matching_warning`].
     warning: Option<&'static str>,
 }
 

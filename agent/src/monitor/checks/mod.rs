@@ -32,7 +32,7 @@ static NETWORK_PROBES: Semaphore = Semaphore::const_new(256);
 const MESSAGE_BYTES_MAX: usize = 1024;
 
 /// The result of a probe: its outcome and a message, or an error message. The messages never contain the task's output,
-/// which needs a separate permission to read.
+/// because reading that output needs a separate permission.
 type Result = std::result::Result<(ProbeOutcome, String), String>;
 
 /// The first bytes of a command probe's output, or of a server's error text. The buffer is kept outside the probe, so

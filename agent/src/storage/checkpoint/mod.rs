@@ -5,9 +5,9 @@
 //! Batches that arrive during a sync share the next sync (group commit), so hundreds of launches per second need only a
 //! few dozen syncs.
 //!
-//! Some records need to survive only an agent crash, not a reboot, so they need not wait for a sync. If the writer
-//! thread has no backlog, the caller writes them directly, which is cheaper than waking the thread. They are synced
-//! with the next batch, or shortly after.
+//! Some records need to survive only an agent crash, not a reboot, so the caller need not wait for a sync. If the
+//! writer thread has no backlog, the caller writes them directly, which is cheaper than waking the thread. They are
+//! synced with the next batch, or shortly after.
 //!
 //! While the disk is full, the thread retries, and everything that needs the journal waits. No task starts and no
 //! update is sent, but nothing is lost, and the agent resumes by itself.

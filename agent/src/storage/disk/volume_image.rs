@@ -4,7 +4,8 @@
 //! The file system is larger than the limit, to hold ext4's metadata. The unused surplus is reserved
 //! (`reserved_clusters`), so the limit is exact. The file system has a journal and stays mounted. An image that no task
 //! uses is resized offline. An image in use grows online, which needs `CAP_SYS_RESOURCE`. An image does not shrink if
-//! it is in use, the reduction is small, or the resize fails. A larger reservation then enforces the lower limit.
+//! it is in use, the reduction is small, or the resize fails. More blocks are then reserved, to enforce the reduced
+//! limit.
 //!
 //! The image is preallocated (fallocate(2)), because writes to a loop device succeed in the page cache and would be
 //! lost silently on a full host disk. Sparse images of older agents are preallocated as soon as there is space.
@@ -96,7 +97,7 @@ impl VolumeImages {
         loopback::update_capacity(rustix::fs::minor(root.metadata()?.dev()))
             .and_then(|()| proffer_shim::ext4::grow(root.as_fd(), blocks))
             .map_err(|error| refused(&error))?;
-        // The loop device turns the zeroing of new inode tables into holes.
+        // Preallocate again: when ext4 zeroes the new inode tables, the loop device punches holes in the image.
         reserve_if_supported(&file)
     }
 

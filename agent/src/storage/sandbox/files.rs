@@ -35,7 +35,7 @@ pub(crate) enum Error {
     Id(#[from] InvalidId),
     #[error("path: `{}` does not exist on this agent", .0.escape_debug())]
     NotFound(String),
-    /// It is a FIFO, a device, or a link that escapes the sandbox.
+    /// The path names a FIFO, a device, or a link that escapes the sandbox.
     #[error("path: `{}` cannot be read: {reason}; only regular files and directories inside the sandbox are served", path.escape_debug())]
     Unreadable { path: String, reason: String },
 }

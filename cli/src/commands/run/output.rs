@@ -19,7 +19,8 @@ use tokio::time::{Instant, sleep, timeout};
 use super::scheduler::TaskLocation;
 use crate::commands::session::stdio::{Stream, WriteError, warn};
 
-/// How long the agent may be unreachable before a warning, and before the output of an ended task is abandoned.
+/// After the agent has been unreachable for this long, a warning is printed, or the copy is abandoned if the task has
+/// terminated.
 const AGENT_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// Idle time after which the stream is reopened, because a dead connection looks idle too.
@@ -27,7 +28,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The longest time between acknowledgements. The agent keeps unacknowledged output only under a lease of one minute,
 /// which each acknowledgement renews.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(10);
-/// This many new bytes are acknowledged at once. Fewer bytes are acknowledged after [`ACKNOWLEDGEMENT_DELAY`].
+/// This many new bytes trigger an immediate acknowledgement. Fewer bytes are acknowledged after
+/// [`ACKNOWLEDGEMENT_DELAY`].
 const ACKNOWLEDGEMENT_BYTES: u64 = 64 << 10;
 const ACKNOWLEDGEMENT_DELAY: Duration = Duration::from_millis(250);
 /// The shortest time between acknowledgements, because each one opens a new connection.

@@ -15,7 +15,7 @@ use domain::rdata::{A, Aaaa, Ns, Soa, Srv};
 use super::zone::{Lookup, QueryType, Record, Zone};
 use crate::discovery::View;
 
-/// The size limit of a UDP response with EDNS. Datagrams of this size are not fragmented.
+/// The size limit of a UDP response with EDNS. It is small enough to avoid IP fragmentation.
 const DATAGRAM_BYTES_MAX: u16 = 1_232;
 
 /// The size limit of a UDP response without EDNS.

@@ -1,8 +1,8 @@
 //! Reservations for one instance: its ports, CPUs, memory and other scalars, on the agent that has its volumes.
 //!
-//! A reservation is for the service's role, and is labelled with the instance. The role keeps other roles away, and
-//! the label keeps other instances away. The offers are the only record of what is reserved, so each launch reserves
-//! what is missing and releases what is left over. That also repairs a lost operation.
+//! A reservation is for the service's role, and is labelled with the instance. The role keeps other roles away, and the
+//! label keeps other instances away. The offers are the only record of what is reserved, so each launch reserves what
+//! is missing and releases what is left over. That also makes up for an earlier RESERVE or UNRESERVE that was lost.
 //!
 //! Resources that an operator has reserved for the role cannot be reserved again for the same role. An instance uses
 //! such resources without a reservation of its own, and only if nothing else is free.
@@ -22,7 +22,7 @@ use crate::agent_metadata::PortAssignment;
 use crate::plan::volume_sets::VolumeSet;
 use crate::spec::PortSpec;
 
-/// The label of a reservation with the id of the framework that made it.
+/// The reservation label that holds the id of the reserving framework.
 const FRAMEWORK_LABEL: &str = "proffer/framework";
 
 /// The offers of one agent for one role.
@@ -31,7 +31,8 @@ pub struct AgentOffers<'a> {
     pub offers: &'a [&'a Offer],
     pub role: &'a str,
     pub framework_id: &'a str,
-    /// The recorded ports of all instances on the agent. Ports that an older release assigned are not reserved yet.
+    /// The recorded ports of all instances on the agent, including ports that an older release assigned without
+    /// reserving.
     pub held_ports: &'a BTreeSet<u16>,
 }
 

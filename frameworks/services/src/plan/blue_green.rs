@@ -2,8 +2,9 @@
 //!
 //! Instance indices normally start at 0. A blue-green update uses two ranges of indices, called *sides*: one starts at
 //! 0, and the other at [`SECOND_SIDE_START`]. The version that gets traffic runs on the serving side, and the next
-//! version on the standby side. At the *switch* they swap. The serving side is stored with the service's versions
-//! before any task is killed, so that a restarted scheduler does not treat the new instances as surplus.
+//! version on the standby side. At the *switch*, the two sides swap roles. The serving side is stored with the
+//! service's versions before any task is killed, so that a restarted scheduler does not treat the new instances as
+//! surplus.
 
 use std::collections::BTreeSet;
 use std::ops::Range;

@@ -1,4 +1,4 @@
-//! The `ports` field.
+//! The `ports` field of a service specification.
 
 use std::collections::BTreeSet;
 

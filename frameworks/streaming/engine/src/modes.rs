@@ -29,7 +29,7 @@ impl Mode {
         }
     }
 
-    /// Opens a file for writing with these options. A new file never has more than this mode.
+    /// Opens a file for writing with these options. A new file never has wider permissions than this mode.
     pub(crate) fn open(self, options: &mut fs::OpenOptions, path: &Path) -> io::Result<File> {
         let file = options.write(true).mode(self.bits()).open(path)?;
         self.apply(path)?;

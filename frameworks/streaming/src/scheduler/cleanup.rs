@@ -1,5 +1,5 @@
-//! Cleanup tasks, which end the open Kafka transactions of jobs whose workers were killed and are not restarted:
-//! cancelled jobs, failed jobs, and jobs whose stop timed out.
+//! Cleanup tasks, which end the Kafka transactions that killed workers left open. A job needs one if its workers are
+//! not restarted: it was cancelled, it failed, or its stop timed out.
 //!
 //! A cleanup also publishes or deletes staged S3 objects.
 //!

@@ -6,7 +6,7 @@ use super::record::Millis;
 use super::spec::RestartPolicy;
 use crate::report::{Exit, WorkerError};
 
-/// An attempt that ran for this long resets the count of consecutive failures.
+/// The count of consecutive failures is reset if an attempt has run for this long.
 const HEALTHY_MS: Millis = 10_000;
 
 /// The length limit of a stored worker error.

@@ -62,6 +62,7 @@ impl HttpError {
 #[derive(Debug, Clone)]
 pub(super) struct HttpApi {
     pub(super) token: String,
+    /// The channel to the worker's event loop.
     pub(super) ask: mpsc::UnboundedSender<Input>,
 }
 
@@ -73,11 +74,13 @@ impl HttpApi {
         let service = service_fn(|request| async move {
             let answer = self.handle(request).await;
             Ok::<_, Infallible>(answer.unwrap_or_else(|error| {
-                let mut page = json_response(error.status, &json!({ "error": error.message }));
+                let mut response = json_response(error.status, &json!({ "error": error.message }));
                 if error.status == StatusCode::METHOD_NOT_ALLOWED {
-                    page.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, POST"));
+                    response
+                        .headers_mut()
+                        .insert(ALLOW, HeaderValue::from_static("GET, POST"));
                 }
-                page
+                response
             }))
         });
         let served = http1::Builder::new()

@@ -30,12 +30,13 @@ pub(crate) fn decline(
     match check_decline(leader, slot, call) {
         Ok((filter_duration, open)) => {
             step.effects.answer(request, Answer::Accepted);
-            // Apply a minimum even to a zero filter, to prevent a busy loop of offers and declines.
+            // Apply a minimum duration even if `refuse_seconds` is zero, to prevent a busy loop of offers and declines.
             let until = step.now.plus(filter_duration.max(step.config.decline_pause));
+            let is_used = false;
             for number in open {
                 if let Some(offer) = offers::take(leader, number) {
                     offers::release_answered(leader, step, number, &offer);
-                    revocable::on_answered(leader, step, offer.framework_role, offer.agent, false);
+                    revocable::on_answered(leader, step, offer.framework_role, offer.agent, is_used);
                     offers::add_filter(leader, (offer.framework_role, offer.agent), offer.resources, until);
                 }
             }

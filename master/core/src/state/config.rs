@@ -31,8 +31,9 @@ pub struct Config {
     /// If true, offer timeouts use a clock that only `Input::Probe` advances, so offers do not expire while the master
     /// is overloaded. If false, they use real time.
     pub probes: bool,
-    /// Admission control: a framework gets no offers while it has this many unanswered offers, unreported launches and
-    /// unacknowledged updates. Frameworks that are throttled at the same time share the limit.
+    /// Admission control: a framework gets no offers while its backlog has this size. The backlog is the sum of its
+    /// unanswered offers, unreported launches and unacknowledged updates. Frameworks that are throttled at the same
+    /// time share the limit.
     pub backlog_max: u64,
     /// Reserved resources are lent to other roles only if their owner has declined them, and that offer filter will
     /// stay in effect for at least this long from now.
@@ -58,7 +59,7 @@ pub struct Config {
     pub state_bytes_max: u64,
     /// The highest *registry level* (format version of the replicated state) whose changes this master may propose.
     pub level: u32,
-    /// A deliberate bug, to test that the checkers detect it.
+    /// A deliberate bug, to test that the invariant checkers detect it.
     #[cfg(feature = "planted-bugs")]
     pub planted: Option<PlantedBug>,
 }

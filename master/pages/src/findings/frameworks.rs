@@ -8,9 +8,9 @@ use crate::links;
 use crate::model::{FrameworkState, Millis, Model};
 use crate::text::{count, duration, quoted};
 
-/// A restarted scheduler reconnects within this time. The masters may have needed 10 s to detect the disconnect.
+/// The time for a restarted scheduler to reconnect. It starts when the masters detect the disconnect, up to 10 s late.
 const RECONNECT_GRACE: Millis = 3_000;
-/// A scheduler finds a new leader within this time.
+/// The time for a scheduler to find the new leader after an election.
 const FAILOVER_GRACE: Millis = 10_000;
 const THROTTLED_GRACE: Millis = 10_000;
 
@@ -21,7 +21,7 @@ pub(super) fn check(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>, f
             framework.state,
             FrameworkState::Disconnected | FrameworkState::Recovered
         );
-        // An election disconnects all schedulers.
+        // An election disconnects all schedulers, so a `Recovered` framework has been disconnected since the election.
         let since = framework
             .since
             .or(model.elected.filter(|_| framework.state == FrameworkState::Recovered));

@@ -24,7 +24,8 @@ pub(in crate::storage::disk) enum MountDurability {
 
 /// Returns a detached mount, which is unmounted when dropped, and the number of its loop device.
 pub(in crate::storage::disk) fn detached(image: &File, durability: MountDurability) -> io::Result<(OwnedFd, u32)> {
-    let device = loopback::attach(image.as_fd(), false)?;
+    let read_only = false;
+    let device = loopback::attach(image.as_fd(), read_only)?;
     let mount = detached_device(device.number, durability)?;
     Ok((mount, device.number))
 }
@@ -61,7 +62,8 @@ fn set_durable_options(context: &OwnedFd) -> io::Result<()> {
 }
 
 pub(super) fn mount_read_only(image: &File, directory: &Path) -> io::Result<()> {
-    let device = loopback::attach(image.as_fd(), true)?;
+    let read_only = true;
+    let device = loopback::attach(image.as_fd(), read_only)?;
     let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOATIME | MountFlags::RDONLY;
     let source = CString::new(format!("/dev/loop{}", device.number))?;
     Ok(rustix::mount::mount(

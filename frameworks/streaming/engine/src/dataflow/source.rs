@@ -63,7 +63,7 @@ pub(super) struct SourceVertex {
     dependencies: SourceDependencies,
     /// The time since which the source has waited for lookup tables; `None` once it has started to read.
     waiting_since: Option<Instant>,
-    /// The epoch in which the source had read all data that existed at the start of the job.
+    /// The epoch in which the source finished reading the data that existed at the start of the job.
     caught_up_epoch: Option<u64>,
     /// The time when the source last read rows or had an error.
     last_active: Instant,

@@ -21,16 +21,15 @@ use crate::operators::{Operator, OperatorError, Output};
 /// The number of rows to emit before yielding to other operators.
 const ROWS_PER_CALL: usize = 32 * ROWS_MAX;
 
-/// Encodes rows in Arrow's row format, with the key as a prefix. `all` is the format of a whole row, and `count` is the
-/// number of key columns.
+/// Encodes rows in Arrow's row format, with the key as a prefix.
 #[derive(Debug)]
 struct KeyedRowFormat {
     /// The indices of the key columns, followed by those of the other columns.
     columns: Vec<usize>,
     /// The format of the key alone; `None` if the key is empty.
     key: Option<RowFormat>,
-    all: RowFormat,
-    count: usize,
+    whole_row: RowFormat,
+    key_width: usize,
 }
 
 impl KeyedRowFormat {
@@ -40,18 +39,19 @@ impl KeyedRowFormat {
         let mut columns: Vec<usize> = keys.unwrap_or_default().to_vec();
         let others = (0..width).filter(|column| !columns.contains(column));
         let others: Vec<usize> = others.collect();
-        let count = keys.map_or(width, <[usize]>::len);
+        let key_width = keys.map_or(width, <[usize]>::len);
         columns.extend(others);
+        let descending = false;
         let format = |columns: &[usize]| {
             let types = columns
                 .iter()
-                .map(|&column| (schema.field(column).data_type().clone(), false));
+                .map(|&column| (schema.field(column).data_type().clone(), descending));
             RowFormat::new(types)
         };
         KeyedRowFormat {
-            key: (count > 0).then(|| format(&columns[..count])),
-            all: format(&columns),
-            count,
+            key: (key_width > 0).then(|| format(&columns[..key_width])),
+            whole_row: format(&columns),
+            key_width,
             columns,
         }
     }
@@ -59,13 +59,13 @@ impl KeyedRowFormat {
     /// Encodes the rows of a batch, and their keys.
     fn rows(&self, batch: &RecordBatch) -> (arrow_row::Rows, Option<arrow_row::Rows>) {
         let columns = columns_of(batch, &self.columns);
-        let keys = self.key.as_ref().map(|key| key.rows(&columns[..self.count]));
-        (self.all.rows(&columns), keys)
+        let keys = self.key.as_ref().map(|key| key.rows(&columns[..self.key_width]));
+        (self.whole_row.rows(&columns), keys)
     }
 
     /// Decodes rows into columns, in schema order.
     fn columns<'a>(&self, rows: impl Iterator<Item = &'a [u8]>) -> Vec<ArrayRef> {
-        in_schema_order(&self.columns, self.all.columns(rows))
+        in_schema_order(&self.columns, self.whole_row.columns(rows))
     }
 }
 

@@ -12,17 +12,17 @@ use crate::operators::rows_of;
 use crate::operators::{Operator, Output};
 use crate::state::{Part, Writer, is_needed};
 
-/// A snapshot part: its base flag, key groups and bytes.
+/// A snapshot part: whether it is a base (the full state) or a delta, its range of key groups, and its bytes.
 pub(crate) type Written = (bool, Option<(KeyGroup, KeyGroup)>, Vec<u8>);
 
 /// An action between two batches.
 #[derive(Debug, Clone)]
 pub(crate) enum Between {
-    /// All instances get the watermark.
+    /// The default: all instances get the watermark, and nothing else happens.
     Nothing,
     /// Only one instance gets the watermark.
     Ahead(usize),
-    /// A base or delta snapshot.
+    /// A base snapshot if the flag is true, and otherwise a delta snapshot.
     Snapshot(bool),
     /// A restart with this many instances.
     Restart(usize),
@@ -42,7 +42,7 @@ pub(crate) struct Instances<F> {
     make: F,
     keys: Vec<Vec<usize>>,
     operators: Vec<Box<dyn Operator>>,
-    /// Each worker's parts since its last base.
+    /// The snapshot parts that each worker has written since its last base snapshot.
     chains: Vec<Vec<Written>>,
     output: Vec<(usize, RecordBatch)>,
 }

@@ -11,6 +11,7 @@ use crate::encoding::text;
 pub(super) const DEPTH_MAX: usize = 16;
 /// An object with more members than this is a map, not a ROW.
 const FIELDS_MAX: usize = 250;
+/// The length limit of the SQL text of an inferred ROW type.
 const TYPE_BYTES_MAX: usize = 16 << 10;
 
 /// Common spellings of a missing value.
@@ -18,8 +19,8 @@ const NULL_MARKERS: [&str; 12] = [
     "N/A", "n/a", "NA", "-", "--", "NULL", "null", "None", "NaN", "\\N", "?", "#N/A",
 ];
 
-/// Date and time patterns. If a pattern has a second element, that is the same pattern with day and month swapped. Only
-/// a sample with a day above 12 tells the two apart.
+/// Date and time patterns. An ambiguous pattern is paired with its variant in which day and month are swapped. Only a
+/// sample with a day above 12 tells the two apart.
 const PATTERNS: [(&str, Option<&str>); 22] = [
     ("dd.MM.yyyy", None),
     ("dd.MM.yyyy HH:mm", None),

@@ -1,5 +1,4 @@
-//! Translation of the connector options of Flink, and of engines that follow its syntax, to this engine's (*native*)
-//! options.
+//! Translation of Flink-style connector options to this engine's own (*native*) options.
 //!
 //! Options that this engine does not need are dropped: for example, a job always restarts from its snapshots, and never
 //! fails because of a bad record. Options that would behave differently than in Flink are rejected with a hint.

@@ -1,6 +1,6 @@
 //! Window functions (OVER): binding of the calls, and the nodes that compute them.
 //!
-//! The first ROW_NUMBER of a SELECT gets no node at once, but is kept as a `Ranking`. If a filter such as `n <= 10`
+//! The first ROW_NUMBER of a SELECT is not planned immediately, but kept as a `Ranking`. If a filter such as `n <= 10`
 //! follows, the two become a top-N node, which is cheaper.
 
 mod frame;

@@ -1,5 +1,5 @@
-//! The versioned file format of manifests. A manifest is the index of a snapshot. It records the version of the SQL
-//! planner, because state can be restored only into a plan of the same version.
+//! The versioned file format of manifests. A manifest is the index of a snapshot. The file records the version of the
+//! SQL planner, because state can be restored only into a plan of the same version.
 //!
 //! | format | JSON | state of |
 //! |---|---|---|

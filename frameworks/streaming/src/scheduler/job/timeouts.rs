@@ -1,7 +1,7 @@
 //! Failure detection by timeouts, for the launch, the connection phase and a running attempt.
 //!
 //! An *attempt* is one execution of a job. It fails if its tasks do not all start running in time, if its workers then
-//! do not connect to each other in time, or if worker 0, the coordinator, later stops responding. Each of these three
+//! do not connect to each other in time, or if the coordinator (worker 0) later stops responding. Each of these three
 //! timeouts is initially the job's `silence_ms`.
 //!
 //! A start that is merely slow must not be killed again and again. So each attempt that never started processing

@@ -34,9 +34,9 @@ impl CandidateFilter {
 }
 
 impl HierarchicalAllocator {
-    /// Called when a framework role is chosen for the agent. A framework role with the priority `Once` may get only one
-    /// offer that another framework role would also take. If this is that offer, demotes the framework role to `Last`
-    /// and returns true.
+    /// Called when `framework_role` is chosen for an offer on the agent. The priority `Once` lasts for only one
+    /// contended offer. If another framework role would also take this offer, demotes `framework_role` from `Once` to
+    /// `Last` and returns true.
     pub(super) fn consume_once(&mut self, slot: AgentSlot, framework_role: FrameworkRoleSlot, all_roles: bool) -> bool {
         if !self.once.contains(framework_role.index()) {
             return false;
@@ -75,12 +75,14 @@ impl HierarchicalAllocator {
         for (_, resources) in offers {
             free += *resources;
         }
+        let all_roles = true;
         self.simulate_free(slot, offers, free, |allocator| {
-            allocator.choose_among(slot, true, &filter).is_some()
+            allocator.choose_among(slot, all_roles, &filter).is_some()
         })
     }
 
-    /// Runs `dry_run` as if these offers were rescinded and `free` were free on the agent, then restores the state.
+    /// Runs `dry_run` as if these offers were rescinded and the agent's free resources were `free`, then restores the
+    /// state.
     pub(super) fn simulate_free<T>(
         &mut self,
         slot: AgentSlot,

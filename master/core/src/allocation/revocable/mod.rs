@@ -2,9 +2,9 @@
 //! frameworks. They are preempted when their owner wants them.
 //!
 //! Resources are *idle* if they are reserved and no framework of their role wants them, or are kept free for a
-//! guarantee that its role does not use. Frameworks with the REVOCABLE_RESOURCES capability are offered them as
-//! `cpus{revocable}` and so on, and may launch tasks on them. The real resources *back* the revocable ones: see
-//! [`backing`].
+//! guarantee that its role does not use. Idle resources are offered as `cpus{revocable}` and so on, to frameworks with
+//! the REVOCABLE_RESOURCES capability. The real resources that are set aside for revocable ones are their *backing*:
+//! see [`backing`].
 //!
 //! ```text
 //! idle --offer accepted--> in use --wanted--> preempting: inv. offer  --grace is over--> tasks killed --> free again
@@ -41,6 +41,7 @@ use crate::state::timers::Timer;
 /// The interval of full scans, which look for resources to lend or preempt. They are periodic because resources can
 /// become idle by the passage of time alone.
 const SCAN_INTERVAL: Duration = Duration::from_secs(1);
+/// The minimum interval between full scans, which applies after demand has changed.
 const SCAN_INTERVAL_MIN: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Default)]
@@ -51,7 +52,7 @@ pub(crate) struct RevocableState {
     pub(crate) lending: BTreeSet<AgentSlot>,
     /// Agents that changed since the last scan.
     dirty: BTreeSet<AgentSlot>,
-    /// A change may affect any agent, so a full scan is due.
+    /// True after a change that may affect any agent, which makes a full scan due.
     demand_changed: bool,
     last_full_scan: Timestamp,
     /// The agent at which the last scan for idle resources stopped.

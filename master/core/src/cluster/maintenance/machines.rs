@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use proffer_proto::Rejection;
 use proffer_proto::v1::MachineId;
 
-/// Returns true if the machine id matches an agent's host name and stream address (`ip:port`). Every field that is set
-/// must match.
+/// Returns true if the machine id matches an agent's host name and the address (`ip:port`) of its connection to the
+/// master. Every field that is set must match.
 pub(super) fn matches(machine: &MachineId, hostname: &str, address: &str) -> bool {
     let name_filter = machine.hostname.as_deref().filter(|name| !name.is_empty());
     let ip = machine.ip.as_deref().filter(|ip| !ip.is_empty());

@@ -83,7 +83,7 @@ impl Escaping {
         let is_hive = self == Escaping::Hive;
         match text {
             "" if is_hive => return HIVE_NULL.to_owned(),
-            // DuckDB reads this word as NULL.
+            // Escape the first letter, because DuckDB would read the plain word as NULL.
             _ if is_hive && text.eq_ignore_ascii_case("null") => {
                 return format!("%{:02X}{}", text.as_bytes()[0], &text[1..]);
             }

@@ -53,7 +53,7 @@ impl Cursor {
         self.contents.size()
     }
 
-    /// Reads exactly `length` bytes at `offset`. A length past the end of the file allocates nothing.
+    /// Reads exactly `length` bytes at `offset`. A range past the end of the file fails before any memory is allocated.
     pub(super) fn read_range(&self, offset: u64, length: usize) -> io::Result<Vec<u8>> {
         if length as u64 > self.size()?.saturating_sub(offset) {
             return Err(io::ErrorKind::UnexpectedEof.into());

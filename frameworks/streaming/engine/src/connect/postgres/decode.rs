@@ -19,7 +19,7 @@ use crate::read_result::DecodeError;
 const FIRST_DAY: i32 = -719_162;
 const LAST_DAY: i32 = 2_932_896;
 const DAY_MICROS: i64 = DAY * 1_000;
-/// PostgreSQL's limit.
+/// PostgreSQL's limit on the dimensions of an array.
 const DIMENSIONS_MAX: usize = 6;
 
 /// Converts the values of one PostgreSQL column.

@@ -16,10 +16,10 @@ use crate::encoding::cells::{Cell, Cells};
 use crate::encoding::json_nested;
 use crate::encoding::text::Timestamps;
 
-/// PostgreSQL's epoch, 2000-01-01, since the Unix epoch.
+/// PostgreSQL's epoch, 2000-01-01, in days and in milliseconds after the Unix epoch.
 pub(super) const EPOCH_DAYS: i32 = 10_957;
 pub(super) const EPOCH_MS: i64 = EPOCH_DAYS as i64 * DAY;
-/// The ranges of `date` and `timestamp`, since the Unix epoch.
+/// The valid ranges of PostgreSQL's `date` and `timestamp`, relative to the Unix epoch.
 const DAYS: Range<i32> = -2_440_588..2_145_042_906;
 const MILLISECONDS: Range<i64> = DAYS.start as i64 * DAY..9_224_318_016_000_000;
 
@@ -30,7 +30,8 @@ pub(super) struct Unrepresentable(&'static str);
 
 const NUL: Unrepresentable = Unrepresentable("text with a NUL character");
 
-/// Returns the PostgreSQL type in which values of a SQL type are sent. ROW, and ARRAY of ARRAY or ROW, are `json`.
+/// Returns the PostgreSQL type in which values of a SQL type are sent. ROWs, nested arrays and arrays of ROWs are sent
+/// as `json`.
 pub(super) fn wire_type(data_type: &DataType) -> Option<Type> {
     match data_type {
         DataType::List(item) if !item.data_type().is_nested() => array_type(item.data_type()),

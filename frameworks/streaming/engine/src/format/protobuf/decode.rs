@@ -47,8 +47,8 @@ impl MessageReader {
     }
 }
 
-/// The value of a field. An absent field is NULL, unless it has no presence tracking or declares a default. Then it has
-/// its default value.
+/// The value of a field. An absent field has its default value if it lacks presence tracking or declares a default.
+/// Otherwise it is NULL.
 fn present<'a>(message: &'a DynamicMessage, field: &FieldDescriptor) -> Option<Cow<'a, Value>> {
     let has_default = || !field.supports_presence() || field.field_descriptor_proto().default_value.is_some();
     (message.has_field(field) || has_default()).then(|| message.get_field(field))

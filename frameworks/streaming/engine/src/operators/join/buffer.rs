@@ -53,7 +53,7 @@ pub(super) struct JoinBuffer {
     first_live: u32,
     /// The number of the first row that has not been written to a snapshot.
     unwritten: u32,
-    /// Rows that are in an earlier snapshot as unmatched, and have matched since that snapshot.
+    /// Rows that an earlier snapshot stored as unmatched, and that have since found a match.
     newly_matched: Vec<u32>,
     /// True if a compaction has invalidated the row numbers in earlier snapshots.
     renumbered: bool,
@@ -85,14 +85,14 @@ impl JoinBuffer {
         self.renumbered = true;
     }
 
-    /// Optimizes for lookups, after the last row has arrived.
+    /// Merges the chunks of rows to speed up lookups. Call it after the last row has arrived.
     pub(super) fn seal(&mut self) {
         if let Some(chunk) = self.rows.merge() {
             self.links.iter_mut().for_each(|link| link.chunk = chunk);
         }
     }
 
-    /// The hash that all rows appear to share, judged by a sample of three.
+    /// Returns the key hash if all rows appear to have the same one. Checks only the first, middle and last row.
     pub(super) fn only_hash(&self) -> Option<u64> {
         let last = self.len().checked_sub(1)?;
         let hash = |offset: usize| self.link(self.first_live + offset as u32).hash;

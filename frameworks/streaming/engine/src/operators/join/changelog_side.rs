@@ -1,5 +1,6 @@
 //! The state of one side of a changelog join, whose inputs both insert and retract rows. Rows are indexed by *slot*,
-//! the dense number (0, 1, 2, …) of their join key. If they can be retracted, they are also indexed by their content.
+//! the number (0, 1, 2, …) assigned to their join key. If rows can be retracted, they are also indexed by their
+//! content.
 
 use hashbrown::HashTable;
 

@@ -38,7 +38,8 @@ impl Records {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Row {
     pub(super) time: EventTime,
-    /// The variables whose row condition holds, or that have none. Set when the row is released.
+    /// The variables that this row may match: those whose *row condition* (the part of DEFINE that does not depend on
+    /// the match) is true or absent. Set when the watermark reaches the row.
     pub(super) variables: Variables,
     /// The offset in [`Records`].
     pub(super) record: usize,
@@ -84,8 +85,8 @@ pub(crate) struct View<'a> {
     pub(super) start: usize,
     pub(super) runs: &'a [Run],
     pub(super) path: Path,
-    /// The variables for which the row after the path is being tested. It counts as their last row. Empty in a complete
-    /// match.
+    /// The variables for which the row after the path is being tested. That row counts as the last row of each of these
+    /// variables. Empty in a complete match.
     pub(super) candidate: Variables,
 }
 

@@ -1,5 +1,5 @@
 //! The sorted rows of each partition of a top-N: only the first N, or all rows if rows can be retracted. A partition is
-//! identified by its slot, the dense number of its key.
+//! identified by its *slot*, the index (0, 1, 2, …) assigned to its key.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
 //! A columnar store of the last row of each key. A record is an input row that either replaces or deletes the row of
-//! its key. Records are numbered in arrival order, and keys have dense numbers called slots.
+//! its key. Records are numbered in arrival order, and each key has an index (0, 1, 2, …), its *slot*.
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ pub(crate) struct LastRows {
     /// All records, including replaced ones.
     records: RowBuffer,
     deleted: usize,
-    /// The number of deleted keys whose deletion is in a snapshot.
+    /// The number of deleted keys that compaction may drop, because no deletion remains to be written to a snapshot.
     evictable: usize,
     hashes: Vec<u64>,
     slots: Vec<u32>,

@@ -17,7 +17,7 @@ use super::super::random_access::RandomAccess;
 use super::task::Retries;
 use crate::connect::network::Background;
 
-/// The size of a range request. It doubles while reads are sequential.
+/// The bounds on the size of a range request. The size doubles while reads are sequential.
 const RANGE_BYTES_MIN: u64 = 256 << 10;
 const RANGE_BYTES_MAX: u64 = 8 << 20;
 const CACHE_BYTES_MAX: u64 = 32 << 20;

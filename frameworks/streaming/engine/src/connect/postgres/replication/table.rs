@@ -1,4 +1,4 @@
-//! The source's table and publication in the server's catalog, and the requirements on them.
+//! Reading and validation of the source's table and publication, from the server's catalog.
 
 use std::collections::BTreeSet;
 
@@ -29,7 +29,8 @@ const KEY: &str = "
     WHERE c.oid = $1
     ORDER BY ordinal";
 
-/// Row filters exist since PostgreSQL 15, hence `to_jsonb`.
+/// Reads the publication. The row filter `prqual` is read through `to_jsonb`, because servers before PostgreSQL 15 lack
+/// that column.
 const PUBLICATION: &str = "
     SELECT p.oid, p.xmin::text::oid, coalesce(r.oid, 0),
         p.pubinsert AND p.pubupdate AND p.pubdelete AND p.pubtruncate AND pg_catalog.to_jsonb(r)->>'prqual' IS NULL,

@@ -1,8 +1,9 @@
-//! The commit handle of the PostgreSQL sink: the rows between two snapshots, which are stored in the later snapshot.
+//! The *commit handle* of the PostgreSQL sink: the rows that arrived between two snapshots. The later snapshot stores
+//! the handle, and the sink writes its rows to the table once that snapshot is committed.
 //!
 //! A handle is the version byte 1 and three length-prefixed parts: a [`Header`] as JSON, the deleted keys and the
-//! written rows. Keys and rows are tuples of binary COPY. A handle names its own table and columns, so it can be
-//! committed after an update of the job has changed them.
+//! written rows. Keys and rows are tuples in the binary COPY format. A handle names its own table and columns, so it
+//! can be committed after an update of the job has changed them.
 
 use serde::{Deserialize, Serialize};
 use tokio_postgres::types::Type;
@@ -28,7 +29,7 @@ pub(super) struct Target {
 pub(super) struct Header {
     /// The random id of the sink instance that staged the rows.
     pub(super) writer: String,
-    /// The number of the handle among those of its writer.
+    /// The sequence number of the handle, counted per `writer`.
     pub(super) sequence: i64,
     pub(super) target: Target,
 }
