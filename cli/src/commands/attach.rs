@@ -60,22 +60,20 @@ impl DetachFilter {
     /// Returns the bytes to forward, and true if the whole key sequence was typed. Bytes that begin the sequence are
     /// held back, and forwarded if the next byte does not continue it.
     fn filter(&mut self, bytes: &[u8]) -> (Vec<u8>, bool) {
-        let mut forwarded = Vec::with_capacity(bytes.len() + self.matched);
+        let mut input = self.keys[..self.matched].to_vec();
+        let mut detaches = false;
         for byte in bytes {
-            if self.keys.get(self.matched) == Some(byte) {
-                self.matched += 1;
-                if self.matched == self.keys.len() {
-                    return (forwarded, true);
-                }
-                continue;
-            }
-            forwarded.extend_from_slice(&self.keys[..self.matched]);
-            self.matched = usize::from(self.keys.first() == Some(byte));
-            if self.matched == 0 {
-                forwarded.push(*byte);
+            input.push(*byte);
+            let mut lengths = (1..=self.keys.len()).rev();
+            let longest = lengths.find(|length| input.ends_with(&self.keys[..*length]));
+            self.matched = longest.unwrap_or(0);
+            detaches = longest == Some(self.keys.len());
+            if detaches {
+                break;
             }
         }
-        (forwarded, false)
+        input.truncate(input.len() - self.matched);
+        (input, detaches)
     }
 }
 
@@ -212,5 +210,11 @@ mod tests {
         assert_eq!(detach.filter(&[16]), (vec![], false));
         assert_eq!(detach.filter(&[16]), (vec![16], false));
         assert_eq!(detach.filter(&[17, b'x']), (vec![], true));
+
+        let mut repeating = DetachFilter {
+            keys: b"aab".to_vec(),
+            matched: 0,
+        };
+        assert_eq!(repeating.filter(b"aaab"), (b"a".to_vec(), true));
     }
 }

@@ -19,6 +19,7 @@ mod print;
 mod print_table;
 mod registry;
 mod retry;
+#[cfg_attr(not(any(feature = "kafka", feature = "postgres", feature = "s3")), allow(unused))]
 pub(crate) mod secret;
 mod sink;
 mod socket;

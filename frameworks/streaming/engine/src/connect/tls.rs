@@ -20,6 +20,7 @@ pub(crate) struct Tls {
 
 impl Tls {
     /// Takes `tls`, `tls.ca`, `tls.certificate` and `tls.key`. Returns `None` if TLS is off.
+    #[cfg(any(feature = "kafka", feature = "postgres"))]
     pub(crate) fn parse(options: &mut Options) -> Result<Option<Tls>, OptionError> {
         let enabled = options.flag("tls", false)?;
         let tls = Tls::parse_files(options)?;
