@@ -57,7 +57,7 @@ pub(crate) struct DevArgs {
     /// More directories in which tasks may write; they may always write below /var/tmp.
     #[arg(long, value_delimiter = ',', value_name = "DIR")]
     pub(crate) writable: Vec<std::path::PathBuf>,
-    /// Start only masters and agents, without the schedulers of services and streaming jobs.
+    /// Do not start the bundled schedulers.
     #[arg(long)]
     pub(crate) no_schedulers: bool,
     /// Directory of local images: `NAME:TAG.tar` from `docker save`, OCI layouts `NAME/`, and `.aci` files.

@@ -38,7 +38,7 @@ fn dispatch(
     let Ok(kind) = Type::try_from(number) else {
         // Do not reword: released command-line clients match the text "no type of call" to detect that a master lacks a
         // call.
-        let problem = format!("is {number}, which is not a call type");
+        let problem = format!("is {number}, which is no type of call");
         return Err(Rejection::new("type", problem, "a type of the operator API"));
     };
     if let Some((agent, operation)) = operations::parse_call(&call, request)? {

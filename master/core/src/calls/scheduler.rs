@@ -76,7 +76,7 @@ fn dispatch(
         return Err(Rejection::missing("type").into());
     };
     let Ok(kind) = Type::try_from(number) else {
-        let problem = format!("is {number}, which is not a call type");
+        let problem = format!("is {number}, which is no type of call");
         return Err(Rejection::new("type", problem, "a type of the scheduler API").into());
     };
     let missing = |field: &str| Rejection::missing(field);
