@@ -26,7 +26,8 @@ pub struct JobStatus {
     pub tasks: TaskCounts,
     /// The job's current schedule.
     pub schedule: Option<ScheduleStatus>,
-    /// The checksum of the job's upload. It is omitted in lists, and needs the permission `read`.
+    /// The checksum of the directory that was uploaded with the job. Lists omit it, and only callers with the
+    /// permission `read` see it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub upload: Option<String>,
     /// Omitted in lists.
@@ -84,7 +85,7 @@ pub struct StepStatus {
     /// The steps that this step depends on, grouped by the field of the specification that lists them, such as `after`.
     pub dependencies: BTreeMap<String, Vec<String>>,
     pub image: Option<String>,
-    /// `hidden` without the permission `read`.
+    /// A caller without the permission `read` sees the word `hidden` instead.
     pub command: String,
     /// The resources of each task.
     pub resources: BTreeMap<String, f64>,

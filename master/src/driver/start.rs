@@ -1,5 +1,5 @@
-//! Startup of the driver, the event loop that runs the master's state machine and raft: restores the registry from the
-//! work directory and spawns the thread.
+//! Startup of the driver, which is the event loop that runs the master's state machine and raft. Startup restores the
+//! registry from the work directory, and spawns the driver's thread.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::{Arc, mpsc as blocking};

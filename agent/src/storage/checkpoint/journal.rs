@@ -193,7 +193,7 @@ impl Journal {
                 self.compact_at = compact_at(len);
             }
             Err(error) if error.is_full() => {
-                tracing::error!(%error, "the disk is full: the journal is not compacted");
+                tracing::error!(%error, "skipping the journal's compaction, because the disk is full");
                 self.compact_at = self.len + CHUNK_BYTES;
             }
             Err(error) => return Err(error),

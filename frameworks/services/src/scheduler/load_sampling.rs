@@ -181,7 +181,7 @@ impl CpuSampler {
         for (agent_id, task_id) in tasks {
             let reading = match responses.get(&agent_id) {
                 None => Err("its agent did not respond in time".to_owned()),
-                Some(Err(error)) => Err(format!("failed to fetch the CPU use from its agent: {error}")),
+                Some(Err(error)) => Err(format!("failed to fetch the task's CPU use from its agent: {error}")),
                 Some(Ok(containers)) => {
                     CpuReading::of(containers, &task_id).ok_or_else(|| "its agent reports no CPU use for it".to_owned())
                 }

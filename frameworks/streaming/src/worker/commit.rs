@@ -35,7 +35,7 @@ pub(super) enum CommitRequest {
     },
     /// Record the job's completion and final counters.
     End(Ended, Vec<VertexTotals>),
-    /// Write the job's newer progress back to masters that were restored from an older backup. The attempt then stops.
+    /// Masters that were restored from a backup have lost the job's latest commit. Write it again, and stop the attempt.
     CatchUp(LostProgress),
 }
 

@@ -2,9 +2,10 @@
 //! exit. It does no I/O, and returns the actions to take as [`Effect`]s.
 //!
 //! An *epoch* is the interval between two snapshots. Each worker starts epochs by its own clock, so a command to end an
-//! epoch must name one that no worker has passed yet. The coordinator can compute such an epoch: a worker is at most
-//! `epochs_in_flight_max + 1` epochs ahead of the last commit that it has received, or one past the last epoch that it
-//! was told to end. Workers receive commands and commits in the order in which the coordinator returns them.
+//! epoch must name one that no worker has passed yet. A worker's epoch is at most the larger of two bounds: the last
+//! commit plus `epochs_in_flight_max + 1`, and the last epoch that the coordinator has ended plus 1.
+//!
+//! Workers receive commands and commits in the order in which the coordinator returns them.
 
 use proffer_stream_engine::dataflow::LAST;
 use proffer_stream_engine::state::manifest::{Manifest, Report, SnapshotCollector};

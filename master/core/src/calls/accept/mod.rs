@@ -58,8 +58,8 @@ pub(crate) fn accept(
     if let Err(rejection) = size_limits::check_accept(leader, step, slot, &mut call) {
         return step.effects.answer(request, Answer::Rejected(rejection));
     }
-    // An optimistic offer shares its resources with other frameworks. The optimistic offers that the call names must
-    // first become exclusive offers.
+    // An optimistic offer shares its resources with other frameworks. Each one in this call is first replaced by an
+    // exclusive offer, unless another framework has taken its resources.
     let converted_offers = optimistic::convert_copies(leader, step, slot, &mut call);
     if let Some(gang) = call.gang.take() {
         return gang::accept(leader, step, slot, request, &call, &gang, converted_offers);

@@ -325,7 +325,7 @@ impl RoleTree {
             let active = self.nodes[*leaf].active > 0;
             let (under_guarantee, exhausted) = self.quota_flags(framework_role, active);
             if self.under_guarantee.contains(framework_role.index()) != under_guarantee {
-                return Err(format!("the unmet guarantee flag of {framework_role:?} is stale"));
+                return Err(format!("stale flag: whether {framework_role:?} is below its quota"));
             }
             if self.exhausted.contains(framework_role.index()) != exhausted {
                 return Err(format!(
