@@ -1,5 +1,7 @@
 //! The state of one *worker*: a task that the pool runs for its client program. Until the worker is placed on an agent,
 //! the client gets `waiting` events that explain the delay.
+//!
+//! A *recovered* worker was launched by an earlier pool process. Its state is rebuilt from the master's task record.
 
 use std::time::Duration;
 
@@ -11,7 +13,7 @@ use crate::spec::Spec;
 
 /// The task label with the worker's [`Location`] as JSON.
 pub(super) const WORKER_LABEL: &str = "proffer/pool-worker";
-/// The task label with the grace period in milliseconds, which a recovered worker has no other record of.
+/// The task label with the kill grace period in milliseconds. Recovery reads the period from this label.
 pub(super) const KILL_GRACE_LABEL: &str = "proffer/pool-kill-grace-ms";
 
 /// The delay of the first `waiting` event, because most workers are placed at once.
@@ -38,7 +40,7 @@ pub(crate) struct Launched {
     pub(super) agent_id: AgentId,
     /// The task's revocable resources.
     pub(super) revocable: Resources,
-    /// The timestamp of its first status in seconds, or infinity. The master preempts the latest tasks first.
+    /// The task's start time in Unix seconds, or infinity until it starts. The master preempts the newest tasks first.
     pub(super) started: f64,
     pub(super) is_running: bool,
     pub(super) kill_grace: Duration,
@@ -88,7 +90,7 @@ impl Launched {
         }
     }
 
-    /// Reads a running task of an earlier process. Returns `None` if it has no valid worker label.
+    /// Rebuilds the state of a recovered worker's task. Returns `None` if the task has no valid [`WORKER_LABEL`].
     pub(crate) fn recover(task: &Task) -> Option<Self> {
         let labels = || task.labels.iter().flat_map(|labels| &labels.labels);
         let label = |key: &str| labels().find(|label| label.key == key).map(|label| label.value());

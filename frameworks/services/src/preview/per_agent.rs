@@ -1,4 +1,4 @@
-//! The dry run and the pending reasons of services with `instances: per-agent`.
+//! Services with `instances: per-agent`: the dry run of a change, and explanations of why an instance is pending.
 
 use std::collections::BTreeMap;
 
@@ -11,8 +11,10 @@ use crate::plan::SECOND_SIDE_START;
 use crate::scheduler::shape;
 use crate::spec::ServiceSpec;
 
-/// Computes the changes for a service whose current or new specification is per-agent. `spec` is the new one. `base` is
-/// the first instance index.
+/// Computes the changes for a service whose current or new specification is per-agent. `spec` is the new one.
+///
+/// Blue-green updates alternate between two ranges of instance indices, called *sides*. `base` is the first index of
+/// the side that gets traffic: 0 or [`SECOND_SIDE_START`].
 pub(super) fn changes(
     spec: &ServiceSpec,
     base: u32,

@@ -10,21 +10,23 @@ use crate::state::time::Timestamp;
 /// Identifies a timer. Each timer has at most one expiry time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Timer {
-    /// The next ping of an attached agent.
+    /// The next ping of a connected agent.
     Ping(AgentSlot),
     /// The timeout of a disconnected agent.
     AgentTimeout(AgentSlot),
-    /// The retry of a registry change for an agent's drain, after its proposal was dropped.
+    /// The retry of a registry change for an agent's drain, after raft dropped the proposed change.
     Drain(AgentSlot),
-    /// The time at which a drain kills the remaining tasks that their schedulers were meant to stop.
+    /// The end of a drain's `max_grace_period`. The drain then also kills the tasks that it left to their schedulers.
     DrainDeadline(AgentSlot),
     /// The next heartbeat to a connected framework.
     Heartbeat(FrameworkSlot),
-    /// The failover deadline of a framework, or the retry of its proposal.
+    /// The failover deadline of a framework. Also retries the registry change that stores the deadline or removes the
+    /// framework.
     FrameworkTimeout(FrameworkSlot),
     /// The next time at which an offer expires, or may be rescinded because another framework waits for it.
     Offers,
-    /// The next time at which the backlog of a throttled framework may count as stalled.
+    /// The next admission control check. A framework with too many unanswered offers, launches and updates gets no
+    /// offers until that backlog shrinks or times out.
     Admission,
     /// The next retry of a framework's unacknowledged status updates.
     UpdateRetry(FrameworkSlot),
@@ -42,7 +44,7 @@ pub(crate) enum Timer {
     InverseOffer(AgentSlot, FrameworkSlot),
     /// The next expiry of an offer filter.
     Filters,
-    /// The next expiry of a published workload.
+    /// The next expiry of a *workload*: a service or job that the framework reported with the PUBLISH call.
     Workloads(FrameworkSlot),
     /// The next timeout of a forwarded request.
     ForwardedRequests,

@@ -26,7 +26,10 @@ impl MessageWriter {
         let positions = field_of_each_column(columns, &all.iter().map(FieldDescriptor::name).collect::<Vec<_>>())?;
         let fields: Vec<_> = positions.into_iter().map(|position| all[position].clone()).collect();
         if let Some(field) = all.iter().find(|field| field.is_required() && !fields.contains(field)) {
-            return Err(format!("the required field {} has no column", field.name()));
+            return Err(format!(
+                "no column matches the required protobuf field {}",
+                field.name()
+            ));
         }
         Ok(MessageWriter {
             message: message.clone(),
