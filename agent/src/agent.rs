@@ -326,7 +326,7 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
         let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, &mut link).await;
         launcher.persistent.release_mounts(&launcher.layout);
         if let Err(error) = launcher.networks.tear_down() {
-            tracing::warn!(%error, "failed to remove the rules of the default network");
+            tracing::warn!(%error, "failed to remove the default network's nftables rules and links");
         }
     }
     background.abort_all();

@@ -134,7 +134,7 @@ impl Roles {
             return None;
         }
         for reason in in_use.iter().filter_map(|role| self.check(role).err()) {
-            tracing::warn!(%reason, "the scheduler's credential lacks a role, so tasks in that role cannot start");
+            tracing::warn!(%reason, "tasks cannot start in a role that the scheduler's credential does not grant");
         }
         // Older masters reject an update that omits the user.
         if let Err(error) = self.user(context).await {

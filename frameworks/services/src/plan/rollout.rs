@@ -4,7 +4,7 @@
 //!   a new version                        all instances have it and are ready
 //!  ---------------> rolling (progress) ------------------------------------> done
 //!                      |                                                       ^
-//!                      | no progress for the deadline                          | all instances are ready
+//!                      | the progress deadline expires                         | all instances are ready
 //!                      v                                                       |
 //!                    failed (reason) ------------------------------------------+
 //!                      |
@@ -12,12 +12,12 @@
 //!                    a rollback: a new update, to the old specification
 //! ```
 //!
-//! An instance of a new version must stay ready for an observation period before the update relies on the version: see
-//! [`min_ready`](super::min_ready).
+//! New instances count as replacements for old ones only after one of them has stayed ready for `min_ready_seconds`,
+//! the *observation period*: see [`min_ready`](super::min_ready).
 //!
-//! With a canary, only a few instances get the new version first. Once ready, they are watched for a period. The update
-//! fails if they exit or lose readiness more often than allowed, and more often than the old version does. Otherwise
-//! the other instances follow.
+//! With a canary, only a few instances get the new version first. Once ready, they are watched for `watch_seconds`, the
+//! separate *watch period*. The update fails if they exit or lose readiness more often than allowed, and more often
+//! than the old version does. Otherwise the other instances follow.
 //!
 //! During the update, up to `max_surge` additional instances may run. They use indices above the desired ones, so an
 //! index never has two tasks. A ready instance is killed only if at least `min_available` ready instances remain.
@@ -35,7 +35,7 @@ pub struct Rollout {
     pub rollback_reason: Option<String>,
     /// The canary, if the policy has one.
     pub canary: Option<Canary>,
-    /// The observation period of the new version; `None` if that version has already been fully ready.
+    /// The observation period of the new version; `None` if none is needed, as for the last stable version.
     pub min_ready: Option<MinReady>,
     /// The reason why the version failed its observation period. [`Rollout::evaluate`] takes it and fails the update.
     failure: Option<String>,

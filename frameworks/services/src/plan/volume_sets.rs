@@ -11,9 +11,9 @@
 //! A set is *chosen* when the scheduler has selected an agent and requested the volumes, which may or may not exist
 //! yet. A running task or an offer shows that they exist.
 //!
-//! A service that uses the placeholder `{{members}}` (the list of its instances' addresses) is pinned too. If it has no
-//! volumes, its sets are empty. They hold no data, so they become obsolete when their agent is drained or lost, and at
-//! a scale-down.
+//! If a service uses the placeholder `{{members}}` (the list of its instances' addresses), its instances are pinned to
+//! their agents even without volumes. Their sets are then empty. An empty set holds no data, so it becomes obsolete
+//! when its agent is drained or lost, and at a scale-down.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,8 +32,10 @@ const DESTROY_OFFERS_PERIOD: Millis = 60_000;
 /// How long the record of obsolete volumes is kept. There is a limit because their agent may never return.
 const OBSOLETE_RETENTION: Millis = 30 * 24 * 3_600_000;
 
-/// How long an instance without volumes waits for its agent by default. It is also the minimum wait for the agent if
-/// the instance first had to wait for other instances or services.
+/// The default timeout after which a pinned instance without volumes gives up on its agent.
+///
+/// If other instances or services delayed the launch of any pinned instance, its timeout starts after that delay and
+/// is at least this long.
 const AGENT_TIMEOUT: Millis = 30_000;
 
 /// The precision of the masters' resource amounts. A smaller increase of a volume's size is ignored.
@@ -63,7 +65,8 @@ pub struct VolumeSet {
     /// The digest of the member list that the instance's last task got.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub member_list: Option<String>,
-    /// The generated values that the service had when it was last removed.
+    /// The service's generated values, such as passwords. They are copied here when the service is removed, so that a
+    /// new service with the same id inherits them with the volumes.
     #[serde(default, skip_serializing_if = "GeneratedValues::is_empty")]
     pub generated: GeneratedValues,
     /// True once the volumes are known to exist.

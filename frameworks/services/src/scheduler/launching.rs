@@ -1,4 +1,7 @@
 //! Placement of *missing* instances, which have no task, on offers.
+//!
+//! Instances with a *stable identity* keep their agent and ports over restarts, and are placed first. Stateless
+//! instances get the resources that are not *dedicated* to (reserved for) a stable identity.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -38,6 +41,7 @@ pub(super) struct OfferDecisions {
     pub(super) is_truncated: bool,
     /// For each agent with unneeded volumes or reservations: its offers, and the operations that release them.
     pub(super) released: Vec<(Vec<proffer_proto::v1::OfferId>, Vec<Operation>)>,
+    /// The changes of volumes or reservations that come without a launch, and the offers that they use.
     pub(super) prepared: Vec<Preparation>,
 }
 
@@ -81,6 +85,8 @@ impl Services {
     }
 
     fn place_for_role(&self, role: &str, framework_id: &str, offers: &[Offer], decisions: &mut OfferDecisions) {
+        // Fast path: no instance has or needs a stable identity, no offer has dedicated resources, and no offer is
+        // from an agent to avoid (upcoming maintenance, or recently unresponsive).
         let is_plain =
             |offer: &Offer| self.is_preferred(offer) && !offer.resources.iter().any(reservation::is_dedicated);
         let has_identities = self.plan.volume_sets().all().next().is_some();

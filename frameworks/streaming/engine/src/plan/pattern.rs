@@ -26,11 +26,13 @@ pub struct Pattern {
     pub(crate) text: String,
 }
 
-/// A pattern variable. A row must satisfy both its row condition and its match condition, which [`Rules`] defines.
+/// A pattern variable. A row matches the variable if it satisfies both conditions.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Variable {
     pub(crate) name: String,
+    /// The condition that reads only the row and its predecessors in the partition.
     pub(crate) row_condition: Option<Condition>,
+    /// The condition that depends on the partial match, that is, on which earlier rows matched which variables.
     pub(crate) match_condition: Option<Condition>,
 }
 
@@ -73,7 +75,7 @@ pub(crate) enum Skip {
     ToLast(Variables),
 }
 
-/// Everything that the matcher knows about a pattern.
+/// The matcher's configuration for one pattern.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Rules {
     pub(crate) automaton: Automaton,
@@ -82,7 +84,7 @@ pub(crate) struct Rules {
     pub(crate) within_ms: Option<i64>,
     /// The variables with a *row condition*, which reads only the row and its predecessors in the partition.
     pub(crate) row_conditions: Variables,
-    /// The variables with a *match condition*, which depends on the variables that earlier rows matched.
+    /// The variables with a *match condition*, which depends on the partial match.
     pub(crate) match_conditions: Variables,
     /// The number of rows before the start of a match that can be read.
     pub(crate) lookback: usize,

@@ -1,7 +1,6 @@
 //! Reconciliation of a job with its desired state: stop, drain, update, rescale, and migration from draining agents.
 //!
-//! In the job's record, `wish` is the desired state, and `begin` is a user's request to start from a savepoint or
-//! without state. A worker's *shape* is its resources and role. A *placement* is the agent and resources of one worker.
+//! The desired state is stored in the job's record, as `wish`. A *placement* is the agent and resources of one worker.
 
 use proffer_sdk::offers::Placement;
 
@@ -9,7 +8,7 @@ use super::{Active, Effect, Failures, Job, PlacementNeed, Stage, Stopping};
 use crate::report::Stop;
 use crate::scheduler::record::{DesiredState, Millis, Outcome, Record};
 
-/// The time that a job waits for offers for all its workers before it accepts fewer.
+/// The timeout for placing all workers of a job. After it, the job may start with fewer workers.
 const FULL_PLACEMENT_TIMEOUT_MS: Millis = 300;
 /// The time that a job waits for other agents before it accepts a recently unresponsive one.
 const SUSPECT_AGENT_DELAY_MS: Millis = 1_000;
@@ -19,7 +18,9 @@ const CHANGE_TIMEOUT_MS: Millis = 3_000;
 impl Job {
     /// Applies a changed record, which is already stored.
     pub fn changed(&mut self, now: Millis, record: Record, effects: &mut Vec<Effect>) {
+        // `begin` is a user's request to start from a savepoint or without state.
         let has_new_start_point = record.begin.is_some() && record.begin != self.record.begin;
+        // A worker's shape is its CPUs, memory and role.
         let shape_changed = !self.record.spec().same_shape(record.spec());
         self.record = record;
         match &mut self.stage {
@@ -69,14 +70,15 @@ impl Job {
         self.reconcile(now, effects);
     }
 
-    /// Returns the resources that the job needs now.
+    /// Returns the placements that the job needs now: specific ones (`These`), any within a range of worker counts
+    /// (`Places`), or additional ones for a running job (`More`).
     pub fn need(&self, now: Millis) -> PlacementNeed {
         let spec = self.record.spec();
         match &self.stage {
             Stage::Waiting(waiting) if waiting.not_before <= now => match &waiting.placements {
                 Some(placements) => PlacementNeed::These(placements.clone()),
                 None => PlacementNeed::Places {
-                    // After the timeout, accept fewer workers.
+                    // After the timeout, accept the specification's minimum number of workers.
                     least: match now - waiting.since >= FULL_PLACEMENT_TIMEOUT_MS {
                         true => spec.least().min(self.record.workers),
                         false => self.record.workers,

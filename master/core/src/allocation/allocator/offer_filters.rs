@@ -329,7 +329,7 @@ impl OfferFilters {
             }
             for group in &for_agent.groups {
                 if group.framework_roles.len() != group.until.len() {
-                    return Err(format!("an offer filter group of {agent:?} has an inconsistent size"));
+                    return Err(format!("offer filters of {agent:?}: role and expiry counts differ"));
                 }
                 for (framework_role, _) in &group.until {
                     counts[framework_role.index()] += 1;

@@ -164,7 +164,7 @@ pub(crate) fn check(allocation: &Allocation) -> Result<(), String> {
         let backed = backing::normalize(&usage.backing);
         if !held.contains(&backed) && !allocation.revocable.preemptions.contains_key(&slot) {
             return Err(format!(
-                "agent {}: {backed} is set aside for revocable resources, but only {held} is in use",
+                "agent {}: the backing of revocable resources ({backed}) exceeds their usage ({held})",
                 agent.id
             ));
         }
