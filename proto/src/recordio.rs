@@ -9,7 +9,7 @@ pub const RECORD_BYTES_MAX: usize = 64 << 20;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FramingError {
     /// The bytes before the line feed are not a length.
-    #[error("a RecordIO record begins with {seen:?}; accepted: its length in decimal digits and a line feed")]
+    #[error("invalid RecordIO length prefix {seen:?}: expected decimal digits followed by a line feed")]
     Length {
         /// The first few offending bytes.
         seen: String,

@@ -1,23 +1,33 @@
 //! The keys of the registry cache, the sled database with a copy of the masters' replicated state. A key is a letter
-//! for the kind of record, then the id. `mod.rs` has a table of the kinds.
+//! for the kind of record, followed by an id if there can be several records of that kind.
 
 use proffer_proto::v1;
 
+/// The applied log index, the record count and the checksum of the cache.
 pub(super) const SUMMARY: &[u8] = b"m";
+/// The version of the registry's format.
 pub(super) const LEVEL: &[u8] = b"l";
 pub(super) const MAINTENANCE: &[u8] = b"w";
 pub(super) const AGENT: u8 = b'a';
 pub(super) const FRAMEWORK: u8 = b'f';
+/// A completed framework.
 pub(super) const COMPLETED: u8 = b'c';
+/// An agent that is marked gone.
 pub(super) const GONE: u8 = b'g';
+/// A master in the raft group.
 pub(super) const MEMBER: u8 = b'p';
+/// A master that was removed from the raft group.
 pub(super) const REMOVED: u8 = b'r';
+/// An entry in the key-value store for frameworks.
 pub(super) const STATE: u8 = b's';
 pub(super) const QUOTA: u8 = b'q';
 pub(super) const WEIGHT: u8 = b'h';
+/// The setting that makes the cluster require authentication.
 pub(super) const ACCESS: &[u8] = b"k";
 pub(super) const PRINCIPAL: u8 = b'u';
+/// A join token that has been used.
 pub(super) const SPENT: u8 = b't';
+/// A revoked certificate.
 pub(super) const REVOKED: u8 = b'v';
 
 pub(super) fn agent(id: &v1::AgentId) -> Vec<u8> {

@@ -57,7 +57,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for CoalescingStream<S> {
         self.write_after_yield(context, |stream, context| stream.poll_write(context, bytes))
     }
 
-    /// Still works although `is_write_vectored` is false, because HTTP/1.1 would otherwise copy large responses.
+    /// Forwards vectored writes for HTTP/1.1. The listener enables them there regardless of `is_write_vectored`, to
+    /// avoid copying large responses.
     fn poll_write_vectored(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,

@@ -17,7 +17,8 @@ use crate::spec::{ContainerId, DeviceUnit};
 /// the next task that needs them may arrive before they are free.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A device, or a unit of a module's resource.
+/// An item that is assigned to one container at a time: a device, or an item that an isolator module (a plugin)
+/// provides.
 #[derive(Debug)]
 pub(super) struct Unit {
     /// The stored identity: the resource name and the paths of the device nodes. A unit without device nodes stores its
@@ -26,7 +27,7 @@ pub(super) struct Unit {
     pub(super) edits: ContainerEdits,
     /// The container edits (nodes, mounts, variables, hooks) that this unit shares with other units.
     pub(super) common: Arc<ContainerEdits>,
-    /// The nodes that no other unit has.
+    /// The device nodes that no other unit has.
     exclusive_nodes: Vec<PathBuf>,
 }
 
@@ -34,7 +35,7 @@ pub(super) struct Unit {
 pub(super) struct Assignments {
     directory: PathBuf,
     assigned: Mutex<HashMap<ContainerId, Vec<DeviceUnit>>>,
-    /// Exited containers whose cleanup has failed.
+    /// Exited containers whose cleanup has failed. Their units are not offered until they are released.
     withheld: Mutex<HashSet<ContainerId>>,
     released: Condvar,
 }
@@ -50,8 +51,8 @@ impl Unit {
         }
     }
 
-    /// Returns true if a stored assignment refers to this unit. One exclusive node in common is enough, because a
-    /// device's nodes or source may have changed since it was assigned.
+    /// Returns true if a stored assignment refers to this unit. One exclusive device node in common is enough: since
+    /// the assignment, the device's other nodes or its definition (in `--devices` or a CDI file) may have changed.
     pub(super) fn is(&self, assigned: &DeviceUnit) -> bool {
         self.id == *assigned || self.exclusive_nodes.iter().any(|node| assigned.nodes.contains(node))
     }

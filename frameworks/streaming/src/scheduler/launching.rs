@@ -1,9 +1,10 @@
-//! Placement of workers, and the launch of an *attempt* (one execution of a job). All its workers are launched
-//! together.
+//! Placement of workers, and the launch of an *attempt* (one execution of a job). All workers of an attempt are
+//! launched together.
 //!
-//! An attempt is stored before its launch, in two steps. First its number is written to the job's *commit entry*, the
-//! key in the masters' state that names the latest snapshot. That keeps older attempts from committing snapshots. Then
-//! the attempt is added to the job's record, so that the next scheduler knows every task.
+//! An attempt is stored before its launch, in two steps:
+//! 1. The attempt number is written to the job's [`CommitEntry`], which the masters store. This fences older attempts:
+//!    only the attempt in that entry may commit snapshots.
+//! 2. The attempt is added to the job's record, so that the scheduler knows every task after a failover.
 //!
 //! A *shortfall* is the reason why a job cannot be placed.
 
@@ -48,6 +49,7 @@ impl Streaming {
         let needs: Vec<(String, PlacementNeed)> = needs.filter(|(_, need)| *need != PlacementNeed::Nothing).collect();
         self.clear_shortfalls(&needs);
         let mut waiting = BTreeSet::new();
+        // `waiting` collects the roles that need more offers. `used` is true if this pass has consumed offers.
         let mut used = self.place_cleanups(context, &mut waiting);
         for (name, need) in needs {
             let role = self.jobs[&name].record().spec().role_or(&self.config.role).to_owned();

@@ -479,7 +479,7 @@ pub(crate) fn check(allocation: &Allocation) -> Result<(), String> {
         let is_connected = allocation.frameworks[copy.framework].stream().is_some();
         if !(indexed && is_subset && opted_in && is_unique && is_connected) {
             return Err(format!(
-                "offer {number:?} is an invalid optimistic copy of offer {:?}: {copy:?}",
+                "the allocator's state of optimistic offer {number:?}, a copy of offer {:?}, is inconsistent: {copy:?}",
                 copy.offer
             ));
         }

@@ -17,15 +17,15 @@ use crate::spec::ServiceSpec;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Dependencies {
     references: References,
-    /// True while an address of another service does not exist.
+    /// True while this service refers to another service's address that is not available yet.
     pub(super) awaits_address: bool,
     /// The members without a confirmed host and ports.
     unplaced: Vec<u32>,
-    /// The placed members that lack a port of the specification.
+    /// The placed members that have no host port yet for one of the ports in the service's specification.
     without_ports: Vec<u32>,
     /// The members that were launched with another member list.
     pub(super) stale: BTreeSet<u32>,
-    /// During a scale-up by one, the number of the new member.
+    /// During a scale-up by one, the instance number ([`Service::number`]) of the new member.
     pub(super) added: Option<u32>,
 }
 
@@ -53,7 +53,7 @@ impl Service {
         self.references().members || self.references().peers && self.spec.is_stateful()
     }
 
-    /// Returns true while an address of another service does not exist.
+    /// Returns true while this service refers to another service's address that is not available yet.
     pub fn awaits_address(&self) -> bool {
         self.dependencies.awaits_address
     }
@@ -66,7 +66,7 @@ impl Service {
     /// The members that an instance waits for. An instance that has run before does not wait for new members, so that
     /// it can restart while a scale-up lacks capacity.
     pub fn awaited_members(&self, volume_set: Option<&VolumeSet>) -> &[u32] {
-        // The first launch clears `placed_at_ms`.
+        // `placed_at_ms` is set only between an instance's placement and its first launch.
         let is_new = volume_set.is_none_or(|volume_set| volume_set.placed_at_ms.is_some());
         match is_new && !self.dependencies.unplaced.is_empty() {
             true => &self.dependencies.unplaced,
@@ -74,7 +74,7 @@ impl Service {
         }
     }
 
-    /// The hosts and ports of the placed members, with their indices as templates show them.
+    /// The instance number ([`Service::number`]), host and ports of each placed member.
     pub fn member_list<'a>(&'a self, volume_sets: &'a VolumeSets) -> Vec<Member<'a>> {
         let members = self.member_indices().filter_map(|index| {
             let (agent, ports) = match self.identity(index, volume_sets) {

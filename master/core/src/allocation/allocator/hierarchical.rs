@@ -875,7 +875,7 @@ impl HierarchicalAllocator {
                 .is_some_and(|agent| agent.active && !agent.free.is_empty());
             if has_free != self.with_free_resources.contains(index) {
                 return Err(format!(
-                    "the set of agents with free resources is stale: membership of {slot:?} should be {has_free}"
+                    "the allocator's cached \"has free resources\" flag of agent {slot:?} should be {has_free}"
                 ));
             }
             let Some(agent) = agent else { continue };

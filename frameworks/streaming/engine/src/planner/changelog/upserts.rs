@@ -14,7 +14,8 @@ use crate::planner::builder::base_node;
 use crate::planner::error::PlanError;
 
 impl ChangelogPlanner<'_> {
-    /// Returns true if a [`Kind::Latest`] reads the node, directly or through filters and projections.
+    /// Returns true if the node's upserts are *normalized*: a [`Kind::Latest`] node reduces them to the latest row of
+    /// each key. That node may read them directly, or through filters and projections.
     pub(super) fn is_normalized(&self, old: usize) -> bool {
         let reads = |node: &Node| {
             matches!(node.kind, Kind::Latest { .. }) && base_node(&self.plan.nodes, node.inputs[0]) == old
@@ -66,8 +67,8 @@ impl ChangelogPlanner<'_> {
         }
     }
 
-    /// Returns a variant of node `old` that also emits the deletes or retractions of the upstream table or window. If
-    /// there are no deletes or retractions, returns the ordinary translation of `old`.
+    /// Returns a node of the new plan that emits the rows of node `old`, and also the deletes or retractions of the
+    /// upstream table or window. If that table or window emits neither, returns the index of `old` in the new plan.
     pub(super) fn changelog(&mut self, old: usize) -> usize {
         if let Some(cached) = self.changelogs.get(&old) {
             return *cached;
