@@ -15,7 +15,7 @@ use crate::report::Exit;
 /// The time allowed for reporting a panic to the masters.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// True once this worker has finished, so that peers may exit.
+/// True once this worker has finished or is exiting, so that peers may exit.
 static PEERS_MAY_EXIT: AtomicBool = AtomicBool::new(false);
 
 /// From now on, the exit of a peer is not a failure.

@@ -206,6 +206,8 @@ async fn run_worker(assignment: Assignment, identity: LocalWorker, masters: Mast
         Ok(()) => event_loop.run().await,
         Err(shutdown) => shutdown,
     };
+    // Peers exit when this worker's connections close. That must not replace its exit code.
+    exit::expect_peer_exits();
     if let Some(why) = shutdown.fatal_error {
         tracing::error!(why, exit = ?shutdown.exit, "the job failed");
         event_loop.report_fatal_error(shutdown.exit, why).await;
