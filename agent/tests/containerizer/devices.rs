@@ -13,7 +13,12 @@ use crate::host::{Host, block_on, on_host};
 struct Nodes(PathBuf);
 
 impl Nodes {
-    fn new(name: &str) -> Self {
+    /// Returns `None`, and skips the test, without root.
+    fn new(name: &str) -> Option<Self> {
+        if !rustix::process::geteuid().is_root() {
+            proffer_skip::skip!("creating device nodes needs root");
+            return None;
+        }
         let directory = PathBuf::from(format!("/dev/proffer-test-{name}-{}", std::process::id()));
         fs::create_dir_all(&directory).unwrap();
         for number in 0..2 {
@@ -24,7 +29,7 @@ impl Nodes {
             mknodat(CWD, &path, FileType::CharacterDevice, mode, makedev(major, minor)).unwrap();
             rustix::fs::chmod(&path, mode).unwrap();
         }
-        Nodes(directory)
+        Some(Nodes(directory))
     }
 
     fn path(&self, number: usize) -> String {
@@ -95,7 +100,7 @@ fn what_is_always_there_works_and_nothing_else() {
 
 #[test]
 fn a_device_is_given_whole_to_one_container_and_taken_back() {
-    let nodes = Nodes::new("whole");
+    let Some(nodes) = Nodes::new("whole") else { return };
     if let Some(host) = Host::with_policy("/tmp", "devices", nodes.policy()) {
         block_on(async move {
             let wait = |n: u32| {
@@ -158,7 +163,7 @@ async fn round(host: &Host, number: u32) -> String {
 
 #[test]
 fn devices_of_a_recovered_container_are_not_given_away() {
-    let nodes = Nodes::new("recovered");
+    let Some(nodes) = Nodes::new("recovered") else { return };
     if let Some(mut host) = Host::with_policy("/tmp", "recovered devices", nodes.policy()) {
         block_on(async move {
             let spec = with(1, host.shell("one", "sleep 1000"));

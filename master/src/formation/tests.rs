@@ -198,7 +198,7 @@ fn a_master_that_is_not_among_the_founded_refuses() {
             waits,
             waits_too,
             "answer 1 the member ids of the initial group must be unique and not 0",
-            "answer 1 protocol version is 2, but this master uses 1",
+            "answer 1 the sender's peer protocol version is 2, but this master uses 1",
             "write made-by-1 [1, 2, 3]",
             "answer 1 yes",
             "formed made-by-1 [1, 2, 3] follower",

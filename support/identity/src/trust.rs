@@ -308,7 +308,7 @@ mod tests {
         let never = issue("own", &["a.test"], None, |params| {
             params.not_after = rcgen::date_time_ymd(1974, 1, 1);
         });
-        assert!(check(&never, &[&never], "a.test").contains("expired"));
+        assert!(check(&never, &[&never], "a.test").contains("ends before it starts"));
         let early = issue("own", &["a.test"], Some(&end_entity), |params| {
             params.not_before = rcgen::date_time_ymd(4000, 1, 1);
         });
