@@ -51,7 +51,7 @@ impl CallBacklog {
     }
 
     /// Waits until the backlog is not full. Cancel safe.
-    pub(crate) async fn room(&self) {
+    pub(crate) async fn wait_for_capacity(&self) {
         while self.is_full() {
             // Create the future before checking again. It gets every later `notify_waiters`, so no wake-up is lost.
             let shrunk = pin!(self.0.shrunk.notified());
@@ -72,7 +72,7 @@ mod tests {
     async fn room_waits_until_the_backlog_is_below_its_limit() {
         let backlog = CallBacklog::default();
         (0..=CALLS_MAX).for_each(|_| backlog.add());
-        let mut room = pin!(backlog.room());
+        let mut room = pin!(backlog.wait_for_capacity());
         for _ in 0..2 {
             assert!(room.as_mut().now_or_never().is_none());
             backlog.remove(1);

@@ -265,7 +265,7 @@ impl Events {
             }
             self.stall = Some((progress, deadline));
             // The loop checks the deadline.
-            let _ = tokio::time::timeout_at(deadline, self.backlog.room()).await;
+            let _ = tokio::time::timeout_at(deadline, self.backlog.wait_for_capacity()).await;
         }
         if self.stall.take().is_some() {
             self.deadline = Instant::now() + self.heartbeat_timeout;

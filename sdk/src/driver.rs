@@ -280,7 +280,7 @@ impl<S: Scheduler> Driver<S> {
         loop {
             let reconcile_at = self.reconciler.wake_at();
             let gate_at = self.gate.wake_at();
-            let has_room = !queues.backlog().is_full();
+            let has_capacity = !queues.backlog().is_full();
             tokio::select! {
                 event = events.next() => match event {
                     Ok(event) => self.handle_event(event, queues).await?,
@@ -293,11 +293,11 @@ impl<S: Scheduler> Driver<S> {
                     }
                 },
                 Some(call) = self.outbox.recv() => queues.send(call),
-                Some(message) = self.messages.recv(), if has_room => self.scheduler.message(&mut self.context, message).await,
-                () = tick(&mut self.ticks), if has_room => self.scheduler.tick(&mut self.context).await,
-                () = queues.backlog().room(), if !has_room => {}
+                Some(message) = self.messages.recv(), if has_capacity => self.scheduler.message(&mut self.context, message).await,
+                () = tick(&mut self.ticks), if has_capacity => self.scheduler.tick(&mut self.context).await,
+                () = queues.backlog().wait_for_capacity(), if !has_capacity => {}
                 Some(exit_mode) = self.exit_requests.1.recv() => self.context.end(exit_mode),
-                () = tokio::time::sleep_until(reconcile_at), if has_room => {
+                () = tokio::time::sleep_until(reconcile_at), if has_capacity => {
                     for call in self.reconciler.due(Instant::now(), &self.context.tasks) {
                         queues.send(call);
                     }
@@ -308,7 +308,7 @@ impl<S: Scheduler> Driver<S> {
                     }
                     self.release_held_offers().await;
                 }
-                () = tokio::time::sleep_until(self.next_kill_retry), if has_room => self.resend_kills(queues),
+                () = tokio::time::sleep_until(self.next_kill_retry), if has_capacity => self.resend_kills(queues),
                 call = publisher.next() => queues.send(call),
             }
             while let Some(status) = self.synthetic_updates.pop_front() {

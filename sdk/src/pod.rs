@@ -14,9 +14,9 @@ use crate::task::Task;
 /// Tasks that run together on one agent, launched with LAUNCH_GROUP on the default executor.
 ///
 /// The main task gets the ports, and any resources of the placement that the sidecars do not need. A sidecar added with
-/// [`beside`](Self::beside) joins the main task's group: if one task of the group fails or is killed, the agent kills
-/// the others. A sidecar added with [`apart`](Self::apart) shares the pod but terminates independently. When a task
-/// finishes successfully, the others keep running until the scheduler kills them.
+/// [`sidecar`](Self::sidecar) joins the main task's group: if one task of the group fails or is killed, the agent kills
+/// the others. A sidecar added with [`independent_sidecar`](Self::independent_sidecar) shares the pod but terminates
+/// independently. When a task finishes successfully, the others keep running until the scheduler kills them.
 ///
 /// ```
 /// use proffer_sdk::offers::Matcher;
@@ -24,7 +24,7 @@ use crate::task::Task;
 ///
 /// let web = Task::command("web", "exec ./serve --port $PORT_HTTP > shared/log").cpus(0.5).mem(64.0).port("http");
 /// let tail = Task::command("tail", "exec tail -F shared/log").cpus(0.1).mem(16.0);
-/// let pod = Pod::new("web-1", web).beside(tail);
+/// let pod = Pod::new("web-1", web).sidecar(tail);
 ///
 /// let offers = [testing::offer("o1", "agent1", 1.0, 128.0, 31000..=31001)];
 /// let place = Matcher::new(&offers).place(&pod.shape()).unwrap();
@@ -43,8 +43,8 @@ pub struct Pod {
 #[derive(Debug, Clone, PartialEq)]
 struct Sidecar {
     task: Task,
-    /// True if the sidecar fails independently of the main task. See [`Pod::apart`].
-    apart: bool,
+    /// True if the sidecar fails independently of the main task. See [`Pod::independent_sidecar`].
+    independent: bool,
 }
 
 impl Pod {
@@ -61,13 +61,25 @@ impl Pod {
 
     /// Adds a sidecar that fails together with the main task. It has no ports of its own, and receives those of the
     /// main task.
+    pub fn sidecar(self, task: impl Into<Task>) -> Self {
+        self.with(task.into(), /* independent */ false)
+    }
+
+    /// The former name of [`Self::sidecar`].
+    #[deprecated(note = "renamed to `sidecar`")]
     pub fn beside(self, task: impl Into<Task>) -> Self {
-        self.with(task.into(), /* apart */ false)
+        self.sidecar(task)
     }
 
     /// Adds a sidecar whose failure does not affect the other tasks, and which survives theirs.
+    pub fn independent_sidecar(self, task: impl Into<Task>) -> Self {
+        self.with(task.into(), /* independent */ true)
+    }
+
+    /// The former name of [`Self::independent_sidecar`].
+    #[deprecated(note = "renamed to `independent_sidecar`")]
     pub fn apart(self, task: impl Into<Task>) -> Self {
-        self.with(task.into(), /* apart */ true)
+        self.independent_sidecar(task)
     }
 
     /// Limits the size of the shared directories, in MiB. The default is no limit.
@@ -119,24 +131,24 @@ impl Pod {
             }),
             ..ExecutorInfo::default()
         };
-        let (mut together, mut apart) = (Vec::new(), Vec::new());
+        let (mut together, mut independent) = (Vec::new(), Vec::new());
         for sidecar in self.sidecars {
             let scalars = &sidecar.task.shape().scalars;
             let resources: Vec<Resource> = scalars.iter().flat_map(|(name, amount)| take(name, *amount)).collect();
-            let info = sidecar.task.beside(&self.main, placement, resources);
-            if sidecar.apart {
-                apart.push(vec![info]);
+            let info = sidecar.task.into_sidecar_info(&self.main, placement, resources);
+            if sidecar.independent {
+                independent.push(vec![info]);
             } else {
                 together.push(info);
             }
         }
         together.insert(0, self.main.with_resources(remaining).at(placement));
-        let groups = std::iter::once(together).chain(apart);
+        let groups = std::iter::once(together).chain(independent);
         groups.map(|tasks| launch_group(&executor, tasks)).collect()
     }
 
-    fn with(mut self, task: Task, apart: bool) -> Self {
-        self.sidecars.push(Sidecar { task, apart });
+    fn with(mut self, task: Task, independent: bool) -> Self {
+        self.sidecars.push(Sidecar { task, independent });
         self
     }
 }
@@ -195,7 +207,10 @@ mod tests {
             .port("http");
         let tail = Task::command("tail", "tail").cpus(0.1).mem(16.0);
         let push = Task::command("push", "push").cpus(0.2).mem(8.0).disk(1.5);
-        Pod::new("web-1", main).beside(tail).apart(push).shared_disk(32.0)
+        Pod::new("web-1", main)
+            .sidecar(tail)
+            .independent_sidecar(push)
+            .shared_disk(32.0)
     }
 
     fn amounts(resources: &[Resource]) -> BTreeMap<&str, f64> {

@@ -347,7 +347,12 @@ impl Task {
     }
 
     /// Returns the `TaskInfo` for a sidecar, which receives the main task's ports.
-    pub(crate) fn beside(mut self, main: &Task, placement: &Placement, resources: Vec<Resource>) -> TaskInfo {
+    pub(crate) fn into_sidecar_info(
+        mut self,
+        main: &Task,
+        placement: &Placement,
+        resources: Vec<Resource>,
+    ) -> TaskInfo {
         self.info.agent_id = placement.agent_id.clone();
         self.info.resources = resources;
         self.export_ports(&placement.ports, &main.port_names);

@@ -11,15 +11,15 @@ use crate::cache::ImageCache;
 
 /// The total and free space of a file system, in bytes.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Space {
+pub(crate) struct DiskSpace {
     pub(crate) size: u64,
     pub(crate) free: u64,
 }
 
-impl Space {
+impl DiskSpace {
     pub(crate) fn of(directory: &Path) -> io::Result<Self> {
         let status = rustix::fs::statvfs(directory)?;
-        Ok(Space {
+        Ok(DiskSpace {
             size: status.f_blocks.saturating_mul(status.f_frsize),
             free: status.f_bavail.saturating_mul(status.f_frsize),
         })
@@ -28,7 +28,7 @@ impl Space {
 
 /// Returns true if `bytes` are free. Some file systems account for removed files only after a sync.
 pub(crate) fn is_free(directory: &Path, bytes: u64) -> bool {
-    let is_free = || Space::of(directory).is_ok_and(|space| space.free >= bytes);
+    let is_free = || DiskSpace::of(directory).is_ok_and(|space| space.free >= bytes);
     let sync = || File::open(directory).and_then(|directory| Ok(rustix::fs::syncfs(directory)?));
     is_free() || sync().is_ok() && is_free()
 }

@@ -82,12 +82,12 @@ impl AsFd for Namespace {
 /// container has started, unless containers are launched in quick succession.
 #[derive(Debug, Default)]
 pub(crate) struct NamespacePool {
-    next: Mutex<Spare>,
+    next: Mutex<SpareNamespace>,
     last_taken: Mutex<Option<Instant>>,
 }
 
 #[derive(Debug, Default)]
-enum Spare {
+enum SpareNamespace {
     #[default]
     NeverRequested,
     Taken,
@@ -97,10 +97,10 @@ enum Spare {
 impl NamespacePool {
     /// Returns the spare namespace, or creates one.
     pub(crate) fn take(&self) -> io::Result<Namespace> {
-        let next = std::mem::replace(&mut *self.next.lock(), Spare::Taken);
+        let next = std::mem::replace(&mut *self.next.lock(), SpareNamespace::Taken);
         let creation = match next {
-            Spare::Creating(creation) => creation,
-            Spare::NeverRequested | Spare::Taken => Namespace::spawn_creation(Duration::ZERO)?,
+            SpareNamespace::Creating(creation) => creation,
+            SpareNamespace::NeverRequested | SpareNamespace::Taken => Namespace::spawn_creation(Duration::ZERO)?,
         };
         creation.thread().unpark();
         let namespace = creation
@@ -121,8 +121,8 @@ impl NamespacePool {
 
     fn refill_after(&self, delay: Duration) {
         let mut next = self.next.lock();
-        if matches!(*next, Spare::Taken) {
-            *next = Namespace::spawn_creation(delay).map_or(Spare::Taken, Spare::Creating);
+        if matches!(*next, SpareNamespace::Taken) {
+            *next = Namespace::spawn_creation(delay).map_or(SpareNamespace::Taken, SpareNamespace::Creating);
         }
     }
 }

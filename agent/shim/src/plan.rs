@@ -19,7 +19,7 @@ use std::fmt;
 
 use self::codec::read_step;
 use self::read::Reader;
-pub use self::read::Texts;
+pub use self::read::StringList;
 pub use self::step::{EDIT_SLOT, NETWORK_FILES, NETWORK_SLOT, OWN_SLOT, RESUME_FILE, SLOTS, Step};
 pub use self::write::Steps;
 use self::write::{put_text, put_u32};
@@ -223,9 +223,9 @@ pub struct Plan<'a> {
     /// The other settings, in the order of [`Settings`].
     texts: [&'a CStr; STRING_SETTINGS],
     /// The program and its arguments.
-    pub argv: Texts<'a>,
+    pub argv: StringList<'a>,
     /// Entries of the form `NAME=value`.
-    pub environment: Texts<'a>,
+    pub environment: StringList<'a>,
     steps: Reader<'a>,
     steps_count: u32,
 }

@@ -218,7 +218,7 @@ fn bearer_token(headers: &HeaderMap) -> String {
 }
 
 async fn handle_http(State(api): State<Api>, request: Request) -> Result<Response, Response> {
-    let to_response = |rejection: proffer_http::Refusal| (rejection.status, rejection.text).into_response();
+    let to_response = |rejection: proffer_http::HttpError| (rejection.status, rejection.text).into_response();
     let (head, body) = request.into_parts();
     let encoding = Encoding::from_content_type(&head.headers).map_err(to_response)?;
     let caller = api.caller(&head.headers, &head.extensions);

@@ -24,7 +24,7 @@ use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post, put};
-use proffer_http::Refusal;
+use proffer_http::HttpError;
 use proffer_http::guard::{self, Hosts, is_grpc};
 use proffer_proto::api::agent_operator_server::AgentOperatorServer;
 use tokio::sync::mpsc;
@@ -159,7 +159,7 @@ fn missing(field: &str) -> Status {
     Status::invalid_argument(format!("{field}: must be set"))
 }
 
-fn rejection_response(rejection: Refusal) -> Response {
+fn rejection_response(rejection: HttpError) -> Response {
     (rejection.status, rejection.text).into_response()
 }
 

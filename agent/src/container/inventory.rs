@@ -27,14 +27,14 @@ pub(crate) struct Inventory {
     discovery: Discovery,
     pub(crate) modules: Modules,
     assignments: Assignments,
-    found: Mutex<Arc<Found>>,
+    found: Mutex<Arc<DeviceScan>>,
     /// The problems of the last refresh. Each is logged once.
     problems: Mutex<Vec<String>>,
 }
 
 /// The result of a scan.
 #[derive(Debug, Default)]
-struct Found {
+struct DeviceScan {
     units: Vec<Unit>,
     /// The amount of each resource. A resource that has disappeared stays listed, with zero.
     amounts: BTreeMap<String, f64>,
@@ -61,9 +61,9 @@ impl Inventory {
         }
         let assignments = Assignments::open(&runtime_dir.join("devices"))?;
         let selected = discovery.cdi_devices.iter().map(|selector| selector.resource.clone());
-        let found = Found {
+        let found = DeviceScan {
             unit_resources: assignments.counts().into_keys().chain(selected).collect(),
-            ..Found::default()
+            ..DeviceScan::default()
         };
         let inventory = Inventory {
             named: policy.devices.clone(),
@@ -171,14 +171,14 @@ impl Inventory {
         self.assignments.release(container);
     }
 
-    fn found(&self) -> Arc<Found> {
+    fn found(&self) -> Arc<DeviceScan> {
         Arc::clone(&self.found.lock())
     }
 
-    fn scan(&self, problems: &mut Vec<String>) -> Arc<Found> {
-        let mut found = Found {
+    fn scan(&self, problems: &mut Vec<String>) -> Arc<DeviceScan> {
+        let mut found = DeviceScan {
             units: devices::scan(&self.named, &self.discovery, problems),
-            ..Found::default()
+            ..DeviceScan::default()
         };
         for unit in &found.units {
             *found.amounts.entry(unit.id.resource.clone()).or_default() += 1.0;
@@ -202,7 +202,7 @@ impl Inventory {
         Arc::clone(&current)
     }
 
-    fn add_modules(&self, found: &mut Found, problems: &mut Vec<String>) {
+    fn add_modules(&self, found: &mut DeviceScan, problems: &mut Vec<String>) {
         for module in self.modules.list().iter() {
             for (resource, supply) in module.description.iter().flat_map(|description| &description.resources) {
                 if found.amounts.contains_key(resource) {
@@ -233,10 +233,10 @@ mod tests {
     fn only_a_request_for_a_device_rescans() {
         let dir = tempfile::tempdir().unwrap();
         let inventory = Inventory::open(&Policy::default(), dir.path(), false).unwrap();
-        let found = Arc::new(Found {
+        let found = Arc::new(DeviceScan {
             units: vec![Unit::new("cores", vec!["0".into()], ContainerEdits::default())],
             providers: BTreeMap::from([("cores".into(), "cpuset".into())]),
-            ..Found::default()
+            ..DeviceScan::default()
         });
         *inventory.found.lock() = Arc::clone(&found);
         let assign = |container: &str, resource: &str| {

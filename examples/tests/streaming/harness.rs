@@ -43,9 +43,7 @@ pub(crate) fn follow(run: impl FnOnce(&Handle) -> Outcome + Send, meanwhile: imp
     let handle = Handle::default();
     thread::scope(|scope| {
         let running = scope.spawn(|| run(&handle));
-        until("the job runs", || {
-            running.is_finished() || !handle.measures().is_empty()
-        });
+        until("the job runs", || running.is_finished() || !handle.metrics().is_empty());
         meanwhile();
         handle.drain();
         assert_eq!(running.join().unwrap(), Outcome::Finished);

@@ -86,9 +86,7 @@ fn card_testing_is_reported_once_across_restarts() {
         let handle = Handle::default();
         thread::scope(|scope| {
             let running = scope.spawn(|| job.run_in(local, &handle).unwrap());
-            until("the job runs", || {
-                running.is_finished() || !handle.measures().is_empty()
-            });
+            until("the job runs", || running.is_finished() || !handle.metrics().is_empty());
             let before = handle.committed();
             until("it gets on", || running.is_finished() || handle.committed() > before);
             handle.stop();

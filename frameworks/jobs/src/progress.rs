@@ -55,7 +55,7 @@ pub(crate) struct Attempt {
     pub(crate) suffix: String,
     pub(crate) agent_id: String,
     #[serde(flatten)]
-    pub(crate) used: Used,
+    pub(crate) used: AttemptCounts,
     /// True if this scheduler process has asked the master to kill the task.
     #[serde(skip)]
     pub(crate) is_killed: bool,
@@ -63,7 +63,7 @@ pub(crate) struct Attempt {
 
 /// The counters of a task's earlier attempts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Used {
+pub(crate) struct AttemptCounts {
     pub(crate) retries: u32,
     /// Consecutive dropped launches.
     drops: u32,
@@ -73,7 +73,7 @@ pub(crate) struct Used {
 struct Retry {
     due_ms: Millis,
     #[serde(flatten)]
-    used: Used,
+    used: AttemptCounts,
 }
 
 pub(crate) fn chunk_of(index: u32) -> u32 {
@@ -255,10 +255,10 @@ impl Progress {
 }
 
 /// The next attempt after a task, or the members of a gang, failed with these causes.
-fn retry(spec: &StepSpec, now: Millis, used: Used, causes: &[Cause]) -> Option<Retry> {
+fn retry(spec: &StepSpec, now: Millis, used: AttemptCounts, causes: &[Cause]) -> Option<Retry> {
     let after = |delay_ms: u64, retries, drops| Retry {
         due_ms: now + delay_ms as Millis,
-        used: Used { retries, drops },
+        used: AttemptCounts { retries, drops },
     };
     if causes.contains(&Cause::Dropped) {
         let drops = used.drops + 1;

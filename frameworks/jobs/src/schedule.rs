@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Millis;
 use crate::run::size_of_spec;
-use crate::spec::{JobSpec, Missed, ScheduleSpec};
+use crate::spec::{JobSpec, MissedRunPolicy, ScheduleSpec};
 
 /// A run that would start more than this after its scheduled time is *missed*. A scheduler failover is shorter, so it
 /// causes no missed runs.
@@ -63,9 +63,9 @@ impl Schedule {
         let last_before = |time| self.rules().times.at_or_before(time).unwrap_or(next).max(next);
         let (time, is_started) = match self.rules().missed {
             _ if now - next <= LATE_MS => (next, true),
-            Missed::All => (next, true),
-            Missed::Latest => (last_before(now), true),
-            Missed::Skip => (last_before(now - LATE_MS - 1), false),
+            MissedRunPolicy::All => (next, true),
+            MissedRunPolicy::Latest => (last_before(now), true),
+            MissedRunPolicy::Skip => (last_before(now - LATE_MS - 1), false),
         };
         if !is_started {
             self.record.skipped_ms = Some(time);

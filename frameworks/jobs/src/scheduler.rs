@@ -25,7 +25,7 @@ use crate::uploads::Uploads;
 use crate::web_ui::WebUi;
 use cluster::ClusterView;
 use demand::Demand;
-use files::Deliveries;
+use files::UploadTransfers;
 
 /// The resolution of retry delays and schedules.
 const TICK: Duration = Duration::from_millis(250);
@@ -37,7 +37,7 @@ pub(crate) struct Jobs {
     roles: Roles,
     cluster: ClusterView,
     demand: Demand,
-    deliveries: Deliveries,
+    deliveries: UploadTransfers,
     web_ui: WebUi,
     /// Why the last commit failed. Nothing is launched until one succeeds.
     store_error: Option<String>,
@@ -71,7 +71,7 @@ impl Jobs {
             cluster,
             demand: Demand::default(),
             web_ui: WebUi::default(),
-            deliveries: Deliveries::new(uploads),
+            deliveries: UploadTransfers::new(uploads),
             store_error: None,
         };
         Driver::new(jobs, options)

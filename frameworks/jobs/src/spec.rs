@@ -21,7 +21,7 @@ use serde::{Deserialize, Deserializer, Serialize, de};
 use serde_json::Value;
 
 pub(crate) use dependencies::Condition;
-pub(crate) use schedule::{Missed, Overlap, ScheduleSpec};
+pub(crate) use schedule::{MissedRunPolicy, Overlap, ScheduleSpec};
 pub(crate) use step::{GANG_MAX, StepSpec};
 pub(crate) use task::TaskSpec;
 pub use upload::UploadId;

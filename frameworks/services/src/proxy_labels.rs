@@ -14,9 +14,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::spec::ServiceSpec;
 
-/// The sequence numbers of the claims that a service added after its creation, by [`Claim::key`]. They come from the
-/// same counter as the creation sequence numbers of services. If two services claim the same host name or listener of
-/// a reverse proxy, the lower number wins.
+/// The sequence numbers of the claims that a service added after its creation, by [`RouteClaim::key`]. They come from
+/// the same counter as the creation sequence numbers of services. If two services claim the same host name or listener
+/// of a reverse proxy, the lower number wins.
 pub type ClaimSequences = BTreeMap<String, u64>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,7 +27,7 @@ pub(crate) enum ClaimKind {
 
 /// One host name or listener from a label.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Claim<'a> {
+pub(crate) struct RouteClaim<'a> {
     pub(crate) kind: ClaimKind,
     pub(crate) port: &'a str,
     pub(crate) value: &'a str,
@@ -43,7 +43,7 @@ impl ClaimKind {
     }
 }
 
-impl Claim<'_> {
+impl RouteClaim<'_> {
     /// A key that identifies the claim across versions, even if the claim moves to another port of the service.
     pub(crate) fn key(&self) -> String {
         format!("{} {}", self.kind.name(), self.value.to_ascii_lowercase())
@@ -56,7 +56,7 @@ pub(crate) fn is_tcp<'a>(port: &str, label: impl Fn(&str) -> Option<&'a str>) ->
 }
 
 /// The claims of one port, given a lookup of the service's labels.
-pub(crate) fn claims<'a>(port: &'a str, label: impl Fn(&str) -> Option<&'a str>) -> Vec<Claim<'a>> {
+pub(crate) fn claims<'a>(port: &'a str, label: impl Fn(&str) -> Option<&'a str>) -> Vec<RouteClaim<'a>> {
     let values = |kind: ClaimKind| label(&format!("proxy.{port}.{}", kind.name())).filter(|value| !value.is_empty());
     let hosts = values(ClaimKind::Host).filter(|_| !is_tcp(port, &label));
     let hosts = hosts
@@ -64,7 +64,7 @@ pub(crate) fn claims<'a>(port: &'a str, label: impl Fn(&str) -> Option<&'a str>)
         .flat_map(str::split_whitespace)
         .map(|value| (ClaimKind::Host, value));
     let all = hosts.chain(values(ClaimKind::Listen).map(|value| (ClaimKind::Listen, value)));
-    all.map(|(kind, value)| Claim { kind, port, value }).collect()
+    all.map(|(kind, value)| RouteClaim { kind, port, value }).collect()
 }
 
 /// Computes the sequence numbers after a change. Existing claims keep theirs, and new ones get `next`.

@@ -56,7 +56,7 @@ use check_output::CheckOutputs;
 pub(crate) use load_sampling::sample_load;
 use maintenance::InverseOffers;
 pub(crate) use secret_changes::{poll_secrets, secrets_client};
-use stalls::Stalls;
+use stalls::StallDetector;
 pub(crate) use stalls::heartbeats;
 
 pub use message::{Accepted, ChangeError, InstanceAccepted, InstanceChange};
@@ -73,7 +73,7 @@ pub struct Services {
     store: Store,
     clock: Clock,
     /// Tracks when the event loop last ran, and whether it was connected to a master.
-    stalls: Stalls,
+    stalls: StallDetector,
     catalogue: watch::Sender<Catalogue>,
     /// The version history of each service that is not removed.
     versions: BTreeMap<String, Versions>,
@@ -177,7 +177,7 @@ impl Services {
             plan,
             store,
             clock,
-            stalls: Stalls::new(now),
+            stalls: StallDetector::new(now),
             catalogue,
             versions,
             version_counters,

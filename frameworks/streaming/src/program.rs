@@ -99,14 +99,14 @@ fn run_locally(job: &Job, threads: usize) -> Result<(), (Exit, String)> {
     let (mut printed_count, mut last_printed) = (0, BTreeMap::new());
     let outcome = loop {
         let outcome = outcome_rx.recv_timeout(REPORT_INTERVAL);
-        let troubles = handle.problems();
-        for (step, trouble) in &troubles[printed_count..] {
+        let problems = handle.problems();
+        for (step, problem) in &problems[printed_count..] {
             // A persistent problem is reported repeatedly, so print only changes.
-            if last_printed.insert(step.clone(), trouble.clone()).as_ref() != Some(trouble) {
-                eprintln!("{step}: {}", trouble.as_deref().unwrap_or("recovered"));
+            if last_printed.insert(step.clone(), problem.clone()).as_ref() != Some(problem) {
+                eprintln!("{step}: {}", problem.as_deref().unwrap_or("recovered"));
             }
         }
-        printed_count = troubles.len();
+        printed_count = problems.len();
         match outcome {
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return Err((Exit::Defect, "the job panicked".to_owned())),

@@ -1,5 +1,5 @@
-//! Redaction of a worker's status report, for callers without the `read` permission. A `Trouble` is a current problem
-//! of the job, and its `place` names the affected component.
+//! Redaction of a worker's status report, for callers without the `read` permission. A `WorkerProblem` is a current
+//! problem of the job, and its `place` names the affected component.
 
 use proffer_sdk::HIDDEN;
 use proffer_stream_engine::dataflow::STALL_PREFIX;
@@ -10,9 +10,9 @@ use crate::report::Status;
 /// Removes snapshot paths and error texts from a worker's report.
 pub(crate) fn report(report: &mut Status) {
     savepoints(&mut report.savepoints);
-    for trouble in &mut report.troubles {
+    for problem in &mut report.troubles {
         let name = &report.job;
-        trouble.text = match trouble.place.starts_with(STALL_PREFIX) {
+        problem.text = match problem.place.starts_with(STALL_PREFIX) {
             true => format!(
                 "stalled by an idle file or partition; set the source option idle_ms to skip it. With the \
                  `read` permission, `proffer stream show {name}` names it"

@@ -43,7 +43,7 @@ pub struct Status {
     /// The metrics of each vertex, in graph order.
     pub vertices: Vec<Vertex>,
     /// Current problems, which may be transient.
-    pub troubles: Vec<Trouble>,
+    pub troubles: Vec<WorkerProblem>,
     /// The memory usage of the worker processes.
     pub memory_bytes: u64,
 }
@@ -114,7 +114,7 @@ pub struct Vertex {
 
 /// A problem that may be transient.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Trouble {
+pub struct WorkerProblem {
     /// The affected worker.
     pub worker: usize,
     /// The vertex, or `snapshots` or `masters`.
@@ -216,8 +216,14 @@ impl Exit {
     }
 
     /// Returns true if a retry would fail in the same way.
-    pub fn is_hopeless(self) -> bool {
+    pub fn is_fatal(self) -> bool {
         matches!(self, Exit::Usage | Exit::Program)
+    }
+
+    /// The former name of [`Self::is_fatal`].
+    #[deprecated(note = "renamed to `is_fatal`")]
+    pub fn is_hopeless(self) -> bool {
+        self.is_fatal()
     }
 }
 
@@ -236,3 +242,7 @@ pub type LastWords = WorkerError;
 pub fn last_words_key(job: &str) -> String {
     worker_error_key(job)
 }
+
+/// The former name of [`WorkerProblem`].
+#[deprecated(note = "renamed to `WorkerProblem`")]
+pub type Trouble = WorkerProblem;

@@ -98,7 +98,7 @@ fn parse_as<'a, T>(
         // The JSON text contains a comment. Do not fall back to YAML, which would read the comment as part of the
         // next key.
         Some(Err(error)) if is_comment(text, &error) => {
-            return Err(reject(format!("is not JSON, which has no comments ({error})")));
+            return Err(reject(format!("is not valid JSON: comments are not allowed ({error})")));
         }
         Some(Err(error)) => Some(error),
         None => None,
@@ -221,8 +221,8 @@ mod tests {
                 "is not JSON (expected `,` or `}` at line 3",
             ),
             ("// web\n{\"id\": \"x\"}", "starts with a `//` or `/*` comment"),
-            ("{\n  // web\n  \"id\": \"x\"}", "has no comments"),
-            ("{\"id\": \"x\", /* web */ \"a\": 1}", "has no comments"),
+            ("{\n  // web\n  \"id\": \"x\"}", "comments are not allowed"),
+            ("{\"id\": \"x\", /* web */ \"a\": 1}", "comments are not allowed"),
             ("{id: x", "is not YAML"),
             ("a: b: c", "is not YAML"),
             (&"[".repeat(50_000), "too many levels"),

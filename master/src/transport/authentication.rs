@@ -17,7 +17,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::header::{AUTHORIZATION, HeaderMap, HeaderValue, WWW_AUTHENTICATE};
 use http::{Extensions, StatusCode};
-use proffer_http::Refusal;
+use proffer_http::HttpError;
 use proffer_http::guard::is_grpc;
 use proffer_identity::{Authority, Token};
 use proffer_master_core::Caller;
@@ -70,10 +70,10 @@ pub(super) fn caller(extensions: &Extensions) -> Caller {
 }
 
 /// Authorizes a call that does not reach the core.
-pub(super) fn check(handle: &Handle, caller: &Caller, required: RequiredPermission) -> Result<(), Refusal> {
+pub(super) fn check(handle: &Handle, caller: &Caller, required: RequiredPermission) -> Result<(), HttpError> {
     permit(&handle.access(), caller, required).map_err(|rejection| match rejection {
-        access::AuthError::Unauthenticated => Refusal::new(StatusCode::UNAUTHORIZED, WITHOUT_CREDENTIAL),
-        access::AuthError::Forbidden(reason) => Refusal::new(StatusCode::FORBIDDEN, reason),
+        access::AuthError::Unauthenticated => HttpError::new(StatusCode::UNAUTHORIZED, WITHOUT_CREDENTIAL),
+        access::AuthError::Forbidden(reason) => HttpError::new(StatusCode::FORBIDDEN, reason),
     })
 }
 
@@ -152,7 +152,7 @@ pub(super) async fn authenticate_request(
         let is_certificate_only = is_machine && owner.caller.is_unknown();
         if !is_certificate_only && let Err(rejection) = check_path(&state.handle, &owner.caller, request.uri().path()) {
             return match is_grpc(request.headers()) {
-                true => status::of_refusal(&rejection).into_http(),
+                true => status::from_http_error(&rejection).into_http(),
                 false if is_page(request.uri().path()) => login::forbidden(request.headers(), &rejection),
                 false => error_responses::rejected(&rejection),
             };
@@ -183,7 +183,7 @@ fn caller_label(path: &str) -> Option<&'static str> {
 }
 
 /// Authorizes a request as far as its path allows.
-fn check_path(handle: &Handle, caller: &Caller, path: &str) -> Result<(), Refusal> {
+fn check_path(handle: &Handle, caller: &Caller, path: &str) -> Result<(), HttpError> {
     let route = path.strip_prefix("/master").unwrap_or(path);
     let required = match method(path) {
         Some(RequiredPermission::Master | RequiredPermission::Agent) => return check_machine_only_call(handle, caller),
@@ -201,14 +201,14 @@ fn check_path(handle: &Handle, caller: &Caller, path: &str) -> Result<(), Refusa
 
 /// Authorizes a machine-only call without a certificate. Only a full administrator may make such a call, because an
 /// administrator could issue a certificate anyway.
-fn check_machine_only_call(handle: &Handle, caller: &Caller) -> Result<(), Refusal> {
+fn check_machine_only_call(handle: &Handle, caller: &Caller) -> Result<(), HttpError> {
     let access = handle.access();
     match Permissions::of(&access, caller) {
         Permissions::All => Ok(()),
         _ => {
             let name = caller.name();
             let reason = format!("this call is only for masters and agents, and {name} is neither");
-            Err(Refusal::new(StatusCode::FORBIDDEN, reason))
+            Err(HttpError::new(StatusCode::FORBIDDEN, reason))
         }
     }
 }
@@ -283,7 +283,7 @@ fn unauthorized(headers: &HeaderMap, text: &str) -> Response {
     if is_grpc(headers) {
         return Status::unauthenticated(text).into_http();
     }
-    let mut response = error_responses::rejected(&Refusal::new(StatusCode::UNAUTHORIZED, text));
+    let mut response = error_responses::rejected(&HttpError::new(StatusCode::UNAUTHORIZED, text));
     let scheme = HeaderValue::from_static("Basic realm=\"proffer\"");
     response.headers_mut().insert(WWW_AUTHENTICATE, scheme);
     response

@@ -3,7 +3,7 @@
 use axum::Extension;
 use axum::http::{HeaderMap, Method, StatusCode, Uri};
 use axum::response::{IntoResponse, Json, Response};
-use proffer_http::Refusal;
+use proffer_http::HttpError;
 use proffer_http::guard::is_grpc;
 use serde_json::json;
 use tonic::Status;
@@ -13,7 +13,7 @@ use crate::access::audit::RejectionReason;
 /// Returns 405. The `Allow` header lists the supported methods.
 pub(super) async fn wrong_method(method: Method, uri: Uri) -> Response {
     let text = format!("{} does not support {method}", uri.path());
-    rejected(&Refusal::new(StatusCode::METHOD_NOT_ALLOWED, text))
+    rejected(&HttpError::new(StatusCode::METHOD_NOT_ALLOWED, text))
 }
 
 /// Returns 404. tonic's own fallback would send a gRPC error with status 200 for every unknown path.
@@ -27,7 +27,7 @@ pub(super) async fn unknown(uri: Uri, headers: HeaderMap) -> Response {
 }
 
 /// Returns the response for a rejected request.
-pub(super) fn rejected(rejection: &Refusal) -> Response {
+pub(super) fn rejected(rejection: &HttpError) -> Response {
     let body = Json(json!({ "error": rejection.text }));
     (
         rejection.status,

@@ -60,7 +60,7 @@ pub(super) async fn submit(State(submit): State<SubmitState>, request: Request) 
             return status::not_leader(context.handle.leader()).into_http();
         }
         if let Err(rejection) = context.permit(kind) {
-            return status::of_refusal(&rejection).into_http();
+            return status::from_http_error(&rejection).into_http();
         }
         return match context
             .readers
@@ -68,7 +68,7 @@ pub(super) async fn submit(State(submit): State<SubmitState>, request: Request) 
             .await
         {
             Ok(answer) => grpc_response(answer),
-            Err(rejection) => status::of_refusal(&rejection).into_http(),
+            Err(rejection) => status::from_http_error(&rejection).into_http(),
         };
     }
     let request = Request::from_parts(head, Body::from(body));

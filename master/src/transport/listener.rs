@@ -150,8 +150,10 @@ async fn connection(
         machine,
     };
     match opened {
-        Ok(Ok(Opened::Plain(stream))) => Box::pin(serve_http(stream, slot, peer(false, None), config, stopped)).await,
-        Ok(Ok(Opened::Encrypted(stream, machine))) => {
+        Ok(Ok(AcceptedConnection::Plain(stream))) => {
+            Box::pin(serve_http(stream, slot, peer(false, None), config, stopped)).await
+        }
+        Ok(Ok(AcceptedConnection::Encrypted(stream, machine))) => {
             Box::pin(serve_http(stream, slot, peer(true, machine), config, stopped)).await
         }
         Ok(Err(error)) => tracing::debug!(%error, %address, "connection failed before the first request"),
@@ -160,21 +162,21 @@ async fn connection(
 }
 
 /// A connection that is ready for requests.
-enum Opened {
+enum AcceptedConnection {
     Plain(TcpStream),
     Encrypted(Box<TlsStream<TcpStream>>, Option<Machine>),
 }
 
-async fn open(stream: TcpStream, config: &ListenerConfig) -> io::Result<Opened> {
+async fn open(stream: TcpStream, config: &ListenerConfig) -> io::Result<AcceptedConnection> {
     let is_tls = first_byte::is_tls(&stream).await?;
     let server = config.certificates.borrow().clone();
     match server {
         Some(server) if is_tls => {
             let (stream, machine) = tls::accept(stream, &server, &config.is_leader).await?;
-            Ok(Opened::Encrypted(Box::new(stream), machine))
+            Ok(AcceptedConnection::Encrypted(Box::new(stream), machine))
         }
         // A TLS client gets an HTTP error if this master has no certificate.
-        _ => Ok(Opened::Plain(stream)),
+        _ => Ok(AcceptedConnection::Plain(stream)),
     }
 }
 

@@ -32,14 +32,14 @@ impl Service {
             return Err(status::not_leader(context.handle.leader()));
         }
         let permitted = context.permit(call.r#type());
-        permitted.map_err(|rejection| status::of_refusal(&rejection))?;
+        permitted.map_err(|rejection| status::from_http_error(&rejection))?;
         if let Some(answer) = process_calls::answer(&context, &call).await {
-            let answer = answer.map_err(|rejection| status::of_refusal(&rejection))?;
+            let answer = answer.map_err(|rejection| status::from_http_error(&rejection))?;
             return Ok(answer.unwrap_or_default());
         }
         if let Some(response) = context.read(&call).await {
             return response.map_err(|rejection| match context.is_leader() {
-                true => status::of_refusal(&rejection),
+                true => status::from_http_error(&rejection),
                 false => status::not_leader(context.handle.leader()),
             });
         }
@@ -72,10 +72,10 @@ impl Operator for Service {
         }
         let context = self.context.of(authentication::caller(request.extensions()));
         let events = events::subscribe(&context, |_| ()).await;
-        let (view, events) = events.map_err(|rejection| status::of_refusal(&rejection))?;
+        let (view, events) = events.map_err(|rejection| status::from_http_error(&rejection))?;
         let build_first = move || events::subscribed_event(&view);
         let first = reader_permit().await.run(build_first).await;
-        let first = first.map_err(|rejection| status::of_refusal(&rejection))?;
+        let first = first.map_err(|rejection| status::from_http_error(&rejection))?;
         let decoded = |event: Result<EncodedEvent, Status>| {
             let event = Event::decode_from(&event?.0);
             event.map_err(|error| Status::internal(error.to_string()))

@@ -8,7 +8,7 @@ use std::net::{IpAddr, SocketAddr, UdpSocket};
 use axum::extract::Request;
 use axum::response::{IntoResponse as _, Redirect, Response};
 use http::{Method, StatusCode, header};
-use proffer_http::Refusal;
+use proffer_http::HttpError;
 use proffer_http::guard::is_grpc;
 use tonic::Status;
 
@@ -53,7 +53,7 @@ impl PlaintextPolicy {
             let path = request.uri().path_and_query().map_or("/", |path| path.as_str());
             return Redirect::temporary(&format!("https://{host}{path}")).into_response();
         }
-        error_responses::rejected(&Refusal::new(StatusCode::FORBIDDEN, REFUSED_HTTP))
+        error_responses::rejected(&HttpError::new(StatusCode::FORBIDDEN, REFUSED_HTTP))
     }
 }
 

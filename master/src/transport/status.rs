@@ -1,7 +1,7 @@
 //! Requests to the master's event loop (the driver), and the mapping from its replies to gRPC statuses.
 
 use http::StatusCode;
-use proffer_http::Refusal;
+use proffer_http::HttpError;
 use proffer_master_core::Answer;
 use proffer_master_core::access::WITHOUT_CREDENTIAL;
 use proffer_proto::metadata::LEADER;
@@ -52,7 +52,7 @@ pub(super) fn accepted(handle: &Handle, answer: Answer) -> Result<Answer, Status
 }
 
 /// Converts an HTTP error to a gRPC status.
-pub(super) fn of_refusal(rejection: &Refusal) -> Status {
+pub(super) fn from_http_error(rejection: &HttpError) -> Status {
     let code = match rejection.status {
         StatusCode::BAD_REQUEST => Code::InvalidArgument,
         StatusCode::UNAUTHORIZED => Code::Unauthenticated,

@@ -7,7 +7,7 @@
 use std::sync::LazyLock;
 
 use http::StatusCode;
-use proffer_http::Refusal;
+use proffer_http::HttpError;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{Mutex, MutexGuard, Semaphore, SemaphorePermit};
 use tokio::time::Instant;
@@ -56,7 +56,7 @@ impl ReaderPermit {
     ///
     /// # Errors
     /// The job panicked.
-    pub async fn run<T: Send + 'static>(self, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Refusal> {
+    pub async fn run<T: Send + 'static>(self, work: impl FnOnce() -> T + Send + 'static) -> Result<T, HttpError> {
         let done = THREADS.spawn_blocking(work).await;
         done.map_err(|_| panic_error())
     }
@@ -84,7 +84,7 @@ impl PriorityPermit {
     ///
     /// # Errors
     /// The job panicked.
-    pub async fn run<T: Send + 'static>(self, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Refusal> {
+    pub async fn run<T: Send + 'static>(self, work: impl FnOnce() -> T + Send + 'static) -> Result<T, HttpError> {
         let mut next = self.0;
         run_at_normal_priority(move || {
             let started = Instant::now();
@@ -102,7 +102,7 @@ impl PriorityPermit {
 /// The job panicked.
 pub async fn run_at_normal_priority<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, Refusal> {
+) -> Result<T, HttpError> {
     tokio::task::spawn_blocking(work).await.map_err(|_| panic_error())
 }
 
@@ -114,7 +114,7 @@ pub fn drop_on_reader_pool(large: Option<impl Send + 'static>) {
 }
 
 /// Returns the error for a job that panicked.
-pub(super) fn panic_error() -> Refusal {
+pub(super) fn panic_error() -> HttpError {
     let text = "internal error while encoding the response; see the master's log";
-    Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, text)
+    HttpError::new(StatusCode::INTERNAL_SERVER_ERROR, text)
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use http::StatusCode;
 use parking_lot::Mutex;
-use proffer_http::{Encoding, Refusal};
+use proffer_http::{Encoding, HttpError};
 use proffer_master_core::view::{View, Visibility};
 use proffer_proto::v1::master::call::Type;
 use tokio::sync::{Notify, Semaphore};
@@ -80,8 +80,8 @@ impl Readers {
     ///
     /// # Errors
     /// 503 if this master is not the leader, or is stopping.
-    pub async fn view(&self, visibility: Visibility) -> Result<Arc<View>, Refusal> {
-        let unavailable = |text: &str| Refusal::new(StatusCode::SERVICE_UNAVAILABLE, text);
+    pub async fn view(&self, visibility: Visibility) -> Result<Arc<View>, HttpError> {
+        let unavailable = |text: &str| HttpError::new(StatusCode::SERVICE_UNAVAILABLE, text);
         let view = self.handle.view().await;
         let view = view.map_err(|_| unavailable("the master is stopping"))?;
         let view = view.ok_or_else(|| unavailable("this master is not the leader"))?;
@@ -97,7 +97,7 @@ impl Readers {
         kind: Type,
         encoding: Encoding,
         visibility: Visibility,
-    ) -> Result<Arc<SharedResponse>, Refusal> {
+    ) -> Result<Arc<SharedResponse>, HttpError> {
         let plan = move |view: &View| messages::response(view, kind, encoding);
         self.response(ReadRequest::Call(kind, encoding), visibility, plan).await
     }
@@ -111,7 +111,7 @@ impl Readers {
         request: ReadRequest,
         visibility: Visibility,
         plan: impl FnOnce(&View) -> ResponsePlan + Send + 'static,
-    ) -> Result<Arc<SharedResponse>, Refusal> {
+    ) -> Result<Arc<SharedResponse>, HttpError> {
         let requested_at = Instant::now();
         let request = (request, visibility);
         let state = &*self.state;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, stream};
 use parking_lot::Mutex;
-use proffer_http::Refusal;
+use proffer_http::HttpError;
 use proffer_master_core::view::View;
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -89,7 +89,7 @@ impl SharedResponse {
     }
 
     /// Streams the body.
-    pub fn read(self: Arc<Self>) -> Pin<Box<dyn Stream<Item = Result<Bytes, Refusal>> + Send>> {
+    pub fn read(self: Arc<Self>) -> Pin<Box<dyn Stream<Item = Result<Bytes, HttpError>> + Send>> {
         let chunks = stream::iter(0..self.chunks.len()).map(move |index| {
             // Spawned, because other readers may wait for this chunk while this one is stalled.
             let chunk = tokio::spawn(self.clone().chunk(index));
@@ -98,7 +98,7 @@ impl SharedResponse {
         chunks.buffered(READ_AHEAD).boxed()
     }
 
-    async fn chunk(self: Arc<Self>, index: usize) -> Result<Bytes, Refusal> {
+    async fn chunk(self: Arc<Self>, index: usize) -> Result<Bytes, HttpError> {
         if index + 1 == self.chunks.len() {
             self.release_permit();
         }

@@ -23,7 +23,9 @@ impl Serialize for Encoded<'_> {
             let kind = field.kind;
             match (content, kind) {
                 (FieldContent::Default(value), _) => object.serialize_entry(field.name, value)?,
-                (FieldContent::Singular(value), _) => object.serialize_entry(field.name, &Single { kind, value })?,
+                (FieldContent::Singular(value), _) => {
+                    object.serialize_entry(field.name, &SingleValue { kind, value })?
+                }
                 (FieldContent::Repeated(values), Kind::Map(entry)) => {
                     object.serialize_entry(field.name, &Entries { field, entry, values })?;
                 }
@@ -53,7 +55,7 @@ struct List<'a> {
 
 impl Serialize for List<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_seq(self.values.values_of(self.field).map(|value| Single {
+        serializer.collect_seq(self.values.values_of(self.field).map(|value| SingleValue {
             kind: self.field.kind,
             value,
         }))
@@ -72,18 +74,18 @@ impl Serialize for Entries<'_> {
         let kind = MESSAGES[usize::from(self.entry)].fields[1].kind;
         serializer.collect_map(self.values.values_of(self.field).map(|entry| {
             let (key, value) = entry.entry();
-            (key.text(), Single { kind, value })
+            (key.text(), SingleValue { kind, value })
         }))
     }
 }
 
 /// A singular field, or one element of a repeated field or map.
-struct Single<'a> {
+struct SingleValue<'a> {
     kind: Kind,
     value: Part<'a>,
 }
 
-impl Serialize for Single<'_> {
+impl Serialize for SingleValue<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let number = self.value.number();
         match self.kind {

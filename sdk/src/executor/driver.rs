@@ -172,9 +172,9 @@ impl<E: Executor> Driver<E> {
             let stop_deadline = self
                 .stop_deadline
                 .unwrap_or_else(|| Instant::now() + Duration::from_secs(3600));
-            let has_room = !backlog.is_full();
+            let has_capacity = !backlog.is_full();
             tokio::select! {
-                event = events.next(), if has_room => match event {
+                event = events.next(), if has_capacity => match event {
                     Ok(event) => self.event(event).await?,
                     Err(Failure::Refused(reason) | Failure::Unavailable(reason)) => return Ok(ControlFlow::Continue(reason)),
                 },
@@ -182,8 +182,8 @@ impl<E: Executor> Driver<E> {
                     Failure::Refused(reason) => self.on_rejected(&call, &reason),
                     Failure::Unavailable(reason) => return Ok(ControlFlow::Continue(reason)),
                 },
-                Some(message) = self.messages.recv(), if has_room => self.message(message).await,
-                () = backlog.room(), if !has_room => {}
+                Some(message) = self.messages.recv(), if has_capacity => self.message(message).await,
+                () = backlog.wait_for_capacity(), if !has_capacity => {}
                 () = tokio::time::sleep_until(stop_deadline) => {}
             }
         }

@@ -22,7 +22,7 @@ use tonic::metadata::MetadataMap;
 use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::fake_state::{FakeState, Mishap};
+use super::fake_state::{FakeState, InjectedFault};
 use super::mailbox::Mailbox;
 use crate::calls::STREAM_ID_METADATA;
 use crate::masters::{LEADER_METADATA, Masters};
@@ -171,12 +171,15 @@ impl FakeMaster {
 
     /// Rejects the next [`State`](crate::State) call. Repeated uses queue up.
     pub fn refuse_state(&self, status: Status) {
-        self.state.lock().state_store.plan(Mishap::Refused(status));
+        self.state
+            .lock()
+            .state_store
+            .inject_fault(InjectedFault::Refused(status));
     }
 
     /// Applies the next [`State`](crate::State) write, but responds as if the master had failed.
     pub fn lose_state_answer(&self) {
-        self.state.lock().state_store.plan(Mishap::AnswerLost);
+        self.state.lock().state_store.inject_fault(InjectedFault::AnswerLost);
     }
 
     /// Disables call streams for schedulers and for the [`State`](crate::State), like an older master.

@@ -29,7 +29,7 @@ struct Store {
     version: u64,
     watchers: Vec<Watcher>,
     /// Faults to inject into the next calls.
-    faults: VecDeque<Mishap>,
+    faults: VecDeque<InjectedFault>,
 }
 
 #[derive(Debug)]
@@ -40,7 +40,7 @@ struct Watcher {
 
 /// An injected fault.
 #[derive(Debug)]
-pub(super) enum Mishap {
+pub(super) enum InjectedFault {
     /// The call is rejected.
     Refused(Status),
     /// A write is applied, but its response is lost.
@@ -53,8 +53,8 @@ impl FakeState {
     }
 
     /// Queues a fault to inject into a later call.
-    pub(super) fn plan(&self, mishap: Mishap) {
-        self.lock().faults.push_back(mishap);
+    pub(super) fn inject_fault(&self, fault: InjectedFault) {
+        self.lock().faults.push_back(fault);
     }
 
     pub(super) fn break_watches(&self) {
@@ -66,16 +66,16 @@ impl FakeState {
         check_namespace(&call.namespace)?;
         let body = call.body.ok_or_else(|| Status::invalid_argument("`body` is missing"))?;
         let writes = matches!(body, call::Body::Put(_) | call::Body::Delete(_));
-        let mishap = match store.faults.front() {
-            Some(Mishap::AnswerLost) if !writes => None,
+        let fault = match store.faults.front() {
+            Some(InjectedFault::AnswerLost) if !writes => None,
             _ => store.faults.pop_front(),
         };
-        if let Some(Mishap::Refused(status)) = mishap {
+        if let Some(InjectedFault::Refused(status)) = fault {
             return Err(status);
         }
         let answer = store.execute(call.namespace, body)?;
-        match mishap {
-            Some(Mishap::AnswerLost) => Err(Status::unavailable(
+        match fault {
+            Some(InjectedFault::AnswerLost) => Err(Status::unavailable(
                 "the fake master dropped the response, as the test requested",
             )),
             _ => Ok(Answer { body: Some(answer) }),

@@ -14,7 +14,7 @@ use proffer_proto::limits::REQUEST_STREAMS;
 use tokio::time::{Sleep, sleep};
 use tonic::{Code, Status};
 
-use crate::Refusal;
+use crate::HttpError;
 
 /// The timeout for a whole body. It starts when the body is first awaited.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -26,7 +26,7 @@ type BoxError = Box<dyn Error + Send + Sync>;
 /// # Errors
 /// 413 if the body is too large, 408 if the timeout of its [connection](crate::connection) expires, 400 if it is
 /// truncated.
-pub async fn read<B>(body: B, bytes_max: usize) -> Result<Bytes, Refusal>
+pub async fn read<B>(body: B, bytes_max: usize) -> Result<Bytes, HttpError>
 where
     B: Body,
     B::Error: Into<BoxError>,
@@ -36,15 +36,15 @@ where
     Ok(read.to_bytes())
 }
 
-fn rejection_for(error: &(dyn Error + 'static), bytes_max: usize) -> Refusal {
+fn rejection_for(error: &(dyn Error + 'static), bytes_max: usize) -> HttpError {
     if error.is::<LengthLimitError>() {
         let text = format!("request body is larger than {bytes_max} bytes; split the call");
-        return Refusal::new(StatusCode::PAYLOAD_TOO_LARGE, text);
+        return HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, text);
     }
     let status = successors(Some(error), |&error| error.source()).find_map(|error| error.downcast_ref::<Status>());
     match status.filter(|status| status.code() == Code::DeadlineExceeded) {
-        Some(status) => Refusal::new(StatusCode::REQUEST_TIMEOUT, status.message()),
-        None => Refusal::new(
+        Some(status) => HttpError::new(StatusCode::REQUEST_TIMEOUT, status.message()),
+        None => HttpError::new(
             StatusCode::BAD_REQUEST,
             format!("failed to read the request body: {error}"),
         ),

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use http::{HeaderMap, StatusCode, header};
 use proffer_proto::compiled::Compiled;
 
-use crate::Refusal;
+use crate::HttpError;
 
 /// A message encoding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -27,22 +27,22 @@ impl Encoding {
     ///
     /// # Errors
     /// 400 without `Content-Type`, 415 for any other media type.
-    pub fn from_content_type(headers: &HeaderMap) -> Result<Self, Refusal> {
+    pub fn from_content_type(headers: &HeaderMap) -> Result<Self, HttpError> {
         const ACCEPTED: &str = "send `Content-Type: application/json` or `Content-Type: application/x-protobuf`";
         let Some(header_value) = headers.get(header::CONTENT_TYPE) else {
             let text = format!("the request has no `Content-Type`; {ACCEPTED}");
-            return Err(Refusal::new(StatusCode::BAD_REQUEST, text));
+            return Err(HttpError::new(StatusCode::BAD_REQUEST, text));
         };
         header_value.to_str().ok().and_then(Self::named).ok_or_else(|| {
             let header_value = String::from_utf8_lossy(header_value.as_bytes()).into_owned();
             let text = format!("unsupported content type {header_value:?}; {ACCEPTED}");
-            Refusal::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, text)
+            HttpError::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, text)
         })
     }
 
     /// The former name of [`from_content_type`](Self::from_content_type).
     #[deprecated(note = "renamed to `from_content_type`")]
-    pub fn of_body(headers: &HeaderMap) -> Result<Self, Refusal> {
+    pub fn of_body(headers: &HeaderMap) -> Result<Self, HttpError> {
         Self::from_content_type(headers)
     }
 
@@ -50,7 +50,7 @@ impl Encoding {
     ///
     /// # Errors
     /// 406 if the client accepts neither.
-    pub fn from_accept(headers: &HeaderMap) -> Result<Self, Refusal> {
+    pub fn from_accept(headers: &HeaderMap) -> Result<Self, HttpError> {
         let mut header_value = headers.get_all(header::ACCEPT).iter().peekable();
         if header_value.peek().is_none() {
             return Ok(Self::Json);
@@ -65,13 +65,13 @@ impl Encoding {
             .find(|encoding| MediaRange::accept(&ranges, encoding.media_type()));
         accepted.ok_or_else(|| {
             let text = "`Accept` must allow `application/json` or `application/x-protobuf`";
-            Refusal::new(StatusCode::NOT_ACCEPTABLE, text)
+            HttpError::new(StatusCode::NOT_ACCEPTABLE, text)
         })
     }
 
     /// The former name of [`from_accept`](Self::from_accept).
     #[deprecated(note = "renamed to `from_accept`")]
-    pub fn of_answer(headers: &HeaderMap) -> Result<Self, Refusal> {
+    pub fn of_answer(headers: &HeaderMap) -> Result<Self, HttpError> {
         Self::from_accept(headers)
     }
 
@@ -87,12 +87,12 @@ impl Encoding {
     ///
     /// # Errors
     /// 400 with the path of the invalid field.
-    pub fn decode<M: Compiled>(self, body: Bytes) -> Result<M, Refusal> {
+    pub fn decode<M: Compiled>(self, body: Bytes) -> Result<M, HttpError> {
         let message = match self {
             Self::Json => M::decode_json(&body),
             Self::Protobuf => M::decode_checked(&body),
         };
-        message.map_err(|rejection| Refusal::new(StatusCode::BAD_REQUEST, rejection.to_string()))
+        message.map_err(|rejection| HttpError::new(StatusCode::BAD_REQUEST, rejection.to_string()))
     }
 
     /// Encodes a message.

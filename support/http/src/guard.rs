@@ -12,7 +12,7 @@ use std::sync::Arc;
 use http::uri::Authority;
 use http::{HeaderMap, Method, Request, StatusCode, Version, header};
 
-use crate::Refusal;
+use crate::HttpError;
 
 /// The path prefix under which forms of the web UI are accepted.
 const FORM_PATH_PREFIX: &str = "/ui/do/";
@@ -61,7 +61,7 @@ impl Hosts {
 ///
 /// # Errors
 /// As [`check_origin`]; 400 and 415 for a POST with another body.
-pub fn check<B>(request: &Request<B>, hosts: &Hosts) -> Result<(), Refusal> {
+pub fn check<B>(request: &Request<B>, hosts: &Hosts) -> Result<(), HttpError> {
     check_origin(request, hosts)?;
     match *request.method() {
         Method::POST if !is_grpc(request.headers()) && !is_own_form(request) => check_body(request.headers()),
@@ -84,7 +84,7 @@ fn is_own_form<B>(request: &Request<B>) -> bool {
 ///
 /// # Errors
 /// 403 for a cross-site request or an unknown name in `Host`, 505 for gRPC over HTTP/1.1.
-pub fn check_origin<B>(request: &Request<B>, hosts: &Hosts) -> Result<(), Refusal> {
+pub fn check_origin<B>(request: &Request<B>, hosts: &Hosts) -> Result<(), HttpError> {
     let headers = request.headers();
     let host = authority(request);
     if !is_followed_link(request) {
@@ -94,7 +94,7 @@ pub fn check_origin<B>(request: &Request<B>, hosts: &Hosts) -> Result<(), Refusa
         // gRPC clients always use HTTP/2. Requiring it keeps browsers out, which cannot use HTTP/2 without TLS.
         return match request.version() {
             Version::HTTP_2 => Ok(()),
-            _ => Err(Refusal::new(
+            _ => Err(HttpError::new(
                 StatusCode::HTTP_VERSION_NOT_SUPPORTED,
                 "gRPC needs HTTP/2",
             )),
@@ -106,7 +106,7 @@ pub fn check_origin<B>(request: &Request<B>, hosts: &Hosts) -> Result<(), Refusa
     {
         let text =
             format!("unknown host name {host:?}; use the server's IP address, or add the name to --allowed-hosts");
-        return Err(Refusal::new(StatusCode::FORBIDDEN, text));
+        return Err(HttpError::new(StatusCode::FORBIDDEN, text));
     }
     Ok(())
 }
@@ -115,7 +115,7 @@ pub fn check_origin<B>(request: &Request<B>, hosts: &Hosts) -> Result<(), Refusa
 ///
 /// # Errors
 /// As [`check_origin`].
-pub fn check_page<B>(request: &Request<B>, hosts: &Hosts) -> Result<(), Refusal> {
+pub fn check_page<B>(request: &Request<B>, hosts: &Hosts) -> Result<(), HttpError> {
     let headers = request.headers();
     // Browsers send `Origin` with every request that may change something.
     match headers.contains_key(header::ORIGIN) || headers.contains_key("sec-fetch-site") {
@@ -140,10 +140,10 @@ fn is_followed_link<B>(request: &Request<B>) -> bool {
         && !headers.contains_key(header::ORIGIN)
 }
 
-fn deny_cross_site(headers: &HeaderMap, host: Option<&str>, hosts: &Hosts) -> Result<(), Refusal> {
+fn deny_cross_site(headers: &HeaderMap, host: Option<&str>, hosts: &Hosts) -> Result<(), HttpError> {
     let deny = |reason: String| {
         let text = format!("cross-site request denied: {reason}");
-        Err(Refusal::new(StatusCode::FORBIDDEN, text))
+        Err(HttpError::new(StatusCode::FORBIDDEN, text))
     };
     if headers
         .get("sec-fetch-site")
@@ -183,7 +183,7 @@ fn is_probe<B>(request: &Request<B>) -> bool {
     request.method() == Method::GET && matches!(request.uri().path(), "/health" | "/livez" | "/readyz")
 }
 
-fn check_body(headers: &HeaderMap) -> Result<(), Refusal> {
+fn check_body(headers: &HeaderMap) -> Result<(), HttpError> {
     let content_type = headers.get(header::CONTENT_TYPE);
     if content_type.is_some_and(|kind| kind.as_bytes() == b"application/recordio") {
         return Ok(());

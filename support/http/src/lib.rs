@@ -55,14 +55,14 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 /// A rejected request: the HTTP status and an error message.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{text}")]
-pub struct Refusal {
+pub struct HttpError {
     /// The HTTP status.
     pub status: StatusCode,
     /// The error message.
     pub text: String,
 }
 
-impl Refusal {
+impl HttpError {
     /// Creates a rejection.
     pub fn new(status: StatusCode, text: impl Into<String>) -> Self {
         let text = text.into();
@@ -75,3 +75,7 @@ impl Refusal {
 pub mod newcomers {
     pub use super::pending_connections::{PendingConnections as Newcomers, PendingSlot as Place};
 }
+
+/// The former name of [`HttpError`].
+#[deprecated(note = "renamed to `HttpError`")]
+pub type Refusal = HttpError;

@@ -16,7 +16,7 @@ use crate::aci::Aci;
 use crate::cache::{Image, ImageCache, Layer, Record};
 use crate::checksum::{self, Checksum};
 use crate::config::{self, Config};
-use crate::eviction::Space;
+use crate::eviction::DiskSpace;
 use crate::layer::{IdRange, PullBudget};
 use crate::layer_stack::LayerStack;
 use crate::local::{FileRange, LocalImage};
@@ -270,7 +270,7 @@ impl Pull {
 
     fn check_space(&self, bytes: u64) -> Result<(), String> {
         let needed = bytes.saturating_mul(UNPACKED_SIZE_FACTOR);
-        match Space::of(&self.cache.directory) {
+        match DiskSpace::of(&self.cache.directory) {
             Ok(space) if space.free < needed => {
                 // Nothing is evicted for an image that can never fit.
                 if needed <= space.size {

@@ -6,12 +6,12 @@ use super::COUNT_MAX;
 
 /// A list of strings inside a plan.
 #[derive(Clone, Copy, Debug)]
-pub struct Texts<'a> {
+pub struct StringList<'a> {
     pub count: u32,
     reader: Reader<'a>,
 }
 
-impl<'a> Texts<'a> {
+impl<'a> StringList<'a> {
     pub fn iter(&self) -> impl Iterator<Item = &'a CStr> + use<'a> {
         let mut reader = self.reader;
         (0..self.count).map_while(move |_| reader.text())
@@ -43,12 +43,12 @@ impl<'a> Reader<'a> {
         CStr::from_bytes_with_nul(self.take(length.checked_add(1)?)?).ok()
     }
 
-    pub(super) fn texts(&mut self) -> Option<Texts<'a>> {
+    pub(super) fn texts(&mut self) -> Option<StringList<'a>> {
         let count = self.u32()?;
         if count > COUNT_MAX {
             return None;
         }
-        let texts = Texts { count, reader: *self };
+        let texts = StringList { count, reader: *self };
         for _ in 0..count {
             self.text()?;
         }

@@ -6,7 +6,7 @@ use axum::body::{Body, Bytes};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::IntoResponse;
 use futures_util::{Stream, StreamExt};
-use proffer_http::{Encoding, Refusal};
+use proffer_http::{Encoding, HttpError};
 use proffer_proto::recordio::{self, Decoder};
 use proffer_proto::v1::agent::call::{AttachContainerInput, Type, attach_container_input};
 use proffer_proto::v1::agent::{Call, ProcessIo};
@@ -63,7 +63,7 @@ pub(super) async fn handle_http_output(api: &Api, headers: &HeaderMap, call: Cal
     Ok((head, Body::from_stream(frames)).into_response())
 }
 
-fn encoding_of_messages(headers: &HeaderMap) -> Result<Encoding, Refusal> {
+fn encoding_of_messages(headers: &HeaderMap) -> Result<Encoding, HttpError> {
     let inner_type = headers.get("message-accept");
     let body_type = headers
         .get(header::ACCEPT)

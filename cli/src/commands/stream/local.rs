@@ -100,10 +100,10 @@ pub(super) async fn run(args: &TryArgs) -> Result<(), Failure> {
     let result = monitor.wait_for_end(running).await;
     eprint!(
         "{}",
-        printable(&summary(&connectors, &handle.measures(), &handle.losses()))
+        printable(&summary(&connectors, &handle.metrics(), &handle.dropped_rows()))
     );
     match result? {
-        Ok(Outcome::Finished) if monitor.interrupted.is_none() => match all_rejected(&connectors, &handle.measures()) {
+        Ok(Outcome::Finished) if monitor.interrupted.is_none() => match all_rejected(&connectors, &handle.metrics()) {
             Some(source) => Err(Failure::failed(format!("{source}: all records were rejected"))),
             None => Ok(()),
         },
@@ -193,14 +193,12 @@ impl<'a> RunMonitor<'a> {
     /// Stops the run if all row limits are reached, a problem is permanent, or a problem has blocked progress for too
     /// long.
     fn stop_if_done_or_stuck(&mut self) {
-        let measures = self.handle.measures();
-        let rows = measures
-            .iter()
-            .map(|(_, measures)| measures.rows_in + measures.rejected);
+        let metrics = self.handle.metrics();
+        let rows = metrics.iter().map(|(_, metrics)| metrics.rows_in + metrics.rejected);
         let rows: u64 = rows.sum();
         let written = |(sink, row_limits): &(String, u64)| {
-            let found = measures.iter().find(|(name, _)| name == sink);
-            found.is_some_and(|(_, measures)| measures.rows_in >= *row_limits)
+            let found = metrics.iter().find(|(name, _)| name == sink);
+            found.is_some_and(|(_, metrics)| metrics.rows_in >= *row_limits)
         };
         if !self.has_reached_limits
             && self.connectors.row_limits.len() == self.connectors.sinks.len()
@@ -214,8 +212,8 @@ impl<'a> RunMonitor<'a> {
         }
         let has_read_rows = |step: &String| {
             let is_source = self.connectors.sources.contains(step);
-            let found = measures.iter().find(|(name, _)| name == step);
-            is_source && found.is_some_and(|(_, measures)| measures.rows_in + measures.rejected > 0)
+            let found = metrics.iter().find(|(name, _)| name == step);
+            is_source && found.is_some_and(|(_, metrics)| metrics.rows_in + metrics.rejected > 0)
         };
         let permanent = self.handle.permanent_problem();
         // An unbounded source may still recover.

@@ -4,7 +4,7 @@
 use std::fmt::Write as _;
 
 use proffer_stream_engine::connect::has_end;
-use proffer_stream_engine::dataflow::{Loss, Measures};
+use proffer_stream_engine::dataflow::{DroppedRows, OperatorMetrics};
 use proffer_stream_engine::plan::{Kind, Plan};
 
 /// The sources and sinks of a job.
@@ -37,27 +37,31 @@ impl Connectors {
     }
 }
 
-/// Returns a line for each source and sink, and one for each reason that rows were dropped. `measures` has the metrics
+/// Returns a line for each source and sink, and one for each reason that rows were dropped. `metrics` has the metrics
 /// of each step, and `losses` the dropped rows by step and reason.
-pub(super) fn summary(connectors: &Connectors, measures: &[(String, Measures)], losses: &[Loss]) -> String {
+pub(super) fn summary(
+    connectors: &Connectors,
+    metrics: &[(String, OperatorMetrics)],
+    losses: &[DroppedRows],
+) -> String {
     let mut text = String::new();
-    for (step, measures) in measures {
+    for (step, metrics) in metrics {
         if connectors.sources.contains(step) {
-            let _ = writeln!(text, "{step}: read {}", rows(measures.rows_in));
+            let _ = writeln!(text, "{step}: read {}", rows(metrics.rows_in));
         } else if connectors.sinks.contains(step) {
             let row_limits = connectors.row_limits.iter().find(|(sink, _)| sink == step);
-            let written = row_limits.map_or(u64::MAX, |(_, rows)| *rows).min(measures.rows_in);
+            let written = row_limits.map_or(u64::MAX, |(_, rows)| *rows).min(metrics.rows_in);
             let _ = writeln!(text, "{step}: wrote {}", rows(written));
         }
         for loss in losses.iter().filter(|loss| loss.vertex == *step) {
             let (count, first) = (rows(loss.rows), &loss.first);
             let _ = match &*loss.reason {
-                Loss::LATE => writeln!(text, "{step}: {count} too late, the first {first}"),
-                Loss::TIMELESS => writeln!(
+                DroppedRows::LATE => writeln!(text, "{step}: {count} too late, the first {first}"),
+                DroppedRows::TIMELESS => writeln!(
                     text,
                     "{step}: {count} in no window, without event time, the first {first}"
                 ),
-                reason @ Loss::UNKNOWN_VALUE => {
+                reason @ DroppedRows::UNKNOWN_VALUE => {
                     writeln!(text, "{step}: {count} with NULL, {reason}, the first {first}")
                 }
                 reason => writeln!(text, "{step}: {count} rejected, {reason}, the first at {first}"),
@@ -68,9 +72,9 @@ pub(super) fn summary(connectors: &Connectors, measures: &[(String, Measures)], 
 }
 
 /// Returns a source that rejected all of its records.
-pub(super) fn all_rejected<'a>(connectors: &Connectors, measures: &'a [(String, Measures)]) -> Option<&'a str> {
-    let mut sources = measures.iter().filter(|(step, _)| connectors.sources.contains(step));
-    let found = sources.find(|(_, measures)| measures.rows_in == 0 && measures.rejected > 0);
+pub(super) fn all_rejected<'a>(connectors: &Connectors, metrics: &'a [(String, OperatorMetrics)]) -> Option<&'a str> {
+    let mut sources = metrics.iter().filter(|(step, _)| connectors.sources.contains(step));
+    let found = sources.find(|(_, metrics)| metrics.rows_in == 0 && metrics.rejected > 0);
     found.map(|(step, _)| step.as_str())
 }
 
@@ -93,20 +97,20 @@ mod tests {
             sinks: vec!["out".to_owned()],
             row_limits: vec![("out".to_owned(), 1)],
         };
-        let measures = |rows_in| Measures {
+        let metrics = |rows_in| OperatorMetrics {
             rows_in,
-            ..Measures::default()
+            ..OperatorMetrics::default()
         };
         let steps = [("orders", 3), ("out.window", 3), ("out", 2)];
-        let steps = steps.map(|(step, rows)| (step.to_owned(), measures(rows)));
-        let loss = |vertex: &str, reason: &str, rows, first: &str| Loss {
+        let steps = steps.map(|(step, rows)| (step.to_owned(), metrics(rows)));
+        let loss = |vertex: &str, reason: &str, rows, first: &str| DroppedRows {
             vertex: vertex.to_owned(),
             reason: reason.to_owned(),
             rows,
             first: first.to_owned(),
         };
         let losses = [
-            loss("out.window", Loss::LATE, 2, "{\"id\":1}"),
+            loss("out.window", DroppedRows::LATE, 2, "{\"id\":1}"),
             loss("orders", "not UTF-8", 1, "/t.csv:7"),
         ];
         let expected = "orders: read 3 rows\n\
@@ -115,7 +119,7 @@ mod tests {
                         out: wrote 1 row\n";
         assert_eq!(summary(&connectors, &steps, &losses), expected);
         let rejecting = |rows_in| {
-            let mut steps = [("orders".to_owned(), measures(rows_in))];
+            let mut steps = [("orders".to_owned(), metrics(rows_in))];
             steps[0].1.rejected = 2;
             all_rejected(&connectors, &steps).map(str::to_owned)
         };

@@ -22,13 +22,13 @@ use crate::uploads::Uploads;
 
 /// The transfers of uploads to agents, at most one for each task.
 #[derive(Debug)]
-pub(super) struct Deliveries {
+pub(super) struct UploadTransfers {
     uploads: Arc<Uploads>,
     transfers: JoinSet<(TaskId, Result<(), UploadError>)>,
     task_ids: BTreeSet<String>,
 }
 
-impl Deliveries {
+impl UploadTransfers {
     pub(super) fn new(uploads: Arc<Uploads>) -> Self {
         Self {
             uploads,

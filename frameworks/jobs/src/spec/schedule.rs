@@ -13,7 +13,7 @@ pub(crate) struct ScheduleSpec {
     pub(crate) cron: String,
     pub(crate) time_zone: String,
     pub(crate) overlap: Overlap,
-    pub(crate) missed: Missed,
+    pub(crate) missed: MissedRunPolicy,
     #[serde(skip)]
     pub(crate) times: Cron,
 }
@@ -34,7 +34,7 @@ pub(crate) enum Overlap {
 /// The rule for runs that were due while no scheduler was active.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Missed {
+pub(crate) enum MissedRunPolicy {
     /// Start the most recent one.
     #[default]
     Latest,
@@ -57,7 +57,7 @@ impl ScheduleSpec {
             .optional("overlap", "skip, queue, replace or allow")
             .unwrap_or_default();
         let missed = fields.optional("missed", "latest, all or skip").unwrap_or_default();
-        if missed == Missed::All && matches!(overlap, Overlap::Skip | Overlap::Replace) {
+        if missed == MissedRunPolicy::All && matches!(overlap, Overlap::Skip | Overlap::Replace) {
             let accepted = "`all` only with `overlap: queue` or `overlap: allow`";
             fields.reject(Rejection::new(
                 "missed",

@@ -52,7 +52,7 @@ pub struct Service {
     /// The index ranges at the last full reconciliation.
     ranges: IndexRanges,
     counters: SlotCounters,
-    stops: ordered_stops::Stops,
+    stops: ordered_stops::OrderedStops,
     /// For a serial start: the highest index that has had a task.
     highest_started: Option<u32>,
     dependencies: member_list::Dependencies,
@@ -88,7 +88,7 @@ impl Service {
             per_agent: per_agent::PerAgent::default(),
             ranges: IndexRanges::default(),
             counters: SlotCounters::default(),
-            stops: ordered_stops::Stops::default(),
+            stops: ordered_stops::OrderedStops::default(),
             highest_started: None,
             dependencies: member_list::Dependencies::of(&desired.spec),
         }

@@ -11,7 +11,7 @@ use std::ops::RangeInclusive;
 use serde_json::{Map, Value, json};
 
 use super::listener;
-use crate::proxy_labels::{self, Claim, ClaimKind};
+use crate::proxy_labels::{self, ClaimKind, RouteClaim};
 
 /// The maximum number of host names that one service may claim.
 const HOSTS_MAX: usize = 1_000;
@@ -64,7 +64,7 @@ pub(super) fn assign_claims(services: &mut [Value], limits: ProxyLimits<'_>) -> 
         host_counts: HashMap::new(),
     };
     let mut warnings = Vec::new();
-    for (_, id, index, Claim { kind, port, value }) in claims {
+    for (_, id, index, RouteClaim { kind, port, value }) in claims {
         let (owner, proxy) = (format!("{id}.{port}"), &mut proxies[index][port]);
         let result = match kind {
             ClaimKind::Host => granted.grant_host(id, owner, value),

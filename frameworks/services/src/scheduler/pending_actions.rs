@@ -1,5 +1,7 @@
-//! Status messages that explain why the stop or start of an instance, or an `after_ready` step, is still pending. A
-//! *member* is an instance of a service with `members`, and its *gate* is a command that must succeed before it stops.
+//! Status messages that explain why the stop or start of an instance, or an `after_ready` step, is still pending.
+//!
+//! If a service's specification sets `members`, its instances (*members*) start and stop in order, as in a StatefulSet.
+//! A *gate* is a pre-stop check: a command that must succeed before a member is stopped.
 
 use super::Services;
 use super::task_commands::{Command, step_target};

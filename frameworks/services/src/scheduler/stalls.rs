@@ -25,12 +25,12 @@ pub(crate) async fn heartbeats(sender: Sender<Message>) {
 
 /// When the event loop last ran, and whether it had a master.
 #[derive(Debug)]
-pub(super) struct Stalls {
+pub(super) struct StallDetector {
     last_run_at: Millis,
     connected: bool,
 }
 
-impl Stalls {
+impl StallDetector {
     pub(super) fn new(now: Millis) -> Self {
         Self {
             last_run_at: now,
@@ -54,7 +54,7 @@ mod tests {
 
     #[test]
     fn time_without_a_master_or_without_heartbeats_is_a_stall() {
-        let mut stalls = Stalls::new(0);
+        let mut stalls = StallDetector::new(0);
         let checks = [(300, true), (800, true), (9_000, true), (9_100, false), (9_400, true)];
         let stall_times = checks.map(|(now, connected)| stalls.check(now, connected));
         assert_eq!(stall_times, [Some(300), None, Some(8_200), None, Some(300)]);

@@ -99,10 +99,9 @@ pub(crate) fn build(spec: &ServiceSpec, context: &InstanceContext<'_>) -> (Launc
         let task = sidecar_task(spec, sidecar, launched.task_id(context.task), context);
         bytes += task.encoded_len();
         let task = with_resources(Task::from(task), sidecar.cpus, sidecar.mem, sidecar.disk);
-        // `apart` adds a task whose exit does not terminate the pod. The exit of a task added with `beside` does.
         pod = match launched.optional {
-            true => pod.apart(task),
-            false => pod.beside(task),
+            true => pod.independent_sidecar(task),
+            false => pod.sidecar(task),
         };
     }
     (Launchable::Pod(Box::new(pod)), bytes)

@@ -34,7 +34,7 @@ pub(crate) trait Connectors: fmt::Debug + Sync {
 
 /// The kinds of change that a sink accepts.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Accepts {
+pub enum ChangelogMode {
     /// Append-only: a written row is final.
     Rows,
     /// Upserts by these key columns: a later row replaces or deletes an earlier one.
@@ -64,13 +64,15 @@ pub(crate) fn is_lookup(options: &BTreeMap<String, String>) -> bool {
 }
 
 /// Returns the kinds of change that a sink with these validated options accepts.
-pub fn accepts(schema: &SchemaRef, options: &BTreeMap<String, String>) -> Accepts {
+pub fn accepts(schema: &SchemaRef, options: &BTreeMap<String, String>) -> ChangelogMode {
     let column_index = |name: &str| schema.index_of(name.trim()).ok();
     match (options.get("connector").map(String::as_str), options.get("key")) {
-        (Some("blackhole" | "print"), _) => Accepts::Changes,
-        _ if asks_for_changes(options) => Accepts::Changes,
-        (Some("kafka" | "postgres"), Some(names)) => Accepts::Keys(names.split(',').filter_map(column_index).collect()),
-        _ => Accepts::Rows,
+        (Some("blackhole" | "print"), _) => ChangelogMode::Changes,
+        _ if asks_for_changes(options) => ChangelogMode::Changes,
+        (Some("kafka" | "postgres"), Some(names)) => {
+            ChangelogMode::Keys(names.split(',').filter_map(column_index).collect())
+        }
+        _ => ChangelogMode::Rows,
     }
 }
 
@@ -82,8 +84,8 @@ pub(crate) fn routing_key(schema: &SchemaRef, options: &BTreeMap<String, String>
         _ if has_option(options, "format", TABLE_FORMAT) => Some(Vec::new()),
         // One writer by default: if a value of a unique column moves between the rows of two workers, their
         // transactions can block each other.
-        Accepts::Keys(_) if is_postgres && !has_option(options, PARALLEL_OPTION, "true") => Some(Vec::new()),
-        Accepts::Keys(key) if is_postgres => Some(key),
+        ChangelogMode::Keys(_) if is_postgres && !has_option(options, PARALLEL_OPTION, "true") => Some(Vec::new()),
+        ChangelogMode::Keys(key) if is_postgres => Some(key),
         _ => None,
     }
 }

@@ -15,7 +15,8 @@ use proffer_errors::with_causes;
 use timely::CommunicationConfig;
 
 use crate::dataflow::{
-    self, End, Event, Graph, Loss, Losses, Measures, OpenedSinks, Order, Restore, Settings, WrittenEpoch,
+    self, DroppedRowCounters, DroppedRows, End, Event, Graph, OpenedSinks, OperatorMetrics, Restore, Settings,
+    WorkerCommand, WrittenEpoch,
 };
 use crate::key;
 use crate::sql::{self, PlannerVersion};
@@ -77,12 +78,12 @@ pub struct Handle(Arc<Mutex<JobStatus>>);
 struct JobStatus {
     stop: bool,
     is_killed: bool,
-    workers: Vec<(mpsc::Sender<Order>, Option<Thread>)>,
+    workers: Vec<(mpsc::Sender<WorkerCommand>, Option<Thread>)>,
     epochs_in_flight_max: u64,
     /// The metrics of each worker, by vertex name.
-    measures: Vec<Vec<(String, Measures)>>,
+    measures: Vec<Vec<(String, OperatorMetrics)>>,
     /// The counts of the rows that each worker has dropped.
-    losses: Vec<Vec<Loss>>,
+    losses: Vec<Vec<DroppedRows>>,
     committed: u64,
     problems: Vec<(String, Option<String>)>,
     permanent_problem: Option<(String, String)>,
@@ -104,7 +105,7 @@ impl Handle {
     pub fn stop(&self) {
         let mut status = self.lock();
         status.stop = true;
-        status.broadcast(Order::Stop);
+        status.broadcast(WorkerCommand::Stop);
     }
 
     /// Takes a savepoint of everything read so far, and stops the job.
@@ -113,18 +114,18 @@ impl Handle {
         // No worker can have passed the epoch `last`: a worker runs only a limited number of epochs ahead of the latest
         // commit, and it receives this command before any later commit.
         let last = status.committed.saturating_add(status.epochs_in_flight_max + 1);
-        status.broadcast(Order::StopBehind(last));
+        status.broadcast(WorkerCommand::StopBehind(last));
     }
 
     /// Drains the job: it finishes with the data that its sources have now.
     pub fn drain(&self) {
-        self.lock().broadcast(Order::Drain);
+        self.lock().broadcast(WorkerCommand::Drain);
     }
 
     /// The metrics of each vertex, summed over the workers.
-    pub fn measures(&self) -> Vec<(String, Measures)> {
+    pub fn metrics(&self) -> Vec<(String, OperatorMetrics)> {
         let status = self.lock();
-        let mut sums: Vec<(String, Measures)> = Vec::new();
+        let mut sums: Vec<(String, OperatorMetrics)> = Vec::new();
         for (name, measures) in status.measures.iter().flatten() {
             match sums.iter_mut().find(|(existing, _)| existing == name) {
                 Some((_, sum)) => sum.add(measures),
@@ -134,14 +135,26 @@ impl Handle {
         sums
     }
 
+    /// The former name of [`Self::metrics`].
+    #[deprecated(note = "renamed to `metrics`")]
+    pub fn measures(&self) -> Vec<(String, OperatorMetrics)> {
+        self.metrics(OperatorMetrics)
+    }
+
     /// The dropped rows of each vertex by reason, summed over the workers.
-    pub fn losses(&self) -> Vec<Loss> {
+    pub fn dropped_rows(&self) -> Vec<DroppedRows> {
         let status = self.lock();
-        let mut sums = Losses::default();
+        let mut sums = DroppedRowCounters::default();
         for loss in status.losses.iter().flatten() {
             sums.add(&loss.vertex, &loss.reason, loss.rows, || loss.first.clone());
         }
         sums.take_changed().unwrap_or_default()
+    }
+
+    /// The former name of [`Self::dropped_rows`].
+    #[deprecated(note = "renamed to `dropped_rows`")]
+    pub fn losses(&self) -> Vec<DroppedRows> {
+        self.dropped_rows()
     }
 
     /// The latest committed epoch, or zero before the first commit.
@@ -173,7 +186,7 @@ impl Handle {
 }
 
 impl JobStatus {
-    fn broadcast(&self, order: Order) {
+    fn broadcast(&self, order: WorkerCommand) {
         for (orders, thread) in &self.workers {
             let _ = orders.send(order);
             thread.iter().for_each(Thread::unpark);
@@ -289,7 +302,7 @@ impl Local {
         for restore in restores {
             let (order, orders) = mpsc::channel();
             if status.stop {
-                let _ = order.send(Order::Stop);
+                let _ = order.send(WorkerCommand::Stop);
             }
             status.workers.push((order, None));
             worker_inputs.push(Some((orders, restore)));
@@ -426,7 +439,7 @@ impl Local {
         }
         let mut status = handle.lock();
         status.committed = manifest.epoch;
-        status.broadcast(Order::Committed(manifest.epoch));
+        status.broadcast(WorkerCommand::Committed(manifest.epoch));
         Ok(())
     }
 

@@ -89,7 +89,7 @@ impl JobStatus {
                 .and(shortfall)
                 .and_then(Shortfall::text)
                 .map(str::to_owned),
-            trouble: job.trouble().map(str::to_owned),
+            trouble: job.problem().map(str::to_owned),
             waits_for,
             attempt,
             restarts: record.restarts,

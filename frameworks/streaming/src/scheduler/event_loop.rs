@@ -27,7 +27,7 @@ use super::shortfall::Shortfall;
 use super::silence::SilentAgents;
 use super::store::{Recovered, Store, StoreError};
 use super::supervision::AttemptMonitors;
-use super::worker::{Contact, kill_now};
+use super::worker::{WorkerClient, kill_now};
 use super::{Config, audit_events, task_updates, worker};
 use crate::assignment::CommitEntry;
 use crate::report::{Status, WorkerError};
@@ -48,7 +48,7 @@ pub enum Message {
         reply: oneshot::Sender<Result<Accepted, RequestError>>,
     },
     /// Asks for the address of a job's worker 0.
-    Contact(String, oneshot::Sender<Option<Contact>>),
+    Contact(String, oneshot::Sender<Option<WorkerClient>>),
     /// A job's commit entry has changed.
     Committed {
         id: String,
@@ -186,7 +186,7 @@ impl Streaming {
         let now = self.now();
         let Some(job) = self.jobs.get_mut(name) else { return };
         let mut effects = Vec::new();
-        let (before, was_troubled) = (job.phase(), job.trouble().is_some());
+        let (before, had_problem) = (job.phase(), job.problem().is_some());
         event(job, now, &mut effects);
         let phase = job.phase();
         if phase != before {
@@ -197,8 +197,8 @@ impl Streaming {
                 context.report(kind, name, &redacted(why));
             }
         }
-        if let Some(trouble) = job.trouble().filter(|_| !was_troubled) {
-            tracing::warn!(job = name, trouble, "failed to monitor a job");
+        if let Some(problem) = job.problem().filter(|_| !had_problem) {
+            tracing::warn!(job = name, problem, "failed to monitor a job");
         }
         self.apply_effects(context, name, effects).await;
         if phase != before {

@@ -62,7 +62,7 @@ impl Failure {
 
 fn fault_of(code: i32) -> Fault {
     match Exit::from_code(code) {
-        Some(exit) if exit.is_hopeless() => Fault::Hopeless,
+        Some(exit) if exit.is_fatal() => Fault::Hopeless,
         Some(Exit::PeersMissing | Exit::PeerLost | Exit::Fenced) => Fault::Others,
         _ => Fault::Own,
     }

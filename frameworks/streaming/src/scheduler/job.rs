@@ -156,7 +156,7 @@ struct Active {
     /// True once worker 0 has responded to the scheduler.
     has_responded: bool,
     /// The reason why the scheduler cannot fetch the attempt's status.
-    trouble: Option<String>,
+    problem: Option<String>,
     /// A warning that the attempt's snapshots are not visible on the scheduler's host.
     store_warning: Option<String>,
     /// The time at which the attempt started processing data.
@@ -233,9 +233,15 @@ impl Job {
     }
 
     /// A problem that keeps the scheduler from monitoring the job.
-    pub fn trouble(&self) -> Option<&str> {
+    pub fn problem(&self) -> Option<&str> {
         let active = self.active()?;
-        active.trouble.as_deref().or(active.store_warning.as_deref())
+        active.problem.as_deref().or(active.store_warning.as_deref())
+    }
+
+    /// The former name of [`Self::problem`].
+    #[deprecated(note = "renamed to `problem`")]
+    pub fn trouble(&self) -> Option<&str> {
+        self.problem()
     }
 
     /// The current attempt's latest manifest, if all workers are on one host and so cannot verify that the store is

@@ -61,7 +61,8 @@ impl Streaming {
                 }
                 _ if !self.roles.subscribed().contains(&role) => {
                     if let Some(reason) = self.missing_grant_reason(&role) {
-                        self.shortfalls.insert(name.clone(), Shortfall::because(now, reason));
+                        self.shortfalls
+                            .insert(name.clone(), Shortfall::with_reason(now, reason));
                         self.publish(&name);
                     }
                 }

@@ -61,7 +61,7 @@ pub use self::record::Outcome;
 pub use self::spec::JobSpec;
 pub use self::startup::{Handle, Remote, SchedulerStopped, Standby, StreamingProgram, listen};
 pub use self::store::StoreError;
-pub use self::worker::{AskError, Contact};
+pub use self::worker::{AskError, WorkerClient};
 
 /// The default framework name.
 pub const NAME: &str = "streaming";
@@ -179,3 +179,7 @@ pub async fn run(config: Config) -> Result<Handle, Error> {
 /// The former name of [`SchedulerStopped`].
 #[deprecated(note = "renamed to `SchedulerStopped`")]
 pub use SchedulerStopped as HasEnded;
+
+/// The former name of [`WorkerClient`].
+#[deprecated(note = "renamed to `WorkerClient`")]
+pub type Contact = WorkerClient;

@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 use super::event_loop::Message;
 use super::job::ProbeResult;
 use super::store::{guarded_id, parse};
-use super::worker::Contact;
+use super::worker::WorkerClient;
 use crate::assignment::SNAPSHOT_PREFIX;
 use crate::report::Phase;
 use crate::worker_summary::{DetailedStatus, WorkerSummary};
@@ -93,7 +93,7 @@ fn to_message(prefix: &str, entry: &Entry) -> Option<Message> {
 /// Polls the status of an attempt's worker 0.
 pub(super) fn poll_status(
     name: String,
-    contact: Contact,
+    contact: WorkerClient,
     summaries: WorkerSummaries,
     sender: Sender<Message>,
 ) -> Monitor {

@@ -76,7 +76,7 @@ impl Shortfall {
     }
 
     /// A reason that does not depend on offers.
-    pub(super) fn because(now: Millis, text: String) -> Self {
+    pub(super) fn with_reason(now: Millis, text: String) -> Self {
         let text = Some(text);
         Self { text, at: now }
     }

@@ -14,7 +14,7 @@ use super::event_loop::{Message, Streaming, TICK};
 use super::http_api;
 use super::permissions::RequestError;
 use super::store::Store;
-use super::worker::Contact;
+use super::worker::WorkerClient;
 use super::{Config, Error, web_ui};
 
 /// A standby scheduler that can become active. Its control port redirects to the active one.
@@ -142,7 +142,7 @@ impl Remote {
     ///
     /// # Errors
     /// The scheduler has stopped.
-    pub async fn contact(&self, name: &str) -> Result<Option<Contact>, SchedulerStopped> {
+    pub async fn contact(&self, name: &str) -> Result<Option<WorkerClient>, SchedulerStopped> {
         self.call(|reply| Message::Contact(name.to_owned(), reply)).await
     }
 

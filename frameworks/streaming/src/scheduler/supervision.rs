@@ -8,7 +8,7 @@ use super::event_loop::{Message, Streaming};
 use super::job::Job;
 use super::monitors::{self, Monitor};
 use super::record::{Millis, Worker};
-use super::worker::Contact;
+use super::worker::WorkerClient;
 
 /// If a task is still running this long after it was killed, its agent is considered unresponsive.
 const KILL_TIMEOUT_MS: Millis = 1_000;
@@ -64,9 +64,9 @@ impl Streaming {
         self.schedule_placement(context);
     }
 
-    pub(super) fn contact(&self, name: &str) -> Option<Contact> {
+    pub(super) fn contact(&self, name: &str) -> Option<WorkerClient> {
         let attempt = self.jobs.get(name)?.attempt()?;
-        Some(Contact {
+        Some(WorkerClient {
             address: attempt.workers.first()?.address(),
             token: attempt.token.clone(),
         })

@@ -162,7 +162,7 @@ fn to_workload(job: &JobStatus, history: &JobHistory, workers: &[WorkerSummary],
         task_id: Some(worker.task_id.as_str().into()),
         condition: Some(condition.into()),
         state: Some(state.to_owned()),
-        text: trouble_of(report, index),
+        text: problem_of(report, index),
     });
     Subject {
         kind: KIND.to_owned(),
@@ -220,10 +220,10 @@ fn details(job: &JobStatus, history: &JobHistory, workers: &[WorkerSummary]) -> 
     })
 }
 
-fn trouble_of(report: Option<&Status>, worker: usize) -> Option<String> {
-    let mut troubles = report?.troubles.iter();
-    let trouble = troubles.find(|trouble| trouble.worker == worker)?;
-    Some(format!("{}: {}", trouble.place, trouble.text))
+fn problem_of(report: Option<&Status>, worker: usize) -> Option<String> {
+    let mut problems = report?.troubles.iter();
+    let problem = problems.find(|problem| problem.worker == worker)?;
+    Some(format!("{}: {}", problem.place, problem.text))
 }
 
 fn summarize(job: &JobStatus, history: &JobHistory) -> Subject {
@@ -249,10 +249,10 @@ fn summarize(job: &JobStatus, history: &JobHistory) -> Subject {
         }
         (None, JobPhase::Starting) => match job.report.as_ref().and_then(|report| report.troubles.first()) {
             None => summary(Condition::Changing, "starting", format!("{name} is starting.")),
-            Some(trouble) => {
+            Some(problem) => {
                 let text = format!("{name} is not running: its start is delayed.");
                 let delayed = summary(Condition::Troubled, "starting", text);
-                with_finding(delayed, "job-behind", Some(trouble.text.clone()))
+                with_finding(delayed, "job-behind", Some(problem.text.clone()))
             }
         },
         (None, JobPhase::Draining) => summary(
@@ -282,9 +282,9 @@ fn summarize_running(job: &JobStatus, history: &JobHistory) -> Subject {
         return degraded(text, job.last_failure.clone());
     }
     let behind = |text, reason| with_finding(summary(Condition::Bad, "behind", text), "job-behind", reason);
-    let trouble = report.troubles.first();
-    let trouble = trouble.map(|trouble| format!("{}: {}", trouble.place, trouble.text));
-    let trouble = job.trouble.clone().or(trouble);
+    let problem = report.troubles.first();
+    let problem = problem.map(|problem| format!("{}: {}", problem.place, problem.text));
+    let problem = job.trouble.clone().or(problem);
     if report.committed_age_ms
         > COMMIT_AGE_MIN_MS.max(job.versions.spec.epoch_ms.saturating_mul(UNCOMMITTED_EPOCHS_MAX))
     {
@@ -292,10 +292,10 @@ fn summarize_running(job: &JobStatus, history: &JobHistory) -> Subject {
             "{name} has not committed a snapshot for {}.",
             format_duration(Duration::from_secs(report.committed_age_ms / 1_000))
         );
-        return behind(text, trouble);
+        return behind(text, problem);
     }
-    if let Some(trouble) = trouble {
-        return degraded(format!("{name} has a problem."), Some(trouble));
+    if let Some(problem) = problem {
+        return degraded(format!("{name} has a problem."), Some(problem));
     }
     if let Some((waits_for, shortfall)) = job.waits_for.as_ref().zip(job.shortfall.as_ref()) {
         let text = format!("{name} is running, and waiting for {waits_for}.");

@@ -206,7 +206,7 @@ pub(super) fn tuning(spec: &JobSpec) -> Tuning {
 
 /// A client of an attempt's worker 0.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Contact {
+pub struct WorkerClient {
     /// `host:port`.
     pub address: String,
     /// The attempt's token.
@@ -229,7 +229,7 @@ pub enum AskError {
     Refused(String),
 }
 
-impl Contact {
+impl WorkerClient {
     /// Fetches the job's status.
     ///
     /// # Errors

@@ -170,7 +170,7 @@ impl Committer {
 
     /// Updates the entry. After a conflict, `change` is applied again to the new value.
     async fn write(&mut self, change: impl Fn(&mut CommitEntry)) -> Result<(), CommitError> {
-        let mut has_reported_trouble = false;
+        let mut has_reported_problem = false;
         loop {
             let mut next = self.current.clone();
             change(&mut next);
@@ -181,8 +181,8 @@ impl Committer {
                 .await;
             let present = match written {
                 Ok(outcome) => {
-                    if std::mem::take(&mut has_reported_trouble) {
-                        self.report_masters_trouble(None);
+                    if std::mem::take(&mut has_reported_problem) {
+                        self.report_masters_problem(None);
                     }
                     match outcome {
                         Outcome::Done { version } => {
@@ -197,8 +197,8 @@ impl Committer {
                     return Err(CommitError::Fenced("the cluster's key was rotated".to_owned()));
                 }
                 Err(error) => {
-                    has_reported_trouble = true;
-                    self.report_masters_trouble(Some(error.to_string()));
+                    has_reported_problem = true;
+                    self.report_masters_problem(Some(error.to_string()));
                     sleep(RETRY_DELAY).await;
                     continue;
                 }
@@ -231,8 +231,8 @@ impl Committer {
         Ok(())
     }
 
-    fn report_masters_trouble(&self, text: Option<String>) {
-        let _ = self.input_tx.send(Input::Trouble {
+    fn report_masters_problem(&self, text: Option<String>) {
+        let _ = self.input_tx.send(Input::Problem {
             place: "masters".to_owned(),
             text,
         });

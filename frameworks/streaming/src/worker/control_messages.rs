@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 
 use super::encryption::Duplex;
 use crate::assignment::Ended;
-use crate::report::{Trouble, Vertex};
+use crate::report::{Vertex, WorkerProblem};
 
 const MESSAGE_BYTES_MAX: u32 = 64 << 20;
 
@@ -53,7 +53,7 @@ pub(super) struct WorkerMetrics {
     pub(super) epoch: u64,
     pub(super) vertices: Vec<Vertex>,
     /// The worker's current problems.
-    pub(super) troubles: Vec<Trouble>,
+    pub(super) troubles: Vec<WorkerProblem>,
     /// The resident memory of the worker's process.
     pub(super) memory_bytes: u64,
 }

@@ -14,7 +14,7 @@ use std::thread::Thread;
 use std::time::{Duration, Instant};
 
 use proffer_sdk::state::State;
-use proffer_stream_engine::dataflow::{End, Event, Graph, Order};
+use proffer_stream_engine::dataflow::{End, Event, Graph, WorkerCommand};
 use proffer_stream_engine::job_id;
 use proffer_stream_engine::sql::PlannerVersion;
 use proffer_stream_engine::state::manifest::Report;
@@ -32,7 +32,7 @@ use super::lead::{CommittedSnapshot, Leader};
 use super::rates::{self, RateMeter, now_ms};
 use super::recovery::LostProgress;
 use crate::assignment::{Assignment, Ended, VertexTotals};
-use crate::report::{Exit, Phase, Status, Stop, Trouble, Vertex, WorkerError, worker_error_key};
+use crate::report::{Exit, Phase, Status, Stop, Vertex, WorkerError, WorkerProblem, worker_error_key};
 use crate::worker_summary::{DetailedStatus, WorkerSummary};
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
@@ -55,7 +55,7 @@ pub(super) enum Input {
     DataflowEnded(End),
     /// A problem outside the dataflow has appeared, or has cleared if `text` is `None`. `place` names the affected
     /// component.
-    Trouble {
+    Problem {
         place: String,
         text: Option<String>,
     },
@@ -113,7 +113,7 @@ pub(super) struct EventLoop {
     phase: Phase,
     /// Commands for the dataflow. They queue until it starts, because worker 0 may send them while others are still
     /// restoring.
-    dataflow_commands: blocking::Sender<Order>,
+    dataflow_commands: blocking::Sender<WorkerCommand>,
     /// True once a stop was requested.
     is_stopping: bool,
     dataflow: Option<Thread>,
@@ -132,7 +132,7 @@ pub(super) struct EventLoop {
     edges: BTreeMap<String, Vec<String>>,
     planner: PlannerVersion,
     metrics: WorkerMetrics,
-    troubles: BTreeMap<String, Trouble>,
+    problems: BTreeMap<String, WorkerProblem>,
     committed: u64,
     committed_at: Instant,
 }
@@ -143,7 +143,7 @@ impl EventLoop {
         state: State,
         inputs: mpsc::UnboundedReceiver<Input>,
         input_tx: mpsc::UnboundedSender<Input>,
-        dataflow_commands: blocking::Sender<Order>,
+        dataflow_commands: blocking::Sender<WorkerCommand>,
     ) -> EventLoop {
         let now = Instant::now();
         EventLoop {
@@ -164,7 +164,7 @@ impl EventLoop {
             edges: BTreeMap::new(),
             planner: PlannerVersion::CURRENT,
             metrics: WorkerMetrics::default(),
-            troubles: BTreeMap::new(),
+            problems: BTreeMap::new(),
             committed: assignment.begin.epoch,
             committed_at: now,
             assignment,
@@ -272,10 +272,10 @@ impl EventLoop {
             Input::Complete(epoch) => self.lead.iter_mut().for_each(|lead| lead.on_epoch_complete(epoch)),
             Input::Written(report) => return self.send_to_coordinator(ToCoordinator::Written(report)),
             Input::DataflowEnded(end) => return self.on_dataflow_end(end),
-            Input::Trouble { place, text } => {
-                self.set_trouble(place, text);
+            Input::Problem { place, text } => {
+                self.set_problem(place, text);
                 // The dataflow may be blocked by the same disk, and then sends no metrics.
-                self.metrics.troubles = self.troubles.values().cloned().collect();
+                self.metrics.troubles = self.problems.values().cloned().collect();
                 return self.send_to_coordinator(ToCoordinator::Metrics(self.metrics.clone()));
             }
             Input::ToCoordinator(worker, message) => return self.on_worker_message(worker, message),
@@ -308,12 +308,12 @@ impl EventLoop {
         self.last_dataflow_event = Some(Instant::now());
         match event {
             Event::Snapshot(_) | Event::Losses(_) => {}
-            Event::Trouble { vertex, trouble, .. } => self.set_trouble(vertex, trouble),
+            Event::Trouble { vertex, trouble, .. } => self.set_problem(vertex, trouble),
             Event::Measures { epoch, measures } => {
                 self.metrics = WorkerMetrics {
                     epoch,
                     vertices: self.rate_meter.sample(Instant::now(), measures),
-                    troubles: self.troubles.values().cloned().collect(),
+                    troubles: self.problems.values().cloned().collect(),
                     memory_bytes: rates::memory_bytes(),
                 };
                 return self.send_to_coordinator(ToCoordinator::Metrics(self.metrics.clone()));
@@ -334,24 +334,24 @@ impl EventLoop {
         self.send_to_coordinator(ToCoordinator::Ended(ended))
     }
 
-    fn set_trouble(&mut self, place: String, text: Option<String>) {
+    fn set_problem(&mut self, place: String, text: Option<String>) {
         let Some(text) = text else {
-            if self.troubles.remove(&place).is_some() {
+            if self.problems.remove(&place).is_some() {
                 tracing::info!(place, "problem resolved");
             }
             return;
         };
         let worker = self.assignment.index;
-        let trouble = self.troubles.entry(place.clone()).or_insert_with(|| {
-            tracing::warn!(place, trouble = text, "problem reported");
-            Trouble {
+        let problem = self.problems.entry(place.clone()).or_insert_with(|| {
+            tracing::warn!(place, problem = text, "problem reported");
+            WorkerProblem {
                 worker,
                 place,
                 text: String::new(),
                 since_ms: now_ms(),
             }
         });
-        trouble.text = text;
+        problem.text = text;
     }
 
     fn send_to_coordinator(&mut self, message: ToCoordinator) -> Result<(), Shutdown> {
@@ -434,14 +434,17 @@ impl EventLoop {
             FromCoordinator::Exit => return Err(Exit::Ended.into()),
             FromCoordinator::Committed(epoch) => {
                 (self.committed, self.committed_at) = (epoch, Instant::now());
-                Order::Committed(epoch)
+                WorkerCommand::Committed(epoch)
             }
-            FromCoordinator::EndThrough(epoch) => Order::EndThrough(epoch),
-            FromCoordinator::StopBehind(epoch) => Order::StopBehind(epoch),
-            FromCoordinator::Drain => Order::Drain,
-            FromCoordinator::Stop => Order::Stop,
+            FromCoordinator::EndThrough(epoch) => WorkerCommand::EndThrough(epoch),
+            FromCoordinator::StopBehind(epoch) => WorkerCommand::StopBehind(epoch),
+            FromCoordinator::Drain => WorkerCommand::Drain,
+            FromCoordinator::Stop => WorkerCommand::Stop,
         };
-        self.is_stopping |= matches!(order, Order::StopBehind(_) | Order::Drain | Order::Stop);
+        self.is_stopping |= matches!(
+            order,
+            WorkerCommand::StopBehind(_) | WorkerCommand::Drain | WorkerCommand::Stop
+        );
         if self.is_stopping && self.phase == Phase::Running {
             self.phase = Phase::Draining;
         }

@@ -13,7 +13,7 @@ use super::control_messages::{ToCoordinator, WorkerMetrics};
 use super::coordinator::{Coordinator, Effect};
 use super::event_loop::Input;
 use super::http_api::HttpError;
-use super::{snapshots, trouble_reporter};
+use super::{problem_reporter, snapshots};
 use crate::assignment::{Assignment, Savepoint};
 use crate::report::Snapshot;
 
@@ -44,7 +44,7 @@ pub(super) struct Leader {
 impl Leader {
     /// Starts the committer.
     pub(super) fn new(assignment: &Assignment, state: &State, input_tx: &mpsc::UnboundedSender<Input>) -> Leader {
-        let store_tasks = snapshots::manifest_writer(assignment, trouble_reporter("manifests", input_tx));
+        let store_tasks = snapshots::manifest_writer(assignment, problem_reporter("manifests", input_tx));
         let (commit_requests, commit_rx) = mpsc::unbounded_channel();
         tokio::spawn(Committer::new(assignment, state.clone(), store_tasks, input_tx.clone()).serve(commit_rx));
         Leader {
@@ -93,10 +93,10 @@ impl Leader {
     pub(super) fn stalled_for(&mut self, is_running: bool) -> Duration {
         // A worker that waits for a store, the masters or another system reports that as a problem, so the wait is not
         // a stall.
-        let has_trouble = self.worker_metrics.iter().any(|metrics| !metrics.troubles.is_empty());
+        let has_problem = self.worker_metrics.iter().any(|metrics| !metrics.troubles.is_empty());
         // A worker sends its first metrics only after it has loaded its state, which can take long.
         let is_loading = self.worker_metrics.iter().any(|metrics| metrics.vertices.is_empty());
-        if has_trouble || is_loading || !is_running || self.coordinator.is_committing() {
+        if has_problem || is_loading || !is_running || self.coordinator.is_committing() {
             self.last_progress_at = Instant::now();
         }
         self.last_progress_at.elapsed()

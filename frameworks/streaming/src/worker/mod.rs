@@ -72,7 +72,7 @@ use proffer_errors::with_causes;
 use proffer_identity::SharedKey;
 use proffer_sdk::state::State;
 use proffer_sdk::{Masters, program};
-use proffer_stream_engine::dataflow::{self, End, Event, Graph, Order, Restore, Settings, WrittenEpoch};
+use proffer_stream_engine::dataflow::{self, End, Event, Graph, Restore, Settings, WorkerCommand, WrittenEpoch};
 use proffer_stream_engine::sql;
 use timely::CommunicationConfig;
 use timely::communication::Hooks;
@@ -225,7 +225,7 @@ async fn start(
     identity: LocalWorker,
     build: Arc<Build>,
     input_tx: mpsc::UnboundedSender<Input>,
-    commands: blocking::Receiver<Order>,
+    commands: blocking::Receiver<WorkerCommand>,
 ) -> Result<(), Shutdown> {
     // Report an invalid program before waiting for peers.
     build().map_err(|error| Shutdown::fatal(Exit::Program, error))?;
@@ -278,17 +278,17 @@ fn restore(
     input_tx: &mpsc::UnboundedSender<Input>,
 ) -> oneshot::Receiver<Result<Start, Shutdown>> {
     let (done, restored) = oneshot::channel();
-    let trouble = trouble_reporter("restore", input_tx);
-    thread::spawn(move || drop(done.send(recovery::restore(&assignment, deadline.into_std(), trouble))));
+    let report_problem = problem_reporter("restore", input_tx);
+    thread::spawn(move || drop(done.send(recovery::restore(&assignment, deadline.into_std(), report_problem))));
     restored
 }
 
 /// Returns a callback that reports or clears a problem of the component `place`.
-fn trouble_reporter(place: &'static str, input_tx: &mpsc::UnboundedSender<Input>) -> impl Fn(Option<String>) + use<> {
+fn problem_reporter(place: &'static str, input_tx: &mpsc::UnboundedSender<Input>) -> impl Fn(Option<String>) + use<> {
     let input_tx = input_tx.clone();
     move |text| {
         let place = place.to_owned();
-        let _ = input_tx.send(Input::Trouble { place, text });
+        let _ = input_tx.send(Input::Problem { place, text });
     }
 }
 
@@ -311,7 +311,7 @@ fn spawn_dataflow(
     assignment: &Assignment,
     sockets: Vec<Option<DataStream>>,
     input_tx: mpsc::UnboundedSender<Input>,
-    commands: blocking::Receiver<Order>,
+    commands: blocking::Receiver<WorkerCommand>,
 ) -> Result<blocking::Sender<(Restore, Arc<Build>)>, Shutdown> {
     let defect = |error: String| Shutdown::fatal(Exit::Defect, format!("failed to start the dataflow: {error}"));
     let (builders, guard): (_, Box<dyn std::any::Any + Send>) = if sockets.len() == 1 {
@@ -347,10 +347,10 @@ fn spawn_dataflow(
             }
             event => drop(event_tx.send(Input::Dataflow(event))),
         };
-        let trouble_tx = input_tx.clone();
+        let problem_tx = input_tx.clone();
         let report = move |place: &str, text| {
             let place = place.to_owned();
-            let _ = trouble_tx.send(Input::Trouble { place, text });
+            let _ = problem_tx.send(Input::Problem { place, text });
         };
         let end = match dataflow::retry_opening(move || build(), report) {
             Ok(graph) => dataflow::run(worker, graph, &settings, restore, &commands, on_event),
@@ -373,7 +373,7 @@ fn park() -> ! {
 
 fn writer(assignment: &Assignment, input_tx: &mpsc::UnboundedSender<Input>) -> blocking::Sender<WrittenEpoch> {
     let done = input_tx.clone();
-    snapshots::writer(assignment, trouble_reporter("snapshots", input_tx), move |report| {
+    snapshots::writer(assignment, problem_reporter("snapshots", input_tx), move |report| {
         drop(done.send(Input::Written(report)))
     })
 }

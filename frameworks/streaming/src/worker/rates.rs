@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use proffer_stream_engine::dataflow::Measures;
+use proffer_stream_engine::dataflow::OperatorMetrics;
 use proffer_units::unix_time;
 
 use crate::report::Vertex;
@@ -11,7 +11,7 @@ use crate::report::Vertex;
 #[derive(Debug)]
 pub(super) struct RateMeter {
     at: Instant,
-    previous: Vec<Measures>,
+    previous: Vec<OperatorMetrics>,
 }
 
 impl RateMeter {
@@ -23,11 +23,11 @@ impl RateMeter {
     }
 
     /// Returns the metrics of each vertex (source, operator or sink), with rates since the last call.
-    pub(super) fn sample(&mut self, now: Instant, measures: Vec<(String, Measures)>) -> Vec<Vertex> {
+    pub(super) fn sample(&mut self, now: Instant, metrics: Vec<(String, OperatorMetrics)>) -> Vec<Vertex> {
         let since = now.saturating_duration_since(self.at).max(Duration::from_micros(1));
         self.at = now;
-        self.previous.resize(measures.len(), Measures::default());
-        let vertex = |((name, current), previous): ((String, Measures), &Measures)| {
+        self.previous.resize(metrics.len(), OperatorMetrics::default());
+        let vertex = |((name, current), previous): ((String, OperatorMetrics), &OperatorMetrics)| {
             let per_s = |current: u64, previous: u64| current.saturating_sub(previous) as f64 / since.as_secs_f64();
             let share = |current: u64, previous: u64| (per_s(current, previous) / 1e6).min(1.0);
             Vertex {
@@ -48,8 +48,8 @@ impl RateMeter {
                 inputs: Vec::new(),
             }
         };
-        let current: Vec<_> = measures.iter().map(|(_, measures)| *measures).collect();
-        let vertices = measures.into_iter().zip(&self.previous).map(vertex).collect();
+        let current: Vec<_> = metrics.iter().map(|(_, metrics)| *metrics).collect();
+        let vertices = metrics.into_iter().zip(&self.previous).map(vertex).collect();
         self.previous = current;
         vertices
     }
@@ -112,19 +112,19 @@ mod tests {
     #[test]
     fn rates_cover_the_last_interval_and_totals_cover_all_workers() {
         let begun = Instant::now();
-        let measures = |rows_in, busy_us, watermark_ms| {
-            let measures = Measures {
+        let metrics = |rows_in, busy_us, watermark_ms| {
+            let metrics = OperatorMetrics {
                 rows_in,
                 busy_us,
                 watermark_ms,
-                ..Measures::default()
+                ..OperatorMetrics::default()
             };
-            vec![("bids".to_owned(), measures)]
+            vec![("bids".to_owned(), metrics)]
         };
         let mut gauge = RateMeter::new(begun);
-        gauge.sample(begun + Duration::from_secs(1), measures(100, 0, None));
-        let one = gauge.sample(begun + Duration::from_secs(3), measures(700, 1_000_000, Some(40)));
-        let two = RateMeter::new(begun).sample(begun + Duration::from_secs(1), measures(50, 0, Some(30)));
+        gauge.sample(begun + Duration::from_secs(1), metrics(100, 0, None));
+        let one = gauge.sample(begun + Duration::from_secs(3), metrics(700, 1_000_000, Some(40)));
+        let two = RateMeter::new(begun).sample(begun + Duration::from_secs(1), metrics(50, 0, Some(30)));
         let sums = sum([&one[..], &two, &[]].into_iter(), 100);
         let sum = &sums[0];
         assert_eq!((sum.rows_in, sum.rows_in_per_s, sum.busy), (750, 350.0, 0.25));

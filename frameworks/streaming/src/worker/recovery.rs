@@ -136,13 +136,13 @@ impl LostProgress {
 }
 
 /// Reads this worker's part of the attempt's snapshot. Blocks while the store fails or is slow, and reports that
-/// through `trouble`. Workers other than 0 wait until `deadline` for missing objects.
+/// through `report_problem`. Workers other than 0 wait until `deadline` for missing objects.
 pub(super) fn restore(
     assignment: &Assignment,
     deadline: Instant,
-    trouble: impl Fn(Option<String>) + Send + 'static,
+    report_problem: impl Fn(Option<String>) + Send + 'static,
 ) -> Result<Start, Shutdown> {
-    let watchdog = Watchdog::start(&assignment.store, SLOW_OPERATION_THRESHOLD, trouble);
+    let watchdog = Watchdog::start(&assignment.store, SLOW_OPERATION_THRESHOLD, report_problem);
     let operation = watchdog.begin();
     let is_coordinator = assignment.index == 0;
     let (mut store, mut download, mut missing_since) = (None, None, None);

@@ -139,8 +139,8 @@ impl SharedStoreCheck {
                 if Instant::now() >= until {
                     let peer = |index: usize| self.peers.get(index).map_or("", String::as_str);
                     return Err(format!(
-                        "the workers do not share the directory {} of their snapshots: worker {} at {} has written {}, which \
-                         worker 0 at {} does not find; accepted: {}",
+                        "the snapshot directory {} is not on shared storage: worker {} at {} wrote {}, but worker 0 at \
+                         {} cannot find it; use {}",
                         directory.display(),
                         part.worker,
                         peer(part.worker),

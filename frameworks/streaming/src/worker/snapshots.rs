@@ -46,16 +46,16 @@ fn retry<T>(watchdog: &Watchdog, mut attempt: impl FnMut() -> Result<T, StoreErr
 }
 
 /// Starts the thread that writes this worker's part of each snapshot. It calls `done` when a part is durable, and
-/// `trouble` when a problem appears (`Some`) or clears (`None`).
+/// `report_problem` when a problem appears (`Some`) or clears (`None`).
 pub(super) fn writer(
     assignment: &Assignment,
-    trouble: impl Fn(Option<String>) + Send + 'static,
+    report_problem: impl Fn(Option<String>) + Send + 'static,
     done: impl Fn(Report) + Send + 'static,
 ) -> mpsc::Sender<WrittenEpoch> {
     let (sender, epochs) = mpsc::channel::<WrittenEpoch>();
     let (location, job) = (assignment.store.clone(), assignment.job.clone());
     let (attempt, index) = (assignment.attempt, assignment.index);
-    let watchdog = Watchdog::start(&location, SLOW_OPERATION_THRESHOLD, trouble);
+    let watchdog = Watchdog::start(&location, SLOW_OPERATION_THRESHOLD, report_problem);
     spawn("snapshots", move || {
         let mut store = None;
         for written in epochs {
@@ -90,12 +90,12 @@ pub(super) enum StoreTask {
 /// Starts the thread that runs worker 0's store operations.
 pub(super) fn manifest_writer(
     assignment: &Assignment,
-    trouble: impl Fn(Option<String>) + Send + 'static,
+    report_problem: impl Fn(Option<String>) + Send + 'static,
 ) -> mpsc::Sender<StoreTask> {
     let (sender, tasks) = mpsc::channel::<StoreTask>();
     let (location, job, attempt) = (assignment.store.clone(), assignment.job.clone(), assignment.attempt);
     let mut shared_check = SharedStoreCheck::new(assignment);
-    let watchdog = Watchdog::start(&location, SLOW_OPERATION_THRESHOLD, trouble);
+    let watchdog = Watchdog::start(&location, SLOW_OPERATION_THRESHOLD, report_problem);
     spawn("manifests", move || {
         let mut store = None;
         let mut savepoint_manifests = BTreeMap::new();

@@ -36,7 +36,7 @@ impl Bids {
         let out = self.out.clone();
         graph.add(Vertex {
             name: "files".to_owned(),
-            inputs: vec![Edge::here(graph.find("window").unwrap())],
+            inputs: vec![Edge::forward(graph.find("window").unwrap())],
             outputs: vec![],
             body: Body::Sink {
                 open: Box::new(move |context| Ok(Box::new(Files::open(out, context)?))),

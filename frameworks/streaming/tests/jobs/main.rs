@@ -385,7 +385,7 @@ fn an_unshared_store_fails_the_job_before_the_first_commit() {
     job.begin(2);
     assert_eq!(job.exit(0), Some(Exit::Usage), "{}", job.logs());
     let words = job.worker_error().unwrap().text;
-    assert!(words.contains("do not share the directory"), "{words}");
+    assert!(words.contains("is not on shared storage"), "{words}");
     assert_eq!((job.current().epoch, job.current().manifest), (0, None));
 
     // A single worker cannot detect an unshared store, but a store in its sandbox would be deleted with it.

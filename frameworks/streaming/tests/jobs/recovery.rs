@@ -86,7 +86,7 @@ fn a_job_without_a_usable_snapshot_fails_for_good_and_names_the_remedies() {
     kill(&mut job);
     std::fs::remove_dir_all(job.store_directory()).unwrap();
     job.begin(1);
-    assert!(job.exit(0).is_some_and(Exit::is_hopeless), "{}", job.logs());
+    assert!(job.exit(0).is_some_and(Exit::is_fatal), "{}", job.logs());
     let words = job.worker_error().unwrap().text;
     assert!(
         words.contains("`proffer stream restart bids`") && words.contains("`proffer stream run`"),

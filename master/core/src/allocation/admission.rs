@@ -31,7 +31,7 @@ const SHARES_MAX: usize = 8;
 
 /// The parts of a backlog.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Work {
+pub(crate) enum BacklogKind {
     Offer,
     Launch,
     Update,
@@ -39,7 +39,7 @@ pub(crate) enum Work {
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Backlog {
-    /// Indexed by [`Work`].
+    /// Indexed by [`BacklogKind`].
     windows: [Window; 3],
 }
 
@@ -72,7 +72,7 @@ impl Window {
 
 impl Backlog {
     /// Adds work, and returns its sequence number.
-    fn add(&mut self, step: &Step<'_>, clock: &OfferClock, work: Work, count: usize) -> u64 {
+    fn add(&mut self, step: &Step<'_>, clock: &OfferClock, work: BacklogKind, count: usize) -> u64 {
         let window = &mut self.windows[work as usize];
         if window.len() == 0 {
             window.record_progress(step, clock);
@@ -107,7 +107,7 @@ pub(crate) fn on_sent(
     allocation: &mut Allocation,
     step: &Step<'_>,
     slot: FrameworkSlot,
-    work: Work,
+    work: BacklogKind,
     count: usize,
 ) -> u64 {
     let (clock, throttled) = (&allocation.offer_clock, &mut allocation.throttled);
@@ -124,7 +124,7 @@ pub(crate) fn on_answered(
     allocation: &mut Allocation,
     step: &Step<'_>,
     slot: FrameworkSlot,
-    work: Work,
+    work: BacklogKind,
     sequence: u64,
 ) {
     let window = &mut allocation.framework_allocations[slot].backlog.windows[work as usize];
@@ -150,7 +150,7 @@ pub(super) fn allocate(allocation: &mut Allocation, step: &Step<'_>, decisions: 
     allocation.allocator.allocate_with(decisions, |allocator, decision| {
         let slot = base.framework_roles[decision.framework_role].framework;
         let backlog = &mut allocation.framework_allocations[slot].backlog;
-        sequences.push(backlog.add(step, clock, Work::Offer, 1));
+        sequences.push(backlog.add(step, clock, BacklogKind::Offer, 1));
         if backlog.reaches(step, clock, limit(step, throttled.len() + 1)) && throttled.insert(slot) {
             for framework_role in base.frameworks[slot].framework_roles.values() {
                 allocator.interrupt(*framework_role, decision.agent);

@@ -5,7 +5,7 @@ use proffer_proto::link::{self};
 use proffer_proto::resources::Resources;
 use proffer_proto::v1::{self, TaskState};
 
-use crate::allocation::admission::{self, Work};
+use crate::allocation::admission::{self, BacklogKind};
 use crate::allocation::gangs::BackfillLease;
 use crate::allocation::{Allocation, task_resources};
 use crate::state::config::PlantedBug;
@@ -118,7 +118,13 @@ impl Launcher {
         if let Some(connection) = allocation.agents[self.agent].connection() {
             // The tasks share one sequence number in the framework's backlog, so the first status update of any of them
             // removes them all from it.
-            let sequence = admission::on_sent(allocation, step, self.framework, Work::Launch, launch.tasks.len());
+            let sequence = admission::on_sent(
+                allocation,
+                step,
+                self.framework,
+                BacklogKind::Launch,
+                launch.tasks.len(),
+            );
             for info in &launch.tasks {
                 if let Some(task) = allocation.frameworks[self.framework].tasks.get(&info.task_id) {
                     allocation.tasks[task].launch_sequence = sequence;

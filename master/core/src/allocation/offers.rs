@@ -10,7 +10,7 @@ use std::time::Duration;
 use proffer_proto::resources::Resources;
 use proffer_proto::v1;
 
-use crate::allocation::admission::{self, Work};
+use crate::allocation::admission::{self, BacklogKind};
 use crate::allocation::gangs::BackfillLease;
 use crate::allocation::{Allocation, agent_usage, evacuation, inverse_offers, offer_hoarding, optimistic, revocable};
 use crate::state::config::PlantedBug;
@@ -194,7 +194,7 @@ pub(crate) fn consume_accepted(
 pub(crate) fn release_answered(allocation: &mut Allocation, step: &mut Step<'_>, number: OfferNumber, offer: &Offer) {
     release(allocation, offer);
     offer_hoarding::on_answered(allocation, step, number, offer);
-    admission::on_answered(allocation, step, offer.framework, Work::Offer, offer.sequence);
+    admission::on_answered(allocation, step, offer.framework, BacklogKind::Offer, offer.sequence);
 }
 
 /// Queues an offer to be sent at the end of the step.

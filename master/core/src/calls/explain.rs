@@ -157,7 +157,7 @@ struct Detail {
     resources: Resources,
     until: Option<Timestamp>,
     /// The holders of the missing resources.
-    holders: Vec<Holder>,
+    holders: Vec<ResourceHolder>,
 }
 
 fn evaluate(leader: &LeaderState, slot: FrameworkRoleSlot, agent_slot: AgentSlot) -> (Key, Detail) {
@@ -206,15 +206,15 @@ fn find_holders(
     let role = &leader.framework_roles[slot].role;
     let is_usable = |offer: &&Offer| !offer.resources.available_to(role).is_empty();
     let holders = offers.into_iter().filter(is_usable);
-    let holders: Vec<Holder> = holders.map(Holder::from_offer).collect();
+    let holders: Vec<ResourceHolder> = holders.map(ResourceHolder::from_offer).collect();
     let gang_holders = gangs::holders(leader, agent_slot).into_iter();
-    let gang_holders: Vec<Holder> = gang_holders
-        .map(|(role, resources)| Holder::new(role, resources, None))
+    let gang_holders: Vec<ResourceHolder> = gang_holders
+        .map(|(role, resources)| ResourceHolder::new(role, resources, None))
         .collect();
     let loans = revocable::loans_on(leader, agent_slot);
     let backing = leader.agent_usage[agent_slot].backing.available_to(role);
     let borrower = loans.borrowers.first().filter(|_| !backing.is_empty());
-    let lent = Vec::from_iter(borrower.map(|(role, _)| Holder::new(*role, backing, loans.until)));
+    let lent = Vec::from_iter(borrower.map(|(role, _)| ResourceHolder::new(*role, backing, loans.until)));
     let mut with_offers = None;
     for (kind, holders) in [(Kind::Held, holders), (Kind::Gang, gang_holders), (Kind::Lent, lent)] {
         let mut combined = detail.resources.clone();
@@ -273,7 +273,7 @@ fn inactive_role_reason(leader: &LeaderState, slot: FrameworkRoleSlot) -> Kind {
 }
 
 /// A framework role that holds resources on an agent, in an offer, for a gang or as a borrower.
-struct Holder {
+struct ResourceHolder {
     framework_role: FrameworkRoleSlot,
     resources: Resources,
     since: Option<Timestamp>,
@@ -281,9 +281,9 @@ struct Holder {
     deadline: Option<Timestamp>,
 }
 
-impl Holder {
+impl ResourceHolder {
     fn new(framework_role: FrameworkRoleSlot, resources: Resources, deadline: Option<Timestamp>) -> Self {
-        Holder {
+        ResourceHolder {
             framework_role,
             resources,
             since: None,
@@ -293,7 +293,7 @@ impl Holder {
     }
 
     fn from_offer(offer: &Offer) -> Self {
-        Holder {
+        ResourceHolder {
             framework_role: offer.framework_role,
             resources: offer.resources.clone(),
             since: Some(offer.created_at),
@@ -309,20 +309,20 @@ struct ReasonSummary {
     largest: Resources,
     largest_agent: Option<AgentSlot>,
     until: Option<Timestamp>,
-    holders: BTreeMap<FrameworkRoleSlot, Holding>,
+    holders: BTreeMap<FrameworkRoleSlot, HeldResources>,
 }
 
 /// The resources that one framework role holds on the agents that share a reason.
 #[derive(Default)]
-struct Holding {
+struct HeldResources {
     offers: u32,
     resources: Resources,
     since: Option<Timestamp>,
     until: Option<Timestamp>,
 }
 
-impl Holding {
-    fn record(&mut self, holder: &Holder, now: Timestamp) {
+impl HeldResources {
+    fn record(&mut self, holder: &ResourceHolder, now: Timestamp) {
         self.offers += 1;
         self.resources += &holder.resources;
         self.since = earlier(self.since, holder.since);
@@ -357,10 +357,10 @@ impl ReasonSummary {
 
     fn into_wire(self, leader: &LeaderState, (kind, limit): Key) -> explain::Reason {
         let (role, resource) = limit.unzip();
-        let holder = |(framework_role, holding): (FrameworkRoleSlot, Holding)| {
+        let holder = |(framework_role, holding): (FrameworkRoleSlot, HeldResources)| {
             let framework_role = &leader.framework_roles[framework_role];
             let framework = &leader.frameworks[framework_role.framework];
-            explain::Holder {
+            explain::ResourceHolder {
                 framework_id: framework.id.clone(),
                 framework_name: framework.info.name.clone(),
                 role: framework_role.role.clone(),

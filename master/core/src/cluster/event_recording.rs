@@ -69,7 +69,7 @@ pub(crate) fn for_proposal(cluster: &Cluster, step: &Step<'_>, body: &Body, prop
             let message = format!("its scheduler has {timeout} s to reconnect");
             framework_event(cluster, step, *slot, "framework-away", &message)
         }
-        (_, Proposal::Remove(slot, removal)) => {
+        (_, Proposal::RemoveFramework(slot, removal)) => {
             let message = match removal {
                 Removal::Teardown(_) => "by its scheduler",
                 Removal::Operator(_) => "by an operator",

@@ -12,7 +12,7 @@ use std::time::Duration;
 use proffer_proto::v1::{TaskId, TaskStatus};
 use prost::Message as _;
 
-use crate::allocation::admission::{self, Work};
+use crate::allocation::admission::{self, BacklogKind};
 use crate::cluster::Cluster;
 use crate::state::config::PlantedBug;
 use crate::state::slots::{AgentSlot, FrameworkSlot, TaskSlot};
@@ -129,7 +129,7 @@ fn record_sent(cluster: &mut Cluster, step: &Step<'_>, slot: FrameworkSlot, key:
         if update.sequence > 0 {
             pending.retries.remove(&(update.retry_at, key.clone()));
         }
-        update.sequence = admission::on_sent(allocation, step, slot, Work::Update, 1);
+        update.sequence = admission::on_sent(allocation, step, slot, BacklogKind::Update, 1);
         (update.retry_at, update.backoff) = (retry_at, RETRY_MIN);
         pending.retries.insert((retry_at, key));
         allocation.timers.set_if_earlier(Timer::UpdateRetry(slot), retry_at);
@@ -154,7 +154,7 @@ pub(crate) fn acknowledge(
     pending.remove(key);
     pending.newest_acknowledged = pending.newest_acknowledged.max(sequence);
     pending.acknowledged_at = Some(step.now);
-    admission::on_answered(cluster, step, slot, Work::Update, sequence);
+    admission::on_answered(cluster, step, slot, BacklogKind::Update, sequence);
     true
 }
 

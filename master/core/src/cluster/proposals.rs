@@ -1,7 +1,7 @@
 //! Proposed registry changes, and what happens when each is committed or *dropped*, that is, fails to commit.
 //!
-//! Each agent and each framework has at most one pending change, or two if one follows from the other. Further
-//! requests wait in its queue, so a handler never sees a registry entry that is about to change.
+//! Changes are serialized for each agent and each framework: while one is uncommitted, later requests are queued. So a
+//! handler never sees a registry entry that is about to change. One dependent change may be pending with the first.
 
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ pub(crate) enum Proposal {
     Resize(AgentSlot),
     MarkUnreachable(AgentSlot),
     MarkGone(AgentSlot, Option<RequestId>),
-    /// The agent is drained, deactivated or reactivated, or has finished draining.
+    /// A drain starts or finishes, or the agent is deactivated or reactivated.
     SetDrainState(AgentSlot, Option<RequestId>),
     RemoveOperation(AgentSlot),
     /// The agent shuts down gracefully.
@@ -43,9 +43,10 @@ pub(crate) enum Proposal {
     UpdateFramework(FrameworkSlot, Box<Update>),
     /// The failover deadline of a disconnected framework.
     SetDeadline(FrameworkSlot),
-    Remove(FrameworkSlot, Removal),
+    RemoveFramework(FrameworkSlot, Removal),
     /// An operator changes the maintenance schedule.
     SetMaintenance(RequestId),
+    /// The commit needs no further action.
     NoFollowUp,
 }
 
@@ -94,7 +95,7 @@ pub(crate) fn on_committed(cluster: &mut Cluster, step: &mut Step<'_>, proposal:
         }
         Proposal::UpdateFramework(framework, update) => frameworks::on_updated(cluster, step, framework, *update),
         Proposal::SetDeadline(framework) => frameworks::on_deadline_committed(cluster, step, framework),
-        Proposal::Remove(framework, removal) => frameworks::on_removed(cluster, step, framework, removal),
+        Proposal::RemoveFramework(framework, removal) => frameworks::on_removed(cluster, step, framework, removal),
         Proposal::SetMaintenance(request) => maintenance::on_committed(cluster, step, request),
         Proposal::NoFollowUp => {}
     }
@@ -133,7 +134,7 @@ pub(crate) fn on_dropped(cluster: &mut Cluster, step: &mut Step<'_>, proposal: P
             frameworks::run_deferred(cluster, step, framework);
         }
         Proposal::UpdateFramework(framework, _) => frameworks::run_deferred(cluster, step, framework),
-        Proposal::SetDeadline(framework) | Proposal::Remove(framework, _) => {
+        Proposal::SetDeadline(framework) | Proposal::RemoveFramework(framework, _) => {
             frameworks::on_proposal_dropped(cluster, step, framework);
         }
         Proposal::SetMaintenance(_) => maintenance::run_deferred(cluster, step),
@@ -149,7 +150,7 @@ impl Proposal {
                 Some(subscription.request)
             }
             Proposal::UpdateFramework(_, update) => Some(update.request),
-            Proposal::Remove(_, removal) => removal.request(),
+            Proposal::RemoveFramework(_, removal) => removal.request(),
             Proposal::SetMaintenance(request) => Some(*request),
             _ => None,
         }

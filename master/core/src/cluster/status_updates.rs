@@ -14,7 +14,7 @@ use proffer_proto::link::{self};
 use proffer_proto::v1::task_status::Reason;
 use proffer_proto::v1::{TaskId, TaskState, TaskStatus, scheduler};
 
-use crate::allocation::admission::{self, Work};
+use crate::allocation::admission::{self, BacklogKind};
 use crate::allocation::{gangs, task_resources};
 use crate::cluster::pending_updates::{self, UpdateKey};
 use crate::cluster::{Cluster, agents, orphans, tasks};
@@ -50,7 +50,7 @@ pub(crate) fn status_update(cluster: &mut Cluster, step: &mut Step<'_>, agent: A
         return handle_unknown_task(cluster, step, framework, agent, status);
     };
     let launch = cluster.tasks[slot].launch_sequence;
-    admission::on_answered(cluster, step, framework, Work::Launch, launch);
+    admission::on_answered(cluster, step, framework, BacklogKind::Launch, launch);
     let task = &mut cluster.tasks[slot];
     task.reported_by_agent = true;
     task.advance(latest);

@@ -2,7 +2,7 @@
 
 use axum::http::{StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
-use proffer_http::Refusal;
+use proffer_http::HttpError;
 use proffer_master_core::Answer;
 use proffer_master_core::access::WITHOUT_CREDENTIAL;
 use proffer_proto::v1::scheduler::call::Type;
@@ -10,12 +10,12 @@ use proffer_proto::v1::scheduler::call::Type;
 use super::Api;
 
 /// Returns an error response as plain text, which most clients display.
-pub(super) fn rejected(rejection: Refusal) -> Response {
+pub(super) fn rejected(rejection: HttpError) -> Response {
     (rejection.status, rejection.text).into_response()
 }
 
 pub(super) fn reject(status: StatusCode, text: impl Into<String>) -> Response {
-    rejected(Refusal::new(status, text))
+    rejected(HttpError::new(status, text))
 }
 
 /// Returns the response during shutdown.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use axum::extract::FromRequestParts;
 use http::request::Parts;
-use proffer_http::Refusal;
+use proffer_http::HttpError;
 use proffer_master_core::access::operator_permission;
 use proffer_master_core::view::{View, Visibility};
 use proffer_proto::v1::master::call::Type;
@@ -31,7 +31,7 @@ impl Context {
     }
 
     /// Checks that the caller may make this type of call.
-    pub(in crate::transport) fn permit(&self, kind: Type) -> Result<(), Refusal> {
+    pub(in crate::transport) fn permit(&self, kind: Type) -> Result<(), HttpError> {
         authentication::check(&self.handle, &self.caller, operator_permission(kind))
     }
 
@@ -41,7 +41,7 @@ impl Context {
     }
 
     /// Returns a view of the cluster, filtered for the caller.
-    pub(in crate::transport) async fn view(&self) -> Result<Arc<View>, Refusal> {
+    pub(in crate::transport) async fn view(&self) -> Result<Arc<View>, HttpError> {
         self.readers.view(self.visibility()).await
     }
 }

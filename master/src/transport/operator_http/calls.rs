@@ -6,7 +6,7 @@
 use axum::extract::Request;
 use axum::response::{IntoResponse as _, Response};
 use http::StatusCode;
-use proffer_http::{Encoding, Refusal, body};
+use proffer_http::{Encoding, HttpError, body};
 use proffer_master_core::Answer;
 use proffer_proto::v1::master;
 use proffer_proto::v1::master::Call;
@@ -22,7 +22,7 @@ pub(super) async fn answer(context: Context, request: Request) -> Response {
     answer.unwrap_or_else(|rejection| error_responses::rejected(&rejection))
 }
 
-async fn respond(context: &Context, request: Request) -> Result<Response, Refusal> {
+async fn respond(context: &Context, request: Request) -> Result<Response, HttpError> {
     let (head, body) = request.into_parts();
     let request_encoding = Encoding::from_content_type(&head.headers)?;
     let response_encoding = Encoding::from_accept(&head.headers)?;
@@ -54,7 +54,7 @@ async fn respond(context: &Context, request: Request) -> Result<Response, Refusa
     }
 }
 
-async fn encoded(encoding: Encoding, response: master::Response) -> Result<Response, Refusal> {
+async fn encoded(encoding: Encoding, response: master::Response) -> Result<Response, HttpError> {
     let body = if response.encoded_len() <= responses::SMALL_BYTES {
         encoding.encode(&response)
     } else {

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use axum::response::{IntoResponse as _, Json};
-use proffer_http::Refusal;
+use proffer_http::HttpError;
 use proffer_proto::v1::master::Response;
 use proffer_proto::v1::master::call::Type;
 use serde_json::json;
@@ -40,7 +40,7 @@ pub(super) async fn maintenance_status(context: Context) -> PageResult {
     Ok(Json(response.get_maintenance_status.unwrap_or_default().status).into_response())
 }
 
-async fn read(context: &Context, kind: Type) -> Result<Response, Refusal> {
+async fn read(context: &Context, kind: Type) -> Result<Response, HttpError> {
     context.permit(kind)?;
     context.get(kind).await
 }

@@ -1,8 +1,8 @@
 //! Operator requests to the master's state machine (the core), and the mapping of its rejections to HTTP statuses. A
-//! `Refusal` is an HTTP error status with its message.
+//! `HttpError` is an HTTP error status with its message.
 
 use http::StatusCode;
-use proffer_http::Refusal;
+use proffer_http::HttpError;
 use proffer_master_core::Answer;
 use proffer_master_core::access::WITHOUT_CREDENTIAL;
 use proffer_proto::v1::master::Call;
@@ -12,7 +12,7 @@ use super::Context;
 use crate::driver::{Handle, Request};
 
 /// Sends an operator call to the core.
-pub(in crate::transport) async fn call(context: &Context, call: Call) -> Result<Answer, Refusal> {
+pub(in crate::transport) async fn call(context: &Context, call: Call) -> Result<Answer, HttpError> {
     let request = |reply| Request::Operator {
         caller: context.caller.clone(),
         call: Box::new(call),
@@ -26,12 +26,12 @@ pub(in crate::transport) async fn call(context: &Context, call: Call) -> Result<
 pub(super) async fn send<T>(
     handle: &Handle,
     request: impl FnOnce(oneshot::Sender<T>) -> Request,
-) -> Result<T, Refusal> {
-    let stopping = || Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "the master is stopping");
+) -> Result<T, HttpError> {
+    let stopping = || HttpError::new(StatusCode::SERVICE_UNAVAILABLE, "the master is stopping");
     handle.call(request).await.map_err(|_| stopping())
 }
 
-pub(super) fn accepted(answer: Answer) -> Result<Answer, Refusal> {
+pub(super) fn accepted(answer: Answer) -> Result<Answer, HttpError> {
     let (status, text) = match answer {
         Answer::Rejected(rejection) | Answer::NoEffect(rejection) | Answer::Removed(rejection) => {
             (StatusCode::BAD_REQUEST, rejection.to_string())
@@ -48,5 +48,5 @@ pub(super) fn accepted(answer: Answer) -> Result<Answer, Refusal> {
         }
         answer => return Ok(answer),
     };
-    Err(Refusal::new(status, text))
+    Err(HttpError::new(status, text))
 }

@@ -16,7 +16,7 @@ use futures_util::stream::{BoxStream, once, unfold};
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _};
 use http::StatusCode;
 use http::request::Parts;
-use proffer_http::{Encoding, Refusal};
+use proffer_http::{Encoding, HttpError};
 use proffer_master_core::view::View;
 use proffer_proto::json::{self, Form};
 use proffer_proto::recordio;
@@ -53,7 +53,7 @@ pub(in crate::transport) struct Events {
 pub(in crate::transport) async fn subscribe(
     context: &Context,
     prepare: impl FnOnce(&Outbox<EncodedEvent>),
-) -> Result<(Arc<View>, Events), Refusal> {
+) -> Result<(Arc<View>, Events), HttpError> {
     let stream = context.handle.new_stream();
     let handle = context.handle.clone();
     let (outbox, reader) = outbox(QUEUE_LIMITS, move || handle.end(ClosedStream::Operator(stream)));
@@ -68,7 +68,7 @@ pub(in crate::transport) async fn subscribe(
         Ok(view) => view,
         Err(answer) => {
             core_requests::accepted(answer)?;
-            return Err(Refusal::new(
+            return Err(HttpError::new(
                 StatusCode::SERVICE_UNAVAILABLE,
                 "this master is not the leader",
             ));
@@ -119,7 +119,7 @@ impl Events {
 }
 
 /// Handles SUBSCRIBE over HTTP.
-pub(super) async fn stream(context: &Context, head: &Parts, encoding: Encoding) -> Result<Response, Refusal> {
+pub(super) async fn stream(context: &Context, head: &Parts, encoding: Encoding) -> Result<Response, HttpError> {
     let (view, events) = subscribe(context, |outbox| ConnectionCloser::close_on_overflow(head, outbox)).await?;
     let first = reader_permit().await.run(move || state(view, encoding)).await?;
     let records = events.into_stream().then(move |event| async move {

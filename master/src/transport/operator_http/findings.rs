@@ -7,7 +7,7 @@
 use axum::extract::RawQuery;
 use axum::response::{IntoResponse as _, Json};
 use http::StatusCode;
-use proffer_http::Refusal;
+use proffer_http::HttpError;
 use proffer_pages::findings::{IgnoreRule, Report};
 use proffer_pages::query::Query;
 use proffer_proto::v1::master::call::GetEvents;
@@ -20,7 +20,7 @@ use crate::view::priority_permit;
 pub(super) async fn page(context: Context, RawQuery(query): RawQuery) -> PageResult {
     let query = Query::read("", &query.unwrap_or_default());
     let rules: Result<Vec<IgnoreRule>, String> = query.all("ignore").map(str::parse).collect();
-    let rules = rules.map_err(|problem| Refusal::new(StatusCode::BAD_REQUEST, format!("`ignore`: {problem}")))?;
+    let rules = rules.map_err(|problem| HttpError::new(StatusCode::BAD_REQUEST, format!("`ignore`: {problem}")))?;
     let permit = priority_permit().await;
     let source = ModelSource::fetch(&context, context.visibility()).await?;
     let report = permit.run(move || {

@@ -11,7 +11,7 @@ use axum::response::Response;
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use http::{StatusCode, Uri, Version};
 use proffer_http::client::send_once;
-use proffer_http::{Refusal, guard};
+use proffer_http::{HttpError, guard};
 use proffer_proto::metadata::CLUSTER;
 
 use super::Context;
@@ -57,7 +57,7 @@ impl Forwarding {
 
 /// Middleware that passes requests through on the leader, and forwards them on a follower.
 pub(super) async fn to_leader(State(forwarding): State<Forwarding>, request: Request, next: Next) -> Response {
-    let unavailable = |text: String| error_responses::rejected(&Refusal::new(StatusCode::SERVICE_UNAVAILABLE, text));
+    let unavailable = |text: String| error_responses::rejected(&HttpError::new(StatusCode::SERVICE_UNAVAILABLE, text));
     let Some(leader) = forwarding.context.handle.leader() else {
         return unavailable("there is no leader at the moment; try again".to_owned());
     };

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::response::{IntoResponse, Json, Response};
 use http::{StatusCode, header};
-use proffer_http::Refusal;
+use proffer_http::HttpError;
 use proffer_proto::masters::MastersList;
 use proffer_proto::masters::master::Role;
 use serde_json::json;
@@ -97,7 +97,7 @@ pub(super) async fn redirect(context: Context) -> Response {
             [(header::LOCATION, format!("//{leader}"))],
         )
             .into_response(),
-        None => error_responses::rejected(&Refusal::new(
+        None => error_responses::rejected(&HttpError::new(
             StatusCode::SERVICE_UNAVAILABLE,
             "there is no leader at the moment; try again",
         )),

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use proffer_http::Refusal;
+use proffer_http::HttpError;
 use proffer_master_core::view::{View, Visibility};
 use proffer_pages::Model;
 use proffer_pages::model::Millis;
@@ -29,7 +29,7 @@ pub(in crate::transport) struct ModelSource {
 struct ViewTasks(Arc<View>);
 
 impl ModelSource {
-    pub(in crate::transport) async fn fetch(context: &Context, visibility: Visibility) -> Result<Self, Refusal> {
+    pub(in crate::transport) async fn fetch(context: &Context, visibility: Visibility) -> Result<Self, HttpError> {
         let (metrics, masters) = tokio::join!(
             metrics::list(context),
             masters::list(&context.handle, MastersCall::List)

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use http::StatusCode;
-use proffer_http::Refusal;
+use proffer_http::HttpError;
 use proffer_proto::v1::master::call::{SetLoggingLevel, Type};
 use proffer_proto::v1::master::response::{self, GetFlags, GetLoggingLevel, GetMetrics, ListFiles};
 use proffer_proto::v1::master::{Call, Response};
@@ -15,7 +15,10 @@ use crate::driver::audit_events;
 use crate::logging;
 
 /// Handles a call about the process. Returns `None` for other calls, and `Ok(None)` for a call without a response body.
-pub(in crate::transport) async fn answer(context: &Context, call: &Call) -> Option<Result<Option<Response>, Refusal>> {
+pub(in crate::transport) async fn answer(
+    context: &Context,
+    call: &Call,
+) -> Option<Result<Option<Response>, HttpError>> {
     // Each response type has the name of its call type.
     let mut response = Response {
         r#type: response::Type::from_str_name(call.r#type().as_str_name()).map(i32::from),
@@ -59,8 +62,8 @@ pub(in crate::transport) fn complete(context: &Context, response: &mut Response)
     }
 }
 
-fn set_level(call: Option<&SetLoggingLevel>) -> Result<(), Refusal> {
-    let bad_request = |text: String| Refusal::new(StatusCode::BAD_REQUEST, text);
+fn set_level(call: Option<&SetLoggingLevel>) -> Result<(), HttpError> {
+    let bad_request = |text: String| HttpError::new(StatusCode::BAD_REQUEST, text);
     let call = call.ok_or_else(|| bad_request("`set_logging_level` is missing".to_owned()))?;
     let max = logging::LEVEL_MAX;
     if call.level > max {
@@ -76,15 +79,15 @@ fn set_level(call: Option<&SetLoggingLevel>) -> Result<(), Refusal> {
         bad_request(text.to_owned())
     })?;
     let set = logging::set_level(call.level, Duration::from_nanos(nanoseconds));
-    set.map_err(|error| Refusal::new(StatusCode::CONFLICT, error.to_string()))
+    set.map_err(|error| HttpError::new(StatusCode::CONFLICT, error.to_string()))
 }
 
 /// Returns the error for a file request. A master logs to standard error and serves no files.
-fn no_file(path: Option<&str>, field: &str) -> Refusal {
+fn no_file(path: Option<&str>, field: &str) -> HttpError {
     let Some(path) = path else {
-        return Refusal::new(StatusCode::BAD_REQUEST, format!("`{field}` is missing"));
+        return HttpError::new(StatusCode::BAD_REQUEST, format!("`{field}` is missing"));
     };
     let text =
         format!("the master has no file {path:?}: it logs to standard error, and task files are served by their agent");
-    Refusal::new(StatusCode::NOT_FOUND, text)
+    HttpError::new(StatusCode::NOT_FOUND, text)
 }

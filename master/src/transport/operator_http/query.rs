@@ -4,7 +4,7 @@ use axum::extract::Query;
 use axum::extract::rejection::QueryRejection;
 use axum::response::Response;
 use http::StatusCode;
-use proffer_http::Refusal;
+use proffer_http::HttpError;
 use proffer_proto::v1::TimeInfo;
 
 use crate::transport::error_responses;
@@ -13,10 +13,10 @@ use crate::transport::error_responses;
 pub(super) type ParsedQuery<T> = Result<Query<T>, QueryRejection>;
 
 /// Returns the parameters, or a 400 error.
-pub(super) fn read<T>(parsed: ParsedQuery<T>) -> Result<T, Refusal> {
+pub(super) fn read<T>(parsed: ParsedQuery<T>) -> Result<T, HttpError> {
     match parsed {
         Ok(Query(parameters)) => Ok(parameters),
-        Err(rejection) => Err(Refusal::new(StatusCode::BAD_REQUEST, rejection.body_text())),
+        Err(rejection) => Err(HttpError::new(StatusCode::BAD_REQUEST, rejection.body_text())),
     }
 }
 
@@ -38,10 +38,10 @@ pub(super) fn seconds(time: Option<&TimeInfo>) -> f64 {
 /// The result of a handler. A rejection becomes a JSON error response.
 pub(super) type PageResult = Result<Response, ErrorResponse>;
 
-pub(super) struct ErrorResponse(Refusal);
+pub(super) struct ErrorResponse(HttpError);
 
-impl From<Refusal> for ErrorResponse {
-    fn from(rejection: Refusal) -> Self {
+impl From<HttpError> for ErrorResponse {
+    fn from(rejection: HttpError) -> Self {
         Self(rejection)
     }
 }

@@ -6,7 +6,7 @@
 use std::time::{Duration, Instant};
 
 use http::StatusCode;
-use proffer_http::Refusal;
+use proffer_http::HttpError;
 use proffer_master_core::{Answer, Caller, view};
 use proffer_proto::v1::master::call::{GetEvents, Type};
 use proffer_proto::v1::master::{Call, Response, response};
@@ -30,7 +30,7 @@ pub(super) struct CachedExplanation {
 
 impl Context {
     /// Handles a read-only call. Returns `None` for any other call, which the master's state machine must handle.
-    pub(in crate::transport) async fn read(&self, call: &Call) -> Option<Result<Response, Refusal>> {
+    pub(in crate::transport) async fn read(&self, call: &Call) -> Option<Result<Response, HttpError>> {
         match call.r#type() {
             Type::GetEvents => Some(self.events(call.get_events.unwrap_or_default()).await),
             Type::Explain => Some(self.explain(call).await),
@@ -40,7 +40,7 @@ impl Context {
     }
 
     /// Handles a read-only call without parameters.
-    pub(super) async fn get(&self, kind: Type) -> Result<Response, Refusal> {
+    pub(super) async fn get(&self, kind: Type) -> Result<Response, HttpError> {
         let permit = match kind {
             Type::GetHealth | Type::GetVersion | Type::GetMaster | Type::GetWeights | Type::GetMaintenanceSchedule => {
                 None
@@ -59,7 +59,7 @@ impl Context {
 
     /// Handles EXPLAIN. The call is expensive and runs on the master's event loop, so only one runs at a time, and
     /// identical waiting calls share the result.
-    async fn explain(&self, call: &Call) -> Result<Response, Refusal> {
+    async fn explain(&self, call: &Call) -> Result<Response, HttpError> {
         let requested_at = Instant::now();
         let mut latest = self.explain_cache.lock().await;
         if let Some(cached) = latest
@@ -82,7 +82,7 @@ impl Context {
     }
 
     /// Returns the matching events, waiting for new ones if the caller asks to.
-    async fn events(&self, call: GetEvents) -> Result<Response, Refusal> {
+    async fn events(&self, call: GetEvents) -> Result<Response, HttpError> {
         let deadline = tokio::time::Instant::now() + wait(&call)?;
         let mut latest = self.handle.latest();
         let found = loop {
@@ -101,11 +101,11 @@ impl Context {
 }
 
 /// Returns how long a call waits for the next event.
-fn wait(call: &GetEvents) -> Result<Duration, Refusal> {
+fn wait(call: &GetEvents) -> Result<Duration, HttpError> {
     let nanoseconds = call.wait.map_or(0, |wait| wait.nanoseconds);
     let wait = u64::try_from(nanoseconds).map(Duration::from_nanos).map_err(|_| {
         let text = format!("`get_events.wait.nanoseconds` is {nanoseconds}; accepted: 0 or more");
-        Refusal::new(StatusCode::BAD_REQUEST, text)
+        HttpError::new(StatusCode::BAD_REQUEST, text)
     })?;
     Ok(wait.min(WAIT_MAX))
 }

@@ -4,7 +4,7 @@
 //! encoded as the client reads.
 
 use axum::response::Response;
-use proffer_http::{Encoding, Refusal};
+use proffer_http::{Encoding, HttpError};
 use proffer_master_core::view::View;
 
 use super::{Context, responses};
@@ -16,7 +16,7 @@ impl Context {
         &self,
         (path, parameters): (&str, impl std::fmt::Debug),
         plan: impl FnOnce(&View) -> ResponsePlan + Send + 'static,
-    ) -> Result<Response, Refusal> {
+    ) -> Result<Response, HttpError> {
         let request = ReadRequest::Page(format!("{path} {parameters:?}"));
         let response = self.readers.response(request, self.visibility(), plan).await?;
         Ok(responses::streamed(Encoding::Json, response))

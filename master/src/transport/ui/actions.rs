@@ -6,19 +6,19 @@ use axum::body::to_bytes;
 use axum::extract::Request;
 use axum::response::{IntoResponse as _, Redirect, Response};
 use http::StatusCode;
-use proffer_http::Refusal;
+use proffer_http::HttpError;
 use proffer_master_core::Answer;
 use proffer_pages::Extras;
 use proffer_pages::actions::Action;
 use proffer_pages::query::Query;
 
 use super::page::{self, PageRequest};
-use super::{Site, model};
+use super::{UiState, model};
 use crate::transport::operator_http::core_requests;
 
 const FORM_BYTES_MAX: usize = 64 << 10;
 
-pub(super) async fn change(site: Site, request: Request) -> Response {
+pub(super) async fn change(site: UiState, request: Request) -> Response {
     let (head, body) = request.into_parts();
     let Ok(form) = to_bytes(body, FORM_BYTES_MAX).await else {
         return StatusCode::PAYLOAD_TOO_LARGE.into_response();
@@ -42,7 +42,7 @@ pub(super) async fn change(site: Site, request: Request) -> Response {
         Ok(call) => core_requests::call(&site.context, call)
             .await
             .and_then(check_scheduler_response),
-        Err(problem) => Err(Refusal::new(StatusCode::CONFLICT, problem)),
+        Err(problem) => Err(HttpError::new(StatusCode::CONFLICT, problem)),
     };
     site.invalidate_model().await;
     match result {
@@ -50,7 +50,7 @@ pub(super) async fn change(site: Site, request: Request) -> Response {
             tracing::info!(path, ?action, "executed an action from the web UI");
             Redirect::to(&action.return_url()).into_response()
         }
-        Err(Refusal { status, text }) => {
+        Err(HttpError { status, text }) => {
             let extras = Extras {
                 error: text,
                 ..Extras::default()
@@ -67,7 +67,7 @@ pub(super) async fn change(site: Site, request: Request) -> Response {
 
 /// Checks the response to a request that was forwarded to a scheduler, which may reject an action that the master
 /// allowed.
-fn check_scheduler_response(answer: Answer) -> Result<(), Refusal> {
+fn check_scheduler_response(answer: Answer) -> Result<(), HttpError> {
     let Answer::Response(response) = answer else {
         return Ok(());
     };
@@ -78,7 +78,7 @@ fn check_scheduler_response(answer: Answer) -> Result<(), Refusal> {
             } else {
                 StatusCode::CONFLICT
             };
-            Err(Refusal::new(status, model::error_of(ask)))
+            Err(HttpError::new(status, model::error_of(ask)))
         }
         _ => Ok(()),
     }

@@ -18,7 +18,7 @@ use serde::Deserialize;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep_until};
 
-use super::{Site, live};
+use super::{UiState, live};
 use crate::view;
 
 /// The timeout for the start of an agent's response.
@@ -42,7 +42,7 @@ static STREAMS: LazyLock<Arc<Semaphore>> = LazyLock::new(|| Arc::new(Semaphore::
 
 /// A task's sandbox on its agent.
 struct Sandbox<'a> {
-    site: &'a Site,
+    site: &'a UiState,
     task: &'a Task,
     address: &'a str,
 }
@@ -65,7 +65,7 @@ struct Entry {
 }
 
 impl<'a> Sandbox<'a> {
-    fn of(site: &'a Site, model: &'a Model, framework: &str, id: &str) -> Result<Self, String> {
+    fn of(site: &'a UiState, model: &'a Model, framework: &str, id: &str) -> Result<Self, String> {
         let task = model.task(framework, id);
         let task = task.ok_or_else(|| "The task is no longer known.".to_owned())?;
         site.viewer().may_read(model, task)?;
@@ -231,13 +231,13 @@ impl<'a> Sandbox<'a> {
 }
 
 /// Returns true if the task is visible and the caller may read its files.
-pub(super) fn is_readable(site: &Site, model: &Model, framework: &str, id: &str) -> bool {
+pub(super) fn is_readable(site: &UiState, model: &Model, framework: &str, id: &str) -> bool {
     let task = model.task(framework, id);
     task.is_some_and(|task| site.viewer().may_read(model, task).is_ok())
 }
 
 /// Returns a task's last lines of output: standard error if it has terminated and wrote any, or else standard output.
-pub(super) async fn last_lines(site: &Site, model: &Model, framework: &str, id: &str) -> Result<Log, String> {
+pub(super) async fn last_lines(site: &UiState, model: &Model, framework: &str, id: &str) -> Result<Log, String> {
     let sandbox = Sandbox::of(site, model, framework, id)?;
     let last_lines_of = |mut log: Log| {
         log.spans = output::last_lines(&log.spans, OUTPUT_LINES);
@@ -254,7 +254,7 @@ pub(super) async fn last_lines(site: &Site, model: &Model, framework: &str, id: 
 }
 
 /// Returns a task's command line, if the caller may read it and its agent has recorded it.
-pub(super) async fn command(site: &Site, model: &Model, framework: &str, id: &str) -> Option<String> {
+pub(super) async fn command(site: &UiState, model: &Model, framework: &str, id: &str) -> Option<String> {
     let sandbox = Sandbox::of(site, model, framework, id).ok()?;
     let response: serde_json::Value = sandbox.get_json("command", "", "").await.ok()?;
     response["command"].as_str().map(str::to_owned)
@@ -262,7 +262,7 @@ pub(super) async fn command(site: &Site, model: &Model, framework: &str, id: &st
 
 /// Loads a directory listing, the tail of a file, or the lines of a file that contain `needle`.
 pub(super) async fn load(
-    site: &Site,
+    site: &UiState,
     model: &Model,
     framework: &str,
     id: &str,
@@ -296,7 +296,7 @@ pub(super) async fn load(
 }
 
 /// Streams a whole file as an attachment, so that browsers never render it.
-pub(super) async fn download(site: &Site, model: &Model, framework: &str, id: &str, path: &str) -> Response {
+pub(super) async fn download(site: &UiState, model: &Model, framework: &str, id: &str, path: &str) -> Response {
     let sandbox = match Sandbox::of(site, model, framework, id) {
         Ok(sandbox) => sandbox,
         Err(problem) => return (StatusCode::NOT_FOUND, problem).into_response(),
@@ -347,7 +347,7 @@ pub(super) struct FileFollower {
 
 /// Starts following a file at an offset.
 pub(super) async fn follow(
-    site: &Site,
+    site: &UiState,
     model: &Model,
     framework: &str,
     id: &str,

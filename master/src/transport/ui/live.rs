@@ -18,7 +18,7 @@ use futures_util::future::ready;
 use futures_util::stream::unfold;
 use futures_util::{Stream, StreamExt as _};
 use http::{Extensions, HeaderName, HeaderValue, StatusCode, header};
-use proffer_http::Refusal;
+use proffer_http::HttpError;
 use proffer_pages::assets;
 use proffer_pages::live::{Fragment, SentFragments, event, parts};
 use proffer_pages::query::Query;
@@ -30,7 +30,7 @@ use tokio::sync::{Mutex, OnceCell, OwnedSemaphorePermit, Semaphore};
 
 use super::page::{PageRequest, extras};
 use super::tick::Tick;
-use super::{Site, files, model};
+use super::{UiState, files, model};
 use crate::transport::authentication;
 use crate::view;
 
@@ -61,7 +61,7 @@ type Fragments = Vec<Fragment>;
 type SharedFragments = Arc<OnceCell<Arc<Fragments>>>;
 
 /// Handles `/ui/live`. The `page` parameter is the page's URL.
-pub(super) async fn stream(site: Site, request: Request) -> Response {
+pub(super) async fn stream(site: UiState, request: Request) -> Response {
     let Ok(permit) = site.live.permits.clone().try_acquire_owned() else {
         return StatusCode::SERVICE_UNAVAILABLE.into_response();
     };
@@ -98,13 +98,13 @@ pub(super) async fn stream(site: Site, request: Request) -> Response {
 
 /// The permissions and the credential expiry with which a stream started.
 struct StreamAuthorization {
-    site: Site,
+    site: UiState,
     viewer: Viewer,
     ends_ms: Option<i64>,
 }
 
 impl StreamAuthorization {
-    fn of(site: &Site, extensions: &Extensions) -> Self {
+    fn of(site: &UiState, extensions: &Extensions) -> Self {
         Self {
             site: site.clone(),
             viewer: site.viewer(),
@@ -135,7 +135,7 @@ pub(super) fn heartbeat(out: &mut String) {
 
 /// An open page.
 struct LivePage {
-    site: Site,
+    site: UiState,
     page_request: PageRequest,
     sent: SentFragments,
     /// The tick of the last update.
@@ -162,9 +162,9 @@ impl LivePage {
     }
 }
 
-impl Site {
+impl UiState {
     /// Returns the fragments of a page, rendered at most once a second.
-    async fn fragments(&self, page_request: &PageRequest) -> Result<Arc<Fragments>, Refusal> {
+    async fn fragments(&self, page_request: &PageRequest) -> Result<Arc<Fragments>, HttpError> {
         let mut rendered = self.live.rendered.lock().await;
         let tick = Tick::now();
         rendered.retain(|_, (at, _)| *at == tick);
@@ -179,7 +179,7 @@ impl Site {
             .cloned()
     }
 
-    async fn render_fragments(&self, page_request: &PageRequest) -> Result<Arc<Fragments>, Refusal> {
+    async fn render_fragments(&self, page_request: &PageRequest) -> Result<Arc<Fragments>, HttpError> {
         let route = PageRoute::of(&page_request.path);
         let model = self.model_for(&route).await?;
         let extras = extras(self, &model, &route, &page_request.query).await;

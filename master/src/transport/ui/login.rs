@@ -13,7 +13,7 @@ use axum::routing::{get, post};
 use axum::{Extension, Router};
 use http::header::{self, HeaderMap, HeaderValue};
 use http::{Extensions, StatusCode, Uri};
-use proffer_http::Refusal;
+use proffer_http::HttpError;
 use proffer_identity::{Authority, Token};
 use proffer_pages::query::Query;
 use proffer_pages::site::{self, Theme};
@@ -79,7 +79,7 @@ pub(in crate::transport) fn redirect_to_login(uri: &Uri, headers: &HeaderMap) ->
 }
 
 /// Returns the login form, with the reason, to a caller who may not see any page.
-pub(in crate::transport) fn forbidden(headers: &HeaderMap, rejection: &Refusal) -> Response {
+pub(in crate::transport) fn forbidden(headers: &HeaderMap, rejection: &HttpError) -> Response {
     let page = headers::secured(render_form(headers, "", &rejection.text));
     (
         rejection.status,

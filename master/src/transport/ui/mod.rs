@@ -36,7 +36,7 @@ use super::{authentication, error_responses};
 
 /// The state that all UI handlers share.
 #[derive(Debug, Clone)]
-pub(super) struct Site {
+pub(super) struct UiState {
     context: Context,
     forwarding: Forwarding,
     agents: AgentTokens,
@@ -45,11 +45,11 @@ pub(super) struct Site {
 }
 
 /// Gives a handler a copy of the shared state that acts with the permissions of the request's caller.
-impl FromRequestParts<Site> for Site {
+impl FromRequestParts<UiState> for UiState {
     type Rejection = Infallible;
 
-    async fn from_request_parts(parts: &mut Parts, site: &Site) -> Result<Self, Infallible> {
-        Ok(Site {
+    async fn from_request_parts(parts: &mut Parts, site: &UiState) -> Result<Self, Infallible> {
+        Ok(UiState {
             context: site.context.of(authentication::caller(&parts.extensions)),
             ..site.clone()
         })
@@ -58,7 +58,7 @@ impl FromRequestParts<Site> for Site {
 
 /// Returns the routes of the web UI.
 pub(super) fn router(context: Context, forwarding: Forwarding, agents: AgentTokens) -> Router {
-    let site = Site {
+    let site = UiState {
         context,
         forwarding,
         agents,
@@ -94,7 +94,7 @@ async fn root(uri: Uri, headers: HeaderMap) -> Response {
 
 /// Middleware that passes requests through on the leader and forwards them on a follower. Without a leader, it shows a
 /// page that reports the missing leader.
-async fn at_leader(site: Site, request: Request, next: Next) -> Response {
+async fn at_leader(site: UiState, request: Request, next: Next) -> Response {
     let is_forwarded = request.headers().contains_key(&FORWARDED_BY);
     let is_stream = request.uri().path() == "/ui/live";
     let page_request = page::PageRequest::of(&request);
@@ -132,7 +132,7 @@ async fn theme(uri: Uri) -> Response {
     ([(header::SET_COOKIE, cookie)], Redirect::to(back.unwrap_or("/ui/"))).into_response()
 }
 
-impl Site {
+impl UiState {
     /// Returns the caller with its current permissions.
     fn viewer(&self) -> Viewer {
         let caller = &self.context.caller;

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use proffer_http::Refusal;
+use proffer_http::HttpError;
 use proffer_master_core::Answer;
 use proffer_master_core::view::Visibility;
 use proffer_pages::Model;
@@ -23,7 +23,7 @@ use proffer_proto::v1::{DurationInfo, FrameworkId};
 use serde_json::Value;
 use tokio::sync::Mutex;
 
-use super::Site;
+use super::UiState;
 use super::tick::Tick;
 use crate::driver::MastersCall;
 use crate::transport::masters;
@@ -67,9 +67,9 @@ struct CacheEntry {
     last_event: u64,
 }
 
-impl Site {
+impl UiState {
     /// Returns a model that is at most a second old, with its tasks loaded.
-    pub(super) async fn model(&self) -> Result<Arc<Model>, Refusal> {
+    pub(super) async fn model(&self) -> Result<Arc<Model>, HttpError> {
         let model = self.model_without_tasks().await?;
         // Load the tasks on the reader pool, so that the first access does not block a runtime thread.
         let read = move || {
@@ -80,14 +80,14 @@ impl Site {
     }
 
     /// Returns the model for a page, and loads tasks only if the page needs them.
-    pub(super) async fn model_for(&self, page: &PageRoute) -> Result<Arc<Model>, Refusal> {
+    pub(super) async fn model_for(&self, page: &PageRoute) -> Result<Arc<Model>, HttpError> {
         match page.has_tasks() {
             true => self.model().await,
             false => self.model_without_tasks().await,
         }
     }
 
-    async fn model_without_tasks(&self) -> Result<Arc<Model>, Refusal> {
+    async fn model_without_tasks(&self) -> Result<Arc<Model>, HttpError> {
         let tick = Tick::now();
         let visibility = self.context.visibility();
         let shared = self.cache.of(visibility.clone()).await;
@@ -116,7 +116,7 @@ impl Site {
         drop_on_reader_pool(shared.lock().await.model.take());
     }
 
-    async fn read(&self, cache: &mut CacheEntry, visibility: Visibility) -> Result<Model, Refusal> {
+    async fn read(&self, cache: &mut CacheEntry, visibility: Visibility) -> Result<Model, HttpError> {
         let source = ModelSource::fetch(&self.context, visibility).await?;
         let new = source.view.events(&call::GetEvents {
             after: Some(cache.last_event),

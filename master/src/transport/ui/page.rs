@@ -5,7 +5,7 @@
 use axum::extract::Request;
 use axum::response::{IntoResponse as _, Redirect, Response};
 use http::{HeaderMap, StatusCode, header};
-use proffer_http::Refusal;
+use proffer_http::HttpError;
 use proffer_pages::actions::Action;
 use proffer_pages::model::{BATCH, SERVICE, Workload};
 use proffer_pages::query::Query;
@@ -15,7 +15,7 @@ use proffer_pages::usage::Usage;
 use proffer_pages::{Extras, Model};
 use serde_json::Value;
 
-use super::{Site, files, headers, model, usage};
+use super::{UiState, files, headers, model, usage};
 use crate::transport::operator_http::forward::FORWARDED_BY;
 use crate::view;
 
@@ -53,7 +53,7 @@ impl PageRequest {
     }
 
     /// Returns the cache key of a page. Pages are never shared between callers or permissions.
-    pub(super) fn key(&self, site: &Site) -> String {
+    pub(super) fn key(&self, site: &UiState) -> String {
         let Self {
             path,
             query,
@@ -65,7 +65,7 @@ impl PageRequest {
     }
 
     /// Renders the page.
-    pub(super) fn reply(&self, site: &Site, model: &Model, extras: &Extras) -> Reply {
+    pub(super) fn reply(&self, site: &UiState, model: &Model, extras: &Extras) -> Reply {
         let render_request = RenderRequest {
             path: &self.path,
             query: &self.query,
@@ -78,7 +78,7 @@ impl PageRequest {
         site::reply(model, model::now(), render_request, extras)
     }
 
-    fn respond(&self, site: &Site, model: &Model, extras: &Extras) -> Response {
+    fn respond(&self, site: &UiState, model: &Model, extras: &Extras) -> Response {
         match self.reply(site, model, extras) {
             Reply::Page(status, html) => {
                 let mut response = headers::compressed(&self.headers, HTML, html.as_bytes());
@@ -91,7 +91,7 @@ impl PageRequest {
 }
 
 /// Handles any page.
-pub(super) async fn page(site: Site, request: Request) -> Response {
+pub(super) async fn page(site: UiState, request: Request) -> Response {
     let page_request = PageRequest::of(&request);
     let route = PageRoute::of(&page_request.path);
     let model = match site.model_for(&route).await {
@@ -111,7 +111,7 @@ pub(super) async fn page(site: Site, request: Request) -> Response {
 
 /// Renders a page on the reader pool.
 pub(super) async fn render(
-    site: &Site,
+    site: &UiState,
     page_request: PageRequest,
     model: std::sync::Arc<Model>,
     extras: Extras,
@@ -122,11 +122,11 @@ pub(super) async fn render(
         .run(move || page_request.respond(&owned_site, &model, &extras));
     rendering
         .await
-        .unwrap_or_else(|Refusal { status, text }| (status, text).into_response())
+        .unwrap_or_else(|HttpError { status, text }| (status, text).into_response())
 }
 
 /// Fetches the data that a page needs besides the model.
-pub(super) async fn extras(site: &Site, model: &Model, route: &PageRoute, query: &str) -> Extras {
+pub(super) async fn extras(site: &UiState, model: &Model, route: &PageRoute, query: &str) -> Extras {
     let mut extras = Extras::default();
     match route {
         PageRoute::Framework(id) if model.framework(id).is_some() => {
@@ -197,7 +197,7 @@ pub(super) async fn extras(site: &Site, model: &Model, route: &PageRoute, query:
 }
 
 /// Fetches the status of a service's instances, unless there are too many.
-async fn status_of(site: &Site, service: &Workload) -> Option<Value> {
+async fn status_of(site: &UiState, service: &Workload) -> Option<Value> {
     if service.number("wanted") > STATUS_INSTANCES_MAX {
         return None;
     }
@@ -205,14 +205,14 @@ async fn status_of(site: &Site, service: &Workload) -> Option<Value> {
 }
 
 /// Fetches the resource usage of a running task.
-async fn usage_of(site: &Site, model: &Model, framework: &str, id: &str) -> Option<Result<Usage, String>> {
+async fn usage_of(site: &UiState, model: &Model, framework: &str, id: &str) -> Option<Result<Usage, String>> {
     let task = model.task(framework, id)?;
     let agent = task.agent.filter(|_| !task.state.is_terminal())?;
     usage::fetch(&site.agents, &model.agents[agent], Some(task)).await
 }
 
 /// Renders the page for a cluster without a leader, which shows only the masters.
-pub(super) async fn leaderless(site: &Site, page_request: &PageRequest) -> Response {
+pub(super) async fn leaderless(site: &UiState, page_request: &PageRequest) -> Response {
     let mut masters = site.masters().await;
     // The last known leader is stale.
     for master in &mut masters.masters {

@@ -29,8 +29,8 @@ fn tasks_of_a_group_share_127_0_0_1() -> anyhow::Result<()> {
         let web = server("pod", 8000).port("http");
         let pod = Pod::new("pod", web)
             .networks(vec![default()])
-            .beside(beside)
-            .apart(apart);
+            .sidecar(beside)
+            .independent_sidecar(apart);
         let placement = Matcher::new([&offer])
             .place(&pod.shape())
             .expect("the offer is large enough");

@@ -95,13 +95,13 @@ pub(super) fn bind(hook: Hook, ranges: &[RangeInclusive<u16>], settings: Setting
     if allocated.is_empty() {
         return code.0;
     }
-    code.land(allocated);
+    code.patch_jumps(allocated);
     if let Some(address) = settings.task_address {
         let unchanged = code.unless_wildcard(hook);
         code.set_address(hook, address);
         code.get_storage(settings.map);
         code.record_port(REBOUND_PORTS);
-        code.land(unchanged);
+        code.patch_jumps(unchanged);
     }
     code.exit(settings.allow);
     code.0
@@ -125,9 +125,9 @@ pub(super) fn connect(hook: Hook, address: Ipv4Addr, settings: Settings) -> Vec<
         code.push(LOAD_16, (1, 0), slot, 0);
         rebound.push(code.jump(EQUAL_X, (1, PORT_NUMBER), 0));
     }
-    code.land(unchanged);
+    code.patch_jumps(unchanged);
     code.exit(ALLOW);
-    code.land(rebound);
+    code.patch_jumps(rebound);
     code.set_address(hook, address);
     code.exit(ALLOW);
     code.0
@@ -172,7 +172,7 @@ impl Assembler {
     }
 
     /// Makes the next instruction the target of the jumps.
-    fn land(&mut self, jumps: impl IntoIterator<Item = Jump>) {
+    fn patch_jumps(&mut self, jumps: impl IntoIterator<Item = Jump>) {
         for Jump(position) in jumps {
             let offset = i16::try_from(self.0.len() - position - 1).expect("the number of ranges is limited");
             self.0[position][2..4].copy_from_slice(&offset.to_le_bytes());
@@ -219,7 +219,7 @@ impl Assembler {
             self.push(STORE_16, (0, PORT_NUMBER), slot, 0);
             done.push(self.jump(ALWAYS, (0, 0), 0));
         }
-        self.land(done);
+        self.patch_jumps(done);
     }
 
     /// Returns jumps that are taken unless each word of the context has its value.

@@ -39,7 +39,7 @@ const REFILL_DELAY: Duration = Duration::from_millis(10);
 pub(super) struct ImagePool {
     shared: Arc<Shared>,
     /// Started on first use.
-    filler: Mutex<Option<Filler>>,
+    filler: Mutex<Option<PoolFiller>>,
 }
 
 #[derive(Debug)]
@@ -59,7 +59,7 @@ struct Bucket {
 }
 
 #[derive(Debug)]
-struct Filler {
+struct PoolFiller {
     requests: mpsc::Sender<(ImageSize, PooledImage)>,
     thread: JoinHandle<()>,
 }
@@ -107,7 +107,7 @@ impl ImagePool {
                 }
             });
             match thread {
-                Ok(thread) => *filler = Some(Filler { requests, thread }),
+                Ok(thread) => *filler = Some(PoolFiller { requests, thread }),
                 Err(error) => tracing::debug!(%error, "failed to start the thread that refills the disk image pool"),
             }
         }
@@ -122,7 +122,7 @@ impl Drop for ImagePool {
         // Dropping the buckets removes their images.
         self.shared.buckets.lock().clear();
         let filler = self.filler.get_mut();
-        if let Some(Filler { requests, thread }) = filler.take() {
+        if let Some(PoolFiller { requests, thread }) = filler.take() {
             drop(requests);
             let _ = thread.join();
         }

@@ -68,7 +68,7 @@ pub struct Gate {
 
 /// The state of a service's voluntary stops.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Stops {
+pub(super) struct OrderedStops {
     requests: BTreeMap<u32, StopRequest>,
     /// The instances that were stopped in order to be replaced.
     replacing: BTreeSet<u32>,
@@ -84,7 +84,7 @@ pub(super) struct Stops {
     pending: BTreeMap<u32, (StopCause, StopBlocker)>,
 }
 
-impl Stops {
+impl OrderedStops {
     /// The next time at which a member with a pending stop becomes broken.
     pub(super) fn wake_at(&self, now: Millis) -> Option<Millis> {
         let unready = self.pending.keys().filter_map(|index| self.unready_since.get(index));

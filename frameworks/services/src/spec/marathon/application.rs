@@ -84,7 +84,7 @@ impl Application {
     pub(super) fn read(mut value: Value, group: &str) -> Self {
         normalize(&mut value);
         let mut dependencies = Vec::new();
-        let mut draft = Draft::new();
+        let mut draft = DraftSpec::new();
         let mut id = String::new();
         match FieldReader::new(value) {
             Err(rejection) => draft.invalid.push(rejection),
@@ -115,7 +115,7 @@ impl Application {
 }
 
 /// A conversion in progress.
-pub(super) struct Draft {
+pub(super) struct DraftSpec {
     pub(super) spec: ServiceSpec,
     pub(super) unsupported: Problems,
     pub(super) invalid: Problems,
@@ -126,7 +126,7 @@ pub(super) struct Draft {
     pub(super) numbered_ports: Vec<(u16, String)>,
 }
 
-impl Draft {
+impl DraftSpec {
     fn new() -> Self {
         let renamed = [
             ("command", "cmd"),
@@ -246,7 +246,7 @@ pub(super) fn escape_placeholders(text: &str) -> String {
     text.replace("{{", "{{{{")
 }
 
-fn read_id(fields: &mut FieldReader, group: &str, draft: &mut Draft) -> String {
+fn read_id(fields: &mut FieldReader, group: &str, draft: &mut DraftSpec) -> String {
     let raw_id: String = fields.required("id", "a string");
     if raw_id.is_empty() {
         return raw_id;
@@ -260,7 +260,7 @@ fn read_id(fields: &mut FieldReader, group: &str, draft: &mut Draft) -> String {
     id
 }
 
-fn convert(fields: &mut FieldReader, id: &str, draft: &mut Draft) {
+fn convert(fields: &mut FieldReader, id: &str, draft: &mut DraftSpec) {
     convert_command(fields, draft);
     convert_scalars(fields, draft);
     draft.spec.env = read_string_map(fields, "env", draft);
@@ -282,7 +282,7 @@ fn convert(fields: &mut FieldReader, id: &str, draft: &mut Draft) {
     variables::add(id, draft);
 }
 
-fn convert_command(fields: &mut FieldReader, draft: &mut Draft) {
+fn convert_command(fields: &mut FieldReader, draft: &mut DraftSpec) {
     let has_image = container::image(fields).is_some();
     let accepted = "`cmd` or `args`, or an image in `container.docker`";
     let cmd: Option<String> = fields.nullable("cmd", "a shell command");
@@ -313,7 +313,7 @@ fn convert_command(fields: &mut FieldReader, draft: &mut Draft) {
     };
 }
 
-fn convert_scalars(fields: &mut FieldReader, draft: &mut Draft) {
+fn convert_scalars(fields: &mut FieldReader, draft: &mut DraftSpec) {
     let spec = &mut draft.spec;
     spec.instances = fields.integer("instances", "a non-negative integer").unwrap_or(1);
     spec.cpus = fields.nullable("cpus", "a number").unwrap_or(1.0);
@@ -331,7 +331,7 @@ fn convert_scalars(fields: &mut FieldReader, draft: &mut Draft) {
 fn read_string_map(
     fields: &mut FieldReader,
     name: &'static str,
-    draft: &mut Draft,
+    draft: &mut DraftSpec,
 ) -> std::collections::BTreeMap<String, String> {
     let map: Option<Map<String, Value>> = fields.nullable(name, "a map of strings");
     let mut texts = std::collections::BTreeMap::new();
@@ -377,7 +377,7 @@ fn constraint(value: Value) -> Result<Constraint, Rejection> {
 }
 
 /// Converts the role, and checks `acceptedResourceRoles` and `residency`.
-fn roles_and_residency(fields: &mut FieldReader, draft: &mut Draft) {
+fn roles_and_residency(fields: &mut FieldReader, draft: &mut DraftSpec) {
     // Marathon fills in `*` if an application names no role.
     let role: Option<String> = fields.nullable("role", "the name of a role");
     draft.spec.role = role.filter(|role| role != "*");
@@ -398,7 +398,7 @@ fn roles_and_residency(fields: &mut FieldReader, draft: &mut Draft) {
 }
 
 /// Checks the unsupported fields that are allowed with a default value.
-fn check_default_only_fields(fields: &mut FieldReader, draft: &mut Draft) {
+fn check_default_only_fields(fields: &mut FieldReader, draft: &mut DraftSpec) {
     let allowed = || vec![json!([]), json!({})];
     roles_and_residency(fields, draft);
     let default_only: [(&'static str, Vec<Value>); 10] = [

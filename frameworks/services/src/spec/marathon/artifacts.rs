@@ -2,7 +2,7 @@
 
 use super::super::Artifact;
 use super::super::fields::FieldReader;
-use super::application::Draft;
+use super::application::DraftSpec;
 
 /// The file extensions for which Marathon unpacks an entry of `uris`. For an entry of `fetch`, the agent detects
 /// archives itself.
@@ -10,7 +10,7 @@ const UNPACKED: &[&str] = &[".tgz", ".tar.gz", ".tbz2", ".tar.bz2", ".txz", ".ta
 
 /// Converts both fields to artifacts. Some Marathon versions write a URI into both, so a duplicate is fetched only
 /// once.
-pub(super) fn convert(fields: &mut FieldReader, draft: &mut Draft) {
+pub(super) fn convert(fields: &mut FieldReader, draft: &mut DraftSpec) {
     let uris: Option<Vec<String>> = fields.nullable("uris", "a list of URIs");
     for (index, value) in fields.values("fetch").into_iter().enumerate() {
         let path = format!("fetch[{index}]");

@@ -5,12 +5,12 @@ use serde_json::{Value, json};
 
 use super::super::fields::FieldReader;
 use super::super::{HealthCheck, PortSpec, Probe, ReadinessCheck, ports as native};
-use super::application::{Draft, escape_placeholders};
+use super::application::{DraftSpec, escape_placeholders};
 use super::ports;
 
 const SECONDS: &str = "a number of seconds";
 
-pub(super) fn convert(fields: &mut FieldReader, draft: &mut Draft) {
+pub(super) fn convert(fields: &mut FieldReader, draft: &mut DraftSpec) {
     for (index, value) in fields.values("healthChecks").into_iter().enumerate() {
         let path = format!("healthChecks[{index}]");
         if index > 0 {
@@ -40,7 +40,7 @@ pub(super) fn convert(fields: &mut FieldReader, draft: &mut Draft) {
 }
 
 /// Converts `check` to a readiness check, because neither restarts an instance when it fails.
-fn convert_check(fields: &mut FieldReader, draft: &mut Draft) -> Option<ReadinessCheck> {
+fn convert_check(fields: &mut FieldReader, draft: &mut DraftSpec) -> Option<ReadinessCheck> {
     for (spec_path, source_path) in [
         ("readiness.http.port", "check.http.portIndex"),
         ("readiness.http.path", "check.http.path"),
@@ -75,7 +75,7 @@ fn convert_check(fields: &mut FieldReader, draft: &mut Draft) -> Option<Readines
 }
 
 /// Converts `check.http`, `check.tcp` or `check.exec`.
-fn convert_probe(kind: &str, value: Value, draft: &mut Draft) -> Option<Probe> {
+fn convert_probe(kind: &str, value: Value, draft: &mut DraftSpec) -> Option<Probe> {
     let path = format!("check.{kind}");
     let mut fields = draft.open(&path, value)?;
     let probe = if kind == "exec" {
@@ -97,7 +97,7 @@ fn convert_probe(kind: &str, value: Value, draft: &mut Draft) -> Option<Probe> {
     Some(probe)
 }
 
-fn convert_health_check(fields: &mut FieldReader, path: &str, draft: &mut Draft) -> Option<HealthCheck> {
+fn convert_health_check(fields: &mut FieldReader, path: &str, draft: &mut DraftSpec) -> Option<HealthCheck> {
     let protocol: Option<String> = fields.nullable("protocol", "text");
     let url: Option<String> = fields.nullable("path", "a path");
     let command: Option<Value> = fields.nullable("command", "a map with `value`");
@@ -136,7 +136,7 @@ fn convert_health_check(fields: &mut FieldReader, path: &str, draft: &mut Draft)
     Some(HealthCheck { probe, ..timings })
 }
 
-fn convert_readiness_check(fields: &mut FieldReader, path: &str, draft: &mut Draft) -> Option<ReadinessCheck> {
+fn convert_readiness_check(fields: &mut FieldReader, path: &str, draft: &mut DraftSpec) -> Option<ReadinessCheck> {
     let _: Option<String> = fields.nullable("name", "text");
     let protocol: Option<String> = fields.nullable("protocol", "text");
     let url: Option<String> = fields.nullable("path", "a path");
@@ -188,7 +188,7 @@ fn absolute_path(path: Option<String>) -> String {
 
 /// The name of the probed port: the first, unless an index or a number is given. If there is none, records the problem
 /// and returns an empty name.
-fn probed_port(fields: &mut FieldReader, index: Option<usize>, number: Option<u16>, draft: &mut Draft) -> String {
+fn probed_port(fields: &mut FieldReader, index: Option<usize>, number: Option<u16>, draft: &mut DraftSpec) -> String {
     if let Some(number) = number.filter(|number| *number != 0) {
         return ports::fixed(draft, number);
     }

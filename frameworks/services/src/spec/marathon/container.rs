@@ -5,9 +5,9 @@ use serde_json::{Value, json};
 
 use super::super::fields::FieldReader;
 use super::super::volumes::{Mode, PersistentVolume, VolumeSource, VolumeSpec};
-use super::application::Draft;
+use super::application::DraftSpec;
 
-pub(super) fn convert(fields: &mut FieldReader, draft: &mut Draft) {
+pub(super) fn convert(fields: &mut FieldReader, draft: &mut DraftSpec) {
     let Some(mut container) = fields
         .nullable("container", "a map")
         .and_then(|value: Value| draft.open("container", value))
@@ -43,7 +43,7 @@ pub(super) fn image(fields: &FieldReader) -> Option<String> {
     image.as_str().filter(|image| !image.is_empty()).map(str::to_owned)
 }
 
-fn read_image(value: Value, draft: &mut Draft) {
+fn read_image(value: Value, draft: &mut DraftSpec) {
     const PATH: &str = "container.docker";
     let Some(mut docker) = draft.open(PATH, value) else {
         return;
@@ -70,7 +70,7 @@ fn ignore_force_pull(fields: &mut FieldReader) {
     let _: Option<bool> = fields.nullable("forcePullImage", "true or false");
 }
 
-fn convert_volume(path: &str, value: Value, draft: &mut Draft) {
+fn convert_volume(path: &str, value: Value, draft: &mut DraftSpec) {
     let Some(mut volume) = draft.open(path, value) else {
         return;
     };
@@ -109,7 +109,7 @@ fn convert_volume(path: &str, value: Value, draft: &mut Draft) {
 }
 
 /// Converts a persistent volume on the agent's root disk.
-fn persistent_volume(path: &str, value: Value, draft: &mut Draft) -> Option<VolumeSource> {
+fn persistent_volume(path: &str, value: Value, draft: &mut DraftSpec) -> Option<VolumeSource> {
     let mut fields = draft.open(path, value)?;
     draft.require_default(&mut fields, path, "type", &json!("root"));
     draft.require_default(&mut fields, path, "constraints", &json!([]));

@@ -5,14 +5,14 @@ use serde_json::{Map, Value};
 
 use super::super::fields::{FieldReader, describe_value, whole_number};
 use super::super::{DEFAULT_NETWORK, PortMapping, PortSpec, Protocol};
-use super::application::Draft;
+use super::application::DraftSpec;
 
 /// The name of an application's implicit port.
 const DEFAULT_PORT_NAME: &str = "default";
 
 /// Converts `portDefinitions`, `ports` or the container's port mappings. Without `requirePorts`, a port number is meant
 /// for an external load balancer, and the instance gets any free port.
-pub(super) fn convert(fields: &mut FieldReader, draft: &mut Draft) {
+pub(super) fn convert(fields: &mut FieldReader, draft: &mut DraftSpec) {
     let required = fields.nullable("requirePorts", "true or false").unwrap_or(false);
     let numbers: Option<Vec<Value>> = fields.nullable("ports", "a list of ports from 0 to 65535");
     let definitions: Option<Vec<Value>> = fields.nullable("portDefinitions", "a list of ports");
@@ -57,7 +57,7 @@ pub(super) fn convert(fields: &mut FieldReader, draft: &mut Draft) {
 }
 
 /// Returns the name of the port with the fixed number `number`, for a health check. Adds the port if it is missing.
-pub(super) fn fixed(draft: &mut Draft, number: u16) -> String {
+pub(super) fn fixed(draft: &mut DraftSpec, number: u16) -> String {
     if let Some(port) = draft.spec.ports.iter().find(|port| port.port == number) {
         return port.name.clone();
     }
@@ -69,7 +69,7 @@ pub(super) fn fixed(draft: &mut Draft, number: u16) -> String {
     name
 }
 
-fn convert_definition(path: &str, value: Value, draft: &mut Draft) -> Option<(Option<String>, u16)> {
+fn convert_definition(path: &str, value: Value, draft: &mut DraftSpec) -> Option<(Option<String>, u16)> {
     let mut fields = draft.open(path, value)?;
     let name: Option<String> = fields.nullable("name", "a name");
     let number: Option<u16> = fields.integer("port", "a port from 0 to 65535");
@@ -86,7 +86,7 @@ fn convert_definition(path: &str, value: Value, draft: &mut Draft) -> Option<(Op
 }
 
 /// Converts the port mappings of a container network. Returns false if there are none.
-fn convert_mappings(fields: &FieldReader, draft: &mut Draft) -> bool {
+fn convert_mappings(fields: &FieldReader, draft: &mut DraftSpec) -> bool {
     let Some(container) = fields.peek("container") else {
         return false;
     };
@@ -110,7 +110,7 @@ fn convert_mappings(fields: &FieldReader, draft: &mut Draft) -> bool {
     true
 }
 
-fn convert_mapping(path: &str, value: Value, names: &[String], draft: &mut Draft) {
+fn convert_mapping(path: &str, value: Value, names: &[String], draft: &mut DraftSpec) {
     let Some(mut fields) = draft.open(path, value) else {
         return;
     };
@@ -150,7 +150,7 @@ fn convert_mapping(path: &str, value: Value, names: &[String], draft: &mut Draft
 }
 
 /// Converts `networks`, or the older `docker.network`.
-pub(super) fn network(fields: &mut FieldReader, draft: &mut Draft) {
+pub(super) fn network(fields: &mut FieldReader, draft: &mut DraftSpec) {
     let networks = fields.values("networks");
     let docker_network = fields
         .peek("container")
@@ -194,7 +194,7 @@ fn unused_port_name(ports: &[PortSpec], used_names: &[String]) -> String {
     names.find(is_free).unwrap_or_default()
 }
 
-fn check_no_labels(fields: &mut FieldReader, path: &str, draft: &mut Draft) {
+fn check_no_labels(fields: &mut FieldReader, path: &str, draft: &mut DraftSpec) {
     let labels: Option<Map<String, Value>> = fields.nullable("labels", "a map");
     if labels.is_some_and(|labels| !labels.is_empty()) {
         let accepted = "`labels` of the application";

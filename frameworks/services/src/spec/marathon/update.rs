@@ -5,15 +5,15 @@ use serde_json::Value;
 
 use super::super::fields::{FieldReader, describe_value};
 use super::super::{Backoff, Partition, ServiceSpec, UpdatePolicy};
-use super::application::Draft;
+use super::application::DraftSpec;
 
-pub(super) fn convert(fields: &mut FieldReader, draft: &mut Draft) {
+pub(super) fn convert(fields: &mut FieldReader, draft: &mut DraftSpec) {
     convert_backoff(fields, draft);
     convert_unreachable_strategy(fields, draft);
     convert_upgrade_strategy(fields, draft);
 }
 
-fn convert_backoff(fields: &mut FieldReader, draft: &mut Draft) {
+fn convert_backoff(fields: &mut FieldReader, draft: &mut DraftSpec) {
     let seconds = "a number of seconds from 0 to 86400";
     let mut read_seconds = |name: &'static str, default: f64| {
         let value = fields.nullable(name, seconds).unwrap_or(default);
@@ -35,7 +35,7 @@ fn convert_backoff(fields: &mut FieldReader, draft: &mut Draft) {
     };
 }
 
-fn convert_unreachable_strategy(fields: &mut FieldReader, draft: &mut Draft) {
+fn convert_unreachable_strategy(fields: &mut FieldReader, draft: &mut DraftSpec) {
     let accepted = "\"disabled\", or a map with `inactiveAfterSeconds`";
     match fields.nullable::<Value>("unreachableStrategy", accepted) {
         // By default, an instance with persistent volumes is not replaced, but waits for its agent.
@@ -66,7 +66,7 @@ fn convert_unreachable_strategy(fields: &mut FieldReader, draft: &mut Draft) {
 /// Converts `upgradeStrategy`. Marathon's default sets both `minimumHealthCapacity` and `maximumOverCapacity` to 1,
 /// which starts new instances before old ones stop. For some applications such an additional (*surge*) instance can
 /// never be placed. Their `over_capacity` is left unset, so that instances are replaced one at a time.
-fn convert_upgrade_strategy(fields: &mut FieldReader, draft: &mut Draft) {
+fn convert_upgrade_strategy(fields: &mut FieldReader, draft: &mut DraftSpec) {
     let path = "upgradeStrategy";
     let value: Option<Value> = fields.nullable(path, "a map");
     let (mut minimum, mut over_capacity) = if draft.spec.is_stateful() {

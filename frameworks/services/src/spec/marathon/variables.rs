@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::super::ServiceSpec;
-use super::application::{Draft, escape_placeholders};
+use super::application::{DraftSpec, escape_placeholders};
 use super::ids;
 
 /// A label gets no environment variable if the variable's name or value would have this many bytes or more.
@@ -13,7 +13,7 @@ const TEXT_BYTES_MAX: usize = 512;
 const LABEL_PREFIX: &str = "MARATHON_APP_LABEL_";
 
 /// Adds the variables, unless the application sets them itself.
-pub(super) fn add(id: &str, draft: &mut Draft) {
+pub(super) fn add(id: &str, draft: &mut DraftSpec) {
     let spec = &draft.spec;
     let mut variables = BTreeMap::from([
         (ids::APP_ID_VARIABLE.to_owned(), id.to_owned()),

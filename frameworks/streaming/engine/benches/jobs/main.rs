@@ -164,7 +164,7 @@ fn graph(job: &str, args: &Args) -> Graph {
     };
     let edge = match job {
         "exchange" => Edge::by_key(from, [0]),
-        _ => Edge::here(from),
+        _ => Edge::forward(from),
     };
     graph.add(Vertex {
         name: "nowhere".to_owned(),
@@ -260,7 +260,7 @@ fn main() {
             millions / wall,
             cpu / millions
         );
-        for (name, measures) in handle.measures() {
+        for (name, measures) in handle.metrics() {
             println!(
                 "    {name:10} in {:>11} out {:>11} busy {:>8} us",
                 measures.rows_in, measures.rows_out, measures.busy_us

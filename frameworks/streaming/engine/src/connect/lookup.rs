@@ -106,12 +106,12 @@ pub(super) trait BackendConfig: fmt::Debug {
 
 pub(super) trait Backend: Send + Sync {
     /// Makes one attempt to read the rows of some keys, which contain no NULL.
-    fn fetch<'a>(&'a self, keys: &'a RecordBatch) -> BoxFuture<'a, Result<Found, Failure>>;
+    fn fetch<'a>(&'a self, keys: &'a RecordBatch) -> BoxFuture<'a, Result<LookupResult, Failure>>;
 }
 
 /// The result of a request. A *position* is the index of a key in the request. A key that is not listed has no row.
 #[derive(Debug, Default)]
-pub(crate) struct Found {
+pub(crate) struct LookupResult {
     /// The wanted columns of the rows.
     pub(crate) batches: Vec<RecordBatch>,
     /// The position of each row.
@@ -120,7 +120,7 @@ pub(crate) struct Found {
     pub(crate) rejected: Vec<(usize, Rejected)>,
 }
 
-impl Found {
+impl LookupResult {
     /// Adds a dead letter, whose location is the key.
     pub(super) fn reject(&mut self, keys: &RecordBatch, position: usize, error: &DecodeError, record: &[u8]) {
         let key = row_text(keys, 0..keys.num_columns(), position);

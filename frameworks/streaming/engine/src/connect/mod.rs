@@ -35,7 +35,7 @@ use self::sink::SinkFactory;
 pub use self::sink::{Sink, SinkContext};
 use self::source::SourceFactory;
 pub use self::source::{Discovered, Growth, Progress, Source, SourceContext, Split, Waker};
-pub use crate::capabilities::{Accepts, accepts, asks_for_changes, has_end, needs_cleanup};
+pub use crate::capabilities::{ChangelogMode, accepts, asks_for_changes, has_end, needs_cleanup};
 pub use crate::changes::DELETES;
 pub use crate::options::{OptionError, Options};
 pub use crate::read_result::{ReadResult, Rejected};
@@ -144,3 +144,7 @@ impl ConnectError {
 /// The former name of [`ReadResult`].
 #[deprecated(note = "renamed to `ReadResult`")]
 pub type Intake = ReadResult;
+
+/// The former name of [`ChangelogMode`].
+#[deprecated(note = "renamed to `ChangelogMode`")]
+pub use ChangelogMode as Accepts;

@@ -1,5 +1,5 @@
-//! Counters of the rows that a job dropped or altered. Each counter, a [`Loss`], is for one vertex (source or operator)
-//! and one reason, and keeps the first row as an example.
+//! Counters of the rows that a job dropped or altered. Each counter, a [`DroppedRows`], is for one vertex (source or
+//! operator) and one reason, and keeps the first row as an example.
 
 /// The maximum number of distinct reasons on one worker. Further ones are counted together.
 const REASONS_MAX: usize = 64;
@@ -7,7 +7,7 @@ const OTHER_REASONS: &str = "other reasons";
 
 /// The rows that a vertex dropped or altered for one reason.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Loss {
+pub struct DroppedRows {
     /// The name of the vertex.
     pub vertex: String,
     /// The reason. All errors of one kind have the same text.
@@ -18,7 +18,7 @@ pub struct Loss {
     pub first: String,
 }
 
-impl Loss {
+impl DroppedRows {
     /// The reason for late rows.
     pub const LATE: &str = "late";
     /// The reason for rows that belong to no window, because their event time is NULL.
@@ -27,14 +27,14 @@ impl Loss {
     pub const UNKNOWN_VALUE: &str = crate::operators::UNKNOWN_VALUE;
 }
 
-/// Accumulates [`Loss`] counters.
+/// Accumulates [`DroppedRows`] counters.
 #[derive(Debug, Default)]
-pub struct Losses {
-    losses: Vec<Loss>,
+pub struct DroppedRowCounters {
+    losses: Vec<DroppedRows>,
     changed: bool,
 }
 
-impl Losses {
+impl DroppedRowCounters {
     /// Counts rows. `first` is called only for a new reason.
     pub fn add(&mut self, vertex: &str, reason: &str, rows: u64, first: impl FnOnce() -> String) {
         self.changed = true;
@@ -45,7 +45,7 @@ impl Losses {
         };
         match self.find(vertex, reason) {
             Some(index) => self.losses[index].rows += rows,
-            None => self.losses.push(Loss {
+            None => self.losses.push(DroppedRows {
                 vertex: vertex.to_owned(),
                 reason: reason.to_owned(),
                 rows,
@@ -55,12 +55,12 @@ impl Losses {
     }
 
     fn find(&self, vertex: &str, reason: &str) -> Option<usize> {
-        let is_match = |loss: &Loss| loss.vertex == vertex && loss.reason == reason;
+        let is_match = |loss: &DroppedRows| loss.vertex == vertex && loss.reason == reason;
         self.losses.iter().position(is_match)
     }
 
     /// Returns all counters if any changed since the last call.
-    pub fn take_changed(&mut self) -> Option<Vec<Loss>> {
+    pub fn take_changed(&mut self) -> Option<Vec<DroppedRows>> {
         std::mem::take(&mut self.changed).then(|| self.losses.clone())
     }
 }
@@ -71,7 +71,7 @@ mod tests {
 
     #[test]
     fn reasons_keep_their_first_row_and_are_bounded() {
-        let mut losses = Losses::default();
+        let mut losses = DroppedRowCounters::default();
         losses.add("a", "odd", 2, || "1".to_owned());
         losses.add("a", "odd", 3, || unreachable!());
         for number in 0..2 * REASONS_MAX {

@@ -32,12 +32,18 @@ pub struct Edge {
 
 impl Edge {
     /// A forward edge from the main output of a vertex.
-    pub fn here(from: usize) -> Edge {
+    pub fn forward(from: usize) -> Edge {
         Edge {
             from,
             port: 0,
             route: Route::Here,
         }
+    }
+
+    /// The former name of [`Self::forward`].
+    #[deprecated(note = "renamed to `forward`")]
+    pub fn here(from: usize) -> Edge {
+        Self::forward(from)
     }
 
     /// A hash exchange from the main output of a vertex.

@@ -10,7 +10,7 @@ use crate::batch::{BEGINNING, END, EventTime};
 
 /// The metrics of one operator on one worker, since the worker started.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Measures {
+pub struct OperatorMetrics {
     /// Rows received or, for a source, read.
     pub rows_in: u64,
     /// Rows emitted.
@@ -31,9 +31,9 @@ pub struct Measures {
     pub watermark_ms: Option<i64>,
 }
 
-impl Measures {
+impl OperatorMetrics {
     /// Adds the metrics of the same operator on another worker. The watermark becomes the minimum.
-    pub fn add(&mut self, other: &Measures) {
+    pub fn add(&mut self, other: &OperatorMetrics) {
         self.rows_in += other.rows_in;
         self.rows_out += other.rows_out;
         self.bytes_in += other.bytes_in;
@@ -48,28 +48,28 @@ impl Measures {
 
 /// A shared handle to the metrics of one operator.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Meter(Rc<Cell<Measures>>);
+pub(super) struct Meter(Rc<Cell<OperatorMetrics>>);
 
 impl Meter {
-    pub(super) fn update(&self, update: impl FnOnce(&mut Measures)) {
-        let mut measures = self.0.get();
-        update(&mut measures);
-        self.0.set(measures);
+    pub(super) fn update(&self, update: impl FnOnce(&mut OperatorMetrics)) {
+        let mut metrics = self.0.get();
+        update(&mut metrics);
+        self.0.set(metrics);
     }
 
     /// Reports a watermark, or none before the first and after the last row.
     pub(super) fn set_watermark(&self, watermark: EventTime) {
-        self.update(|measures| {
-            measures.watermark_ms = (watermark > BEGINNING && watermark < END - 1).then_some(watermark)
+        self.update(|metrics| {
+            metrics.watermark_ms = (watermark > BEGINNING && watermark < END - 1).then_some(watermark)
         });
     }
 
     /// Adds the time since `started_at` to the busy time.
     pub(super) fn record_busy_time(&self, started_at: Instant) {
-        self.update(|measures| measures.busy_us += micros(started_at.elapsed()));
+        self.update(|metrics| metrics.busy_us += micros(started_at.elapsed()));
     }
 
-    pub(super) fn measures(&self) -> Measures {
+    pub(super) fn metrics(&self) -> OperatorMetrics {
         self.0.get()
     }
 }

@@ -1,25 +1,25 @@
-//! The runtime of one worker: runs a job's operators on the dataflow library timely. A *coordinator* outside the worker
-//! commits snapshots. The coordinator receives [`Event`]s from the worker, and sends it commands ([`Order`]s).
+//! The runtime of one worker: runs a job's operators on Timely Dataflow. A *coordinator* outside the worker
+//! commits snapshots. The coordinator receives [`Event`]s from the worker, and sends it [`WorkerCommand`]s.
 //!
 //! ```text
 //! sources ── batches, stamped (epoch, watermark) ──▶ stages ── exchanged by key group ──▶ stages ──▶ sinks
 //!    │                                                  │                                             │
 //!    └── positions ──────────────────────────────▶ tracker ◀── state of the epoch ────── staged files ─┘
 //!                                                       │
-//!                                                    Event::Snapshot ──▶ coordinator ──▶ Order::Committed
+//!                                                    Event::Snapshot ──▶ coordinator ──▶ WorkerCommand::Committed
 //! ```
 //!
 //! An *epoch* is the interval between two snapshots, and its boundaries act as checkpoint barriers. Snapshots use a
 //! two-phase commit. When an epoch ends:
 //! 1. Sources write their positions.
-//! 2. Each operator writes its state once timely's progress tracking shows that no more rows of the epoch can arrive.
+//! 2. Each operator writes its state once Timely's progress tracking shows that no more rows of the epoch can arrive.
 //! 3. Sinks stage (pre-commit) their output.
 //! 4. The worker reports its parts of the snapshot.
 //! 5. The coordinator commits the snapshot when it has the parts of all workers. Sinks then commit their staged output.
 //!
-//! Each worker starts epochs by its own clock. It runs at most [`Settings::epochs_in_flight_max`] + 1 epochs ahead of
-//! the last committed epoch, unless a command moves it further. So the coordinator can compute an epoch that no worker
-//! has passed yet, and command all workers to end that epoch. Savepoints work this way.
+//! Each worker starts epochs by its own clock, up to [`Settings::epochs_in_flight_max`] + 1 ahead of the last commit.
+//! For a savepoint, the coordinator uses this bound to pick an epoch that no worker has ended, and commands all workers
+//! to end it.
 
 mod allocator_tuning;
 mod async_stage;
@@ -54,9 +54,9 @@ use self::backpressure::Credit;
 pub(crate) use self::cleanup::OpenedSinks;
 pub use self::cleanup::clean_up;
 use self::context::{ReadLimit, WorkerContext};
-pub use self::dropped_rows::{Loss, Losses};
+pub use self::dropped_rows::{DroppedRowCounters, DroppedRows};
 pub use self::graph::{Body, Edge, EventTimes, Graph, OpenSink, OpenSource, Route, Vertex};
-pub use self::metrics::Measures;
+pub use self::metrics::OperatorMetrics;
 pub use self::reopen::retry_opening;
 use self::snapshot_tracker::SnapshotTracker;
 use self::source::SourceVertex;
@@ -98,7 +98,7 @@ impl Settings {
 
 /// A command from the coordinator to a worker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Order {
+pub enum WorkerCommand {
     /// The snapshot of this epoch is committed.
     Committed(u64),
     /// End all epochs up to this one now. No effect if the current epoch is later.
@@ -127,13 +127,13 @@ pub enum Event {
         lasting: bool,
     },
     /// The cumulative counters of dropped rows, sent whenever they change.
-    Losses(Vec<Loss>),
+    Losses(Vec<DroppedRows>),
     /// The metrics of all vertices, sent about twice a second.
     Measures {
         /// The current epoch.
         epoch: u64,
         /// The metrics by vertex, in graph order.
-        measures: Vec<(String, Measures)>,
+        measures: Vec<(String, OperatorMetrics)>,
     },
 }
 
@@ -159,7 +159,7 @@ pub fn run(
     graph: Graph,
     settings: &Settings,
     restore: Restore,
-    commands: &mpsc::Receiver<Order>,
+    commands: &mpsc::Receiver<WorkerCommand>,
     on_event: impl Fn(Event) + 'static,
 ) -> End {
     allocator_tuning::raise_trim_threshold();
@@ -258,28 +258,28 @@ impl ControlLoop<'_> {
         )
     }
 
-    fn poll(&mut self, commands: &mpsc::Receiver<Order>) -> Option<End> {
+    fn poll(&mut self, commands: &mpsc::Receiver<WorkerCommand>) -> Option<End> {
         if let Some(error) = self.shared.fatal_error.borrow_mut().take() {
             return Some(End::Fault(error));
         }
         loop {
             match commands.try_recv() {
-                Ok(Order::Committed(epoch)) => {
+                Ok(WorkerCommand::Committed(epoch)) => {
                     self.committed = self.committed.max(epoch);
                     let sources = self.sources.iter();
                     sources.for_each(|source| source.borrow_mut().committed(self.committed));
                     self.to_commit = Some(self.committed);
                 }
-                Ok(Order::EndThrough(epoch)) => self.end_through(epoch),
-                Ok(Order::StopBehind(epoch)) => {
+                Ok(WorkerCommand::EndThrough(epoch)) => self.end_through(epoch),
+                Ok(WorkerCommand::StopBehind(epoch)) => {
                     self.stop_epoch = Some(epoch);
                     self.shared.read_limit.set(ReadLimit::Stop);
                     self.end_through(epoch);
                 }
-                Ok(Order::Drain) if self.stop_epoch.is_none() => self.shared.read_limit.set(ReadLimit::Drain),
-                Ok(Order::Drain) => {}
+                Ok(WorkerCommand::Drain) if self.stop_epoch.is_none() => self.shared.read_limit.set(ReadLimit::Drain),
+                Ok(WorkerCommand::Drain) => {}
                 // Without a coordinator, no further work could be committed.
-                Ok(Order::Stop) | Err(mpsc::TryRecvError::Disconnected) => return Some(End::Stopped),
+                Ok(WorkerCommand::Stop) | Err(mpsc::TryRecvError::Disconnected) => return Some(End::Stopped),
                 Err(mpsc::TryRecvError::Empty) => break,
             }
         }
@@ -365,7 +365,7 @@ impl ControlLoop<'_> {
             (self.shared.report_event)(Event::Losses(losses));
         }
         let meters = self.shared.meters.borrow();
-        let measures = meters.iter().map(|(name, meter)| (name.clone(), meter.measures()));
+        let measures = meters.iter().map(|(name, meter)| (name.clone(), meter.metrics()));
         let measures = measures.collect();
         (self.shared.report_event)(Event::Measures {
             epoch: self.shared.epoch.get(),
@@ -373,3 +373,19 @@ impl ControlLoop<'_> {
         });
     }
 }
+
+/// The former name of [`OperatorMetrics`].
+#[deprecated(note = "renamed to `OperatorMetrics`")]
+pub type Measures = OperatorMetrics;
+
+/// The former name of [`DroppedRowCounters`].
+#[deprecated(note = "renamed to `DroppedRowCounters`")]
+pub type Losses = DroppedRowCounters;
+
+/// The former name of [`DroppedRows`].
+#[deprecated(note = "renamed to `DroppedRows`")]
+pub type Loss = DroppedRows;
+
+/// The former name of [`WorkerCommand`].
+#[deprecated(note = "renamed to `WorkerCommand`")]
+pub use WorkerCommand as Order;

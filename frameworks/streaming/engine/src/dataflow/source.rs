@@ -11,7 +11,7 @@ use proffer_errors::with_causes;
 use timely::dataflow::operators::Capability;
 
 use super::context::{ReadLimit, WorkerContext};
-use super::dropped_rows::Loss;
+use super::dropped_rows::DroppedRows;
 use super::graph::{EventTimes, run_chain};
 use super::metrics::{Meter, micros};
 use super::source_dependencies::SourceDependencies;
@@ -516,7 +516,7 @@ impl SourceVertex {
                     self.shared
                         .losses
                         .borrow_mut()
-                        .add(&self.name, Loss::TIMELESS, rows, text);
+                        .add(&self.name, DroppedRows::TIMELESS, rows, text);
                 }
             }
             if let Err(error) = run_chain(&mut self.tail, batch, output) {

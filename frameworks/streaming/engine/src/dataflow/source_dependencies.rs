@@ -122,7 +122,7 @@ mod tests {
     fn look_up(graph: &mut Graph, name: &str, stream: usize, table: usize) -> usize {
         let vertex = graph.add(Vertex {
             name: name.to_owned(),
-            inputs: vec![Edge::here(stream), Edge::here(table)],
+            inputs: vec![Edge::forward(stream), Edge::forward(table)],
             outputs: vec![super::super::rejected_schema()],
             body: Body::Operator {
                 operators: vec![Box::new(Union(super::super::rejected_schema()))],

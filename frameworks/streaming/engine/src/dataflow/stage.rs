@@ -20,7 +20,7 @@ use timely::progress::frontier::MutableAntichain;
 
 use super::batch_message::BatchMessage;
 use super::context::WorkerContext;
-use super::dropped_rows::Loss;
+use super::dropped_rows::DroppedRows;
 use super::graph::run_chain;
 use super::metrics::Meter;
 use super::source::now_ms;
@@ -347,7 +347,7 @@ impl Stage {
             });
             if is_late {
                 let mut losses = self.shared.losses.borrow_mut();
-                losses.add(&self.name, Loss::LATE, rows, || self.describe_late(&batch));
+                losses.add(&self.name, DroppedRows::LATE, rows, || self.describe_late(&batch));
             }
             emitter.emit(port, batch);
         }

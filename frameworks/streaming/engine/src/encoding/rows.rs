@@ -28,11 +28,11 @@ pub(crate) enum Values {
         precision: u8,
         scale: i8,
     },
-    Texts(Texts),
+    Texts(StringColumnBuilder),
     Timestamps(Vec<i64>),
     Dates(Vec<i32>),
     Times(Vec<i64>),
-    Bytes(Texts),
+    Bytes(StringColumnBuilder),
     /// Timestamps parsed with a pattern. For a DATE or TIME column, they are converted when the batch is built.
     Patterned {
         values: Vec<i64>,
@@ -40,14 +40,14 @@ pub(crate) enum Values {
     },
     /// An ARRAY or a ROW, as JSON.
     Nested {
-        texts: Texts,
+        texts: StringColumnBuilder,
         is_list: bool,
     },
 }
 
 /// A builder for VARCHAR or BYTES values.
 #[derive(Debug)]
-pub(crate) struct Texts {
+pub(crate) struct StringColumnBuilder {
     bytes: Vec<u8>,
     /// The start offset of each value, followed by the end offset of the last.
     offsets: Vec<i32>,
@@ -185,22 +185,22 @@ impl Column {
                 precision: *precision,
                 scale: *scale,
             },
-            DataType::Utf8 => Values::Texts(Texts::new()),
+            DataType::Utf8 => Values::Texts(StringColumnBuilder::new()),
             DataType::Timestamp(TimeUnit::Millisecond, None) => Values::Timestamps(Vec::new()),
             DataType::Date32 => Values::Dates(Vec::new()),
             &TIME => Values::Times(Vec::new()),
-            DataType::Binary => Values::Bytes(Texts::new()),
+            DataType::Binary => Values::Bytes(StringColumnBuilder::new()),
             DataType::List(item) => {
                 Column::new(item)?;
                 Values::Nested {
-                    texts: Texts::new(),
+                    texts: StringColumnBuilder::new(),
                     is_list: true,
                 }
             }
             DataType::Struct(fields) => {
                 fields.iter().try_for_each(|field| Column::new(field).map(drop))?;
                 Values::Nested {
-                    texts: Texts::new(),
+                    texts: StringColumnBuilder::new(),
                     is_list: false,
                 }
             }
@@ -376,9 +376,9 @@ pub(crate) fn column_of(field: &Field, rows: usize, put: impl Fn(usize, &mut Col
     column.take(rows)
 }
 
-impl Texts {
-    fn new() -> Texts {
-        Texts {
+impl StringColumnBuilder {
+    fn new() -> StringColumnBuilder {
+        StringColumnBuilder {
             bytes: Vec::new(),
             offsets: vec![0],
         }

@@ -1,9 +1,9 @@
 //! The memory and work budget for planning one SQL script.
 //!
 //! A short script can expand without bound: CASE, BETWEEN and NULLIF copy an operand, views and predicate pushdown
-//! inline expressions, and constant folding builds large values. So every expression node holds a [`Charge`], which
-//! counts the node's memory whenever it is built or cloned. `Clone` cannot return an error, so an exhausted budget
-//! unwinds the stack, and [`with_budget`] catches that.
+//! inline expressions, and constant folding builds large values. So every expression node holds a
+//! [`MemoryReservation`], which counts the node's memory whenever it is built or cloned. `Clone` cannot return an
+//! error, so an exhausted budget unwinds the stack, and [`with_budget`] catches that.
 //!
 //! Outside of [`with_budget`] nothing is counted.
 
@@ -46,28 +46,28 @@ pub(crate) enum Limit {
 /// An amount of memory that counts against the budget until this value is dropped. A clone counts again. All charges
 /// compare as equal, so that they do not affect the equality of expressions.
 #[derive(Debug)]
-pub(crate) struct Charge(usize);
+pub(crate) struct MemoryReservation(usize);
 
-impl Charge {
-    pub(crate) fn new(bytes: usize) -> Charge {
+impl MemoryReservation {
+    pub(crate) fn new(bytes: usize) -> MemoryReservation {
         retain(bytes);
-        Charge(bytes)
+        MemoryReservation(bytes)
     }
 }
 
-impl Clone for Charge {
-    fn clone(&self) -> Charge {
-        Charge::new(self.0)
+impl Clone for MemoryReservation {
+    fn clone(&self) -> MemoryReservation {
+        MemoryReservation::new(self.0)
     }
 }
 
-impl PartialEq for Charge {
-    fn eq(&self, _: &Charge) -> bool {
+impl PartialEq for MemoryReservation {
+    fn eq(&self, _: &MemoryReservation) -> bool {
         true
     }
 }
 
-impl Drop for Charge {
+impl Drop for MemoryReservation {
     fn drop(&mut self) {
         update(|budget| budget.live_bytes = budget.live_bytes.saturating_sub(self.0));
     }
@@ -125,7 +125,7 @@ pub(super) fn check_type(data_type: &DataType) {
         if count > TYPE_FIELDS_MAX {
             exceed(Limit::TypeFields);
         }
-        drop(Charge::new(count * size_of::<DataType>()));
+        drop(MemoryReservation::new(count * size_of::<DataType>()));
     }
 }
 

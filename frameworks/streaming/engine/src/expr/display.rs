@@ -53,7 +53,7 @@ impl Expr {
             (Function::Random | Function::Uuid, _) => write!(f, "{}()", function.sql_name()),
             (Function::Now, [stored]) => write!(f, "{stored}"),
             (Function::Library(Library::Scalar(model)), _) if model.is_model() => {
-                write!(f, "PREDICT({}, {})", model.name, Listed(arguments))
+                write!(f, "PREDICT({}, {})", model.name, CommaSeparated(arguments))
             }
             (Function::IsNull, [operand]) => write!(f, "{} IS NULL", Parenthesized(operand)),
             (Function::Is(truth), [operand]) => write!(f, "{} IS {}", Parenthesized(operand), Value::Boolean(*truth)),
@@ -62,7 +62,9 @@ impl Expr {
                 _ => write!(f, "NOT {}", Parenthesized(operand)),
             },
             (Function::Negate, [operand]) => write!(f, "-{}", Parenthesized(operand)),
-            (Function::In(set), [operand]) => write!(f, "{} IN ({})", Parenthesized(operand), Listed(&set.values)),
+            (Function::In(set), [operand]) => {
+                write!(f, "{} IN ({})", Parenthesized(operand), CommaSeparated(&set.values))
+            }
             (Function::Matches(matcher), [operand]) if matcher.operator != "REGEXP" => {
                 let pattern = Quoted(&matcher.text);
                 write!(f, "{} {} {pattern}", Parenthesized(operand), matcher.operator)
@@ -107,16 +109,16 @@ impl Expr {
             }
             _ => {
                 let name = function.sql_name();
-                write!(f, "{name}({}{})", Listed(arguments), Constants(function))
+                write!(f, "{name}({}{})", CommaSeparated(arguments), Constants(function))
             }
         }
     }
 }
 
 /// A comma-separated list.
-struct Listed<'a, T>(&'a [T]);
+struct CommaSeparated<'a, T>(&'a [T]);
 
-impl<T: fmt::Display> fmt::Display for Listed<'_, T> {
+impl<T: fmt::Display> fmt::Display for CommaSeparated<'_, T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (index, item) in self.0.iter().enumerate() {
             let comma = if index > 0 { ", " } else { "" };

@@ -103,7 +103,7 @@ pub enum Function {
         from_zero: bool,
     },
     /// `TRIM(text [, characters])`
-    Trim(Ends),
+    Trim(TrimSides),
     /// Tests if the first string starts with the second.
     StartsWith,
     /// Tests if the first string ends with the second.
@@ -274,7 +274,7 @@ pub enum Change {
 
 /// The ends of a string that TRIM applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Ends {
+pub struct TrimSides {
     /// The beginning.
     pub start: bool,
     /// The end.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use regex::{Regex, RegexBuilder};
 
-use super::budget::{self, Charge};
+use super::budget::{self, MemoryReservation};
 
 /// Limit on the memory of a compiled pattern.
 const PATTERN_BYTES_MAX: usize = 1 << 20;
@@ -127,7 +127,7 @@ fn literal_strategy(tokens: &[LikeToken]) -> Option<Strategy> {
 
 fn compile(pattern: &str) -> Result<Arc<Regex>, String> {
     // The size limit applies only after parsing, where each Unicode class such as `\w` takes some kilobytes.
-    let _parsing = Charge::new(256 * pattern.len() + (8 << 10) * pattern.matches('\\').count());
+    let _parsing = MemoryReservation::new(256 * pattern.len() + (8 << 10) * pattern.matches('\\').count());
     // A `Regex` does not report its size. So charge the planning budget with the smallest size limit at which it
     // compiles.
     let mut limit = PATTERN_BYTES_MAX / if budget::is_active() { 64 } else { 1 };

@@ -21,13 +21,13 @@ mod zone;
 
 use arrow_array::{Array, ArrayRef, new_null_array};
 
-use self::budget::Charge;
+use self::budget::MemoryReservation;
 pub use self::call::library::{Library, UrlPart};
 pub use self::call::nested::Nested;
 pub(crate) use self::call::nested::{list_of, percentile};
 pub use self::call::{CallError, function_names};
 pub(crate) use self::call::{integer_value, unit, unit_names};
-pub use self::function::{Change, Comparison, Ends, Function, Math, Part, Set, Step, Unit};
+pub use self::function::{Change, Comparison, Function, Math, Part, Set, Step, TrimSides, Unit};
 use self::kernel::Operand;
 pub use self::matcher::Matcher;
 #[cfg(feature = "models")]
@@ -48,7 +48,7 @@ pub struct Expr {
     data_type: DataType,
     nullable: bool,
     /// Counts this node's memory against the planning budget.
-    charge: Charge,
+    charge: MemoryReservation,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -75,7 +75,7 @@ impl Expr {
             Kind::Call { function, .. } => function.heap_bytes(),
         };
         Expr {
-            charge: Charge::new(size_of::<Expr>() + heap_bytes),
+            charge: MemoryReservation::new(size_of::<Expr>() + heap_bytes),
             kind,
             data_type,
             nullable,
@@ -272,3 +272,7 @@ impl Expr {
         })
     }
 }
+
+/// The former name of [`TrimSides`].
+#[deprecated(note = "renamed to `TrimSides`")]
+pub type Ends = TrimSides;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::Lowering;
 use crate::batch::{Schema, SchemaRef};
 use crate::changes;
-use crate::connect::{self, Accepts};
+use crate::connect::{self, ChangelogMode};
 use crate::dataflow::Route;
 use crate::key;
 use crate::operators::Operator;
@@ -18,7 +18,7 @@ use crate::operators::join::updating::UpdatingJoin;
 use crate::operators::pattern::{Expressions, PatternMatcher};
 use crate::operators::top::updating::{TopSelection, UpdatingTop};
 use crate::operators::upsert::UpsertMaterializer;
-use crate::plan::{Changing, Kind, Node, Step};
+use crate::plan::{ChangelogNode, Kind, Node, Step};
 
 /// Returns the partitioning columns that send equal rows to the same worker.
 fn whole_row(schema: &Schema) -> Vec<usize> {
@@ -28,7 +28,7 @@ fn whole_row(schema: &Schema) -> Vec<usize> {
 }
 
 impl Lowering<'_> {
-    pub(super) fn changing(&mut self, index: usize, node: &Node, changing: &Changing) {
+    pub(super) fn changing(&mut self, index: usize, node: &Node, changing: &ChangelogNode) {
         let input: Vec<SchemaRef> = node
             .inputs
             .iter()
@@ -86,7 +86,7 @@ impl Lowering<'_> {
                 let route = keys.clone().unwrap_or_else(|| whole_row(&schema));
                 let allows_duplicates = self.plan.nodes.iter().any(|consumer| match &consumer.kind {
                     Kind::Sink(spec) if consumer.inputs.contains(&index) => {
-                        matches!(connect::accepts(&spec.schema, &spec.options), Accepts::Changes)
+                        matches!(connect::accepts(&spec.schema, &spec.options), ChangelogMode::Changes)
                     }
                     _ => false,
                 });

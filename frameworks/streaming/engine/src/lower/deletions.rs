@@ -50,7 +50,7 @@ impl Lowering<'_> {
         let columns = columns.map(|column| Expr::column(schema, column)).collect();
         let filter = Box::new(Filter(is_row.expect("the deletion flag is comparable with FALSE")));
         let project = Box::new(Project::new(columns, Arc::clone(&node.schema)));
-        let inputs = vec![Edge::here(self.outputs_by_node[&index].vertex)];
+        let inputs = vec![Edge::forward(self.outputs_by_node[&index].vertex)];
         let mut vertex = operator_vertex(node, inputs, vec![filter, project]);
         vertex.name.push_str("/rows");
         self.add(index, vertex);
@@ -71,6 +71,6 @@ impl Lowering<'_> {
         if self.consumer_count(node.inputs[0]) == 1 {
             return self.stateless(index, node, operator);
         }
-        self.add(index, operator_vertex(node, vec![Edge::here(table)], vec![operator]));
+        self.add(index, operator_vertex(node, vec![Edge::forward(table)], vec![operator]));
     }
 }

@@ -4,7 +4,7 @@
 use std::collections::{BTreeSet, HashMap};
 
 use crate::dataflow::Trigger;
-use crate::plan::{Due, Kind, Plan, Window};
+use crate::plan::{Kind, OverTrigger, Plan, Window};
 
 impl Plan {
     /// Returns, for each source, the triggers of the first downstream nodes that wait for its watermark.
@@ -43,7 +43,7 @@ fn trigger(kind: &Kind) -> Option<Trigger> {
         | Kind::VersionJoin { .. }
         | Kind::TopN { window: Some(_), .. }
         | Kind::Over {
-            due: Due::Time(_) | Due::Window(_),
+            due: OverTrigger::Time(_) | OverTrigger::Window(_),
             ..
         } => Some(Trigger::ANY),
         kind => kind.pattern().map(|_| Trigger::ANY),

@@ -28,7 +28,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The findings of one trial read.
 #[derive(Default)]
-struct Trial {
+struct TrialRead {
     /// For each rejection reason, the number of records and the position of the first.
     rejected: BTreeMap<String, (u64, String)>,
     /// For each TIMESTAMP column: its greatest value, and the largest observed out-of-orderness.
@@ -96,11 +96,11 @@ fn correct_rejection(declaration: &mut Declaration, reason: &str, location: &str
     is_new
 }
 
-fn run(input: &Input, declaration: &Declaration) -> Result<Trial, PeekError> {
+fn run(input: &Input, declaration: &Declaration) -> Result<TrialRead, PeekError> {
     let script = format!("{}SELECT * FROM {};", statement(input, declaration, true), input.name);
     let invalid = |reason: String| PeekError::Unknown(format!("the inferred declaration is invalid: {reason}"));
     let plan = sql::plan_printed(&script).map_err(|error| invalid(error.to_string()))?;
-    let mut trial = Trial::default();
+    let mut trial = TrialRead::default();
     for node in &plan.nodes {
         if let Kind::Source(spec) = &node.kind {
             trial
@@ -161,7 +161,7 @@ pub(super) fn read(
     Ok(!splits.is_empty())
 }
 
-impl Trial {
+impl TrialRead {
     fn read(&mut self, spec: &SourceSpec) -> Result<(), ConnectError> {
         let is_partial = read(&spec.schema, &spec.options, |result| {
             result.batches.iter().for_each(|batch| self.observe(batch));

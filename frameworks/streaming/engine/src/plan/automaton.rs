@@ -157,16 +157,19 @@ fn compile(regex: &Regex, states: &mut Vec<State>) -> Vec<Target> {
         }
         Regex::Alternatives(parts) => distinct(parts.iter().flat_map(|part| compile(part, states))),
         Regex::Sequence(parts) => {
-            let pieces = parts.iter().map(|part| Piece::compile(part, None, states)).collect();
+            let pieces = parts
+                .iter()
+                .map(|part| CompiledElement::compile(part, None, states))
+                .collect();
             chain(pieces, vec![Target::End], states)
         }
         Regex::Repeat(operand, Quantifier { min, max, is_greedy }) => {
             let optional = |copy: u32| (copy >= *min).then_some(*is_greedy);
-            let copies = (0..max.unwrap_or(*min)).map(|copy| Piece::compile(operand, optional(copy), states));
+            let copies = (0..max.unwrap_or(*min)).map(|copy| CompiledElement::compile(operand, optional(copy), states));
             let pieces = copies.collect();
             let mut rest = vec![Target::End];
             if max.is_none() {
-                let body = Piece::compile(operand, Some(*is_greedy), states);
+                let body = CompiledElement::compile(operand, Some(*is_greedy), states);
                 body.connect(&body.first, states);
                 rest = body.first;
             }
@@ -176,16 +179,16 @@ fn compile(regex: &Regex, states: &mut Vec<State>) -> Vec<Target> {
 }
 
 /// A compiled element of a sequence, or an iteration of a repetition.
-struct Piece {
+struct CompiledElement {
     states: std::ops::Range<usize>,
     first: Vec<Target>,
     /// True for an optional iteration. If it has no rows, the further iterations are skipped too.
     is_optional: bool,
 }
 
-impl Piece {
+impl CompiledElement {
     /// `is_greedy` is `None` for a mandatory piece.
-    fn compile(regex: &Regex, is_greedy: Option<bool>, states: &mut Vec<State>) -> Piece {
+    fn compile(regex: &Regex, is_greedy: Option<bool>, states: &mut Vec<State>) -> CompiledElement {
         let start = states.len();
         let mut first = compile(regex, states);
         match is_greedy {
@@ -193,7 +196,7 @@ impl Piece {
             Some(false) => first.insert(0, Target::End),
             None => {}
         }
-        Piece {
+        CompiledElement {
             states: start..states.len(),
             first: distinct(first),
             is_optional: is_greedy.is_some(),
@@ -209,7 +212,7 @@ impl Piece {
 }
 
 /// Connects each piece to the next, and the last one to `rest`. Returns the initial transitions.
-fn chain(pieces: Vec<Piece>, rest: Vec<Target>, states: &mut [State]) -> Vec<Target> {
+fn chain(pieces: Vec<CompiledElement>, rest: Vec<Target>, states: &mut [State]) -> Vec<Target> {
     pieces.into_iter().rfold(rest, |rest, piece| {
         piece.connect(&rest, states);
         match piece.is_optional {

@@ -10,7 +10,7 @@ use crate::expr::Expr;
 /// A node that produces or consumes a changelog. If its output rows can be retracted, their last column is
 /// [`changes::OPERATION`], which marks each row as an insertion or a retraction.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Changing {
+pub struct ChangelogNode {
     /// The operation.
     pub step: Step,
     /// The time to live of idle state, in milliseconds.
@@ -112,7 +112,7 @@ impl JoinKind {
     }
 }
 
-impl Changing {
+impl ChangelogNode {
     /// Returns true if the state grows without bound as new keys or rows arrive.
     pub fn grows(&self) -> bool {
         let accumulates = match &self.step {
@@ -129,7 +129,7 @@ impl Changing {
 }
 
 impl NodeDescription<'_> {
-    pub(super) fn changing(&self, f: &mut fmt::Formatter<'_>, changing: &Changing) -> fmt::Result {
+    pub(super) fn changing(&self, f: &mut fmt::Formatter<'_>, changing: &ChangelogNode) -> fmt::Result {
         match &changing.step {
             Step::Group { keys, aggregates, .. } => {
                 f.write_str(if aggregates.is_empty() { "distinct" } else { "group" })?;

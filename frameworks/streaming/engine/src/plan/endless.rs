@@ -2,12 +2,12 @@
 
 use std::fmt;
 
-use super::{Due, Kind, Plan, Window};
+use super::{Kind, OverTrigger, Plan, Window};
 use crate::capabilities;
 
 /// A node that emits only at the end of its input, but has an unbounded source.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Endless {
+pub struct BlockingNode {
     /// The name of the node.
     pub step: String,
     /// The name of the unbounded source.
@@ -16,9 +16,9 @@ pub struct Endless {
     remedy: &'static str,
 }
 
-impl fmt::Display for Endless {
+impl fmt::Display for BlockingNode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Endless { step, source, remedy } = self;
+        let BlockingNode { step, source, remedy } = self;
         write!(
             f,
             "{step} emits its rows only at the end of the input, but source {source} is unbounded; {remedy}"
@@ -33,7 +33,7 @@ impl Kind {
                 matches!(window, Window::Global | Window::All) && !aggregates.is_empty()
             }
             Kind::TopN { window, .. } => window.is_none(),
-            Kind::Over { due, .. } => *due == Due::End,
+            Kind::Over { due, .. } => *due == OverTrigger::End,
             _ => false,
         }
     }
@@ -52,7 +52,7 @@ impl Kind {
 impl Plan {
     /// Returns the nodes that wait for the end of an unbounded source. They emit nothing unless the user drains the
     /// job, which ends its sources.
-    pub fn endless(&self) -> Vec<Endless> {
+    pub fn endless(&self) -> Vec<BlockingNode> {
         let mut sources: Vec<Option<&str>> = Vec::with_capacity(self.nodes.len());
         let mut found = Vec::new();
         for node in &self.nodes {
@@ -62,7 +62,7 @@ impl Plan {
             };
             sources.push(source);
             if let (Some(source), true) = (source, node.kind.emits_at_end()) {
-                found.push(Endless {
+                found.push(BlockingNode {
                     step: node.name.clone(),
                     source: source.to_owned(),
                     remedy: match node.kind {

@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Write};
 
-use super::{Aggregate, Descending, Due, Function, JoinKind, Kind, Node, Plan, SourceSpec, Window, any_join};
+use super::{Aggregate, Descending, Function, JoinKind, Kind, Node, OverTrigger, Plan, SourceSpec, Window, any_join};
 use crate::batch::{Field, Schema};
 use crate::capabilities::is_lookup;
 use crate::changes;
@@ -284,10 +284,10 @@ impl fmt::Display for NodeDescription<'_> {
                 let sort_keys: Vec<usize> = order.iter().map(|(column, _)| *column).collect();
                 self.clause(f, "by", &sort_keys)?;
                 match due {
-                    Due::Time(_) => Ok(()),
-                    Due::Window(_) => f.write_str(", in each window"),
-                    Due::End => f.write_str(" (emitted at the end of the input)"),
-                    Due::Arrival => f.write_str(", in arrival order"),
+                    OverTrigger::Time(_) => Ok(()),
+                    OverTrigger::Window(_) => f.write_str(", in each window"),
+                    OverTrigger::End => f.write_str(" (emitted at the end of the input)"),
+                    OverTrigger::Arrival => f.write_str(", in arrival order"),
                 }
             }
             Kind::Unnest { column, .. } => write!(f, "unnest {}", self.column(0, *column)),

@@ -15,9 +15,9 @@ use std::collections::BTreeMap;
 
 pub use self::aggregate::{Aggregate, Function, Order, Statistic};
 pub(crate) use self::automaton::{Automaton, Quantifier, Regex, Target, VARIABLES_MAX, Variables};
-pub use self::changing::{Changing, Step};
-pub use self::endless::Endless;
-pub use self::over::{Bound, Due, Frame, OverCall, OverFunction};
+pub use self::changing::{ChangelogNode, Step};
+pub use self::endless::BlockingNode;
+pub use self::over::{Bound, Frame, OverCall, OverFunction, OverTrigger};
 pub use self::pattern::Pattern;
 pub(crate) use self::pattern::{Access, Condition, Rules, Skip, Term, Variable};
 pub(crate) use self::properties::{Properties, UpdateMode, UpsertHandling, projected};
@@ -214,7 +214,7 @@ pub enum Kind {
         keys: Vec<usize>,
     },
     /// Produces or consumes a changelog, or is one of the append-only operations of [`Step`].
-    Changing(Changing),
+    Changing(ChangelogNode),
     /// Emits a row for each element of an array. Output: some input columns; the element or, for a ROW, its fields;
     /// with `number`, its position from 1.
     Unnest {
@@ -234,7 +234,7 @@ pub enum Kind {
         /// The sort keys. Ties are broken by comparing all columns, ascending.
         order: Vec<(usize, Descending)>,
         /// When rows are sorted and emitted.
-        due: Due,
+        due: OverTrigger,
         /// The window function calls.
         calls: Vec<OverCall>,
     },
@@ -448,3 +448,15 @@ impl Node {
         delay.max(0)
     }
 }
+
+/// The former name of [`BlockingNode`].
+#[deprecated(note = "renamed to `BlockingNode`")]
+pub type Endless = BlockingNode;
+
+/// The former name of [`ChangelogNode`].
+#[deprecated(note = "renamed to `ChangelogNode`")]
+pub type Changing = ChangelogNode;
+
+/// The former name of [`OverTrigger`].
+#[deprecated(note = "renamed to `OverTrigger`")]
+pub use OverTrigger as Due;

@@ -5,7 +5,7 @@ use crate::batch::DataType;
 
 /// The time at which an OVER node sorts and emits the rows of a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Due {
+pub enum OverTrigger {
     /// When the watermark has passed the event time in this column.
     Time(usize),
     /// At the end of a window. This column holds the window's end, and is one of the partition keys.
@@ -186,11 +186,11 @@ impl OverCall {
     }
 }
 
-impl Due {
+impl OverTrigger {
     pub(crate) fn column(&mut self) -> Option<&mut usize> {
         match self {
-            Due::Time(column) | Due::Window(column) => Some(column),
-            Due::End | Due::Arrival => None,
+            OverTrigger::Time(column) | OverTrigger::Window(column) => Some(column),
+            OverTrigger::End | OverTrigger::Arrival => None,
         }
     }
 }

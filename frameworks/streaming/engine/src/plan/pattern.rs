@@ -4,7 +4,7 @@ use std::fmt;
 
 use super::automaton::{Automaton, Variables};
 use super::explain::{NodeDescription, duration, list};
-use super::{Aggregate, Changing, Descending, Kind, Step};
+use super::{Aggregate, ChangelogNode, Descending, Kind, Step};
 use crate::batch::Field;
 use crate::expr::Expr;
 
@@ -128,7 +128,7 @@ impl Rules {
 impl Kind {
     pub(crate) fn pattern(&self) -> Option<&Pattern> {
         match self {
-            Kind::Changing(Changing {
+            Kind::Changing(ChangelogNode {
                 step: Step::Pattern(pattern),
                 ..
             }) => Some(pattern),

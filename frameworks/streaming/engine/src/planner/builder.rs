@@ -309,7 +309,7 @@ impl Planner {
         let input = |port: usize| self.window_ends.contains(&inputs[port]);
         match kind {
             Kind::Aggregate { .. } | Kind::TopN { .. } | Kind::WindowJoin { .. } => true,
-            Kind::Over { due, .. } => matches!(due, crate::plan::Due::Window(_)) || input(0),
+            Kind::Over { due, .. } => matches!(due, crate::plan::OverTrigger::Window(_)) || input(0),
             Kind::Project(exprs) => input(0) && exprs[time].as_column().is_some(),
             Kind::Filter(_) | Kind::Assign(_) | Kind::Unnest { .. } => input(0),
             Kind::Union => (0..inputs.len()).all(input),

@@ -20,11 +20,11 @@ use super::error::{AtPosition, PlanError, column_names};
 use super::flink_options::split_unit;
 use super::volatile::{changelog_error, is_volatile};
 use crate::batch::Schema;
-use crate::capabilities::{self, Accepts};
+use crate::capabilities::{self, ChangelogMode};
 use crate::changes;
 use crate::expr::{Expr, Function, compat};
 use crate::plan::{
-    Aggregate, Changing, Descending, JoinKind, Kind, Node, Plan, Properties, Step, UpdateMode, Window, any_join,
+    Aggregate, ChangelogNode, Descending, JoinKind, Kind, Node, Plan, Properties, Step, UpdateMode, Window, any_join,
 };
 
 /// The script's settings for changelog planning.
@@ -202,7 +202,7 @@ impl<'a> ChangelogPlanner<'a> {
             Kind::TopN { window: None, .. } if emits_updates => Ok(self.top_n(&node, inputs, ttl_ms)),
             Kind::Latest { keys } => Ok(self.latest(node.clone(), keys.clone(), emits_updates)),
             Kind::Join { .. } if let Some(step) = self.bounded_join(&node, emits_updates) => {
-                let kind = Kind::Changing(Changing { step, ttl_ms: None });
+                let kind = Kind::Changing(ChangelogNode { step, ttl_ms: None });
                 let node = self.append_only(Node { kind, ..node })?;
                 Ok(self.add(node))
             }
@@ -299,7 +299,7 @@ impl<'a> ChangelogPlanner<'a> {
                 false => changes::with(&old.schema),
             },
             event_time: None,
-            kind: Kind::Changing(Changing { step, ttl_ms }),
+            kind: Kind::Changing(ChangelogNode { step, ttl_ms }),
         })
     }
 
@@ -515,7 +515,7 @@ impl<'a> ChangelogPlanner<'a> {
             inputs: vec![index],
             schema: changes::without(&node.schema),
             event_time: self.plan.nodes[old].event_time,
-            kind: Kind::Changing(Changing {
+            kind: Kind::Changing(ChangelogNode {
                 step: Step::Settle,
                 ttl_ms: None,
             }),
@@ -540,18 +540,18 @@ impl<'a> ChangelogPlanner<'a> {
             inputs.push(match (&accepts, source) {
                 _ if !self.retracts(input) => input,
                 (_, None) if !wants_changes => self.append_only_input(old, &spec.name)?,
-                (Accepts::Rows, source) => {
+                (ChangelogMode::Rows, source) => {
                     let message = self.append_only_error(input, source.unwrap_or("its input"), &spec.name);
                     return Err(PlanError::new(at, message));
                 }
-                (Accepts::Keys(keys), _) => {
+                (ChangelogMode::Keys(keys), _) => {
                     self.check_unique_key(input, keys, &spec.name).at(at)?;
                     let adjacent_key = self.properties[input].adjacent_key.as_ref();
                     let in_order =
                         adjacent_key.is_some_and(|unique_key| unique_key.iter().all(|key| keys.contains(key)));
                     self.add_delivery(&spec.name, input, Some(keys.clone()), in_order)
                 }
-                (Accepts::Changes, _) => match self.properties[input].adjacent_key.clone() {
+                (ChangelogMode::Changes, _) => match self.properties[input].adjacent_key.clone() {
                     Some(keys) => self.add_delivery(&spec.name, input, Some(keys), true),
                     None => {
                         let keys = self.properties[input].keys.first().cloned();

@@ -383,8 +383,8 @@ fn required_columns(plan: &Plan, node: &Node, outputs: &Columns) -> Vec<Columns>
     let width = |port: usize| plan.nodes[node.inputs[port]].schema.fields().len();
     match &node.kind {
         Kind::Source(_) | Kind::Late | Kind::Rejected => {}
-        // This is MATCH_RECOGNIZE, whose input has only the columns that it reads. The other kinds of `Changing` are
-        // added after pruning.
+        // This is MATCH_RECOGNIZE, whose input has only the columns that it reads. The other kinds of `ChangelogNode`
+        // are added after pruning.
         Kind::Changing(_) => required[0].extend(0..width(0)),
         Kind::Sink(_) | Kind::Union => required.iter_mut().for_each(|required| required.clone_from(outputs)),
         Kind::Filter(condition) => {

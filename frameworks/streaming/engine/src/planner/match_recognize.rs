@@ -24,7 +24,7 @@ use crate::batch::{EVENT_TIME, Field, Schema};
 use crate::expr::{Expr, type_name};
 use crate::key::can_be_key;
 use crate::plan::{
-    Access, Automaton, Changing, Condition, Descending, Kind, Pattern, Rules, Step, Term, Variable, Variables,
+    Access, Automaton, ChangelogNode, Condition, Descending, Kind, Pattern, Rules, Step, Term, Variable, Variables,
 };
 
 /// The clause after name resolution. Each column reference in a condition or measure stands for a term.
@@ -203,7 +203,7 @@ impl Planner {
         }
         let event_time = pattern.rules.within_ms.map(|_| match_time);
         let step = Step::Pattern(Box::new(pattern));
-        let kind = Kind::Changing(Changing { step, ttl_ms: None });
+        let kind = Kind::Changing(ChangelogNode { step, ttl_ms: None });
         let node = self.push(&format!("{scope}.pattern"), vec![input], schema, event_time, kind)?;
         self.materialize_large(Relation::new(node, columns, Windows::None), scope)
     }

@@ -17,7 +17,7 @@ use super::error::{AtPosition, PlanError};
 use super::relation::{self, FIRST_OVER_COLUMN, ROW_NUMBER_COLUMN, Ranking, Relation, Windows};
 use crate::batch::{DataType, Field};
 use crate::expr::{Expr, Value, common_type, compat};
-use crate::plan::{Bound, Descending, Due, Frame, Function, Kind, OverCall, OverFunction};
+use crate::plan::{Bound, Descending, Frame, Function, Kind, OverCall, OverFunction, OverTrigger};
 
 /// The functions that require OVER.
 const NAMES: [&str; 9] = [
@@ -280,7 +280,7 @@ fn emit_timing(
     order: &[(usize, Descending)],
     window: Option<usize>,
     event_time: Option<usize>,
-) -> Result<Due, PlanError> {
+) -> Result<OverTrigger, PlanError> {
     let reads_to_end = calls.iter().find(|call| lookahead(call) == Some(Bound::Unbounded));
     let by = &calls[0].order;
     if by.iter().any(|(by, _)| is_processing_time(by)) {
@@ -290,8 +290,8 @@ fn emit_timing(
                 "a function that reads to the end of the partition cannot be ordered by processing time; order \
                  by a column",
             ),
-            (None, [(_, Descending(false))]) => return Ok(Due::Arrival),
-            _ if compat::is_stored_v1_job() => return Ok(Due::Arrival),
+            (None, [(_, Descending(false))]) => return Ok(OverTrigger::Arrival),
+            _ if compat::is_stored_v1_job() => return Ok(OverTrigger::Arrival),
             _ => (
                 &calls[0],
                 "ORDER BY PROCTIME() cannot be combined with DESC or other sort keys",
@@ -300,11 +300,11 @@ fn emit_timing(
         return Err(PlanError::new(call.span, message));
     }
     Ok(match (window, order.first()) {
-        (Some(end), _) => Due::Window(end),
+        (Some(end), _) => OverTrigger::Window(end),
         (None, Some((column, Descending(false)))) if event_time == Some(*column) && reads_to_end.is_none() => {
-            Due::Time(*column)
+            OverTrigger::Time(*column)
         }
-        _ => Due::End,
+        _ => OverTrigger::End,
     })
 }
 
@@ -331,7 +331,13 @@ impl Planner {
             is_number.then(|| Expr::column_of(FIRST_OVER_COLUMN, "row_number", DataType::Int64, false))
         });
         self.plan_over_calls(relation, vec![BoundOver::row_number(ranking)], scope)?;
-        let has_lookahead = matches!(&self.nodes[relation.node].kind, Kind::Over { due: Due::End, .. });
+        let has_lookahead = matches!(
+            &self.nodes[relation.node].kind,
+            Kind::Over {
+                due: OverTrigger::End,
+                ..
+            }
+        );
         if has_lookahead && !self.is_bounded(relation.node) {
             return plan_err!(
                 span,
@@ -413,8 +419,8 @@ impl Planner {
         }
         let has_lookahead = group.iter().any(|call| lookahead(call).is_some());
         let event_time = match due {
-            Due::Time(_) if !has_lookahead => event_time,
-            Due::Window(end) => Some(end),
+            OverTrigger::Time(_) if !has_lookahead => event_time,
+            OverTrigger::Window(end) => Some(end),
             _ => None,
         };
         let kind = Kind::Over {
@@ -426,7 +432,7 @@ impl Planner {
         let schema = relation::append_fields(&self.schema(node), fields);
         relation.node = self.push(&format!("{scope}.over"), vec![node], schema, event_time, kind)?;
         relation.primary_key.clear();
-        if !matches!(due, Due::Window(_)) {
+        if !matches!(due, OverTrigger::Window(_)) {
             relation.windows = Windows::None;
         }
         Ok(self.width(node))

@@ -198,7 +198,7 @@ impl Planner {
         let relation = self.union(parts, select.span(), scope)?;
         let (relation, overs) = outer.map_or((relation.clone(), Vec::new()), |outer| outer.over(relation));
         let outer = None;
-        self.finish(Selected { relation, overs, outer }, select, order, scope)
+        self.finish(SelectedRows { relation, overs, outer }, select, order, scope)
     }
 
     /// Plans FROM, WHERE, GROUP BY and HAVING for one grouping set.
@@ -209,7 +209,7 @@ impl Planner {
         set: &GroupingSet,
         ctes: &Ctes,
         scope: &str,
-    ) -> Result<Selected, PlanError> {
+    ) -> Result<SelectedRows, PlanError> {
         self.count_select(select.span())?;
         let mut relation = self.from(select, ctes, scope)?;
         let keys = self.group_by(select, set, &mut relation, scope)?;
@@ -262,13 +262,13 @@ impl Planner {
         let others = having.iter_mut().chain(overs.iter_mut().flat_map(BoundOver::exprs));
         self.join_subqueries(&mut relation, &subqueries, others.collect(), scope)?;
         relation.node = self.filter(relation.node, having.map_or_else(Vec::new, conjuncts), scope)?;
-        Ok(Selected { relation, overs, outer })
+        Ok(SelectedRows { relation, overs, outer })
     }
 
     /// Plans what follows HAVING: OVER, QUALIFY and DISTINCT.
     fn finish(
         &mut self,
-        selected: Selected,
+        selected: SelectedRows,
         select: &Select,
         order: &[OrderByExpr],
         scope: &str,
@@ -319,12 +319,12 @@ impl Planner {
 }
 
 /// The rows of a SELECT after HAVING.
-struct Selected {
+struct SelectedRows {
     relation: Relation,
     /// The OVER calls that are not planned yet.
     overs: Vec<BoundOver>,
     /// For one of several grouping sets: the part that is computed over their union.
-    outer: Option<items::Outer>,
+    outer: Option<items::OuterSelect>,
 }
 
 fn has_over(expr: &Expr) -> bool {

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use super::builder::Planner;
 use super::error::PlanError;
-use crate::capabilities::{self, Accepts};
+use crate::capabilities::{self, ChangelogMode};
 use crate::expr::compat;
 use crate::plan::{JoinKind, Kind, Node, Properties, SinkSpec, UpdateMode, UpsertHandling, Window};
 
@@ -67,10 +67,10 @@ impl UpsertSources {
     /// applies updates gets a changelog if upserts alone would leave stale rows in it.
     fn for_sink(spec: &SinkSpec, input: &Properties) -> UpsertSources {
         let needs_changes = match (capabilities::accepts(&spec.schema, &spec.options), input.mode) {
-            (Accepts::Rows, _) => false,
+            (ChangelogMode::Rows, _) => false,
             (_, UpdateMode::AtEnd | UpdateMode::Retract) => true,
-            (Accepts::Keys(key), UpdateMode::Upsert { deletes }) => deletes && input.is_unique_by(&key),
-            (Accepts::Keys(_) | Accepts::Changes, _) => capabilities::asks_for_changes(&spec.options),
+            (ChangelogMode::Keys(key), UpdateMode::Upsert { deletes }) => deletes && input.is_unique_by(&key),
+            (ChangelogMode::Keys(_) | ChangelogMode::Changes, _) => capabilities::asks_for_changes(&spec.options),
         };
         match needs_changes {
             true => UpsertSources::All,

@@ -333,7 +333,7 @@ impl Lowering {
                 let producers = (0..self.vertices.len()).filter(|vertex| self.vertices[*vertex].1);
                 let edge = |from| Edge {
                     port: DEAD_LETTER_PORT,
-                    ..Edge::here(from)
+                    ..Edge::forward(from)
                 };
                 inputs = producers.map(edge).collect();
                 single_operator(Box::new(Union(rejected_schema())))

@@ -51,19 +51,19 @@ impl<T: Record, F: FnMut(&T) -> bool> Operator for Filter<T, F> {
 }
 
 /// Maps each row to any number of rows, or rejects it.
-pub(super) struct Each<T: Record, U: Record, F> {
+pub(super) struct FlatMap<T: Record, U: Record, F> {
     pub(super) make: F,
     pub(super) rows: Rows<U>,
     pub(super) dead_letters: DeadLetters,
     pub(super) marker: PhantomData<fn() -> T>,
 }
 
-impl<T: Record, U: Record, F> Each<T, U, F>
+impl<T: Record, U: Record, F> FlatMap<T, U, F>
 where
     F: FnMut(&T, &mut Rows<U>, &mut Output) -> Result<(), String>,
 {
-    pub(super) fn new(step: &str, make: F) -> Each<T, U, F> {
-        Each {
+    pub(super) fn new(step: &str, make: F) -> FlatMap<T, U, F> {
+        FlatMap {
             make,
             rows: Rows::new(),
             dead_letters: DeadLetters::new(step),
@@ -72,7 +72,7 @@ where
     }
 }
 
-impl<T: Record, U: Record, F> Operator for Each<T, U, F>
+impl<T: Record, U: Record, F> Operator for FlatMap<T, U, F>
 where
     F: FnMut(&T, &mut Rows<U>, &mut Output) -> Result<(), String>,
 {
@@ -168,7 +168,7 @@ impl<T, F> fmt::Debug for Filter<T, F> {
     }
 }
 
-impl<T: Record, U: Record, F> fmt::Debug for Each<T, U, F> {
+impl<T: Record, U: Record, F> fmt::Debug for FlatMap<T, U, F> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Each({} -> {})", type_name::<T>(), type_name::<U>())
     }

@@ -10,7 +10,7 @@ use super::keyed::Keyed;
 use super::nodes::{Node, SharedNodes, Step, StepOutput};
 use super::record::{Rows, schema};
 use super::side_output::SideOutputs;
-use super::stateless::{Each, Filter, Prepare, SelectColumns};
+use super::stateless::{Filter, FlatMap, Prepare, SelectColumns};
 use super::{JobError, Record, Side};
 use crate::batch::SchemaRef;
 use crate::operators::{Operator, Output};
@@ -96,7 +96,7 @@ impl<T: Record> Stream<T> {
                 rows.push(&make(row));
                 Ok(())
             };
-            Box::new(Each::new(step, apply))
+            Box::new(FlatMap::new(step, apply))
         })
     }
 
@@ -117,7 +117,7 @@ impl<T: Record> Stream<T> {
                 make(row).into_iter().for_each(|record| rows.emit(&record, 0, output));
                 Ok(())
             };
-            Box::new(Each::new(step, apply))
+            Box::new(FlatMap::new(step, apply))
         })
     }
 
@@ -129,7 +129,7 @@ impl<T: Record> Stream<T> {
                 rows.push(&make(row).map_err(|error| error.to_string())?);
                 Ok(())
             };
-            Box::new(Each::new(step, apply))
+            Box::new(FlatMap::new(step, apply))
         })
     }
 

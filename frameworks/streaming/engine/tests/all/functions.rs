@@ -38,7 +38,7 @@ pub(crate) fn try_rows(
     };
     let deadline = Instant::now() + Duration::from_secs(120);
     while !job.is_finished() {
-        assert!(Instant::now() < deadline, "timed out: {:?}", handle.measures());
+        assert!(Instant::now() < deadline, "timed out: {:?}", handle.metrics());
         poll(&handle);
         thread::park_timeout(Duration::from_millis(2));
     }

@@ -195,7 +195,7 @@ fn a_new_model_takes_over_at_a_savepoint_and_the_job_keeps_its_state() {
         let script = trained.script(&model, query).replace(", bounded = TRUE", "");
         let ended = Once::new();
         let end_when_read = |handle: &Handle| {
-            let measures = handle.measures();
+            let measures = handle.metrics();
             if measures
                 .iter()
                 .any(|(name, source)| name == "s" && source.rows_out >= 100)

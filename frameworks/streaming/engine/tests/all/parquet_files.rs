@@ -150,7 +150,7 @@ fn a_value_that_does_not_fit_rejects_its_row() {
         let running = start(&script(&path, column), 1, None);
         let handle = running.handle.clone();
         assert!(running.end()["out"].is_empty());
-        assert_eq!(handle.losses()[0].reason, reason);
+        assert_eq!(handle.dropped_rows()[0].reason, reason);
     }
     assert_eq!(rows(&script(&path, "r ROW<z INT, X BIGINT>"), 1), ["{z: NULL, X: 0}"]);
 }

@@ -22,12 +22,12 @@ pub(crate) fn query(path: &Path, columns: &str) -> (String, Vec<String>) {
     let running = start(&sql::substitute(&script, &BTreeMap::new()).unwrap(), 1, None);
     let handle = running.handle.clone();
     let rows = running.end().remove("all_rows").unwrap();
-    let rejected: u64 = handle.measures().iter().map(|(_, measures)| measures.rejected).sum();
+    let rejected: u64 = handle.metrics().iter().map(|(_, measures)| measures.rejected).sum();
     assert_eq!(
         rejected > 0,
         statement.contains("-- Rejected"),
         "{statement}{:?}",
-        handle.losses()
+        handle.dropped_rows()
     );
     (
         statement.replace(&path.parent().unwrap().display().to_string(), ""),

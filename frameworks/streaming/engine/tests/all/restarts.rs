@@ -119,7 +119,7 @@ fn graph(plan: &Plan, last: &str, memory: &Memory) -> Graph {
     let memory = memory.clone();
     graph.add(Vertex {
         name: "memory".to_owned(),
-        inputs: vec![Edge::here(graph.find(last).unwrap())],
+        inputs: vec![Edge::forward(graph.find(last).unwrap())],
         outputs: vec![],
         body: Body::Sink {
             open: Box::new(move |context| Ok(memory.sink(context))),
@@ -253,7 +253,7 @@ fn run_until(
         let handle = handle.clone();
         thread::spawn(move || {
             let deadline = Instant::now() + Duration::from_secs(60);
-            let read = || handle.measures().iter().map(|(_, measures)| measures.rows_in).max();
+            let read = || handle.metrics().iter().map(|(_, measures)| measures.rows_in).max();
             while read() < Some(enough) {
                 assert!(Instant::now() < deadline, "only {:?} rows were read", read());
                 thread::yield_now();

@@ -37,7 +37,7 @@ pub(crate) fn graph(plan: &Plan, memories: &BTreeMap<String, Memory>) -> Graph {
         let memory = memory.clone();
         graph.add(Vertex {
             name: format!("{name}.memory"),
-            inputs: vec![Edge::here(graph.find(name).unwrap())],
+            inputs: vec![Edge::forward(graph.find(name).unwrap())],
             outputs: vec![],
             body: Body::Sink {
                 open: Box::new(move |context| Ok(memory.sink(context))),
@@ -63,7 +63,7 @@ impl Running {
             assert!(
                 Instant::now() < deadline,
                 "{what} did not come: {:?}",
-                self.handle.measures()
+                self.handle.metrics()
             );
             thread::park_timeout(Duration::from_millis(1));
         }
@@ -72,7 +72,7 @@ impl Running {
     /// Waits until a step has emitted this many rows.
     pub(crate) fn wait_for(&self, step: &str, rows: u64) {
         self.wait(&format!("row {rows} of {step}"), |handle| {
-            let measures = handle.measures();
+            let measures = handle.metrics();
             let found = measures.iter().find(|(name, _)| name == step);
             found.is_some_and(|(_, measures)| measures.rows_out.max(measures.rows_in) >= rows)
         });

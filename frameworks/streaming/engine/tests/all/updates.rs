@@ -324,7 +324,7 @@ fn changes_of_a_database_are_followed_by_what_is_computed_of_them() {
     );
     let sum_of = |handle: &Handle| {
         handle
-            .measures()
+            .metrics()
             .iter()
             .find(|(name, _)| name == "out")
             .map(|(_, out)| out.rows_in)

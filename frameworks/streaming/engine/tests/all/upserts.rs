@@ -186,7 +186,7 @@ fn the_corrected_row_of_a_window_replaces_the_first() {
         append(&path, in_time.map(visit));
         let running = start(&script, workers, Some(store.path()));
         let window_has = |handle: &Handle, rows_in: u64| {
-            let mut measures = handle.measures().into_iter();
+            let mut measures = handle.metrics().into_iter();
             measures.any(|(name, measures)| name == "w.window" && measures.rows_in == rows_in && measures.rows_out > 0)
         };
         running.wait("the first windows", |handle| window_has(handle, 6));

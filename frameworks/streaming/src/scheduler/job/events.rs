@@ -123,7 +123,7 @@ impl Job {
         }
         active.last_heard_at = now;
         active.has_responded = true;
-        active.trouble = None;
+        active.problem = None;
         if !active.connected && (status.phase != Phase::Starting || status.alive == status.workers) {
             active.connected = true;
             let elapsed = active.tasks_running_at.map_or(0, |begun| now.saturating_sub(begun));

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use super::*;
 use crate::assignment::{Ended, Savepoint};
-use crate::report::{Phase, Trouble};
+use crate::report::{Phase, WorkerProblem};
 use crate::scheduler::record::StartPoint;
 use crate::scheduler::record::Worker;
 use crate::scheduler::spec::JobSpec;
@@ -82,7 +82,7 @@ impl Script {
             ["restores"] => {
                 let mut status = status(attempt);
                 status.phase = Phase::Starting;
-                status.troubles.push(Trouble {
+                status.troubles.push(WorkerProblem {
                     worker: 0,
                     place: "restore".to_owned(),
                     text: String::new(),
@@ -414,7 +414,7 @@ fn an_unreachable_job_keeps_running_and_reports_it() {
     }
     script.told.clear();
     script.happens(TIME_TO_TELL, "tick");
-    let trouble = script.job.trouble().unwrap();
+    let trouble = script.job.problem().unwrap();
     assert_eq!(
         trouble,
         "failed to fetch the job's status from worker 0 at a0:7: unknown-name"
@@ -426,7 +426,7 @@ fn an_unreachable_job_keeps_running_and_reports_it() {
     script.happens(200_000, "tick");
     assert_eq!((script.told.as_str(), script.job.phase()), ("", JobPhase::Running));
     script.happens(200_001, "runs");
-    assert_eq!(script.job.trouble(), None);
+    assert_eq!(script.job.problem(), None);
 }
 
 #[test]

@@ -194,6 +194,6 @@ impl Active {
             _ => "no worker responds at that address",
         };
         let text = format!("failed to fetch the job's status from worker 0 at {address}: {reason}");
-        self.trouble = Some(text);
+        self.problem = Some(text);
     }
 }

@@ -9,12 +9,17 @@
 use proffer_proto::resources::Resources;
 
 use super::Member;
-use super::placement::Remaining;
+use super::placement::RemainingResources;
 
 /// Assigns the agent's remaining resources to unplaced members. Members that already accumulate on this agent come
 /// first. If `may_grow` is set, members that have not picked an agent come next. `capacity` is the part of the agent's
 /// total resources that the gang may use.
-pub(super) fn accumulate(members: &mut [Member], remaining: &mut Remaining, capacity: &Resources, may_grow: bool) {
+pub(super) fn accumulate(
+    members: &mut [Member],
+    remaining: &mut RemainingResources,
+    capacity: &Resources,
+    may_grow: bool,
+) {
     let placements = members.iter().filter_map(|member| member.placement.as_ref());
     let local = placements.filter(|placement| placement.agent == remaining.agent);
     let mut committed: Resources = local.map(|placement| &placement.resources).sum();

@@ -171,7 +171,7 @@ impl Gangs {
             for placement in gang.placements() {
                 if placement.held && !gang.withheld.contains_key(&placement.agent) {
                     return Err(format!(
-                        "gang {} has a placement on an agent where it holds nothing",
+                        "gang {} is placed on an agent, but has no resources allocated there",
                         gang.id
                     ));
                 }

@@ -46,7 +46,7 @@ pub(super) fn place_on_agent(allocation: &mut Allocation, agent: AgentSlot, is_o
 }
 
 /// The resources of an agent that remain for one gang.
-pub(super) struct Remaining {
+pub(super) struct RemainingResources {
     pub(super) agent: AgentSlot,
     /// The free resources that the gang may use.
     pub(super) available: Resources,
@@ -56,7 +56,7 @@ pub(super) struct Remaining {
     pub(super) held: Resources,
 }
 
-impl Remaining {
+impl RemainingResources {
     fn is_empty(&self) -> bool {
         self.available.is_empty() && self.lent.is_empty()
     }
@@ -109,7 +109,7 @@ pub(super) fn place_gang(
     let is_eligible = allocation.allocator.is_agent_eligible(gang.framework_role, agent);
     let available = allocation.allocator.usable_part(gang.framework_role, agent, &free);
     let is_quota_limited = available != free.available_to(&allocation.base.framework_roles[gang.framework_role].role);
-    let mut remaining = Remaining {
+    let mut remaining = RemainingResources {
         agent,
         available,
         lent: if is_eligible {

@@ -23,17 +23,17 @@ pub(crate) struct Totals {
 }
 
 /// The framework roles that hold revocable resources on an agent, and the deadline of the agent's preemption, if any.
-pub(crate) struct Loans {
+pub(crate) struct RevocableAllocations {
     pub(crate) borrowers: Vec<(FrameworkRoleSlot, Resources)>,
     pub(crate) until: Option<Timestamp>,
 }
 
 /// Returns the revocable resources that tasks hold on an agent.
-pub(crate) fn loans_on(allocation: &Allocation, agent: AgentSlot) -> Loans {
+pub(crate) fn loans_on(allocation: &Allocation, agent: AgentSlot) -> RevocableAllocations {
     let tasks = allocation.tasks_on(agent);
     let held = tasks.filter(|task| task.holds_resources);
     let lent = held.map(|task| (task.framework_role, task.resources.revocable()));
-    Loans {
+    RevocableAllocations {
         borrowers: lent.filter(|(_, resources)| !resources.is_empty()).collect(),
         until: allocation
             .revocable

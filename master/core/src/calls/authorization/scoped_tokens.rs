@@ -29,7 +29,7 @@ pub(super) fn check(
     request: &PassRequest,
 ) -> Result<PassAnswer, Answer> {
     let agent = find_agent(step.registry, request)?;
-    if !is_granted_everywhere(step.registry, caller, request)? {
+    if !is_granted_for_all_roles(step.registry, caller, request)? {
         check_scope(leader, step, caller, request)?;
     }
     Ok(build_response(caller, agent))
@@ -42,7 +42,7 @@ pub(crate) fn check_on_follower(
     caller: &Caller,
     request: &PassRequest,
 ) -> Option<Result<PassAnswer, Answer>> {
-    match is_granted_everywhere(registry, caller, request) {
+    match is_granted_for_all_roles(registry, caller, request) {
         // This follower may not know a new agent yet.
         Ok(true) => find_agent(registry, request)
             .ok()
@@ -70,7 +70,7 @@ fn find_agent<'a>(registry: &'a Registry, request: &PassRequest) -> Result<&'a w
 }
 
 /// Returns true if the caller has the permission for every role, so that task ownership does not matter.
-fn is_granted_everywhere(registry: &Registry, caller: &Caller, request: &PassRequest) -> Result<bool, Answer> {
+fn is_granted_for_all_roles(registry: &Registry, caller: &Caller, request: &PassRequest) -> Result<bool, Answer> {
     let permissions = Permissions::of(&registry.access, caller);
     if matches!(permissions, Permissions::None) {
         return Err(Answer::Unauthenticated);

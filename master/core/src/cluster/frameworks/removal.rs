@@ -35,7 +35,7 @@ pub(crate) fn remove(cluster: &mut Cluster, step: &mut Step<'_>, slot: Framework
         cluster,
         step,
         Body::RemoveFramework(change),
-        Proposal::Remove(slot, removal),
+        Proposal::RemoveFramework(slot, removal),
     );
 }
 

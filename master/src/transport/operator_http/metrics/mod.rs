@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::response::{IntoResponse as _, Json};
-use proffer_http::{Refusal, metrics};
+use proffer_http::{HttpError, metrics};
 use proffer_master_core::access::Permissions;
 use proffer_master_core::view::Visibility;
 use proffer_proto::access::Right;
@@ -31,7 +31,7 @@ const CACHE_TTL: Duration = Duration::from_secs(1);
 pub(super) struct Cache(Mutex<Option<(Instant, Arc<MasterMetrics>)>>);
 
 impl Context {
-    async fn master_metrics(&self) -> Result<Arc<MasterMetrics>, Refusal> {
+    async fn master_metrics(&self) -> Result<Arc<MasterMetrics>, HttpError> {
         let mut latest = self.master_metrics.0.lock().await;
         if let Some((cached_at, master_metrics)) = &*latest
             && cached_at.elapsed() < CACHE_TTL
@@ -52,7 +52,7 @@ impl Context {
     }
 
     /// Returns the metrics under their Mesos names.
-    async fn snapshot(&self) -> Result<Vec<(String, f64)>, Refusal> {
+    async fn snapshot(&self) -> Result<Vec<(String, f64)>, HttpError> {
         let (master_metrics, visibility) = (self.master_metrics().await?, self.metrics_visibility());
         let cluster = master_metrics.cluster.iter();
         let mut throttled: Vec<_> = cluster.flat_map(|cluster| &cluster.throttled).collect();
@@ -75,7 +75,7 @@ pub(super) async fn snapshot_page(context: Context) -> query::PageResult {
 }
 
 /// Handles GET_METRICS.
-pub(super) async fn list(context: &Context) -> Result<Vec<Metric>, Refusal> {
+pub(super) async fn list(context: &Context) -> Result<Vec<Metric>, HttpError> {
     let metric = |(name, value)| Metric {
         name,
         value: Some(value),

@@ -19,7 +19,7 @@ use parquet::file::metadata::ParquetMetaData;
 use parquet::file::properties::WriterProperties;
 
 use super::parquet_footer::Footer;
-use super::parquet_pages::Pages;
+use super::parquet_pages::FileRowGroups;
 use super::parquet_types::{convert, sql_type};
 use super::random_access::Cursor;
 use super::source_file::SourceFile;
@@ -64,7 +64,7 @@ fn reader(
     let rows = usize::try_from(rows)?;
     let rest = usize::try_from(footer.metadata.file_metadata().num_rows())?.saturating_sub(rows);
     let after_skip = RowSelection::from(vec![RowSelector::skip(rows), RowSelector::select(rest)]);
-    let pages = Pages {
+    let pages = FileRowGroups {
         metadata: Arc::clone(&footer.metadata),
         file: Arc::new(file),
     };

@@ -38,12 +38,12 @@ impl ChunkReader for Cursor {
 }
 
 /// All row groups of a file.
-pub(super) struct Pages {
+pub(super) struct FileRowGroups {
     pub(super) file: Arc<Cursor>,
     pub(super) metadata: Arc<ParquetMetaData>,
 }
 
-impl RowGroups for Pages {
+impl RowGroups for FileRowGroups {
     fn num_rows(&self) -> usize {
         self.row_groups().map(|group| group.num_rows() as usize).sum()
     }

@@ -10,7 +10,7 @@ use hyper::{Method, Request, Response, StatusCode};
 use super::client::{Accept, ClientConfig, HttpClient, URL_SYNTAX, origin};
 use super::url_template::UrlTemplate;
 use crate::batch::{RecordBatch, row_text};
-use crate::connect::lookup::{Backend, BackendConfig, Found, Limits, LookupColumns};
+use crate::connect::lookup::{Backend, BackendConfig, Limits, LookupColumns, LookupResult};
 use crate::connect::retry::Failure;
 use crate::connect::{ConnectError, OptionError, Options, ReadResult};
 use crate::encoding::cells::{Cell, cells};
@@ -96,7 +96,7 @@ struct HttpBackend {
 }
 
 impl Backend for HttpBackend {
-    fn fetch<'a>(&'a self, keys: &'a RecordBatch) -> BoxFuture<'a, Result<Found, Failure>> {
+    fn fetch<'a>(&'a self, keys: &'a RecordBatch) -> BoxFuture<'a, Result<LookupResult, Failure>> {
         Box::pin(async move {
             let request = match self.messages.request(keys) {
                 Ok(request) => request,
@@ -144,10 +144,10 @@ impl Messages {
         json
     }
 
-    fn decode(&self, key: &RecordBatch, response: &Response<Vec<u8>>) -> Found {
+    fn decode(&self, key: &RecordBatch, response: &Response<Vec<u8>>) -> LookupResult {
         let (status, body) = (response.status(), response.body());
         if [StatusCode::NOT_FOUND, StatusCode::NO_CONTENT].contains(&status) {
-            return Found::default();
+            return LookupResult::default();
         }
         if !status.is_success() {
             let error = DecodeError::new(format!("the server responded with {status}"));
@@ -158,7 +158,7 @@ impl Messages {
         batcher.finish(&mut result);
         match result.rejected.pop() {
             Some(record) => rejected(key, &DecodeError::new(record.reason), body),
-            None => Found {
+            None => LookupResult {
                 batches: result.batches,
                 positions: vec![0],
                 rejected: Vec::new(),
@@ -167,8 +167,8 @@ impl Messages {
     }
 }
 
-fn rejected(key: &RecordBatch, error: &DecodeError, record: &[u8]) -> Found {
-    let mut found = Found::default();
+fn rejected(key: &RecordBatch, error: &DecodeError, record: &[u8]) -> LookupResult {
+    let mut found = LookupResult::default();
     found.reject(key, 0, error, record);
     found
 }

@@ -8,7 +8,7 @@ use arrow_select::concat::concat_batches;
 use tokio::sync::Semaphore;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
-use super::{Backend, Found, Limits};
+use super::{Backend, Limits, LookupResult};
 use crate::batch::RecordBatch;
 use crate::connect::network::Background;
 use crate::connect::retry::retry;
@@ -31,7 +31,7 @@ pub(crate) struct LookupClient {
 pub(crate) struct Response {
     /// The numbers of the keys.
     pub(crate) keys: std::ops::Range<u64>,
-    pub(crate) found: Found,
+    pub(crate) found: LookupResult,
 }
 
 impl LookupClient {

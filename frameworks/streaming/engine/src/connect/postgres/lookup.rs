@@ -18,9 +18,9 @@ use super::catalog::Table;
 use super::connection::{Database, TableName, classify, quote};
 use super::decode::ColumnDecoder;
 use super::encode::{ArrayParameter, array_type, wire_type};
-use super::raw::Raw;
+use super::raw::RawValue;
 use crate::batch::{ROWS_MAX, RecordBatch, row_text};
-use crate::connect::lookup::{Backend, BackendConfig, Found, Limits, LookupColumns};
+use crate::connect::lookup::{Backend, BackendConfig, Limits, LookupColumns, LookupResult};
 use crate::connect::network::parse_timeout;
 use crate::connect::retry::Failure;
 use crate::connect::{ConnectError, OptionError, Options};
@@ -117,7 +117,7 @@ struct PostgresBackend {
 }
 
 impl Backend for PostgresBackend {
-    fn fetch<'a>(&'a self, keys: &'a RecordBatch) -> BoxFuture<'a, Result<Found, Failure>> {
+    fn fetch<'a>(&'a self, keys: &'a RecordBatch) -> BoxFuture<'a, Result<LookupResult, Failure>> {
         let config = &self.config;
         Box::pin(async move {
             let mut idle = self.session.lock().await;
@@ -165,8 +165,8 @@ impl Session {
     }
 
     /// One invalid key, such as a malformed UUID, fails a whole query. Bisection finds it, and it becomes a dead letter.
-    async fn fetch(&mut self, config: &LookupConfig, keys: &RecordBatch) -> Result<Found, ConnectError> {
-        let mut found = Found::default();
+    async fn fetch(&mut self, config: &LookupConfig, keys: &RecordBatch) -> Result<LookupResult, ConnectError> {
+        let mut found = LookupResult::default();
         let all = 0..keys.num_rows();
         let mut ranges = vec![all];
         while let Some(range) = ranges.pop() {
@@ -201,11 +201,11 @@ impl Session {
         Ok(found)
     }
 
-    async fn query(&mut self, keys: &RecordBatch, range: Range<usize>) -> Result<Found, tokio_postgres::Error> {
+    async fn query(&mut self, keys: &RecordBatch, range: Range<usize>) -> Result<LookupResult, tokio_postgres::Error> {
         let part = keys.slice(range.start, range.len());
         let parameters: Vec<_> = part.columns().iter().map(|column| ArrayParameter(column)).collect();
         let mut rows = pin!(self.client.query_raw(&self.statement, parameters).await?);
-        let (mut found, mut bytes) = (Found::default(), 0);
+        let (mut found, mut bytes) = (LookupResult::default(), 0);
         while let Some(row) = rows.try_next().await? {
             let position = range.start + row.try_get::<_, i64>(0)? as usize - 1;
             match self.append(&row) {
@@ -230,14 +230,14 @@ impl Session {
             return Err(DecodeError::too_long(ROW_BYTES_MAX));
         }
         for (column, decoder) in self.decoders.iter_mut().enumerate() {
-            let value: Option<Raw<'_>> = row.get(column + 1);
-            decoder.append(&mut self.builder, column, value.map(|Raw(bytes)| bytes))?;
+            let value: Option<RawValue<'_>> = row.get(column + 1);
+            decoder.append(&mut self.builder, column, value.map(|RawValue(bytes)| bytes))?;
         }
         self.builder.end()
     }
 }
 
-fn check_unique(keys: &RecordBatch, found: &Found) -> Result<(), String> {
+fn check_unique(keys: &RecordBatch, found: &LookupResult) -> Result<(), String> {
     let mut has_row = vec![false; keys.num_rows()];
     let mut positions = found
         .positions

@@ -3,7 +3,7 @@
 use super::CallError;
 use crate::batch::{DataType, EVENT_TIME};
 use crate::expr::Expr;
-use crate::expr::function::{Change, Ends, Function, Math, Part, Unit};
+use crate::expr::function::{Change, Function, Math, Part, TrimSides, Unit};
 use crate::expr::types::{is_integer, is_number};
 use crate::expr::value::{INTERVAL, type_name};
 
@@ -119,7 +119,7 @@ const fn math(name: &'static str, function: Math) -> Signature {
 }
 
 const fn trim(name: &'static str, start: bool, end: bool) -> Signature {
-    let function = Function::Trim(Ends { start, end });
+    let function = Function::Trim(TrimSides { start, end });
     with_optional(name, &[Text, Text], 1, function, DataType::Utf8)
 }
 

@@ -10,7 +10,7 @@ use arrow_array::{Array, ArrayRef, BooleanArray, ListArray};
 use arrow_buffer::OffsetBuffer;
 
 use super::text::{BYTES_MAX, texts};
-use super::{Operand, Texts};
+use super::{Operand, StringOperand};
 use crate::batch::Field;
 use crate::encoding::{json_nested, json_path};
 use crate::expr::{Matcher, Step};
@@ -73,7 +73,7 @@ pub(super) fn serialized(values: &ArrayRef) -> ArrayRef {
     })
 }
 
-pub(super) fn exists(json: Texts<'_>, steps: &[Step], rows: usize) -> ArrayRef {
+pub(super) fn exists(json: StringOperand<'_>, steps: &[Step], rows: usize) -> ArrayRef {
     let found = (0..rows).map(|row| Some(json_path::json_exists(json.get(row)?, steps)));
     Arc::new(found.collect::<BooleanArray>())
 }
@@ -97,7 +97,7 @@ pub(super) fn map_of(text: &str, pairs: &Matcher, keys: &Matcher, out: &mut Stri
 }
 
 /// Returns the keys or the values of maps. A text that is not a JSON object yields NULL.
-pub(super) fn map_entries(maps: Texts<'_>, wants_keys: bool, rows: usize) -> ArrayRef {
+pub(super) fn map_entries(maps: StringOperand<'_>, wants_keys: bool, rows: usize) -> ArrayRef {
     let mut builder = ListBuilder::new(StringBuilder::new());
     for row in 0..rows {
         let entries = maps.get(row).and_then(json_path::json_members).map(deduplicate_keys);

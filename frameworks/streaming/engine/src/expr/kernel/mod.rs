@@ -67,8 +67,8 @@ impl Operand {
         self.is_scalar && self.array.is_null(0)
     }
 
-    fn texts(&self) -> Texts<'_> {
-        Texts {
+    fn texts(&self) -> StringOperand<'_> {
+        StringOperand {
             array: self.array.as_string::<i32>(),
             is_scalar: self.is_scalar,
         }
@@ -88,12 +88,12 @@ impl Operand {
 
 /// Row access to a string operand.
 #[derive(Clone, Copy)]
-struct Texts<'a> {
+struct StringOperand<'a> {
     array: &'a StringArray,
     is_scalar: bool,
 }
 
-impl<'a> Texts<'a> {
+impl<'a> StringOperand<'a> {
     #[inline]
     fn get(&self, row: usize) -> Option<&'a str> {
         let row = if self.is_scalar { 0 } else { row };

@@ -8,10 +8,10 @@ use arrow_array::{ArrayRef, BooleanArray, Int32Array};
 use md5::Digest;
 use regex::Regex;
 
-use super::{Operand, Texts};
+use super::{Operand, StringOperand};
 use crate::encoding::json_path;
 use crate::encoding::text::hex;
-use crate::expr::function::{Change, Ends, Function};
+use crate::expr::function::{Change, Function, TrimSides};
 use crate::expr::replacement::Replacement;
 
 /// Limit on the length of one result.
@@ -157,7 +157,7 @@ fn characters(text: &str) -> usize {
 
 /// `CONCAT` skips NULLs, while `||` yields NULL.
 fn concat(function: &Function, operands: &[Operand], rows: usize) -> ArrayRef {
-    let columns: Vec<Texts<'_>> = operands.iter().map(Operand::texts).collect();
+    let columns: Vec<StringOperand<'_>> = operands.iter().map(Operand::texts).collect();
     let (separators, parts) = match function {
         Function::ConcatWith => (Some(columns[0]), &columns[1..]),
         _ => (None, &columns[..]),
@@ -298,7 +298,7 @@ fn split_part<'a>(text: &'a str, separator: &str, number: i64, from_zero: bool) 
     }
 }
 
-fn trim<'a>(text: &'a str, characters: &str, ends: Ends) -> &'a str {
+fn trim<'a>(text: &'a str, characters: &str, ends: TrimSides) -> &'a str {
     let is_trimmed = |character: char| characters.contains(character);
     let text = if ends.start {
         text.trim_start_matches(is_trimmed)

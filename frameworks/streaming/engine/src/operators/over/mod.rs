@@ -1,9 +1,9 @@
 //! Window functions (the OVER clause).
 //!
-//! Rows are buffered until their order is final. Depending on the query ([`Due`]), that is when the watermark passes
-//! their event time or the end of their window, or when the input ends. The rows are then sorted, and each is emitted
-//! once, when all rows of its frames have arrived. A row is late if the rows for its time are already sorted; it goes
-//! to output 1. Rows without an event time are processed at once, in arrival order.
+//! Rows are buffered until their order is final. Depending on the query ([`OverTrigger`]), that is when the watermark
+//! passes their event time or the end of their window, or when the input ends. The rows are then sorted, and each is
+//! emitted once, when all rows of its frames have arrived. A row is late if the rows for its time are already sorted;
+//! it goes to output 1. Rows without an event time are processed at once, in arrival order.
 //!
 //! A pane holds the partitions of one time window, or all partitions if the query has no time window.
 
@@ -33,7 +33,7 @@ use crate::operators::groups::{RowFormat, canonical_doubles, in_schema_order};
 use crate::operators::restore;
 use crate::operators::snapshot::write_blocks;
 use crate::operators::{Operator, OperatorError, Output};
-use crate::plan::{Descending, Due, OverCall};
+use crate::plan::{Descending, OverCall, OverTrigger};
 use crate::state::{Part, Writer};
 
 /// Computes window functions over partitions.
@@ -42,7 +42,7 @@ pub struct Over {
     schema: SchemaRef,
     partition: Vec<usize>,
     key_types: Vec<DataType>,
-    due: Due,
+    due: OverTrigger,
     calls: Vec<WindowFunction>,
     /// The column order of `format`: the sort columns, then the others.
     columns: Vec<usize>,
@@ -58,13 +58,13 @@ pub struct Over {
 
 impl Over {
     /// Creates the operator. It emits the columns of `input`, then one column for each call. A call that reads to the
-    /// end of its partition needs [`Due::End`] or [`Due::Window`].
+    /// end of its partition needs [`OverTrigger::End`] or [`OverTrigger::Window`].
     pub fn new(
         input: &SchemaRef,
         schema: SchemaRef,
         partition: &[usize],
         order: &[(usize, Descending)],
-        due: Due,
+        due: OverTrigger,
         calls: &[OverCall],
     ) -> Over {
         let data_type = |column: usize| input.field(column).data_type().clone();
@@ -120,7 +120,7 @@ impl Over {
         column: usize,
         output: &mut Output,
     ) -> (RecordBatch, Vec<EventTime>) {
-        let is_window_end = matches!(self.due, Due::Window(_));
+        let is_window_end = matches!(self.due, OverTrigger::Window(_));
         let values = batch.column(column).as_primitive::<TimestampMillisecondType>();
         let time = |row: usize| match (values.is_valid(row), is_window_end) {
             (false, _) => BEGINNING,
@@ -153,7 +153,7 @@ impl Over {
         let (mut partitions, mut count) = (Vec::new(), 0);
         for (position, &slot) in slots.iter().enumerate() {
             let state = &mut pane.partition_states[slot as usize];
-            state.sort_due(until, self.due != Due::Arrival);
+            state.sort_due(until, self.due != OverTrigger::Arrival);
             if state.open > 0 {
                 let end = count + state.rows.len();
                 partitions.push(PartitionRows {
@@ -179,7 +179,7 @@ impl Over {
         let all = in_schema_order(&self.columns, decoded);
         let order = self.order.iter().map(|(column, _)| canonical_doubles(&all[*column]));
         let order = (!self.order.is_empty()).then(|| self.order_format.rows(&order.collect::<Vec<_>>()));
-        SortedRows::new(all, order, partitions, self.due != Due::Arrival)
+        SortedRows::new(all, order, partitions, self.due != OverTrigger::Arrival)
     }
 
     /// Emits the open rows whose frames are complete at `watermark`, or all of them if it is `None`.
@@ -248,7 +248,7 @@ impl Over {
     /// Emits the rows that `watermark` releases.
     fn advance(&mut self, watermark: EventTime, output: &mut Output) -> Result<(), OperatorError> {
         match self.due {
-            Due::Window(_) => {
+            OverTrigger::Window(_) => {
                 while let Some(entry) = self.panes.first_entry()
                     && *entry.key() <= watermark
                 {
@@ -281,18 +281,18 @@ impl Operator for Over {
         let rows = batch.num_rows();
         match self.due {
             _ if rows == 0 => {}
-            Due::Time(column) => {
+            OverTrigger::Time(column) => {
                 let (batch, times) = self.split_off_late(batch, column, output);
                 self.buffer_rows(END, &batch, &times);
             }
-            Due::Window(column) => {
+            OverTrigger::Window(column) => {
                 let (batch, times) = self.split_off_late(batch, column, output);
                 for (last, part) in split_by(&batch, times.into_iter()) {
                     self.buffer_rows(last, &part, &vec![last; part.num_rows()]);
                 }
             }
-            Due::End => self.buffer_rows(END, &batch, &vec![END; rows]),
-            Due::Arrival => {
+            OverTrigger::End => self.buffer_rows(END, &batch, &vec![END; rows]),
+            OverTrigger::Arrival => {
                 // Release the rows at once, to keep their arrival order.
                 self.buffer_rows(END, &batch, &vec![BEGINNING; rows]);
                 self.advance(BEGINNING, output)?;
@@ -302,7 +302,7 @@ impl Operator for Over {
     }
 
     fn watermark(&mut self, watermark: EventTime, output: &mut Output) -> Result<(), OperatorError> {
-        if self.due != Due::End || watermark == END {
+        if self.due != OverTrigger::End || watermark == END {
             self.advance(watermark, output)?;
         }
         self.watermark = watermark;
@@ -313,8 +313,10 @@ impl Operator for Over {
     /// A row that waits for following rows can be emitted arbitrarily far behind the watermark.
     fn watermark_delay_ms(&self) -> i64 {
         match self.due {
-            Due::End => i64::MAX,
-            Due::Time(_) | Due::Arrival if self.calls.iter().any(WindowFunction::reads_ahead) => i64::MAX,
+            OverTrigger::End => i64::MAX,
+            OverTrigger::Time(_) | OverTrigger::Arrival if self.calls.iter().any(WindowFunction::reads_ahead) => {
+                i64::MAX
+            }
             _ => 0,
         }
     }

@@ -47,7 +47,7 @@ fn call(function: OverFunction) -> OverCall {
     }
 }
 
-fn operator(due: Due, lead: bool) -> Box<dyn Operator> {
+fn operator(due: OverTrigger, lead: bool) -> Box<dyn Operator> {
     let sum = |frame| call(OverFunction::Aggregate(Function::Sum, frame));
     let mut calls = vec![
         call(OverFunction::Number),
@@ -119,7 +119,7 @@ proptest! {
         lead in any::<bool>(),
         steps in prop::collection::vec((prop::collection::vec((0_i64..20, 0_i64..4, 0_i64..5), 1..12), 0_i64..10, between()), 1..20),
     ) {
-        let due = if at_end { Due::End } else { Due::Time(0) };
+        let due = if at_end { OverTrigger::End } else { OverTrigger::Time(0) };
         let mut instances = Instances::new(|| operator(due, lead), vec![vec![1]], 2);
         let (mut all, mut now) = (Vec::new(), 100);
         for (rows, forward, between) in steps {
@@ -146,7 +146,7 @@ fn bound() -> impl Strategy<Value = Bound> {
 }
 
 /// SUM and LAST_VALUE over a frame.
-fn framed(due: Due, start: Bound, end: Bound) -> Box<dyn Operator> {
+fn framed(due: OverTrigger, start: Bound, end: Bound) -> Box<dyn Operator> {
     let frame = Frame::Between { start, end, key: 0 };
     let calls = [Function::Sum, Function::LastValue].map(|function| call(OverFunction::Aggregate(function, frame)));
     let mut fields = input_schema().fields().to_vec();
@@ -194,7 +194,7 @@ proptest! {
         (start, end) in (bound(), bound()),
         steps in prop::collection::vec((prop::collection::vec((0_i64..12, 0_i64..2, 0_i64..5), 0..6), 0_i64..8, between()), 1..10),
     ) {
-        let due = if end == Bound::Unbounded { Due::End } else { Due::Time(0) };
+        let due = if end == Bound::Unbounded { OverTrigger::End } else { OverTrigger::Time(0) };
         let mut instances = Instances::new(|| framed(due, start, end), vec![vec![1]], 2);
         let (mut all, mut now) = (Vec::new(), 100);
         for (rows, forward, between) in steps {
@@ -213,7 +213,7 @@ proptest! {
 
 #[test]
 fn without_event_time_rows_keep_their_arrival_order() {
-    let mut instances = Instances::new(|| operator(Due::Arrival, false), vec![vec![1]], 1);
+    let mut instances = Instances::new(|| operator(OverTrigger::Arrival, false), vec![vec![1]], 1);
     let row = |time, value| Row {
         time,
         key: 1,

@@ -5,7 +5,7 @@
 //!
 //! ```text
 //! common block:    format version u8 (1)
-//!                  (a block of another length is from a release that emitted only at the end of the input)
+//!                  (a block that is not 1 byte long is the legacy format, whose rows were not emitted yet)
 //! key group block: with append-only input, for each partition, key · update time u32 · count u32 · rows
 //!                  (a deleted partition has no rows)
 //!                  with changelog input, for each row, row · count i32
@@ -42,7 +42,7 @@ const ROWS_PER_CALL: usize = 32 * ROWS_MAX;
 pub enum TopSelection {
     /// The first N rows in sort order.
     First(usize),
-    /// The last row that arrived. Any retraction deletes it, regardless of its columns.
+    /// Keep-last deduplication. A retraction with the same partition key deletes the row, even if other columns differ.
     Last,
 }
 
@@ -67,7 +67,7 @@ pub struct UpdatingTop {
     /// The changed partitions, with their previously emitted rows.
     previous_results: Vec<(u32, Vec<Box<[u8]>>)>,
     /// The rows whose count changed since the last snapshot. Used only for changelog input, where all rows are stored.
-    unwritten: Vec<(u32, Box<[u8]>)>,
+    dirty_rows: Vec<(u32, Box<[u8]>)>,
     /// True if the restored partitions were never emitted, because an older version emitted only at the end of the
     /// input.
     has_unemitted: bool,
@@ -120,7 +120,7 @@ impl UpdatingTop {
             columns,
             changed: Vec::new(),
             previous_results: Vec::new(),
-            unwritten: Vec::new(),
+            dirty_rows: Vec::new(),
             has_unemitted: false,
             expiry: ttl_ms.map(Expiry::new),
             updated_at: Vec::new(),
@@ -157,7 +157,7 @@ impl UpdatingTop {
         if self.keeps_all() {
             self.save_previous(slot);
             self.sorted.add(slot as usize, row, sign);
-            self.unwritten.push((slot, row.into()));
+            self.dirty_rows.push((slot, row.into()));
         } else if self.sorted.admits(slot as usize, row) {
             self.save_previous(slot);
             self.sorted.add(slot as usize, row, 1);
@@ -221,12 +221,12 @@ impl UpdatingTop {
     }
 
     fn write_all_rows(&mut self, writer: &mut Writer) {
-        let unwritten = std::mem::take(&mut self.unwritten);
+        let dirty_rows = std::mem::take(&mut self.dirty_rows);
         let mut rows: Vec<(u32, &[u8], i32)> = match writer.is_base() {
             true => self.sorted.rows(),
             false => {
                 let multiplicity = |slot: u32, row: &[u8]| self.sorted.multiplicity(slot as usize, row);
-                unwritten
+                dirty_rows
                     .iter()
                     .map(|(slot, row)| (*slot, &**row, multiplicity(*slot, row)))
                     .collect()

@@ -116,8 +116,8 @@ impl SelectList {
     /// Splits the select list for GROUPING SETS, because OVER calls need the rows of all sets. Returns the part that is
     /// computed over the union of the sets. `self` keeps the largest subexpressions without OVER, which are computed
     /// per set.
-    pub(super) fn split_off_outer(&mut self) -> Outer {
-        let mut outer = Outer {
+    pub(super) fn split_off_outer(&mut self) -> OuterSelect {
+        let mut outer = OuterSelect {
             items: std::mem::take(&mut self.items),
             ranking: self.ranking.take(),
             overs: std::mem::take(&mut self.overs),
@@ -156,13 +156,13 @@ impl SelectList {
 }
 
 /// The part of a SELECT that is computed over the union of its grouping sets.
-pub(super) struct Outer {
+pub(super) struct OuterSelect {
     items: Vec<Item>,
     ranking: Option<Ranking>,
     overs: Vec<BoundOver>,
 }
 
-impl Outer {
+impl OuterSelect {
     /// Returns the SELECT's columns over the union, and the OVER calls that they need.
     pub(super) fn over(mut self, mut union: Relation) -> (Relation, Vec<BoundOver>) {
         let inputs = std::mem::replace(&mut union.columns, self.items.into_iter().map(Item::column).collect());

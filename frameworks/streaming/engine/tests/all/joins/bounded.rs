@@ -25,8 +25,8 @@ fn tiers(of_events: &str, of_tiers: &str, from: &str) -> String {
 /// Each second has 20 events of each price, and 19 prices lie in two tiers.
 const SECOND: &str = "1380 1180";
 
-fn measure(handle: &Handle, step: &str, of: impl Fn(&proffer_stream_engine::dataflow::Measures) -> u64) -> u64 {
-    let measures = handle.measures();
+fn measure(handle: &Handle, step: &str, of: impl Fn(&proffer_stream_engine::dataflow::OperatorMetrics) -> u64) -> u64 {
+    let measures = handle.metrics();
     let found = measures.iter().find(|(name, _)| name == step);
     found.map_or(0, |(_, measures)| of(measures))
 }

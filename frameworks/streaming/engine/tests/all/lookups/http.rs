@@ -209,7 +209,7 @@ fn unusable_responses_are_dead_letters_of_all_joins() {
         r#"responses {"kind":"refused"} the server responded with 422 Unprocessable Entity"#,
     ];
     assert_eq!(job.rows("dead"), expected);
-    assert_eq!(job.handle.losses().iter().map(|loss| loss.rows).sum::<u64>(), 6);
+    assert_eq!(job.handle.dropped_rows().iter().map(|loss| loss.rows).sum::<u64>(), 6);
 }
 
 #[test]

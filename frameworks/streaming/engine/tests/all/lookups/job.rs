@@ -6,7 +6,7 @@ use std::io::Write as _;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use proffer_stream_engine::dataflow::Measures;
+use proffer_stream_engine::dataflow::OperatorMetrics;
 use proffer_stream_engine::local::{Handle, Local, LocalError, Outcome};
 use proffer_stream_engine::plan::{Kind, Plan};
 use proffer_stream_engine::sql;
@@ -108,7 +108,7 @@ impl Job {
                 !has_ended && Instant::now() < deadline,
                 "no sign of {what}: {:?} {:?}",
                 self.handle.problems(),
-                self.handle.measures()
+                self.handle.metrics()
             );
             thread::park_timeout(Duration::from_millis(10));
         }
@@ -139,8 +139,8 @@ impl Job {
         self.memories[sink].rows()
     }
 
-    pub(super) fn measures(&self, vertex: &str) -> Measures {
-        let mut measures = self.handle.measures().into_iter();
+    pub(super) fn measures(&self, vertex: &str) -> OperatorMetrics {
+        let mut measures = self.handle.metrics().into_iter();
         measures.find(|(name, _)| name == vertex).unwrap_or_default().1
     }
 

@@ -61,7 +61,7 @@ fn windows_are_complete_despite_kills_of_the_database_and_of_the_job() {
         job.rows("out"),
         sorted(counts.iter().map(|(group, count)| format!("{group} {count}")))
     );
-    assert_eq!(job.handle.losses(), []);
+    assert_eq!(job.handle.dropped_rows(), []);
 }
 
 #[test]

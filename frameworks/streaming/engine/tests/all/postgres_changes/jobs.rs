@@ -139,12 +139,12 @@ fn a_row_that_cannot_be_decoded_is_a_dead_letter_and_leaves_the_table() {
     job.wait_until_equal(&postgres, decodable);
     wait(|| {
         job.handle
-            .losses()
+            .dropped_rows()
             .iter()
             .all(|loss| loss.rows < 2)
             .then(|| "two dead letters".to_owned())
     });
-    let loss = &job.handle.losses()[0];
+    let loss = &job.handle.dropped_rows()[0];
     assert_eq!((loss.reason.as_str(), loss.rows), ("n: not a value of INT", 2));
     assert!(
         loss.first.starts_with(r#"table "public"."t" at {"id":"3"}, LSN 0/"#),

@@ -64,7 +64,7 @@ fn a_job_waits_for_a_store_that_is_down_and_copies_each_row_once() {
 
     (15..20).for_each(put);
     let (handle, job) = start(&script, 3, store.path());
-    wait_for("the start", || handle.measures().pop());
+    wait_for("the start", || handle.metrics().pop());
     handle.drain();
     assert_eq!(job.join().unwrap(), Outcome::Finished);
     Reader::new(&bucket.options("out", &[])).expect_rows(0..10_000);

@@ -20,7 +20,7 @@ use super::session::Session;
 use super::table::SourceTable;
 use crate::batch::{DataType, Field};
 use crate::connect::ConnectError;
-use crate::connect::postgres::raw::{self, Raw};
+use crate::connect::postgres::raw::{self, RawValue};
 use crate::format::toast_placeholder::PLACEHOLDER;
 
 /// A transaction is streamed once its commit is in the WAL, but other sessions see it only when its lock is released.
@@ -179,7 +179,7 @@ impl Session<'_> {
             table.select(columns.iter().copied()),
             table.compare_key("=")
         );
-        let key: Vec<_> = table.key.iter().map(|column| values[*column].map(Raw)).collect();
+        let key: Vec<_> = table.key.iter().map(|column| values[*column].map(RawValue)).collect();
         let types = table.key.iter().map(|column| self.rows.types[*column].clone());
         let parameters: Vec<_> = key
             .iter()

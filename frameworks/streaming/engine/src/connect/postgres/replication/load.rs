@@ -15,7 +15,7 @@ use super::session::Session;
 use super::slot::Slot;
 use super::walsender::{ExportedSnapshot, Walsender};
 use crate::connect::ConnectError;
-use crate::connect::postgres::raw::{self, Raw};
+use crate::connect::postgres::raw::{self, RawValue};
 
 /// If creating a slot takes longer than this, the wait is reported.
 const SLOT_REPORT_DELAY: Duration = Duration::from_secs(5);
@@ -101,7 +101,7 @@ impl Session<'_> {
         let select = table.select(0..table.columns.len());
         let query = format!("{select} {condition} ORDER BY {}", table.key_list());
         let types = table.key.iter().map(|column| self.rows.types[*column].clone());
-        let parameters: Vec<_> = after.iter().map(|value| Raw(value)).zip(types).collect();
+        let parameters: Vec<_> = after.iter().map(|value| RawValue(value)).zip(types).collect();
         let rows = self.client.query_typed_raw(&query, parameters).await;
         let mut rows = pin!(rows.map_err(|error| self.failed(error))?);
         while let Some(row) = rows.try_next().await.map_err(|error| self.failed(error))? {
