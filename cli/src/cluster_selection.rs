@@ -42,7 +42,7 @@ pub(crate) struct ClusterSelection {
     master: Option<Masters>,
     pub(crate) context: Option<String>,
     /// True if `--context` selected the context, and not `PROFFER_CONTEXT`.
-    is_flag: bool,
+    has_context_flag: bool,
     /// Seconds to wait for a leading master.
     pub(crate) timeout: u64,
 }
@@ -82,7 +82,7 @@ impl clap::FromArgMatches for ClusterSelection {
         Ok(Self {
             master: master.cloned(),
             context: flag.or(requested.filter(|name| !name.is_empty())).cloned(),
-            is_flag: flag.is_some(),
+            has_context_flag: flag.is_some(),
             timeout: matches.get_one("timeout").copied().unwrap_or_default(),
         })
     }
@@ -106,7 +106,7 @@ impl ClusterSelection {
         let (masters, candidates) = self.candidates(&contexts, from_environment.as_ref())?;
         let context = match candidates[..] {
             [] => None,
-            [only] if self.is_flag => Some(only),
+            [only] if self.has_context_flag => Some(only),
             _ => choose(&masters, &candidates),
         };
         let masters = match context {
@@ -123,16 +123,16 @@ impl ClusterSelection {
     }
 
     /// Returns the masters for `proffer login`, whose context may not exist yet.
-    pub(crate) fn addresses(&self, contexts: &Contexts) -> Result<Masters, Failure> {
+    pub(crate) fn login_masters(&self, contexts: &Contexts) -> Result<Masters, Failure> {
         let requested = self.context.as_ref().and_then(|name| contexts.get(name).ok());
         self.masters(requested.or(contexts.current()))
     }
 
     /// The context for `proffer logout`: the named one, else one with an address of `--master`, else the current one.
-    pub(crate) fn stored<'a>(&self, contexts: &'a Contexts) -> Result<Option<&'a Context>, Failure> {
+    pub(crate) fn logout_context<'a>(&self, contexts: &'a Contexts) -> Result<Option<&'a Context>, Failure> {
         let (masters, candidates) = self.candidates(contexts, None)?;
         let mut candidates = candidates.into_iter();
-        Ok(candidates.find(|context| self.is_flag || context.has_any_address(masters.addresses())))
+        Ok(candidates.find(|context| self.has_context_flag || context.has_any_address(masters.addresses())))
     }
 
     fn masters(&self, context: Option<&Context>) -> Result<Masters, Failure> {
@@ -150,14 +150,14 @@ impl ClusterSelection {
         from_environment: Option<&Credential>,
     ) -> Result<(Masters, Vec<&'a Context>), Failure> {
         let requested = self.context.as_ref().map(|name| contexts.get(name)).transpose()?;
-        if let Some(credential) = from_environment.filter(|_| !self.is_flag) {
+        if let Some(credential) = from_environment.filter(|_| !self.has_context_flag) {
             let pin = credentials::pin(&credential.token());
             let current = contexts.current().filter(|current| current.pin() == pin);
             return Ok((self.masters(requested.or(current))?, Vec::new()));
         }
         let preferred = requested.or(contexts.current());
         let mut candidates: Vec<&Context> = preferred.into_iter().collect();
-        if !self.is_flag && (self.master.is_some() || preferred.is_none()) {
+        if !self.has_context_flag && (self.master.is_some() || preferred.is_none()) {
             candidates.extend(contexts.all.iter().filter(|context| Some(*context) != preferred));
         }
         candidates.retain(|context| context.token.is_some());
@@ -165,7 +165,7 @@ impl ClusterSelection {
     }
 }
 
-/// Chooses among the tokens of the contexts and that of a master on this machine, for which it returns `None`.
+/// Chooses the context whose token to use. With `None`, the local administrator's token is used, if there is one.
 ///
 /// The order is: contexts with one of the addresses, the local administrator, other contexts.
 fn choose<'a>(masters: &Masters, contexts: &[&'a Context]) -> Option<&'a Context> {
@@ -190,7 +190,7 @@ fn choose<'a>(masters: &Masters, contexts: &[&'a Context]) -> Option<&'a Context
             .build()
             .ok()?;
         let mut tokens = tokens.iter();
-        let found = tokens.find(|(_, token)| runtime.block_on(has_key_of(masters, token)));
+        let found = tokens.find(|(_, token)| runtime.block_on(matches_cluster_key(masters, token)));
         // A name lookup may still block.
         runtime.shutdown_background();
         found.map(|(context, _)| *context)
@@ -201,7 +201,7 @@ fn choose<'a>(masters: &Masters, contexts: &[&'a Context]) -> Option<&'a Context
 }
 
 /// Returns true if one of the masters has the credential's cluster key. The token is not sent.
-async fn has_key_of(masters: &Masters, credential: &Credential) -> bool {
+async fn matches_cluster_key(masters: &Masters, credential: &Credential) -> bool {
     let mut probes = JoinSet::new();
     for master in masters
         .addresses()
@@ -298,7 +298,7 @@ mod tests {
         let (prod, other) = (token(), token());
         let text = format!("s:1 {other} - name=staging\np:1,p:2 {prod} - name=prod current\n# o:1 - - name=out\n");
         let contexts = Contexts::parse(&text);
-        for (master, context, is_flag, variable, expected) in [
+        for (master, context, has_context_flag, variable, expected) in [
             (None, None, false, None, "p:1,p:2 prod"),
             (Some("x:1"), None, false, None, "x:1 prod staging"),
             (None, Some("staging"), false, None, "s:1 staging"),
@@ -314,7 +314,7 @@ mod tests {
             let selection = ClusterSelection {
                 master: master.map(|text| text.parse().unwrap()),
                 context: context.map(str::to_owned),
-                is_flag,
+                has_context_flag,
                 timeout: 0,
             };
             let variable = variable.map(|token| Credential::read(token).unwrap());

@@ -105,7 +105,7 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Parsed {
         {
             origins.record(program, settings);
         }
-        suggestion::remember(&matches, self::command);
+        suggestion::record_flags(&matches, self::command);
         Ok((Cli::from_arg_matches(&matches)?, watch(&matches)))
     });
     let (cli, watch) = parsed.unwrap_or_else(|error| exit(&error.format(&mut command)));

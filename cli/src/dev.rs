@@ -178,7 +178,7 @@ pub(crate) async fn run(args: &DevArgs) -> Result<(), Failure> {
         schedulers.stop().await;
     }
     // The masters forget the volumes of an agent that leaves.
-    let members = agents::with_state(&cluster).await;
+    let members = agents::stateful_addresses(&cluster).await;
     cluster.stop_keeping(&members).await;
     Ok(())
 }

@@ -198,7 +198,7 @@ pub fn command() -> clap::Command {
 /// Parses the process's arguments and runs the command.
 pub fn main() -> ExitCode {
     platform::prepare_process();
-    if let Some(code) = programs::run_unparsed() {
+    if let Some(code) = programs::run_if_stream_worker() {
         return code;
     }
     let command_line::Parsed { cli, origins, watch } = command_line::parse(multicall::arguments(std::env::args_os()));

@@ -61,7 +61,7 @@ pub(crate) enum Daemon {
 
 /// Runs a streaming worker, if the arguments ask for one. This bypasses clap, because a job may have many workers, and
 /// each would keep clap's whole command tree in memory.
-pub(crate) fn run_unparsed() -> Option<ExitCode> {
+pub(crate) fn run_if_stream_worker() -> Option<ExitCode> {
     #[cfg(feature = "streaming")]
     if std::env::args_os().skip(1).eq(["stream-worker"]) {
         return Some(proffer_streaming::worker::main(

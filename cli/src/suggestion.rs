@@ -30,7 +30,7 @@ struct Flags {
 }
 
 /// Records the flags of this process.
-pub(crate) fn remember(matches: &ArgMatches, command_tree: fn() -> clap::Command) {
+pub(crate) fn record_flags(matches: &ArgMatches, command_tree: fn() -> clap::Command) {
     FLAGS.get_or_init(|| Flags::of(matches, command_tree));
 }
 

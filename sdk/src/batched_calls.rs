@@ -44,8 +44,8 @@ pub(crate) trait CallProtocol: fmt::Debug + Send + Sync + 'static {
     fn size(call: &Self::Call) -> usize;
     /// Returns true if masters accept the call only as a separate request.
     fn is_unbatched(call: &Self::Call) -> bool;
-    fn message(calls: Vec<(u64, Self::Call)>) -> Self::CallBatch;
-    fn responses(message: Self::ResponseBatch) -> Vec<(u64, Result<Self::Response, Refusal>)>;
+    fn pack_calls(calls: Vec<(u64, Self::Call)>) -> Self::CallBatch;
+    fn unpack_responses(message: Self::ResponseBatch) -> Vec<(u64, Result<Self::Response, Refusal>)>;
     fn open(
         &self,
         outgoing: Outgoing<Self>,
@@ -56,7 +56,7 @@ pub(crate) trait CallProtocol: fmt::Debug + Send + Sync + 'static {
 
 #[derive(Debug)]
 pub(crate) enum BatchError {
-    Refused(Status),
+    Rejected(Status),
     /// The stream broke after the call was sent.
     Broken(Status),
     /// The stream broke before the call was sent.
@@ -165,7 +165,7 @@ async fn run<P: CallProtocol>(protocol: Arc<P>, queue: Arc<Queue<P>>) {
         Err(status) => status,
         Ok(mut responses) => loop {
             match responses.message().await {
-                Ok(Some(responses)) => queue.deliver(P::responses(responses)).await,
+                Ok(Some(responses)) => queue.deliver(P::unpack_responses(responses)).await,
                 Ok(None) => break closed_status(),
                 Err(status) => break status,
             }
@@ -229,7 +229,7 @@ impl<P: CallProtocol> Queue<P> {
             for (number, response) in responses {
                 if let Some(reply) = state.awaiting_response.remove(&number) {
                     // The caller may have been cancelled.
-                    let _ = reply.send(response.map_err(|refusal| BatchError::Refused(status(refusal))));
+                    let _ = reply.send(response.map_err(|refusal| BatchError::Rejected(status(refusal))));
                 }
             }
             state.backlog.remove(awaiting - state.awaiting_response.len());
@@ -319,7 +319,7 @@ impl<P: CallProtocol> State<P> {
             return None;
         }
         self.batches_in_flight.push_back(first);
-        Some(P::message(calls))
+        Some(P::pack_calls(calls))
     }
 }
 
@@ -397,12 +397,12 @@ mod tests {
             false
         }
 
-        fn message(calls: Vec<(u64, Self::Call)>) -> Vec<String> {
+        fn pack_calls(calls: Vec<(u64, Self::Call)>) -> Vec<String> {
             let text = |(number, (name, _))| format!("{number}:{name}");
             calls.into_iter().map(text).collect()
         }
 
-        fn responses((): ()) -> Vec<(u64, Result<u64, Refusal>)> {
+        fn unpack_responses((): ()) -> Vec<(u64, Result<u64, Refusal>)> {
             Vec::new()
         }
 

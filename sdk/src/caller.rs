@@ -116,7 +116,7 @@ impl Caller {
         self.reads
     }
 
-    /// Checks that the caller has a right over a role's workloads. Pass [`ALL`](proffer_proto::permissions::ALL) to
+    /// Checks that the caller has a permission for a role. Pass [`ALL`](proffer_proto::permissions::ALL) to
     /// require it for every role.
     pub fn require(&self, right: Right, role: &str) -> Result<(), Forbidden> {
         match self.grants.may_on_workload(right, role) {

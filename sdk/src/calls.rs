@@ -122,13 +122,13 @@ impl CallProtocol for Subscription {
         false
     }
 
-    fn message(calls: Vec<(u64, Box<Call>)>) -> wire::Calls {
+    fn pack_calls(calls: Vec<(u64, Box<Call>)>) -> wire::Calls {
         let numbered = |(number, call): (u64, Box<Call>)| wire::NumberedCall { number, call: *call };
         let calls = calls.into_iter().map(numbered).collect();
         wire::Calls { calls }
     }
 
-    fn responses(message: wire::Answers) -> Vec<(u64, Result<(), Refusal>)> {
+    fn unpack_responses(message: wire::Answers) -> Vec<(u64, Result<(), Refusal>)> {
         let to_result = |answer: wire::NumberedAnswer| (answer.number, answer.refusal.map_or(Ok(()), Err));
         message.answers.into_iter().map(to_result).collect()
     }
@@ -165,13 +165,13 @@ impl Calls {
 
     /// Queues the call immediately. The future does not hold the call, because calls are large and many may be pending.
     fn send_call(&self, call: Call) -> impl Future<Output = Result<(), CallError>> + Send {
-        let pending = self.begin(call);
-        self.finish(pending)
+        let pending = self.enqueue(call);
+        self.await_response(pending)
     }
 
     /// Queues a call after the earlier ones. A call for which [`Calls::may_reorder`] is true is possibly not sent until
-    /// [`Calls::finish`] is awaited.
-    pub(crate) fn begin(&self, mut call: Call) -> PendingCall {
+    /// [`Calls::await_response`] is awaited.
+    pub(crate) fn enqueue(&self, mut call: Call) -> PendingCall {
         call.framework_id = Some(self.framework_id.clone());
         let call = Box::new(call);
         if CallStream::<Subscription>::is_unbatched(&call) {
@@ -187,7 +187,7 @@ impl Calls {
         }
     }
 
-    pub(crate) async fn finish(&self, pending: PendingCall) -> Result<(), CallError> {
+    pub(crate) async fn await_response(&self, pending: PendingCall) -> Result<(), CallError> {
         let response = match pending.response {
             Ok(response) => response.await,
             Err(error) => Err(error),
@@ -199,7 +199,7 @@ impl Calls {
         match (error, pending.unbatched_copy) {
             // Boxed, because this case is rare and its future is large.
             (BatchError::Unbatched, Some(call)) => Box::pin(self.subscription.submit(call)).await,
-            (BatchError::Refused(status) | BatchError::Broken(status) | BatchError::Unsent(status), _) => {
+            (BatchError::Rejected(status) | BatchError::Broken(status) | BatchError::Unsent(status), _) => {
                 Err(CallError::from_status(&status))
             }
             (BatchError::Unbatched, None) => Err(CallError::Disconnected(

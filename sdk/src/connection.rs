@@ -232,7 +232,7 @@ impl Events {
         if let Some(first) = self.first.take() {
             return Ok(first);
         }
-        self.wait_for_room().await?;
+        self.wait_for_backlog_capacity().await?;
         let event = match tokio::time::timeout_at(self.deadline, self.stream.message()).await {
             Ok(Ok(Some(event))) => event,
             Ok(Ok(None)) => return Err(Disconnected("the master closed the stream".into())),
@@ -250,7 +250,7 @@ impl Events {
 
     /// Waits while too many calls are unanswered. Heartbeats are not read meanwhile, so responses to calls prove
     /// instead that the master is alive.
-    async fn wait_for_room(&mut self) -> Result<(), Disconnected> {
+    async fn wait_for_backlog_capacity(&mut self) -> Result<(), Disconnected> {
         while self.backlog.is_full() {
             let (progress, now) = (self.backlog.progress(), Instant::now());
             let deadline = match self.stall {
@@ -260,7 +260,7 @@ impl Events {
             if deadline <= now {
                 let seconds = self.heartbeat_timeout.as_secs_f64();
                 return Err(Disconnected(format!(
-                    "the master answered no call in {seconds} seconds"
+                    "the master has not responded to any call for {seconds} seconds"
                 )));
             }
             self.stall = Some((progress, deadline));

@@ -45,7 +45,7 @@ struct ActiveToken {
     /// The TLS connector that trusts only masters with the token's pin.
     masters: Connector,
     /// During a key rotation: the pin of the next cluster key, as announced by the masters.
-    next: Option<Pin>,
+    next_pin: Option<Pin>,
 }
 
 impl ActiveToken {
@@ -54,7 +54,7 @@ impl ActiveToken {
             header: header(&token),
             loaded_at: Instant::now(),
             masters: connector(token.pin),
-            next: None,
+            next_pin: None,
             token,
         }
     }
@@ -158,14 +158,14 @@ impl Credential {
     /// Records the next pin, as announced by masters that were verified with the current one.
     pub(crate) fn set_next_pin(&self, next: Pin) {
         let mut active = self.active();
-        active.next = Some(next).filter(|next| *next != active.token.pin);
+        active.next_pin = Some(next).filter(|next| *next != active.token.pin);
     }
 
     /// Returns the token and the connector for the next cluster key. An administrator's token has to be reissued by its
     /// master.
     pub(crate) fn rotated_token(&self) -> Option<(Token, Connector)> {
         let active = self.active();
-        let next = active.next?;
+        let next = active.next_pin?;
         let mut repinned = active.token.clone();
         repinned.pin = next;
         let new = self.read_token_file().filter(|token| token.pin == next);

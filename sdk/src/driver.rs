@@ -373,7 +373,7 @@ impl<S: Scheduler> Driver<S> {
             context.framework_id = Some(subscribed.framework_id.clone());
             self.on_subscribed(queues).await;
         } else if let Some(offers) = event.offers {
-            match self.gate.pass(Instant::now(), offers.offers) {
+            match self.gate.pass_or_hold(Instant::now(), offers.offers) {
                 Some(offers) if self.options.batch_updates => self.batch.add_offers(offers),
                 Some(offers) => self.deliver_offers(offers).await,
                 None => {}
@@ -394,7 +394,7 @@ impl<S: Scheduler> Driver<S> {
         } else if let Some(offers) = event.inverse_offers {
             scheduler.inverse_offers(context, offers.inverse_offers).await;
         } else if let Some(ask) = event.ask {
-            self.requests.begin(ask, context.outbox.clone());
+            self.requests.spawn(ask, context.outbox.clone());
         } else if let Some(error) = event.error {
             scheduler.error(context, &error.message).await;
             return Err(RunError::Ended(error.message));
@@ -458,7 +458,7 @@ impl<S: Scheduler> Driver<S> {
                 queues.send(call);
             }
         }
-        let open = self.context.operations.open();
+        let open = self.context.operations.pending();
         if !open.is_empty() {
             queues.send(build::reconcile_operations(open));
         }
@@ -477,7 +477,7 @@ impl<S: Scheduler> Driver<S> {
                 return self.release_held_offers().await;
             }
         }
-        self.reconciler.answered(&status);
+        self.reconciler.record_update(&status);
         if self.context.tasks.is_cancelled_gang_member(&status) {
             status.state = TaskState::TaskDropped.into();
             status.reason = Some(task_status::Reason::GangCancelled.into());
@@ -510,7 +510,7 @@ impl<S: Scheduler> Driver<S> {
 
     async fn on_rejected(&mut self, call: Call, reason: &str) {
         if let Some(publish) = &call.publish {
-            return self.context.publisher().refused(publish, reason);
+            return self.context.publisher().on_rejected(publish, reason);
         }
         tracing::warn!(kind = ?call.r#type(), reason, "call rejected");
         for (task_id, agent_id) in launched_tasks(&call) {
@@ -529,7 +529,7 @@ impl<S: Scheduler> Driver<S> {
 
     async fn on_disconnected(&mut self) {
         self.context.connected = false;
-        self.requests.forget().await;
+        self.requests.cancel_all().await;
         self.context.outbox.forget_offers();
         self.gate.disconnected();
         self.batch.offers.clear();
@@ -615,7 +615,7 @@ async fn connect(
 
 /// Flushes the queues and sends TEARDOWN if requested. An error means that the teardown must be retried.
 async fn shut_down(queues: CallQueues, calls: &Calls, exit_mode: ExitMode) -> Result<(), Disconnected> {
-    queues.finish(FLUSH_TIMEOUT).await;
+    queues.flush(FLUSH_TIMEOUT).await;
     if exit_mode != ExitMode::Teardown {
         return Ok(());
     }

@@ -80,7 +80,7 @@ impl Requests {
         self.router = Some(router);
     }
 
-    pub(crate) fn begin(&mut self, ask: event::Ask, outbox: Outbox) {
+    pub(crate) fn spawn(&mut self, ask: event::Ask, outbox: Outbox) {
         while self.in_flight.try_join_next().is_some() {}
         let router = self.router.clone().unwrap_or_default();
         self.in_flight.spawn(async move {
@@ -91,7 +91,7 @@ impl Requests {
 
     /// Cancels all requests when the subscription ends. Otherwise, after a resubscription, the master could match a
     /// late response to an unrelated request.
-    pub(crate) async fn forget(&mut self) {
+    pub(crate) async fn cancel_all(&mut self) {
         self.in_flight.shutdown().await;
     }
 }

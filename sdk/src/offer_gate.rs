@@ -44,7 +44,7 @@ pub(crate) struct OfferGate {
 #[derive(Debug)]
 struct Probing {
     /// When to repeat the reconciliation.
-    next: Instant,
+    retry_at: Instant,
     /// When to stop holding offers back.
     deadline: Instant,
     /// True if the master has reported a task since it last answered the probe.
@@ -69,7 +69,7 @@ impl OfferGate {
     pub(crate) fn close(&mut self, now: Instant) -> Call {
         self.backoff.reset();
         self.probing = Some(Probing {
-            next: now + self.backoff.next_delay(),
+            retry_at: now + self.backoff.next_delay(),
             deadline: now + self.timeout,
             saw_tasks: false,
         });
@@ -103,7 +103,7 @@ impl OfferGate {
     }
 
     /// Returns the offers, or holds them if the gate is closed.
-    pub(crate) fn pass(&mut self, now: Instant, offers: Vec<Offer>) -> Option<Vec<Offer>> {
+    pub(crate) fn pass_or_hold(&mut self, now: Instant, offers: Vec<Offer>) -> Option<Vec<Offer>> {
         match &self.probing {
             Some(probing) if now < probing.deadline => {
                 self.held.extend(offers);
@@ -134,14 +134,14 @@ impl OfferGate {
     pub(crate) fn wake_at(&self) -> Option<Instant> {
         let probing = self.probing.as_ref()?;
         let deadline = (!self.held.is_empty()).then_some(probing.deadline);
-        Some(deadline.map_or(probing.next, |deadline| deadline.min(probing.next)))
+        Some(deadline.map_or(probing.retry_at, |deadline| deadline.min(probing.retry_at)))
     }
 
     /// Returns the calls that are due. Agents that have reregistered since may have brought tasks.
     pub(crate) fn due(&mut self, now: Instant) -> Vec<Call> {
         match &mut self.probing {
-            Some(probing) if now >= probing.next => {
-                probing.next = now + self.backoff.next_delay();
+            Some(probing) if now >= probing.retry_at => {
+                probing.retry_at = now + self.backoff.next_delay();
                 vec![build::reconcile(Vec::new()), self.probe()]
             }
             _ => Vec::new(),
@@ -173,11 +173,14 @@ mod tests {
         let backoff = Backoff::doubling(Duration::from_secs(1), Duration::from_secs(4));
         let mut gate = OfferGate::new(Duration::from_secs(10), backoff);
         let offer = |id: &str| testing::offer(id, "a1", 1.0, 64.0, 1..=2);
-        assert_eq!(gate.pass(start, vec![offer("o0")]).map(|offers| offers.len()), Some(1));
+        assert_eq!(
+            gate.pass_or_hold(start, vec![offer("o0")]).map(|offers| offers.len()),
+            Some(1)
+        );
 
         gate.close(start);
         let answer = told(&gate.probe);
-        assert!(gate.pass(start, vec![offer("o1"), offer("o2")]).is_none());
+        assert!(gate.pass_or_hold(start, vec![offer("o1"), offer("o2")]).is_none());
         assert!(gate.rescind(&offer("o1").id) && !gate.rescind(&offer("o0").id));
         assert!(matches!(gate.observe(&told(&TaskId::from("t1"))), ProbeOutcome::Task));
         assert!(matches!(gate.observe(&answer), ProbeOutcome::Repeat));
@@ -190,9 +193,9 @@ mod tests {
         let again = gate.wake_at().unwrap();
         assert!(gate.due(start).is_empty());
         assert_eq!(gate.due(again).len(), 2, "everything, and the question");
-        assert!(gate.pass(again, vec![offer("o3")]).is_none());
+        assert!(gate.pass_or_hold(again, vec![offer("o3")]).is_none());
         let late = start + Duration::from_secs(10);
         assert_eq!(gate.release(late), [offer("o3")]);
-        assert!(gate.pass(late, Vec::new()).is_some());
+        assert!(gate.pass_or_hold(late, Vec::new()).is_some());
     }
 }

@@ -245,7 +245,7 @@ impl OperationTable {
     }
 
     /// Returns the operations to reconcile after a resubscription.
-    pub(crate) fn open(&self) -> Vec<(OperationId, Option<AgentId>)> {
+    pub(crate) fn pending(&self) -> Vec<(OperationId, Option<AgentId>)> {
         let open = self.open.iter();
         open.map(|(id, agent)| (OperationId { value: id.clone() }, agent.clone()))
             .collect()

@@ -36,7 +36,7 @@ impl CallQueues {
     pub(crate) fn start(calls: Calls) -> (Self, mpsc::Receiver<FailedCall>) {
         let (failures, failure_receiver) = mpsc::channel(FAILURES_MAX);
         let mut senders = JoinSet::new();
-        let mut queue_sender = || {
+        let mut spawn_queue = || {
             let (sender, queue) = mpsc::unbounded_channel::<Call>();
             let queue_sender = CallSender {
                 calls: calls.clone(),
@@ -50,7 +50,7 @@ impl CallQueues {
             });
             sender
         };
-        let (ordered, acknowledgements) = (queue_sender(), queue_sender());
+        let (ordered, acknowledgements) = (spawn_queue(), spawn_queue());
         let queues = CallQueues {
             ordered,
             acknowledgements,
@@ -75,7 +75,7 @@ impl CallQueues {
     }
 
     /// Flushes the queues, up to the timeout.
-    pub(crate) async fn finish(self, timeout: Duration) {
+    pub(crate) async fn flush(self, timeout: Duration) {
         let CallQueues {
             ordered,
             acknowledgements,
@@ -109,10 +109,10 @@ impl CallSender {
                 // calls may depend on the roles or the offer suppression that it sets.
                 if self.calls.may_reorder(&call) || call.update_framework.is_some() {
                     self.drain_to(0).await?;
-                    self.begin(call);
+                    self.enqueue(call);
                     self.drain_to(0).await?;
                 } else {
-                    self.begin(call);
+                    self.enqueue(call);
                     self.drain_to(IN_FLIGHT_MAX).await?;
                 }
                 next = queue.try_recv().ok();
@@ -122,8 +122,8 @@ impl CallSender {
         Ok(())
     }
 
-    fn begin(&mut self, call: Call) {
-        let pending = self.calls.begin(call.clone());
+    fn enqueue(&mut self, call: Call) {
+        let pending = self.calls.enqueue(call.clone());
         // The call stream counts it from here on.
         self.backlog.remove(1);
         self.in_flight.push_back((call, pending));
@@ -134,7 +134,7 @@ impl CallSender {
         while self.in_flight.len() > limit
             && let Some((call, pending)) = self.in_flight.pop_front()
         {
-            if let Err(error) = self.calls.finish(pending).await {
+            if let Err(error) = self.calls.await_response(pending).await {
                 let is_fatal = !error.is_rejection();
                 if self.failures.send((call, error)).await.is_err() || is_fatal {
                     return Err(SubscriptionEnded);

@@ -69,7 +69,7 @@ struct State {
 struct Entry {
     subject: Subject,
     /// True if the master does not have the current version of the subject.
-    is_new: bool,
+    is_dirty: bool,
     /// When the subject was last sent in this subscription.
     sent: Option<Instant>,
 }
@@ -136,14 +136,14 @@ impl Publisher {
         state.removed.clear();
         (state.is_announced, state.is_unsupported) = (false, false);
         for entry in state.subjects.values_mut() {
-            (entry.is_new, entry.sent) = (true, None);
+            (entry.is_dirty, entry.sent) = (true, None);
         }
         drop(state);
         self.0.changed.notify_one();
     }
 
     /// Handles a rejected call. An older master rejects the initial call, which has no subjects.
-    pub(crate) fn refused(&self, call: &call::Publish, reason: &str) {
+    pub(crate) fn on_rejected(&self, call: &call::Publish, reason: &str) {
         if call.subjects.is_empty() {
             tracing::debug!(reason, "the master does not support published workloads");
             self.lock().is_unsupported = true;
@@ -187,13 +187,13 @@ impl State {
         match self.subjects.get_mut(&key) {
             Some(entry) if entry.subject == subject => false,
             Some(entry) => {
-                (entry.subject, entry.is_new) = (subject, true);
+                (entry.subject, entry.is_dirty) = (subject, true);
                 true
             }
             None => {
                 let entry = Entry {
                     subject,
-                    is_new: true,
+                    is_dirty: true,
                     sent: None,
                 };
                 self.subjects.insert(key, entry);
@@ -227,7 +227,7 @@ impl State {
         }
         let (mut subjects, mut bytes, mut next) = (Vec::new(), 0, None::<Instant>);
         for entry in self.subjects.values_mut() {
-            let interval = if entry.is_new {
+            let interval = if entry.is_dirty {
                 PUBLISH_INTERVAL
             } else {
                 REFRESH_INTERVAL
@@ -237,7 +237,7 @@ impl State {
                 next = Some(next.map_or(at, |next| next.min(at)));
             } else if bytes < CALL_BYTES {
                 bytes += entry.subject.encoded_len();
-                (entry.is_new, entry.sent) = (false, Some(now));
+                (entry.is_dirty, entry.sent) = (false, Some(now));
                 subjects.push(entry.subject.clone());
             }
         }
@@ -333,7 +333,7 @@ mod tests {
     async fn a_master_that_knows_nothing_of_this_is_asked_once() {
         let publisher = Publisher::default();
         publisher.publish(subject("web", "1"));
-        publisher.refused(&next(&publisher).await, "no such call");
+        publisher.on_rejected(&next(&publisher).await, "no such call");
         let more = tokio::time::timeout(Duration::from_secs(5), publisher.next());
         assert!(more.await.is_err());
     }

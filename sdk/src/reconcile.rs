@@ -22,9 +22,9 @@ const TASKS_PER_CALL_MAX: usize = 1000;
 pub(crate) struct Reconciler {
     unanswered: HashSet<String>,
     backoff: Backoff,
-    next: Instant,
+    next_explicit_at: Instant,
     implicit_interval: Duration,
-    implicit_next: Instant,
+    next_implicit_at: Instant,
 }
 
 impl Reconciler {
@@ -32,9 +32,9 @@ impl Reconciler {
         Reconciler {
             unanswered: HashSet::new(),
             backoff,
-            next: now,
+            next_explicit_at: now,
             implicit_interval,
-            implicit_next: now + implicit_interval,
+            next_implicit_at: now + implicit_interval,
         }
     }
 
@@ -42,33 +42,33 @@ impl Reconciler {
     pub(crate) fn subscribed(&mut self, now: Instant, tasks: &TaskTable, include_implicit: bool) {
         self.unanswered = tasks.iter().map(|task| task.task_id.value.clone()).collect();
         self.backoff.reset();
-        self.next = now;
+        self.next_explicit_at = now;
         if include_implicit {
-            self.implicit_next = now;
+            self.next_implicit_at = now;
         }
     }
 
     /// Records a status update. Any update for a task counts as the response to its reconciliation.
-    pub(crate) fn answered(&mut self, status: &TaskStatus) {
+    pub(crate) fn record_update(&mut self, status: &TaskStatus) {
         self.unanswered.remove(&status.task_id.value);
     }
 
     pub(crate) fn wake_at(&self) -> Instant {
         if self.unanswered.is_empty() {
-            self.implicit_next
+            self.next_implicit_at
         } else {
-            self.next.min(self.implicit_next)
+            self.next_explicit_at.min(self.next_implicit_at)
         }
     }
 
     pub(crate) fn due(&mut self, now: Instant, tasks: &TaskTable) -> Vec<Call> {
         let mut calls = Vec::new();
-        if now >= self.implicit_next {
-            self.implicit_next = now + self.implicit_interval;
+        if now >= self.next_implicit_at {
+            self.next_implicit_at = now + self.implicit_interval;
             calls.push(build::reconcile(Vec::new()));
         }
-        if now >= self.next && !self.unanswered.is_empty() {
-            self.next = now + self.backoff.next_delay();
+        if now >= self.next_explicit_at && !self.unanswered.is_empty() {
+            self.next_explicit_at = now + self.backoff.next_delay();
             let unanswered = tasks
                 .iter()
                 .filter(|task| self.unanswered.contains(&task.task_id.value));
@@ -123,7 +123,7 @@ mod tests {
             [["a", "b"]]
         );
         assert!(reconciler.due(start, &tasks).is_empty(), "backs off");
-        reconciler.answered(&TaskStatus {
+        reconciler.record_update(&TaskStatus {
             task_id: TaskId { value: "a".into() },
             ..Default::default()
         });

@@ -67,7 +67,7 @@ impl Roles {
         &self.default_role
     }
 
-    /// Returns the roles that the framework is subscribed to: those of the [`Framework`] that this type last built.
+    /// Returns the subscribed roles, as last set by [`Self::reset`] or [`Self::update`].
     pub fn subscribed(&self) -> &BTreeSet<String> {
         &self.subscribed
     }

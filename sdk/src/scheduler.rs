@@ -80,7 +80,7 @@ pub trait Scheduler: Send {
 
     /// Called with resource offers. Dropping `offers` declines those that were neither used nor removed with
     /// [`Offers::take`]. After a failover, offers are held back until reconciliation completes. See
-    /// [`Options::reconcile_patience`].
+    /// [`Options::reconcile_timeout`].
     fn offers(&mut self, context: &mut Context<Self::Message>, offers: Offers) -> impl Future<Output = ()> + Send {
         async {}
     }
@@ -392,7 +392,7 @@ impl<M> Context<M> {
     ///
     /// For a new framework this is true from the first subscription. After a failover the tasks arrive as status
     /// updates, which are complete once every agent has reregistered. Offers are held back until then, for at most
-    /// [`Options::reconcile_patience`].
+    /// [`Options::reconcile_timeout`].
     pub fn is_reconciled(&self) -> bool {
         self.reconciled
     }

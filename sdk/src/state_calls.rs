@@ -33,12 +33,12 @@ impl CallProtocol for StateCalls {
         matches!(call.body, Some(call::Body::List(_)))
     }
 
-    fn message(calls: Vec<(u64, Call)>) -> Calls {
+    fn pack_calls(calls: Vec<(u64, Call)>) -> Calls {
         let calls = calls.into_iter().map(|(number, call)| NumberedCall { number, call });
         Calls { calls: calls.collect() }
     }
 
-    fn responses(message: Answers) -> Vec<(u64, Result<Self::Response, Refusal>)> {
+    fn unpack_responses(message: Answers) -> Vec<(u64, Result<Self::Response, Refusal>)> {
         let answers = message.answers.into_iter().map(|answer| {
             let body = match answer.body {
                 Some(numbered_answer::Body::Answer(answer)) => Ok(answer.body),

@@ -70,7 +70,7 @@ pub struct TaskTable {
     uuids: BoundedSet<Vec<u8>>,
     terminated: BoundedSet<String>,
     /// The ids of tasks that were launched as members of a gang, a group of tasks that starts all or nothing.
-    members: BoundedSet<String>,
+    gang_members: BoundedSet<String>,
 }
 
 #[derive(Debug)]
@@ -120,7 +120,7 @@ impl TaskTable {
     pub(crate) fn observe_call(&mut self, call: &Call) {
         let gang = call.accept.iter().flat_map(|accept| &accept.gang);
         for member in gang.flat_map(|gang| &gang.members) {
-            self.members.insert(member.task_id.value.clone());
+            self.gang_members.insert(member.task_id.value.clone());
         }
         for (task_id, agent_id) in launched_tasks(call) {
             // A gang member may have no agent yet.
@@ -164,7 +164,7 @@ impl TaskTable {
         reconciled
             && status.state() == TaskState::TaskUnknown
             && known.is_some_and(|known| known.agent_id.is_none() && known.state == TaskState::TaskStaging)
-            && self.members.contains(&status.task_id.value)
+            && self.gang_members.contains(&status.task_id.value)
     }
 
     /// Adds a task before its update is delivered, so that calls made by the handler, such as a kill, are tracked.

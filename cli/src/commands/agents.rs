@@ -10,9 +10,9 @@ use proffer_sdk::operator::OperatorClient;
 pub(crate) use proffer_sdk::operator::agent_address as address;
 use serde::Serialize;
 
-use super::maintenance_guard::is_ordered;
+use super::maintenance_guard::needs_ordered_drain;
 use super::resources::{self, Range, ResourcesField, Totals, TypedValue};
-use super::{ClusterArgs, OrFail, OutputArgs, describe_ambiguity, list_first, print_list};
+use super::{ClusterArgs, OrFail, OutputArgs, abbreviated_list, describe_ambiguity, print_list};
 use crate::exit::{Failure, FailureKind};
 use crate::output::{Formatted, OptionalText, columns, optional};
 use crate::times::format_time;
@@ -127,8 +127,10 @@ pub(crate) async fn run(command: AgentsCommand) -> Result<(), Failure> {
 async fn wait_until_drained(cluster: &ClusterArgs, operator: &mut OperatorClient, id: &AgentId) -> Result<(), Failure> {
     // Only a hint, so an error is ignored.
     let tasks = operator.get_tasks().await.map(|tasks| tasks.tasks).unwrap_or_default();
-    let members = tasks.iter().filter(|task| task.agent_id == *id && is_ordered(task));
-    if let Some(members) = list_first(members.map(|task| task.task_id.as_str())) {
+    let members = tasks
+        .iter()
+        .filter(|task| task.agent_id == *id && needs_ordered_drain(task));
+    if let Some(members) = abbreviated_list(members.map(|task| task.task_id.as_str())) {
         eprintln!("members stop one at a time, and `proffer why SERVICE` shows what they wait for: {members}");
     }
     loop {

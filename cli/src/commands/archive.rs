@@ -51,7 +51,7 @@ impl Archive {
         // An agent rejects an archive without entries.
         builder.append_data(&mut header(EntryType::Directory, 0o755, 0), ".", io::empty())?;
         for (name, metadata) in entries {
-            append(&mut builder, directory, name, metadata).map_err(|error| about(name, error))?;
+            append(&mut builder, directory, name, metadata).map_err(|error| error_with_path(name, error))?;
         }
         builder.into_inner()?.finish()?;
         file.rewind()?;
@@ -73,15 +73,16 @@ fn list(root: &Path) -> io::Result<Vec<(PathBuf, Metadata)>> {
     let (mut entries, mut bytes) = (Vec::new(), 0);
     let mut pending = vec![PathBuf::new()];
     while let Some(directory) = pending.pop() {
-        for entry in fs::read_dir(root.join(&directory)).map_err(|error| about(&directory, error))? {
+        for entry in fs::read_dir(root.join(&directory)).map_err(|error| error_with_path(&directory, error))? {
             let name = directory.join(entry?.file_name());
-            let metadata = checked_metadata(root, &name).map_err(|error| about(&name, error))?;
+            let metadata = checked_metadata(root, &name).map_err(|error| error_with_path(&name, error))?;
             pending.extend(metadata.is_dir().then(|| name.clone()));
             bytes += if metadata.is_file() { metadata.len() } else { 0 };
             entries.push((name, metadata));
             if bytes > BYTES_MAX || entries.len() > ENTRIES_MAX {
                 return Err(io::Error::other(format!(
-                    "it has more than {} or {ENTRIES_MAX} entries; use an image, a host volume or --fetch for large data",
+                    "the directory has more than {} or {ENTRIES_MAX} entries; use an image, a host volume or --fetch \
+                     for large data",
                     format_bytes(BYTES_MAX)
                 )));
             }
@@ -99,7 +100,7 @@ fn checked_metadata(root: &Path, name: &Path) -> io::Result<Metadata> {
     } else if metadata.is_symlink() && escapes(name, &root.join(name).read_link()?) {
         "the symlink is absolute or points outside the directory"
     } else if !(metadata.is_file() || metadata.is_dir() || metadata.is_symlink()) {
-        "it is a socket, a pipe or a device"
+        "sockets, pipes and devices are not supported"
     } else {
         return Ok(metadata);
     };
@@ -139,7 +140,7 @@ fn append(builder: &mut tar::Builder<impl io::Write>, root: &Path, name: &Path, 
     )?;
     match content.limit() == 0 && content.into_inner().metadata()?.len() == metadata.len() {
         true => Ok(()),
-        false => Err(io::Error::other("its size changed while it was read")),
+        false => Err(io::Error::other("the file changed size while it was read")),
     }
 }
 
@@ -154,7 +155,7 @@ fn header(kind: EntryType, mode: u32, size: u64) -> Header {
     header
 }
 
-fn about(name: &Path, error: io::Error) -> io::Error {
+fn error_with_path(name: &Path, error: io::Error) -> io::Error {
     match name.as_os_str().is_empty() {
         true => error,
         false => io::Error::other(format!("{name:?}: {error}")),
@@ -192,7 +193,7 @@ mod tests {
             (create(|root| symlink("../x", root.join("up"))), "\"up\": the symlink"),
             (create(|root| symlink("/x", root.join("root"))), "\"root\": the symlink"),
             (create(|root| fs::write(root.join("stdout"), "")), "reserves"),
-            (create(socket), "\"socket\": it is a socket"),
+            (create(socket), "\"socket\": sockets, pipes and devices"),
             (
                 create(|root| File::create(root.join("big"))?.set_len(1 << 40)),
                 "more than 250 MiB",

@@ -21,8 +21,8 @@ const TOKEN_BYTES_MAX: u64 = 4096;
 /// becomes the current one. The token is not an argument, because it would stay in the shell's history.
 pub(crate) async fn login(selection: &ClusterSelection) -> Result<(), Failure> {
     selection.context.as_deref().map(credentials::check_name).transpose()?;
-    let masters = selection.addresses(&Contexts::load()?)?;
-    let token = read()?;
+    let masters = selection.login_masters(&Contexts::load()?)?;
+    let token = read_token()?;
     let credential = Credential::read(&token).map_err(Failure::usage)?;
     let cluster = ClusterArgs {
         master: masters.with_credential(Some(credential)),
@@ -77,7 +77,7 @@ fn store(contexts: &mut Contexts, mut new: Context, name: Option<&str>, cluster:
 }
 
 /// Reads the token: one line from a terminal, or all input from a file or pipe.
-fn read() -> Result<String, Failure> {
+fn read_token() -> Result<String, Failure> {
     let mut text = String::new();
     if std::io::stdin().is_terminal() {
         eprint!("Token: ");
@@ -92,7 +92,7 @@ fn read() -> Result<String, Failure> {
 /// Deletes the token of a context. The context keeps its masters for the next login.
 pub(crate) fn logout(selection: &ClusterSelection) -> Result<(), Failure> {
     let contexts = Contexts::load()?;
-    let Some(Context { name, .. }) = selection.stored(&contexts)? else {
+    let Some(Context { name, .. }) = selection.logout_context(&contexts)? else {
         let text = "not logged in to that cluster; `proffer context ls` lists the contexts";
         return Err(Failure::not_found(text));
     };

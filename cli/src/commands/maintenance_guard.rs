@@ -7,7 +7,7 @@ use proffer_proto::v1::master::response::GetAgents;
 use proffer_proto::v1::master::response::get_agents::Agent;
 use proffer_proto::v1::{AgentInfo, MachineId, Task};
 
-use super::{ClusterArgs, OrFail, all_tasks, is_active, list_first};
+use super::{ClusterArgs, OrFail, abbreviated_list, all_tasks, is_active};
 use crate::exit::Failure;
 
 /// Fails if taking the machines down would lose persistent volumes, or kill members of a service: instances that form
@@ -36,7 +36,7 @@ pub(super) async fn check(cluster: &ClusterArgs, machines: &[MachineId]) -> Resu
 
 /// Returns true for an active task with the ordered drain label. A drain leaves it to the scheduler to stop such a
 /// task.
-pub(super) fn is_ordered(task: &Task) -> bool {
+pub(super) fn needs_ordered_drain(task: &Task) -> bool {
     let mut labels = task.labels.iter().flat_map(|labels| &labels.labels);
     is_active(task) && labels.any(|label| label.key == ORDERED_DRAIN_LABEL && label.value() == "true")
 }
@@ -49,11 +49,11 @@ fn risks(machines: &[MachineId], listed: &GetAgents, tasks: &[Task]) -> Vec<Stri
         let (host, id) = (&agent.agent_info.hostname, agent.agent_info.id.as_ref());
         let members = tasks
             .iter()
-            .filter(|task| Some(&task.agent_id) == id && is_ordered(task));
-        if let Some(names) = list_first(members.map(|task| task.task_id.as_str())) {
+            .filter(|task| Some(&task.agent_id) == id && needs_ordered_drain(task));
+        if let Some(names) = abbreviated_list(members.map(|task| task.task_id.as_str())) {
             risks.push(format!("{host} runs members that must stop one at a time: {names}"));
         }
-        if let Some(names) = list_first(volumes(agent)) {
+        if let Some(names) = abbreviated_list(volumes(agent)) {
             risks.push(format!("{host} has persistent volumes that would be lost: {names}"));
         }
     }

@@ -151,7 +151,7 @@ pub(crate) async fn run(command: MastersCommand) -> Result<(), Failure> {
     let list = result.or_fail(&cluster)?;
     AddressRefresh::now().await;
     if list.leader.is_none() {
-        eprintln!("no master leads at the moment; this list is from a follower");
+        eprintln!("there is no leading master; this list is from a follower");
     }
     Ok(output::print(output.output, &rows(list))?)
 }

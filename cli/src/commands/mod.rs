@@ -387,7 +387,7 @@ fn describe_ambiguity(text: &str, objects: &str, matches: impl ExactSizeIterator
 }
 
 /// Lists the first five names, and counts the others. Returns `None` if there are none.
-fn list_first<'a>(mut names: impl Iterator<Item = &'a str>) -> Option<String> {
+fn abbreviated_list<'a>(mut names: impl Iterator<Item = &'a str>) -> Option<String> {
     let first = names.by_ref().take(5).collect::<Vec<_>>().join(", ");
     match names.count() {
         0 => (!first.is_empty()).then_some(first),

@@ -22,7 +22,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &OpenArgs) -> Result<(), Fa
         .leader()
         .ok_or_else(|| cluster.unreachable("no master is the leader"))?;
     let mut access = cluster.access();
-    let code = match access.page_code().await {
+    let code = match access.login_code().await {
         // The code is a one-time login for the browser. The masters accepted the caller's token in the request above,
         // so a rejection means that the master is too old to issue codes.
         Err(CallError::Rejected(_)) => None,

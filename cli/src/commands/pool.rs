@@ -47,7 +47,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &PoolArgs) -> Result<(), Fa
         drain_timeout: args.drain_timeout,
         describe: pending::reason,
     };
-    let interrupt = interrupt(Signals::new()?);
+    let interrupt = shutdown_signal(Signals::new()?);
     proffer_pool::run(config, interrupt).await.map_err(|error| match error {
         Error::Masters(error) => cluster.failure(error),
         Error::Rejected(_) => Failure::rejected(error),
@@ -59,7 +59,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &PoolArgs) -> Result<(), Fa
 /// Waits for a signal that is meant for the pool. The program that started the pool shares its process group, so both
 /// get the same signals. That program still needs the pool during its own shutdown. So without a terminal, this
 /// function ignores all signals until the second SIGTERM.
-async fn interrupt(mut signals: Signals) {
+async fn shutdown_signal(mut signals: Signals) {
     if std::io::stdin().is_terminal() {
         signals.next().await;
         return;

@@ -44,7 +44,7 @@ columns!(row: SecretRow {
 pub(crate) async fn run(command: SecretCommand) -> Result<(), Failure> {
     match command {
         SecretCommand::Put { cluster, name } => {
-            let put = cluster.state(NAMESPACE).put(name.as_str(), read()?).await;
+            let put = cluster.state(NAMESPACE).put(name.as_str(), read_secret()?).await;
             let version = put.or_fail(&cluster)?;
             eprintln!("{name} is stored as version {version}");
             Ok(())
@@ -71,7 +71,7 @@ pub(crate) async fn run(command: SecretCommand) -> Result<(), Failure> {
 
 /// Reads the secret from standard input, because an argument would stay in the shell history. From a terminal it reads
 /// one line; other input is taken unchanged.
-fn read() -> Result<Vec<u8>, Failure> {
+fn read_secret() -> Result<Vec<u8>, Failure> {
     let mut value = Vec::new();
     if std::io::stdin().is_terminal() {
         eprint!("Secret: ");

@@ -78,7 +78,7 @@ pub(crate) fn token_failure(error: CallError) -> Failure {
 }
 
 /// Reads the token of the agent at an address from the agent's own token file.
-pub(crate) async fn token_of(address: &str) -> Result<String, Failure> {
+pub(crate) async fn read_token_of_agent(address: &str) -> Result<String, Failure> {
     let mut agent = AgentClient::connect(address).await.map_err(agent_failure)?;
     read_agent_token_file(&mut agent).await
 }

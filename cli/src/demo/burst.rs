@@ -7,7 +7,7 @@ use proffer_proto::v1::{TaskId, TaskState, TaskStatus};
 use proffer_sdk::offers::Matcher;
 use proffer_sdk::{Context, Framework, Masters, Offers, Options, Scheduler, Task};
 
-use super::{Step, with_timeout};
+use super::{ErrorContext, with_timeout};
 use crate::exit::Failure;
 
 /// Maximum number of concurrent launches.
@@ -35,11 +35,11 @@ pub(crate) async fn run(masters: Masters, tasks: usize) -> Result<Vec<u64>, Fail
     let options = Options::new(masters, framework);
     with_timeout("the short tasks", proffer_sdk::run(burst, options))
         .await?
-        .step("run the short tasks")?;
+        .context("run the short tasks")?;
     measured
         .into_iter()
         .collect::<Result<Vec<u64>, String>>()
-        .step("run a short task")
+        .context("run a short task")
 }
 
 impl Scheduler for Burst {

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 
 use super::image::{self, Image, ImageServiceReport};
 use super::job::{self, Job};
-use super::{SERVICE, Step, announce, failed, with_timeout};
+use super::{ErrorContext, SERVICE, announce, failed, with_timeout};
 use crate::exit::Failure;
 use crate::local::{AgentOptions, ClusterOptions, LocalCluster, cgroups_left, copy_for_all, rootless};
 use crate::preflight;
@@ -56,7 +56,7 @@ impl DemoCluster {
             rootless::create_private_directory(&directory)?;
         }
         let copied = std::env::current_exe().and_then(|executable| copy_for_all(&executable, &program));
-        copied.step(&format!("copy the program to {}", program.display()))?;
+        copied.context(&format!("copy the program to {}", program.display()))?;
         let image = (!is_rootless).then(|| Image::build(program.clone(), &directory));
         let image = image.transpose()?;
         let first_port = free_ports(AGENTS * PORTS_PER_AGENT)?;
@@ -112,7 +112,7 @@ impl DemoCluster {
         config.program.own_user_only = self.is_rootless;
         let handle = proffer_services::run(config)
             .await
-            .step("start the service framework")?;
+            .context("start the service framework")?;
         let mut spec = ServiceSpec::command(SERVICE, format!("exec '{}' example-web", self.program.display()));
         spec.instances = INSTANCES;
         spec.cpus = 0.2;
@@ -121,11 +121,11 @@ impl DemoCluster {
         spec.backoff.initial_ms = 100;
         let remote = handle.remote().clone();
         self.services = Some(handle);
-        remote.put(spec).await.step("deploy the service")?;
+        remote.put(spec).await.context("deploy the service")?;
         let settled = remote.wait_for(|catalogue| catalogue.services.get(SERVICE).is_some_and(|web| web.is_settled()));
         let catalogue = with_timeout("the service", settled)
             .await?
-            .step("wait for the service")?;
+            .context("wait for the service")?;
         announce(format!(
             "service `{SERVICE}`: {INSTANCES} instances at {}",
             catalogue.addresses(SERVICE, "http").join(" ")
@@ -179,9 +179,9 @@ impl DemoCluster {
         for index in 0..usize::from(AGENTS) {
             let sandboxes = self.cluster.agent_work_directory(index).join("sandboxes");
             for log in files_named(&sandboxes, "access.log") {
-                let text = std::fs::read_to_string(&log).step("read an access log")?;
+                let text = std::fs::read_to_string(&log).context("read an access log")?;
                 for line in text.lines() {
-                    let line: Line = serde_json::from_str(line).step("read a line of an access log")?;
+                    let line: Line = serde_json::from_str(line).context("read a line of an access log")?;
                     ids.push(line.id);
                 }
             }
@@ -194,19 +194,19 @@ impl DemoCluster {
         if let Some(streaming) = self.streaming.take() {
             with_timeout("the streaming framework to stop", streaming.teardown())
                 .await?
-                .step("stop the streaming framework")?;
+                .context("stop the streaming framework")?;
         }
         if let Some(services) = self.services.take() {
             with_timeout("the service framework to stop", services.teardown())
                 .await?
-                .step("stop the service framework")?;
+                .context("stop the service framework")?;
         }
         let (directory, program) = (self.directory.clone(), self.program.clone());
         let cgroups = self.cluster.cgroup_prefix();
         self.cluster.stop().await;
         let leaked = leaked_resources(&program, &cgroups);
         if remove && leaked.is_empty() {
-            std::fs::remove_dir_all(&directory).step(&format!("remove {}", directory.display()))?;
+            std::fs::remove_dir_all(&directory).context(&format!("remove {}", directory.display()))?;
         }
         Ok(leaked)
     }

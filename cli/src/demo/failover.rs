@@ -8,7 +8,7 @@ use proffer_sdk::operator::OperatorClient;
 
 use super::cluster::DemoCluster;
 use super::update_tracker::UpdateTracker;
-use super::{STEP_TIMEOUT, Step, announce, failed, with_timeout};
+use super::{ErrorContext, STEP_TIMEOUT, announce, failed, with_timeout};
 use crate::commands::{all_tasks, is_active};
 use crate::exit::Failure;
 
@@ -50,7 +50,7 @@ pub(crate) async fn kill_leader(demo: &mut DemoCluster, load: &Load) -> Result<F
     let killed = Instant::now();
     let answered = operator.get_master().await;
     let api_gap_ms = killed.elapsed().as_secs_f64() * 1e3;
-    answered.step("find another leading master")?;
+    answered.context("find another leading master")?;
     let after = load.progress();
     let next = operator.leader().unwrap_or_default().to_owned();
     announce(format!(
@@ -71,8 +71,8 @@ pub(crate) async fn kill_leader(demo: &mut DemoCluster, load: &Load) -> Result<F
     if ended.is_ok() {
         let torn_down = with_timeout("the tracking framework to stop", tracker.running)
             .await?
-            .step("stop the tracking framework")?;
-        torn_down.step("stop the tracking framework")?;
+            .context("stop the tracking framework")?;
+        torn_down.context("stop the tracking framework")?;
     }
     let missing = missing(&mut operator, &running_before).await?;
     let report = FailoverReport {

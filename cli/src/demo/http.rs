@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use proffer_http::client::Request;
 
-use super::Step;
+use super::ErrorContext;
 use crate::exit::Failure;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -14,6 +14,6 @@ pub(crate) async fn get_json(address: &str, path: &str) -> Result<serde_json::Va
     let request = Request::get(address, path)
         .within(REQUEST_TIMEOUT)
         .body_limit(RESPONSE_BYTES_MAX);
-    let response = request.send().await.step(&format!("send a request to {address}"))?;
-    response.json().step(&format!("read the response to {path}"))
+    let response = request.send().await.context(&format!("send a request to {address}"))?;
+    response.json().context(&format!("read the response to {path}"))
 }

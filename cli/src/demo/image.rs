@@ -7,7 +7,7 @@ use proffer_services::spec::{PortSpec, Probe, ReadinessCheck, Run};
 use proffer_services::{Remote, ServiceSpec};
 use tokio::task::JoinHandle;
 
-use super::{Step, announce, http, with_timeout};
+use super::{ErrorContext, announce, http, with_timeout};
 use crate::exit::Failure;
 use crate::local::pack;
 
@@ -39,15 +39,15 @@ impl Image {
     /// Starts building the image in the background, while the cluster starts.
     pub(super) fn build(program: PathBuf, demo: &Path) -> Result<Self, Failure> {
         let directory = directory(demo);
-        std::fs::create_dir_all(&directory).step(&format!("create {}", directory.display()))?;
+        std::fs::create_dir_all(&directory).context(&format!("create {}", directory.display()))?;
         let size = tokio::task::spawn_blocking(move || pack(&program, &directory.join(IMAGE)));
         Ok(Image { size })
     }
 
     /// Deploys the service, and checks its health endpoint once it is ready.
     pub(super) async fn deploy(self, remote: &Remote) -> Result<ImageServiceReport, Failure> {
-        let built = self.size.await.step("build an image")?;
-        let image_bytes = built.step("build an image")?;
+        let built = self.size.await.context("build an image")?;
+        let image_bytes = built.context("build an image")?;
         let mut spec = ServiceSpec::command(NAME, "");
         spec.image = Some(IMAGE.to_owned());
         spec.run = Run::Arguments(vec!["example-web".to_owned()]);
@@ -60,11 +60,11 @@ impl Image {
             })
         });
         let started = Instant::now();
-        remote.put(spec).await.step("deploy the service from an image")?;
+        remote.put(spec).await.context("deploy the service from an image")?;
         let ready = remote.wait_for(|catalogue| !catalogue.addresses(NAME, "http").is_empty());
         let catalogue = with_timeout("the service from an image", ready)
             .await?
-            .step("wait for the service")?;
+            .context("wait for the service")?;
         let ready_ms = started.elapsed().as_secs_f64() * 1e3;
         let address = catalogue.addresses(NAME, "http").remove(0);
         let response = http::get_json(&address, "/health").await?;

@@ -8,7 +8,7 @@ use proffer_sdk::Masters;
 use proffer_streaming::scheduler::{Change, Config, JobPhase, JobSpec, JobStatus, Outcome, Remote};
 use serde::Deserialize;
 
-use super::{SERVICE, Step, announce, failed, with_timeout};
+use super::{ErrorContext, SERVICE, announce, failed, with_timeout};
 use crate::exit::Failure;
 
 const NAME: &str = "access";
@@ -78,7 +78,7 @@ impl Job {
             let path = directory.join(name);
             let created = std::fs::create_dir_all(&path)
                 .and_then(|()| std::fs::set_permissions(&path, PermissionsExt::from_mode(0o1777)));
-            created.step(&format!("create {}", path.display()))?;
+            created.context(&format!("create {}", path.display()))?;
         }
         let spec = JobSpec {
             workers: WORKERS,
@@ -90,8 +90,8 @@ impl Job {
         remote
             .change(NAME, Change::Run(Box::new(spec)))
             .await
-            .step("start the streaming job")?
-            .step("start the streaming job")?;
+            .context("start the streaming job")?
+            .context("start the streaming job")?;
         let job = Job {
             remote,
             directory: directory.to_owned(),
@@ -119,7 +119,9 @@ impl Job {
             let job = catalogue.jobs.get(NAME);
             job.is_some_and(|job| job.outcome.is_some() || condition(job))
         });
-        with_timeout(what, waiting).await?.step("wait for the streaming job")?;
+        with_timeout(what, waiting)
+            .await?
+            .context("wait for the streaming job")?;
         let status = self
             .status()
             .ok_or_else(|| failed("find the streaming job", "the scheduler no longer lists it"))?;
@@ -160,8 +162,8 @@ impl Job {
         self.remote
             .change(NAME, Change::Drain)
             .await
-            .step("drain the streaming job")?
-            .step("drain the streaming job")?;
+            .context("drain the streaming job")?
+            .context("drain the streaming job")?;
         let rejected = self.status().and_then(|status| status.report);
         let rejected = rejected.map_or(0, |report| report.vertices.iter().map(|vertex| vertex.rejected).sum());
         let status = self.wait("the streaming job to end", |_| false).await?;
@@ -183,7 +185,7 @@ impl Job {
         let mut counted = JobTotals::default();
         let mut seconds = BTreeSet::new();
         for line in lines(&self.directory.join(WINDOWS))? {
-            let row: Row = serde_json::from_str(&line).step("read a row of a window")?;
+            let row: Row = serde_json::from_str(&line).context("read a row of a window")?;
             counted.requests += row.requests;
             seconds.insert(row.second);
         }

@@ -233,8 +233,8 @@ async fn kill_worker(demo: &mut DemoCluster, job: &Job) -> Result<u64, Failure> 
 async fn kill_task(demo: &mut DemoCluster, what: &str, task_id: &str) -> Result<(), Failure> {
     let mut operator = OperatorClient::new(demo.masters());
     for address in demo.cluster.agent_addresses() {
-        let mut agent = operator.agent(address).await.step("connect to an agent")?;
-        let containers = agent.get_containers().await.step("list containers")?.containers;
+        let mut agent = operator.agent(address).await.context("connect to an agent")?;
+        let containers = agent.get_containers().await.context("list containers")?.containers;
         let container = containers
             .iter()
             .find(|item| item.executor_id.as_ref().is_some_and(|id| id.value == task_id));
@@ -244,7 +244,7 @@ async fn kill_task(demo: &mut DemoCluster, what: &str, task_id: &str) -> Result<
         if let Some(pid) = pid.and_then(|pid| rustix::process::Pid::from_raw(pid.cast_signed())) {
             let number = pid.as_raw_nonzero();
             announce(format!("kill -9 of {what} (task {task_id}, process {number})"));
-            return rustix::process::kill_process(pid, rustix::process::Signal::KILL).step("kill the process");
+            return rustix::process::kill_process(pid, rustix::process::Signal::KILL).context("kill the process");
         }
     }
     Err(Failure::failed(format!("no agent has a container of task {task_id}")))
@@ -261,7 +261,7 @@ async fn wait_for_replacement(demo: &DemoCluster, killed: &KilledInstance) -> Re
     });
     let catalogue = with_timeout("the instance to be replaced", replacement)
         .await?
-        .step("wait for the service")?;
+        .context("wait for the service")?;
     let web = catalogue.services.get(SERVICE);
     let instance = web.and_then(|web| web.instances.iter().find(|instance| instance.index == killed.index));
     let since = instance.and_then(|instance| instance.running_since_ms);
@@ -323,13 +323,13 @@ async fn with_timeout<T>(what: &str, future: impl Future<Output = T>) -> Result<
         .map_err(|_| Failure::failed(format!("timed out after {STEP_TIMEOUT:?} waiting for {what}")))
 }
 
-/// Names the step of the demo that an error belongs to.
-trait Step<T> {
-    fn step(self, what: &str) -> Result<T, Failure>;
+/// Prefixes an error with the action that failed.
+trait ErrorContext<T> {
+    fn context(self, what: &str) -> Result<T, Failure>;
 }
 
-impl<T, E: std::fmt::Display> Step<T> for Result<T, E> {
-    fn step(self, what: &str) -> Result<T, Failure> {
+impl<T, E: std::fmt::Display> ErrorContext<T> for Result<T, E> {
+    fn context(self, what: &str) -> Result<T, Failure> {
         self.map_err(|error| failed(what, error))
     }
 }

@@ -112,7 +112,7 @@ impl Summary {
             (
                 DemoStep::Job,
                 self.requests_counted == self.requests_sent,
-                "the stream did not count exactly the requests sent",
+                "the streaming job did not count exactly the requests sent",
             ),
             (
                 DemoStep::Service,
@@ -132,9 +132,9 @@ impl Summary {
             (
                 DemoStep::Job,
                 self.malformed == 0,
-                "the stream could not read some lines",
+                "the streaming job could not read some lines",
             ),
-            (DemoStep::Job, self.windows > 0, "the stream emitted no window"),
+            (DemoStep::Job, self.windows > 0, "the streaming job emitted no window"),
             (
                 DemoStep::Job,
                 self.job_drained,
@@ -148,7 +148,7 @@ impl Summary {
             (
                 DemoStep::Leader,
                 self.gap_requests_failed == 0,
-                "a request failed while no master led",
+                "a request failed during the master failover",
             ),
             (
                 DemoStep::Leader,
@@ -158,7 +158,7 @@ impl Summary {
             (
                 DemoStep::Leader,
                 self.gap_updates_lost == 0,
-                "the end of a task was never reported",
+                "a task's terminal status update was lost",
             ),
             (
                 DemoStep::Instance,

@@ -27,14 +27,14 @@ pub(crate) struct UpdateCounts {
 #[derive(Debug)]
 pub(crate) struct UpdateTracker {
     pub(crate) counts: watch::Receiver<UpdateCounts>,
-    pub(crate) running: JoinHandle<Result<Observer, RunError>>,
+    pub(crate) running: JoinHandle<Result<TrackerScheduler, RunError>>,
 }
 
 impl UpdateTracker {
     /// Starts the framework, which launches `tasks` tasks.
     pub(crate) fn start(masters: Masters, tasks: usize) -> Self {
         let (counts_sender, counts) = watch::channel(UpdateCounts::default());
-        let observer = Observer {
+        let scheduler = TrackerScheduler {
             unlaunched: tasks,
             tasks,
             started: BTreeSet::new(),
@@ -44,7 +44,7 @@ impl UpdateTracker {
         let framework = Framework::new("demo-witness")
             .user("nobody")
             .failover_timeout(Duration::from_secs(60));
-        let running = tokio::spawn(proffer_sdk::run(observer, Options::new(masters, framework)));
+        let running = tokio::spawn(proffer_sdk::run(scheduler, Options::new(masters, framework)));
         UpdateTracker { counts, running }
     }
 
@@ -56,7 +56,7 @@ impl UpdateTracker {
 }
 
 #[derive(Debug)]
-pub(crate) struct Observer {
+pub(crate) struct TrackerScheduler {
     unlaunched: usize,
     tasks: usize,
     started: BTreeSet<TaskId>,
@@ -64,7 +64,7 @@ pub(crate) struct Observer {
     counts_sender: watch::Sender<UpdateCounts>,
 }
 
-impl Scheduler for Observer {
+impl Scheduler for TrackerScheduler {
     type Message = ();
 
     async fn offers(&mut self, context: &mut Context<()>, offers: Offers) {

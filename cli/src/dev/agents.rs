@@ -61,7 +61,7 @@ pub(super) fn parse_ports(text: &str) -> Result<RangeInclusive<u16>, String> {
     let ends = text.split_once('-');
     let ports = ends.and_then(|(first, last)| Some(first.parse().ok()?..=last.parse().ok()?));
     let ports = ports.filter(|ports: &RangeInclusive<u16>| !ports.is_empty() && *ports.start() > 0);
-    ports.ok_or_else(|| "a range of ports, such as 31000-31999, is accepted".to_owned())
+    ports.ok_or_else(|| "expected a range of ports, such as 31000-31999".to_owned())
 }
 
 /// Returns false, with a warning, if the DNS port cannot be bound, as when the host's resolver listens on all
@@ -77,7 +77,7 @@ fn can_forward_dns(address: Ipv4Addr) -> bool {
 
 /// Returns the addresses of the agents that have persistent volumes or reservations. If the masters do not answer, any
 /// agent may have some.
-pub(super) async fn with_state(cluster: &LocalCluster) -> Vec<Ipv4Addr> {
+pub(super) async fn stateful_addresses(cluster: &LocalCluster) -> Vec<Ipv4Addr> {
     let mut operator = OperatorClient::new(cluster.masters()).timeout(LIST_TIMEOUT);
     let Ok(response) = operator.get_agents().await else {
         let addresses = cluster.agent_addresses().iter();

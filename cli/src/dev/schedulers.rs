@@ -90,7 +90,7 @@ impl Schedulers {
                 directory: directory.join(name),
             };
             let own_process_group = true;
-            started.push((name, LocalProcess::start_in(spec, own_process_group)?));
+            started.push((name, LocalProcess::start_with_process_group(spec, own_process_group)?));
         }
         let mut schedulers = Vec::new();
         for (name, mut process) in started {

@@ -90,7 +90,7 @@ impl LocalCluster {
             let mut spec = master_spec(&options, index, &master_addresses);
             spec.environment
                 .push((LOGIN_CODE_VARIABLE.to_owned(), login_code.clone()));
-            masters.push(LocalProcess::start_in(spec, options.own_process_group)?);
+            masters.push(LocalProcess::start_with_process_group(spec, options.own_process_group)?);
         }
         let mut cluster = LocalCluster {
             options,
@@ -222,7 +222,7 @@ impl LocalCluster {
             environment,
             directory: agent_directory(&self.options.directory, index),
         };
-        LocalProcess::start_in(spec, self.options.own_process_group)
+        LocalProcess::start_with_process_group(spec, self.options.own_process_group)
     }
 
     pub fn master_work_directory(&self, index: usize) -> PathBuf {

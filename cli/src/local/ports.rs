@@ -44,7 +44,7 @@ impl ReservedPort {
                     ))
                 })?;
                 let address = SocketAddr::new(first.ip(), port);
-                Self::take(address).map_err(|source| LocalError::Port {
+                Self::reserve(address).map_err(|source| LocalError::Port {
                     address: address.to_string(),
                     source,
                 })
@@ -52,7 +52,7 @@ impl ReservedPort {
             .collect()
     }
 
-    fn take(address: SocketAddr) -> std::io::Result<Self> {
+    fn reserve(address: SocketAddr) -> std::io::Result<Self> {
         let socket = match address {
             SocketAddr::V4(_) => TcpSocket::new_v4()?,
             SocketAddr::V6(_) => TcpSocket::new_v6()?,

@@ -93,11 +93,11 @@ impl LocalProcess {
     /// Starts the process; it appends to `log` in its directory.
     pub fn start(spec: ProcessSpec) -> Result<Self, LocalError> {
         let own_process_group = false;
-        Self::start_in(spec, own_process_group)
+        Self::start_with_process_group(spec, own_process_group)
     }
 
     /// Like [`Self::start`], optionally in its own process group, where Ctrl-C in a terminal does not reach it.
-    pub(crate) fn start_in(spec: ProcessSpec, own_process_group: bool) -> Result<Self, LocalError> {
+    pub(crate) fn start_with_process_group(spec: ProcessSpec, own_process_group: bool) -> Result<Self, LocalError> {
         // The directory must be public, because the sandboxes of tasks are below it.
         modes::create_directory(&spec.directory, modes::PUBLIC_DIRECTORY)
             .map_err(LocalError::file("create", &spec.directory))?;

@@ -37,7 +37,7 @@ pub(crate) struct Ignored {
 #[derive(Debug, Subcommand)]
 pub(crate) enum Daemon {}
 
-pub(crate) fn run_unparsed() -> Option<ExitCode> {
+pub(crate) fn run_if_stream_worker() -> Option<ExitCode> {
     None
 }
 

@@ -21,7 +21,7 @@ const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(150);
 #[derive(Debug)]
 pub(super) enum Failure {
     /// Retrying will not help.
-    Refused(String),
+    Rejected(String),
     Unavailable(String),
 }
 
@@ -30,7 +30,7 @@ impl From<Status> for Failure {
         let text = format!("{:?}: {}", status.code(), status.message());
         match status.code() {
             Code::InvalidArgument | Code::Unauthenticated | Code::PermissionDenied | Code::Unimplemented => {
-                Failure::Refused(text)
+                Failure::Rejected(text)
             }
             _ => Failure::Unavailable(text),
         }
@@ -118,7 +118,7 @@ impl Calls {
     fn request(&self, call: Call) -> Result<Request<Call>, Failure> {
         let mut request = Request::new(call);
         let bearer = format!("Bearer {}", self.options.token).parse();
-        let bearer = bearer.map_err(|_| Failure::Refused("the executor token is not a valid header value".into()))?;
+        let bearer = bearer.map_err(|_| Failure::Rejected("the executor token is not a valid header value".into()))?;
         request.metadata_mut().insert("authorization", bearer);
         Ok(request)
     }

@@ -126,7 +126,7 @@ impl<E: Executor> Driver<E> {
                     }
                     return Ok(Some((events, calls)));
                 }
-                Err(Failure::Refused(reason)) => return Err(RunError::Refused(reason)),
+                Err(Failure::Rejected(reason)) => return Err(RunError::Refused(reason)),
                 Err(Failure::Unavailable(reason)) => last_error = reason,
             }
             tracing::debug!(why = last_error, "failed to subscribe");
@@ -176,10 +176,12 @@ impl<E: Executor> Driver<E> {
             tokio::select! {
                 event = events.next(), if has_capacity => match event {
                     Ok(event) => self.event(event).await?,
-                    Err(Failure::Refused(reason) | Failure::Unavailable(reason)) => return Ok(ControlFlow::Continue(reason)),
+                    Err(Failure::Rejected(reason) | Failure::Unavailable(reason)) => {
+                        return Ok(ControlFlow::Continue(reason));
+                    }
                 },
                 Some((call, failure)) = failures.recv() => match failure {
-                    Failure::Refused(reason) => self.on_rejected(&call, &reason),
+                    Failure::Rejected(reason) => self.on_rejected(&call, &reason),
                     Failure::Unavailable(reason) => return Ok(ControlFlow::Continue(reason)),
                 },
                 Some(message) = self.messages.recv(), if has_capacity => self.message(message).await,
@@ -208,7 +210,7 @@ impl<E: Executor> Driver<E> {
                 executor.kill(context, kill.task_id, kill.kill_policy).await;
             }
         } else if let Some(acknowledged) = event.acknowledged {
-            context.outbound.acknowledged(&acknowledged.task_id, &acknowledged.uuid);
+            context.outbound.acknowledge(&acknowledged.task_id, &acknowledged.uuid);
         } else if let Some(message) = event.message {
             executor.framework_message(context, message.data).await;
         } else if let Some(error) = event.error {
@@ -231,12 +233,12 @@ impl<E: Executor> Driver<E> {
         tracing::error!(kind = ?call.r#type(), reason, "the agent rejected a call");
         if let Some(update) = &call.update {
             let uuid = update.status.uuid.as_deref().unwrap_or_default();
-            self.context.outbound.acknowledged(&update.status.task_id, uuid);
+            self.context.outbound.acknowledge(&update.status.task_id, uuid);
         }
     }
 
     fn send_queued(&mut self, calls: &Calls, queue: &mpsc::UnboundedSender<Call>, backlog: &CallBacklog) {
-        for status in self.context.outbound.unsent_updates() {
+        for status in self.context.outbound.take_unsent_updates() {
             let update = Some(call::Update { status });
             backlog.add();
             // If the sending task has exited, it has already reported why.
@@ -245,7 +247,7 @@ impl<E: Executor> Driver<E> {
                 ..calls.call(call::Type::Update)
             });
         }
-        for data in self.context.outbound.unsent_messages() {
+        for data in self.context.outbound.take_unsent_messages() {
             let message = Some(call::Message { data });
             backlog.add();
             let _ = queue.send(Call {

@@ -89,7 +89,7 @@ impl Outbound {
     }
 
     /// Returns the unsent updates in order, and marks them as sent.
-    pub(super) fn unsent_updates(&mut self) -> Vec<TaskStatus> {
+    pub(super) fn take_unsent_updates(&mut self) -> Vec<TaskStatus> {
         let unsent = self.updates.iter_mut().filter(|update| !update.sent);
         unsent
             .map(|update| {
@@ -99,12 +99,12 @@ impl Outbound {
             .collect()
     }
 
-    pub(super) fn unsent_messages(&mut self) -> Vec<Vec<u8>> {
+    pub(super) fn take_unsent_messages(&mut self) -> Vec<Vec<u8>> {
         std::mem::take(&mut self.messages)
     }
 
     /// Drops an update that the agent has acknowledged or rejected.
-    pub(super) fn acknowledged(&mut self, task_id: &TaskId, uuid: &[u8]) {
+    pub(super) fn acknowledge(&mut self, task_id: &TaskId, uuid: &[u8]) {
         self.updates
             .retain(|update| update.status.task_id != *task_id || update.status.uuid.as_deref() != Some(uuid));
         let has_pending = self.updates.iter().any(|update| update.status.task_id == *task_id);
@@ -150,7 +150,7 @@ mod tests {
         let mut outbound = Outbound::default();
         assert!(outbound.add(&task("a")) && outbound.add(&task("b")) && !outbound.add(&task("a")));
         assert!(outbound.update(status("a", TaskState::TaskRunning, 1)));
-        assert_eq!(outbound.unsent_updates().len(), 1);
+        assert_eq!(outbound.take_unsent_updates().len(), 1);
         assert!(outbound.update(status("a", TaskState::TaskFinished, 2)));
         assert!(!outbound.update(status("a", TaskState::TaskRunning, 3)), "it has ended");
         assert!(
@@ -162,14 +162,14 @@ mod tests {
             (said.unacknowledged_tasks.len(), said.unacknowledged_updates.len()),
             (2, 2)
         );
-        assert!(outbound.unsent_updates().is_empty());
+        assert!(outbound.take_unsent_updates().is_empty());
 
-        outbound.acknowledged(&"a".into(), &[1]);
+        outbound.acknowledge(&"a".into(), &[1]);
         let said = outbound.subscribe();
         assert_eq!(said.unacknowledged_tasks, [task("b")]);
         assert_eq!(said.unacknowledged_updates.len(), 1);
         assert!(!outbound.add(&task("a")), "its end is not acknowledged");
-        outbound.acknowledged(&"a".into(), &[2]);
+        outbound.acknowledge(&"a".into(), &[2]);
         assert!(outbound.is_settled());
         assert_eq!(outbound.tasks().collect::<Vec<_>>(), [&task("b")]);
     }

@@ -1,5 +1,5 @@
-//! The server on a scheduler's control port, where it serves its HTTP API. While the scheduler is a standby, the server
-//! redirects requests to the active scheduler.
+//! The HTTP server for a scheduler's API (its *control port*). The active scheduler serves requests, and a standby
+//! redirects them to the active scheduler. During an election, requests wait.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -39,19 +39,19 @@ enum Backend {
 
 impl ControlListener {
     /// Starts the server. Requests wait until the active scheduler is known.
-    pub fn open(listener: impl Listener<Addr = SocketAddr>) -> Self {
+    pub fn start(listener: impl Listener<Addr = SocketAddr>) -> Self {
         let (backend, backend_updates) = watch::channel(Backend::Unknown);
         let router = Router::new().fallback(dispatch).with_state(backend_updates);
         let server = proffer_http::serve(listener, router, |_, address| address);
         Self { backend, server }
     }
 
-    /// Serves requests with this router, because this scheduler is now active.
-    pub fn enter(&self, router: Router) {
+    /// Serves requests with `router`. Call it when this scheduler becomes active.
+    pub fn activate(&self, router: Router) {
         self.backend.send_replace(Backend::Local(router));
     }
 
-    /// Redirects requests to the active scheduler. With `None`, requests wait until one is known.
+    /// Redirects requests to the active scheduler's address. With `None`, requests wait until the address is known.
     pub fn stand_by(&self, active: Option<&str>) {
         self.backend.send_if_modified(|backend| {
             let current = match backend {
@@ -68,7 +68,7 @@ impl ControlListener {
     }
 
     /// Makes requests wait until the active scheduler is known again.
-    pub fn close(&self) {
+    pub fn pause(&self) {
         self.backend.send_replace(Backend::Unknown);
     }
 
@@ -117,4 +117,24 @@ async fn dispatch(State(mut backend): State<watch::Receiver<Backend>>, request: 
         axum::Json(body),
     )
         .into_response()
+}
+
+impl ControlListener {
+    /// The former name of [`Self::start`].
+    #[deprecated(note = "renamed to `start`")]
+    pub fn open(listener: impl Listener<Addr = SocketAddr>) -> Self {
+        Self::start(listener)
+    }
+
+    /// The former name of [`Self::activate`].
+    #[deprecated(note = "renamed to `activate`")]
+    pub fn enter(&self, router: Router) {
+        self.activate(router);
+    }
+
+    /// The former name of [`Self::pause`].
+    #[deprecated(note = "renamed to `pause`")]
+    pub fn close(&self) {
+        self.pause();
+    }
 }

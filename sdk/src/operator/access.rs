@@ -26,7 +26,7 @@ const ID_BYTES: usize = 10;
 const RESTART_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Manages access to a cluster. Changing or listing principals requires the right `admin`. Anyone may call
+/// Manages access to a cluster. Changing or listing principals requires the permission `admin`. Anyone may call
 /// [`whoami`](Self::whoami).
 ///
 /// ```no_run
@@ -204,11 +204,17 @@ impl AccessClient {
 
     /// Returns a single-use code that logs a browser in as the caller at the [`leader`](Self::leader). It is valid for
     /// one minute. Returns `None` if the caller has no credential.
-    pub async fn page_code(&mut self) -> Result<Option<String>, CallError> {
+    pub async fn login_code(&mut self) -> Result<Option<String>, CallError> {
         match self.submit(Body::Page(PageCode::default())).await? {
             ResponseBody::Page(page) => Ok(page.code),
             other => Err(unexpected(&other)),
         }
+    }
+
+    /// The former name of [`Self::login_code`].
+    #[deprecated(note = "renamed to `login_code`")]
+    pub async fn page_code(&mut self) -> Result<Option<String>, CallError> {
+        self.login_code().await
     }
 
     /// Rotates the cluster key, and waits for a leader with the new key. The credentials of this client and of all

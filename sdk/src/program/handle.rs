@@ -18,8 +18,8 @@ pub struct Handle<P: Program> {
     standby: Option<Standby<P>>,
     stopper: Stopper,
     scheduler: JoinHandle<SchedulerResult<P::Error>>,
-    /// The scheduler's result, from when it ends until the result is returned to the caller.
-    end: Option<Result<SchedulerResult<P::Error>, JoinError>>,
+    /// The result of the finished scheduler, until [`Self::ended`] returns it.
+    result: Option<Result<SchedulerResult<P::Error>, JoinError>>,
     background_tasks: JoinSet<()>,
 }
 
@@ -29,7 +29,7 @@ pub struct Handle<P: Program> {
 pub enum Ended<P: Program> {
     /// The scheduler stopped itself, or was stopped through the [`Handle`].
     Stopped,
-    /// Another process took over. This one can return to standby.
+    /// Another process took over. This process can return to standby.
     Replaced(Standby<P>),
     /// The framework was removed while no scheduler was connected. The next term registers a new one.
     Removed(Standby<P>),
@@ -58,7 +58,7 @@ impl<P: Program> Handle<P> {
             standby: Some(standby),
             stopper,
             scheduler,
-            end: None,
+            result: None,
             background_tasks,
         }
     }
@@ -125,17 +125,17 @@ impl<P: Program> Handle<P> {
 
     /// Like [`wait`](Self::wait), but returns the [`Standby`] if the program can run for another term. Cancel safe.
     pub async fn ended(&mut self) -> Ended<P> {
-        if self.end.is_none() {
-            self.end = Some((&mut self.scheduler).await);
+        if self.result.is_none() {
+            self.result = Some((&mut self.scheduler).await);
         }
         self.background_tasks.shutdown().await;
-        let end = match self.end.take() {
+        let end = match self.result.take() {
             None | Some(Ok(Ok(()))) => return Ended::Stopped,
             Some(Ok(Err(end))) => end,
             Some(Err(error)) => return Ended::Failed(Error::Failed(error).into()),
         };
         // Hold requests until the active process is known again.
-        self.standby.iter().for_each(|standby| standby.listener.close());
+        self.standby.iter().for_each(|standby| standby.listener.pause());
         match (end, self.standby.take()) {
             (SchedulerExit::Runtime(Error::Replaced), Some(standby)) => Ended::Replaced(standby),
             (SchedulerExit::Runtime(Error::Removed), Some(mut standby)) => {

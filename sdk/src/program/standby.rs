@@ -54,7 +54,7 @@ impl<P: Program> Standby<P> {
         Ok(Self {
             config,
             control,
-            listener: ControlListener::open(listener),
+            listener: ControlListener::start(listener),
             program,
             is_new_framework: false,
         })
@@ -114,7 +114,7 @@ impl<P: Program> Standby<P> {
         guard.refresh().await;
         tracing::debug!(target: "proffer::routes", router = ?term.router, "serving routes");
         driver.answer(term.router.clone());
-        self.listener.enter(guard.protect(term.router));
+        self.listener.activate(guard.protect(term.router));
         term.background_tasks.spawn(guard.refresh_periodically());
         let stopper = driver.stopper();
         let scheduler = tokio::spawn(drive::<P>(driver, lease));

@@ -150,7 +150,7 @@ async fn answer(connection: &Connection, call: &Call) -> Result<Option<answer::B
     };
     match result {
         Ok(answer) => return Ok(answer),
-        Err(BatchError::Refused(status)) => return Err(Failure::from_status(&status)),
+        Err(BatchError::Rejected(status)) => return Err(Failure::from_status(&status)),
         Err(BatchError::Broken(status) | BatchError::Unsent(status)) if is_denial(&status) => {
             return Err(Failure::Denied(status.message().to_owned()));
         }

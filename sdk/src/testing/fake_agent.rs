@@ -86,16 +86,28 @@ impl FakeAgent {
         Options::from_variables(variable).expect("all required executor variables are set")
     }
 
-    /// Breaks the stream, and rejects SUBSCRIBE with this status until [`FakeAgent::come_back`].
-    pub fn go_away(&self, status: Status) {
+    /// Breaks the stream, and rejects SUBSCRIBE with this status until [`FakeAgent::go_online`].
+    pub fn go_offline(&self, status: Status) {
         let mut state = self.state.lock();
         state.subscribe_error = Some(status);
         state.stream = None;
     }
 
+    /// The former name of [`Self::go_offline`].
+    #[deprecated(note = "renamed to `go_offline`")]
+    pub fn go_away(&self, status: Status) {
+        self.go_offline(status);
+    }
+
     /// Accepts subscriptions again.
-    pub fn come_back(&self) {
+    pub fn go_online(&self) {
         self.state.lock().subscribe_error = None;
+    }
+
+    /// The former name of [`Self::go_online`].
+    #[deprecated(note = "renamed to `go_online`")]
+    pub fn come_back(&self) {
+        self.go_online();
     }
 
     /// Sends any event. Does nothing if no executor is subscribed.
@@ -110,7 +122,7 @@ impl FakeAgent {
     pub fn launch(&self, task: TaskInfo) {
         self.send(Event {
             launch: Some(event::Launch { task }),
-            ..of(event::Type::Launch)
+            ..event_of(event::Type::Launch)
         });
     }
 
@@ -119,7 +131,7 @@ impl FakeAgent {
         let task_group = TaskGroupInfo { tasks };
         self.send(Event {
             launch_group: Some(event::LaunchGroup { task_group }),
-            ..of(event::Type::LaunchGroup)
+            ..event_of(event::Type::LaunchGroup)
         });
     }
 
@@ -128,7 +140,7 @@ impl FakeAgent {
         let task_id = TaskId { value: task_id.into() };
         self.send(Event {
             kill: Some(event::Kill { task_id, kill_policy }),
-            ..of(event::Type::Kill)
+            ..event_of(event::Type::Kill)
         });
     }
 
@@ -137,7 +149,7 @@ impl FakeAgent {
         let data = data.into();
         self.send(Event {
             message: Some(event::Message { data }),
-            ..of(event::Type::Message)
+            ..event_of(event::Type::Message)
         });
     }
 
@@ -146,13 +158,13 @@ impl FakeAgent {
         let (task_id, uuid) = (status.task_id.clone(), status.uuid.clone().unwrap_or_default());
         self.send(Event {
             acknowledged: Some(event::Acknowledged { task_id, uuid }),
-            ..of(event::Type::Acknowledged)
+            ..event_of(event::Type::Acknowledged)
         });
     }
 
     /// Sends SHUTDOWN.
     pub fn shut_down(&self) {
-        self.send(of(event::Type::Shutdown));
+        self.send(event_of(event::Type::Shutdown));
     }
 
     /// Waits for a call of this type. Other calls are kept for later.
@@ -191,7 +203,7 @@ impl Shared {
     }
 }
 
-fn of(kind: event::Type) -> Event {
+fn event_of(kind: event::Type) -> Event {
     Event {
         r#type: Some(kind.into()),
         ..Default::default()
@@ -232,7 +244,7 @@ impl Executor for Shared {
         };
         let _ = stream.send(Ok(Event {
             subscribed: Some(subscribed),
-            ..of(event::Type::Subscribed)
+            ..event_of(event::Type::Subscribed)
         }));
         state.stream = Some(stream);
         let _ = state.received.send(call);

@@ -79,13 +79,13 @@ struct Shared(Arc<Mutex<State>>);
 #[derive(Debug)]
 struct State {
     /// Set while this master is a follower, with the leader that it redirects to.
-    follows: Option<Option<String>>,
+    redirect_to: Option<Option<String>>,
     heartbeat_interval: Duration,
     stream: Option<(String, EventSender)>,
     frameworks: usize,
     received: mpsc::UnboundedSender<Call>,
     /// Errors to return for the next calls of each type.
-    refusals: Vec<(call::Type, Status)>,
+    injected_errors: Vec<(call::Type, Status)>,
     operator_answers: HashMap<i32, master::Response>,
     state_store: FakeState,
     /// True if `SubmitMany`, which streams calls, is disabled, as on an older master.
@@ -111,12 +111,12 @@ impl FakeMaster {
         let address = listener.local_addr().expect("a bound listener has an address");
         let (received, calls) = mpsc::unbounded_channel();
         let state = Shared(Arc::new(Mutex::new(State {
-            follows: None,
+            redirect_to: None,
             heartbeat_interval: Duration::from_secs(15),
             stream: None,
             frameworks: 0,
             received,
-            refusals: Vec::new(),
+            injected_errors: Vec::new(),
             operator_answers: HashMap::new(),
             state_store,
             lacks_call_streams: false,
@@ -149,24 +149,30 @@ impl FakeMaster {
     /// Becomes a follower: breaks all streams and rejects every call, with a redirect to `leader` if given.
     pub fn follow(&self, leader: Option<SocketAddr>) {
         let mut state = self.state.lock();
-        state.follows = Some(leader.map(|leader| leader.to_string()));
+        state.redirect_to = Some(leader.map(|leader| leader.to_string()));
         state.stream = None;
         state.state_store.break_watches();
     }
 
     /// Becomes the leader again.
     pub fn lead(&self) {
-        self.state.lock().follows = None;
+        self.state.lock().redirect_to = None;
     }
 
     /// Sets the heartbeat interval announced to later subscriptions. No heartbeats are sent automatically.
-    pub fn promise_heartbeats(&self, interval: Duration) {
+    pub fn set_heartbeat_interval(&self, interval: Duration) {
         self.state.lock().heartbeat_interval = interval;
+    }
+
+    /// The former name of [`Self::set_heartbeat_interval`].
+    #[deprecated(note = "renamed to `set_heartbeat_interval`")]
+    pub fn promise_heartbeats(&self, interval: Duration) {
+        self.set_heartbeat_interval(interval);
     }
 
     /// Rejects the next call of this type. Repeated uses queue up.
     pub fn refuse(&self, kind: call::Type, status: Status) {
-        self.state.lock().refusals.push((kind, status));
+        self.state.lock().injected_errors.push((kind, status));
     }
 
     /// Rejects the next [`State`](crate::State) call. Repeated uses queue up.
@@ -179,12 +185,18 @@ impl FakeMaster {
 
     /// Applies the next [`State`](crate::State) write, but responds as if the master had failed.
     pub fn lose_state_answer(&self) {
-        self.state.lock().state_store.inject_fault(InjectedFault::AnswerLost);
+        self.state.lock().state_store.inject_fault(InjectedFault::ResponseLost);
     }
 
     /// Disables call streams for schedulers and for the [`State`](crate::State), like an older master.
-    pub fn take_no_streams(&self) {
+    pub fn disable_call_streams(&self) {
         self.state.lock().lacks_call_streams = true;
+    }
+
+    /// The former name of [`Self::disable_call_streams`].
+    #[deprecated(note = "renamed to `disable_call_streams`")]
+    pub fn take_no_streams(&self) {
+        self.disable_call_streams();
     }
 
     /// Simulates a new leader whose agents have not all reregistered. With `true`, a scheduler that failed over does
@@ -263,7 +275,7 @@ impl FakeMaster {
 
     /// Takes all received calls of this type, without waiting.
     pub fn calls_so_far(&mut self, kind: call::Type) -> Vec<Call> {
-        self.calls.so_far(|call| call.r#type() == kind)
+        self.calls.take_received(|call| call.r#type() == kind)
     }
 
     /// Waits for a SUBSCRIBE, which is answered automatically.
@@ -358,7 +370,7 @@ impl Shared {
 
 impl State {
     fn check_is_leader(&self) -> Result<(), Status> {
-        let Some(leader) = &self.follows else { return Ok(()) };
+        let Some(leader) = &self.redirect_to else { return Ok(()) };
         let mut status = Status::unavailable("this master does not lead");
         if let Some(leader) = leader {
             let leader = leader.parse().expect("an address is ASCII");
@@ -367,34 +379,34 @@ impl State {
         Err(status)
     }
 
-    fn check_refused(&mut self, kind: call::Type) -> Result<(), Status> {
-        match self.refusals.iter().position(|(refused, _)| *refused == kind) {
-            Some(index) => Err(self.refusals.remove(index).1),
+    fn take_injected_error(&mut self, kind: call::Type) -> Result<(), Status> {
+        match self.injected_errors.iter().position(|(refused, _)| *refused == kind) {
+            Some(index) => Err(self.injected_errors.remove(index).1),
             None => Ok(()),
         }
     }
 
     /// Handles any call except SUBSCRIBE.
-    fn take(&mut self, stream_id: Option<&str>, call: Call) -> Result<(), Status> {
+    fn handle_call(&mut self, stream_id: Option<&str>, call: Call) -> Result<(), Status> {
         self.check_is_leader()?;
         let open = self.stream.as_ref().filter(|(_, events)| !events.is_closed());
         let current = open.map(|(id, _)| id.as_str());
         if current.is_none() || stream_id != current {
             return Err(Status::failed_precondition(format!(
-                "`{STREAM_ID_METADATA}` is not that of a subscription"
+                "`{STREAM_ID_METADATA}` does not match the current subscription"
             )));
         }
         if let Some(probe_task_id) = probe_task_id(&call) {
-            self.answer(probe_task_id);
+            self.answer_probe(probe_task_id);
             return Ok(());
         }
-        let refused = self.check_refused(call.r#type());
-        self.note(call);
+        let refused = self.take_injected_error(call.r#type());
+        self.record_call(call);
         refused
     }
 
     /// Answers the driver's reconciliation probe.
-    fn answer(&self, probe_task_id: &TaskId) {
+    fn answer_probe(&self, probe_task_id: &TaskId) {
         if let Some((_, events)) = self.stream.as_ref().filter(|_| !self.is_recovering) {
             let status = TaskStatus {
                 task_id: probe_task_id.clone(),
@@ -407,7 +419,7 @@ impl State {
         }
     }
 
-    fn note(&self, call: Call) {
+    fn record_call(&self, call: Call) {
         // The test may have ended.
         let _ = self.received.send(call);
     }
@@ -424,7 +436,7 @@ impl Scheduler for Shared {
         let call = request.into_inner();
         let subscribe = call.subscribe.as_ref();
         let subscribe = subscribe.ok_or_else(|| Status::invalid_argument("`subscribe` is missing"))?;
-        state.check_refused(call::Type::Subscribe)?;
+        state.take_injected_error(call::Type::Subscribe)?;
         let framework_id = subscribe.framework_info.id.clone().unwrap_or_else(|| {
             state.frameworks += 1;
             FrameworkId {
@@ -447,13 +459,13 @@ impl Scheduler for Shared {
         let stream_id_value = stream_id.parse().expect("a uuid is ASCII");
         response.metadata_mut().insert(STREAM_ID_METADATA, stream_id_value);
         state.stream = Some((stream_id, sender));
-        state.note(call);
+        state.record_call(call);
         Ok(response)
     }
 
     async fn submit(&self, request: Request<Call>) -> Result<Response<CallResponse>, Status> {
         let stream_id = stream_id(request.metadata());
-        self.lock().take(stream_id.as_deref(), request.into_inner())?;
+        self.lock().handle_call(stream_id.as_deref(), request.into_inner())?;
         Ok(Response::new(CallResponse::default()))
     }
 
@@ -469,10 +481,10 @@ impl Scheduler for Shared {
         let answers = request.into_inner().map(move |calls| {
             let mut state = state.lock();
             let answer = |call: calls::NumberedCall| {
-                let taken = state.take(stream_id.as_deref(), call.call);
+                let result = state.handle_call(stream_id.as_deref(), call.call);
                 calls::NumberedAnswer {
                     number: call.number,
-                    refusal: taken.err().map(|status| refusal(&status)),
+                    refusal: result.err().map(|status| refusal(&status)),
                 }
             };
             let answers = calls?.calls.into_iter().map(answer).collect();
@@ -496,7 +508,8 @@ impl Operator for Shared {
         state.check_is_leader()?;
         let kind = request.into_inner().r#type();
         let answer = state.operator_answers.get(&kind.into()).cloned();
-        let unknown = || Status::invalid_argument(format!("`type`: the test has no answer to {}", kind.as_str_name()));
+        let unknown =
+            || Status::invalid_argument(format!("`type`: the test set no response for {}", kind.as_str_name()));
         answer.map(Response::new).ok_or_else(unknown)
     }
 

@@ -44,7 +44,7 @@ pub(super) enum InjectedFault {
     /// The call is rejected.
     Refused(Status),
     /// A write is applied, but its response is lost.
-    AnswerLost,
+    ResponseLost,
 }
 
 impl FakeState {
@@ -67,7 +67,7 @@ impl FakeState {
         let body = call.body.ok_or_else(|| Status::invalid_argument("`body` is missing"))?;
         let writes = matches!(body, call::Body::Put(_) | call::Body::Delete(_));
         let fault = match store.faults.front() {
-            Some(InjectedFault::AnswerLost) if !writes => None,
+            Some(InjectedFault::ResponseLost) if !writes => None,
             _ => store.faults.pop_front(),
         };
         if let Some(InjectedFault::Refused(status)) = fault {
@@ -75,7 +75,7 @@ impl FakeState {
         }
         let answer = store.execute(call.namespace, body)?;
         match fault {
-            Some(InjectedFault::AnswerLost) => Err(Status::unavailable(
+            Some(InjectedFault::ResponseLost) => Err(Status::unavailable(
                 "the fake master dropped the response, as the test requested",
             )),
             _ => Ok(Answer { body: Some(answer) }),

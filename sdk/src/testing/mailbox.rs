@@ -47,7 +47,7 @@ impl<C: Debug> Mailbox<C> {
     }
 
     /// Takes the matching calls that have already arrived.
-    pub(super) fn so_far(&mut self, wanted: impl Fn(&C) -> bool) -> Vec<C> {
+    pub(super) fn take_received(&mut self, wanted: impl Fn(&C) -> bool) -> Vec<C> {
         while let Ok(call) = self.calls.try_recv() {
             self.unmatched.push(call);
         }

@@ -38,7 +38,7 @@ async fn many_calls_at_a_time_all_arrive_and_each_has_its_own_answer() {
 #[tokio::test]
 async fn calls_are_made_alone_at_a_master_that_takes_no_streams() {
     let mut master = FakeMaster::start().await;
-    master.take_no_streams();
+    master.disable_call_streams();
     let (_events, calls) = connect(&master.masters(), Framework::new("alone")).await.unwrap();
     calls.revive(Vec::new()).await.unwrap();
     master.refuse(call::Type::Suppress, Status::invalid_argument("suppress.roles[0]"));

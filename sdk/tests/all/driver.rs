@@ -328,7 +328,7 @@ async fn a_broken_stream_is_subscribed_again_with_the_same_id() {
 #[tokio::test]
 async fn missed_heartbeats_end_a_subscription() {
     let mut master = FakeMaster::start().await;
-    master.promise_heartbeats(Duration::from_millis(10));
+    master.set_heartbeat_interval(Duration::from_millis(10));
     let mut running = start(master.masters(), |options| options);
     master.subscribe().await;
     running.hears("registered framework-1").await;

@@ -135,11 +135,11 @@ async fn what_was_not_acknowledged_is_said_to_the_next_agent() {
     // Events are ordered, so this response proves that the acknowledgement was handled.
     agent.message("heard?");
     agent.data().await;
-    agent.go_away(Status::unavailable("restarting"));
+    agent.go_offline(Status::unavailable("restarting"));
     expect(&mut told, "launch a").await;
     expect(&mut told, "launch b").await;
     expect(&mut told, "disconnected").await;
-    agent.come_back();
+    agent.go_online();
     let again = agent.subscribed().await;
     let updates: Vec<_> = again
         .unacknowledged_updates
@@ -158,8 +158,8 @@ async fn what_was_not_acknowledged_is_said_to_the_next_agent() {
     agent.acknowledge(&said[2]);
     agent.message("heard?");
     agent.data().await;
-    agent.go_away(Status::unavailable("restarting"));
-    agent.come_back();
+    agent.go_offline(Status::unavailable("restarting"));
+    agent.go_online();
     assert_eq!(agent.subscribed().await, call::Subscribe::default());
     running.abort();
 }
@@ -181,7 +181,7 @@ async fn an_executor_ends_without_its_agent() {
     options.recovery_timeout = Duration::from_millis(300);
     let (running, _told) = start(options);
     agent.subscribed().await;
-    agent.go_away(Status::unavailable("gone for good"));
+    agent.go_offline(Status::unavailable("gone for good"));
     assert!(matches!(running.await.unwrap().err(), Some(RunError::AgentLost(_))));
 }
 

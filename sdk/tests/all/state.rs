@@ -232,7 +232,7 @@ async fn many_calls_at_a_time_are_each_answered_over_a_change_of_the_leader() {
 #[tokio::test]
 async fn a_master_that_takes_no_streams_is_called_alone() {
     let masters = two_masters().await;
-    masters[0].take_no_streams();
+    masters[0].disable_call_streams();
     let state = state_of(&masters);
     let version = state.put("k", "1").await.unwrap();
     assert!(state.compare_and_set("k", version, "2").await.unwrap().is_done());

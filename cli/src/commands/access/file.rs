@@ -43,7 +43,7 @@ pub(super) async fn apply(cluster: &ClusterArgs, args: &ApplyArgs) -> Result<(),
     });
     let applied = cluster.access().apply(principals.collect(), args.dry_run).await;
     let changes = applied.map_err(|error| match &error {
-        CallError::Rejected(reason) => match line_of(reason, &names, &text) {
+        CallError::Rejected(reason) => match rejected_line_number(reason, &names, &text) {
             Some(line) => Failure::rejected(format!("{}:{line}: {reason}", args.file.display())),
             None => cluster.failure(error),
         },
@@ -78,7 +78,7 @@ fn parse(file: &Path, text: &str) -> Result<PrincipalsFile, Failure> {
 }
 
 /// Returns the line number of the principal that the masters' rejection message refers to as `principals[INDEX]`.
-fn line_of(rejection: &str, names: &[String], text: &str) -> Option<usize> {
+fn rejected_line_number(rejection: &str, names: &[String], text: &str) -> Option<usize> {
     let (_, rest) = rejection.split_once("principals[")?;
     let (index, _) = rest.split_once(']')?;
     let name = names.get(index.parse::<usize>().ok()?)?;
@@ -101,7 +101,7 @@ mod tests {
         let entries = parse(file, TEXT).unwrap();
         let names: Vec<String> = entries.keys().cloned().collect();
         assert_eq!(names, ["anna", "services"]);
-        let line = |rejection| line_of(rejection, &names, TEXT);
+        let line = |rejection| rejected_line_number(rejection, &names, TEXT);
         assert_eq!(
             line("`principals[0].grants.users[0]` is \"\"; accepted: a name"),
             Some(4)

@@ -48,12 +48,12 @@ struct Totals {
 }
 
 pub(super) async fn run(target: &Target, args: &DownloadArgs) -> Result<(), Failure> {
-    let status = target.run().await?;
+    let status = target.run_status().await?;
     let route = format!("{}/outputs", path(&status.id));
     let steps: Vec<StepOutputs> = target.scheduler.request("GET", &route, None).await?;
     let root = match &args.to {
         Some(directory) => directory.clone(),
-        None => relative(&status.id)?.to_owned(),
+        None => checked_relative_path(&status.id)?.to_owned(),
     };
     let (mut tasks, mut incomplete) = (Vec::new(), 0);
     let is_selected = |index: &&u32| args.index.is_none_or(|selected| selected == **index);
@@ -64,7 +64,7 @@ pub(super) async fn run(target: &Target, args: &DownloadArgs) -> Result<(), Fail
         incomplete += step.incomplete.iter().filter(is_selected).count();
         for index in step.succeeded.iter().filter(is_selected) {
             let mut destination = root.clone();
-            destination.extend((status.steps.len() > 1).then_some(relative(&step.name)?));
+            destination.extend((status.steps.len() > 1).then_some(checked_relative_path(&step.name)?));
             destination.extend(step.is_indexed.then(|| index.to_string()));
             tasks.push(TaskDownload {
                 name: format!("{}.{index}", step.name),
@@ -148,7 +148,7 @@ impl TaskDownload {
 
     /// Writes a regular file, which gets its name only when it is complete. Returns its size.
     async fn copy_file(&self, client: &SchedulerClient, file: &str, is_executable: bool) -> Result<u64, Failure> {
-        let destination = self.destination.join(relative(file)?);
+        let destination = self.destination.join(checked_relative_path(file)?);
         let directory = destination.parent().unwrap_or(&self.destination);
         let failed = |error| Failure::failed(format!("cannot write {}: {error}", destination.display()));
         std::fs::create_dir_all(directory).map_err(failed)?;
@@ -172,7 +172,7 @@ impl TaskDownload {
 }
 
 /// Checks that a path from the cluster stays inside the directory that it is joined to.
-fn relative(path: &str) -> Result<&Path, Failure> {
+fn checked_relative_path(path: &str) -> Result<&Path, Failure> {
     let is_inside = Path::new(path)
         .components()
         .all(|part| matches!(part, Component::Normal(_)));
@@ -190,9 +190,9 @@ mod tests {
 
     #[test]
     fn a_path_cannot_leave_the_destination() {
-        assert!(relative("out/..a/b c").is_ok());
+        assert!(checked_relative_path("out/..a/b c").is_ok());
         for path in ["", ".", "/etc/passwd", "../a", "a/../../b"] {
-            assert!(relative(path).is_err(), "{path}");
+            assert!(checked_relative_path(path).is_err(), "{path}");
         }
     }
 }

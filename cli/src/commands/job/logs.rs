@@ -34,7 +34,7 @@ pub(crate) struct LogsArgs {
 
 /// Prints one task after another. With `--follow`, it prints all attempts as they run, until the run has finished.
 pub(super) async fn run(target: &Target, args: &LogsArgs) -> Result<(), Failure> {
-    let mut status = target.run().await?;
+    let mut status = target.run_status().await?;
     if let Some(name) = &args.step
         && status.steps.iter().all(|step| step.name != *name)
     {
@@ -44,32 +44,32 @@ pub(super) async fn run(target: &Target, args: &LogsArgs) -> Result<(), Failure>
     let (active, _) = watch::channel(BTreeSet::new());
     let (mut seen, mut copies, mut result) = (BTreeSet::new(), JoinSet::new(), Ok(()));
     loop {
-        let is_last = !args.options.follow || status.finished_ms.is_some();
+        let is_last_poll = !args.options.follow || status.finished_ms.is_some();
         let tasks = args.select(&status, framework_tasks(&scheduler).await?);
-        let running = tasks.iter().filter(|(_, task)| !is_last && is_active(task));
+        let running = tasks.iter().filter(|(_, task)| !is_last_poll && is_active(task));
         active.send_replace(running.map(|(_, task)| task.task_id.value.clone()).collect());
         for (name, task) in tasks
             .into_iter()
             .filter(|(_, task)| seen.insert(task.task_id.value.clone()))
         {
-            let is_followed = !is_last && is_active(&task);
+            let is_followed = !is_last_poll && is_active(&task);
             let copy = copy_task(scheduler.clone(), task, args.options.clone(), name, active.subscribe());
             if is_followed {
                 copies.spawn(copy);
-            } else if !record(&mut result, copy.await) {
+            } else if !record_failure(&mut result, copy.await) {
                 return result;
             }
         }
-        while let Some(copied) = if is_last {
+        while let Some(copied) = if is_last_poll {
             copies.join_next().await
         } else {
             copies.try_join_next()
         } {
-            if !record(&mut result, copied.map_err(anyhow::Error::from)?) {
+            if !record_failure(&mut result, copied.map_err(anyhow::Error::from)?) {
                 return result;
             }
         }
-        if is_last {
+        if is_last_poll {
             break;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -79,7 +79,7 @@ pub(super) async fn run(target: &Target, args: &LogsArgs) -> Result<(), Failure>
 }
 
 /// Keeps the last failure, and prints earlier ones. Returns false if nothing more can be written.
-fn record(result: &mut Result<(), Failure>, copied: Result<(), CopyError>) -> bool {
+fn record_failure(result: &mut Result<(), Failure>, copied: Result<(), CopyError>) -> bool {
     let can_write = !matches!(copied, Err(CopyError::Write(_)));
     if let Err(failure) = copied.or_else(CopyError::into_result)
         && let Err(earlier) = std::mem::replace(result, Err(failure))
@@ -123,7 +123,7 @@ impl LogsArgs {
         let limit = "the masters list only the last 1,000 finished tasks of a scheduler";
         match printed {
             0 => Err(Failure::not_found(format!(
-                "no selected task of {} has started, or it is too old: {limit}",
+                "no selected task of {} has started, or the run is too old: {limit}",
                 status.id
             ))),
             _ if self.index.is_none() && printed < finished => Err(Failure::failed(format!(

@@ -143,7 +143,7 @@ impl Target {
     }
 
     /// The status of the run. Fails for a schedule that has none yet.
-    async fn run(&self) -> Result<JobStatus, Failure> {
+    async fn run_status(&self) -> Result<JobStatus, Failure> {
         let status = self.status().await?;
         match status.state {
             RunState::Scheduled => Err(Failure::not_found(format!("the job `{}` has not run yet", status.name))),
@@ -185,7 +185,7 @@ pub(crate) async fn run(command: JobCommand) -> Result<(), Failure> {
         JobCommand::Show { target, output } => listing::show(output.output, &target.status().await?),
         JobCommand::Logs { target, args } => logs::run(&target, &args).await,
         JobCommand::Download { target, args } => download::run(&target, &args).await,
-        JobCommand::Wait(target) => wait::until_finished(&target.scheduler, &target.run().await?).await,
+        JobCommand::Wait(target) => wait::until_finished(&target.scheduler, &target.run_status().await?).await,
         JobCommand::Cancel(target) => cancel(&target).await,
         JobCommand::Retry { target, wait, upload } => {
             if let Some(directory) = upload {
@@ -233,7 +233,7 @@ async fn submit(scheduler: &JobScheduler, LocalJob { spec, archive }: LocalJob, 
 }
 
 async fn restore_upload(target: &Target, directory: &Path) -> Result<(), Failure> {
-    let (status, archive) = (target.run().await?, Archive::create(directory)?);
+    let (status, archive) = (target.run_status().await?, Archive::create(directory)?);
     if status.upload.as_ref() != Some(&archive.checksum) {
         return Err(Failure::rejected(format!(
             "{} differs from the upload of {}; to run changed files, submit the job again",

@@ -5,9 +5,9 @@ use proffer_packages::{Overrides, Package};
 use proffer_services::ServiceSpec;
 
 use super::installation::Installation;
-use super::{load, remove, with_line};
+use super::{load, remove, with_hint};
 use crate::commands::name_and_value;
-use crate::commands::service::manifests::{Manifests, combined};
+use crate::commands::service::manifests::{Manifests, merge_failures};
 use crate::commands::service::{apply, listing, run};
 use crate::commands::workload::SchedulerArgs;
 use crate::commands::workload::client::SchedulerClient;
@@ -211,7 +211,7 @@ impl Deployment {
         for spec in &mut self.specs {
             record.attach(spec, &self.package.name, name);
         }
-        let manifests = Manifests::of(&self.package.name, self.specs);
+        let manifests = Manifests::from_specs(&self.package.name, self.specs);
         let version_of = |id: &str| existing.map_or(0, |existing| existing.version_of(id));
         print_plan(client, &manifests, name, version_of).await?;
         let services = existing.into_iter().flat_map(Installation::services);
@@ -227,21 +227,21 @@ impl Deployment {
 
         let rollouts = apply::submit_each(client, &manifests.services, |id| Some(version_of(id))).await;
         let repeat = format!("`{name}` is incomplete; repeat the command to finish it");
-        let rollouts = rollouts.map_err(|failure| with_line(failure, &repeat))?;
+        let rollouts = rollouts.map_err(|failure| with_hint(failure, &repeat))?;
         for (id, service) in obsolete {
-            let removed = remove::service(client, id, service, false).await;
-            removed.map_err(|failure| with_line(failure, &repeat))?;
+            let removed = remove::delete_service(client, id, service, false).await;
+            removed.map_err(|failure| with_hint(failure, &repeat))?;
         }
         let show = format!("`proffer package show {name}`");
         let ready = run::wait(client, rollouts, args.wait).await;
-        ready.map_err(|failure| with_line(failure, &format!("`{name}` stays installed; {show} has its state")))?;
+        ready.map_err(|failure| with_hint(failure, &format!("`{name}` stays installed; {show} shows its state")))?;
         let connect = match args.wait {
-            Some(_) => Installation::get(client, name).await?.connect()?,
+            Some(_) => Installation::get(client, name).await?.connection_instructions()?,
             None => None,
         };
         match connect {
             Some(connect) => output::text(&output::printable(&format!("\n{connect}")))?,
-            None => eprintln!("{show} has its state, and how to connect"),
+            None => eprintln!("{show} shows its state, and how to connect"),
         }
         Ok(())
     }
@@ -264,7 +264,7 @@ async fn print_plan(
             "the service `{id}` exists and is not part of `{name}`; nothing was changed"
         ))
     };
-    combined(taken.map(conflict).collect())?;
+    merge_failures(taken.map(conflict).collect())?;
     for (spec, plan) in specs().zip(&mut plans) {
         if let Some(differences) = plan["differences"].as_array_mut() {
             let is_annotation = |field: &str| field.starts_with("annotations");

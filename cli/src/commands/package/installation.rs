@@ -43,7 +43,7 @@ impl Installation {
         let found = Self::all(client).await?.remove(name);
         found
             .filter(|found| !found.is_removed())
-            .map(Self::in_one_role)
+            .map(Self::require_single_role)
             .transpose()
     }
 
@@ -54,12 +54,12 @@ impl Installation {
             let hint = suggestion(name, all.keys().map(String::as_str));
             Failure::not_found(format!("`{name}` is not installed{hint}; see `proffer package ls`"))
         });
-        found?.in_one_role()
+        found?.require_single_role()
     }
 
     /// Fails unless all services have the same role. Anybody can label a service as part of an installation, and the
     /// record of such a service must not supply the templates for another role's services.
-    fn in_one_role(self) -> Result<Self, Failure> {
+    fn require_single_role(self) -> Result<Self, Failure> {
         let roles = || {
             let services = self.services.iter();
             services.map(|(id, service)| (id, service["role"].as_str().unwrap_or_default()))
@@ -205,7 +205,7 @@ impl Installation {
     }
 
     /// Renders the package's connection instructions, or returns `None` while a service has no address yet.
-    pub(super) fn connect(&self) -> Result<Option<String>, Failure> {
+    pub(super) fn connection_instructions(&self) -> Result<Option<String>, Failure> {
         let (record, addresses) = (self.record()?, self.addresses());
         let is_unplaced = |id: &String| {
             let has_no_address = addresses

@@ -103,7 +103,7 @@ async fn installations(scheduler: Option<&SchedulerArgs>) -> Result<BTreeMap<Str
         return Ok(BTreeMap::new());
     };
     let client = SchedulerClient::find(scheduler).await;
-    let client = client.map_err(|failure| super::with_line(failure, "--built-in shows packages without a cluster"))?;
+    let client = client.map_err(|failure| super::with_hint(failure, "--built-in shows packages without a cluster"))?;
     Installation::all(&client).await
 }
 
@@ -142,7 +142,7 @@ fn show_installed(format: Format, installation: &Installation) -> Result<(), Fai
     let record = installation.record()?;
     let package = record.package()?;
     let values = package.values(&record.overrides)?;
-    let (options, connect) = (option_rows(&package, &values), installation.connect()?);
+    let (options, connect) = (option_rows(&package, &values), installation.connection_instructions()?);
     if format != Format::Table {
         let mut document = json!(PackageRow::installed(installation));
         document["options"] = json!(options);

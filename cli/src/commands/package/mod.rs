@@ -96,6 +96,6 @@ fn load(source: &str) -> Result<Package, Failure> {
 }
 
 /// Adds a line of advice to a failure.
-fn with_line(failure: Failure, line: &str) -> Failure {
+fn with_hint(failure: Failure, line: &str) -> Failure {
     Failure::new(failure.kind, format!("{failure}\n{line}"))
 }

@@ -7,7 +7,7 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::installation::Installation;
-use super::with_line;
+use super::with_hint;
 use crate::commands::service::path;
 use crate::commands::workload::client::SchedulerClient;
 use crate::commands::workload::{SchedulerArgs, items};
@@ -33,12 +33,12 @@ pub(super) async fn run(scheduler: &SchedulerArgs, args: &RemoveArgs) -> Result<
     let reinstall = "to destroy the data of a removed package, install it again under the same name and role first";
     let installation = match Installation::get(&client, name).await {
         Err(failure) if args.destroy_data && failure.kind == FailureKind::NotFound => {
-            Err(with_line(failure, reinstall))
+            Err(with_hint(failure, reinstall))
         }
         other => other,
     }?;
     let mut removed = installation.removed_services();
-    if let Some((id, service)) = removed.find(|(_, service)| needs_policy(service, args.destroy_data)) {
+    if let Some((id, service)) = removed.find(|(_, service)| needs_policy_change(service, args.destroy_data)) {
         let text = match service["spec"]["persistence"]["scale_down"] == policy(true) {
             true => format!("`{id}` is already being removed, and its data will be destroyed"),
             false => format!("`{id}` is already being removed, and keeps its data; {reinstall}"),
@@ -47,8 +47,8 @@ pub(super) async fn run(scheduler: &SchedulerArgs, args: &RemoveArgs) -> Result<
     }
     let keeps_data = !args.destroy_data && installation.services().any(|(_, status)| has_data(status));
     for (id, status) in installation.services() {
-        let removed = service(&client, id, status, args.destroy_data).await;
-        removed.map_err(|failure| with_line(failure, &format!("`{id}` was not removed; repeat the command")))?;
+        let removed = delete_service(&client, id, status, args.destroy_data).await;
+        removed.map_err(|failure| with_hint(failure, &format!("`{id}` was not removed; repeat the command")))?;
         let data = match (has_data(status), args.destroy_data) {
             (false, _) => "",
             (true, true) => "; its volumes are destroyed when its instances have stopped",
@@ -85,13 +85,13 @@ pub(super) async fn run(scheduler: &SchedulerArgs, args: &RemoveArgs) -> Result<
 }
 
 /// Deletes a service. The scheduler applies `persistence.scale_down` to its volumes, so this sets that field first.
-pub(super) async fn service(
+pub(super) async fn delete_service(
     client: &SchedulerClient,
     id: &str,
     status: &Value,
     destroy_data: bool,
 ) -> Result<(), Failure> {
-    if needs_policy(status, destroy_data) {
+    if needs_policy_change(status, destroy_data) {
         let stored = client.request("GET", &format!("{}/spec", path(id)), None).await?;
         if stored["redacted"] == true {
             let text = format!("setting the volume policy of `{id}` needs the permission `read` for its role");
@@ -103,9 +103,9 @@ pub(super) async fn service(
         client.request("PUT", &path, Some(spec)).await?;
     }
     match client.request("DELETE", &path(id), None).await {
-        Err(failure) if needs_policy(status, destroy_data) => {
+        Err(failure) if needs_policy_change(status, destroy_data) => {
             let note = format!("`{id}` now has persistence.scale_down: {}", policy(destroy_data));
-            Err(with_line(failure, &note))
+            Err(with_hint(failure, &note))
         }
         deleted => deleted.map(drop),
     }
@@ -115,7 +115,7 @@ fn policy(destroy_data: bool) -> &'static str {
     if destroy_data { "delete" } else { "keep" }
 }
 
-fn needs_policy(status: &Value, destroy_data: bool) -> bool {
+fn needs_policy_change(status: &Value, destroy_data: bool) -> bool {
     has_data(status) && status["spec"]["persistence"]["scale_down"] != policy(destroy_data)
 }
 

@@ -292,7 +292,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &RunArgs) -> Result<ExitCod
                 break Ok(Exit::Interrupted(signal));
             },
             Some(copied) = run.streams.join_next() => {
-                let copied = joined(copied);
+                let copied = flatten_join_result(copied);
                 if copied.is_err() {
                     run.control(TaskControl::Kill);
                 }
@@ -329,7 +329,9 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &RunArgs) -> Result<ExitCod
     }
 }
 
-fn joined(result: Result<Result<CopyResult, WriteError>, tokio::task::JoinError>) -> Result<CopyResult, WriteError> {
+fn flatten_join_result(
+    result: Result<Result<CopyResult, WriteError>, tokio::task::JoinError>,
+) -> Result<CopyResult, WriteError> {
     result.unwrap_or_else(|error| Err(WriteError::Failed(Failure::failed(error))))
 }
 
@@ -407,7 +409,7 @@ impl<'a> Run<'a> {
         let token = match (&self.args.token_file, attaches) {
             (Some(path), _) => Some(session::read_token(path)?),
             (None, true) if !session::has_scoped_token(&tokens).await? => {
-                Some(session::token_of(&location.address).await?)
+                Some(session::read_token_of_agent(&location.address).await?)
             }
             (None, _) => None,
         };
@@ -448,7 +450,7 @@ impl<'a> Run<'a> {
             self.follow(container.unwrap_or_default(), false).await?;
         }
         while let Some(copied) = self.streams.join_next().await {
-            self.outcome.add(joined(copied));
+            self.outcome.add(flatten_join_result(copied));
         }
         Ok(())
     }

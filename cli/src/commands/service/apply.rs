@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use serde_json::Value;
 
-use super::manifests::{Manifests, Service, combined};
+use super::manifests::{Manifests, Service, merge_failures};
 use super::run::{Rollout, change as submit_change, submit, wait};
 use super::{ChangeArgs, RoleArgs, listing, path};
 use crate::commands::workload::SchedulerArgs;
@@ -56,7 +56,7 @@ pub(super) async fn run(scheduler: &SchedulerArgs, args: &ManifestArgs, change: 
             .zip(&plans)
             .filter(|(_, plan)| !plan["version"].is_null());
         let conflict = |(service, _): (&Service, _)| service.describe(Failure::rejected("already exists"));
-        combined(existing.map(conflict).collect())?;
+        merge_failures(existing.map(conflict).collect())?;
     }
     let mut remaining = services;
     for stage in services.chunk_by(|left, right| left.stage == right.stage) {
@@ -76,7 +76,7 @@ fn with_skipped(failure: Failure, skipped: &[Service]) -> Result<(), Failure> {
     let skipped = skipped
         .iter()
         .map(|service| service.describe(Failure::failed("was not submitted")));
-    combined([failure].into_iter().chain(skipped).collect())
+    merge_failures([failure].into_iter().chain(skipped).collect())
 }
 
 /// Submits the services in order, each only if it has the version that `if_version` returns for its id.
@@ -123,7 +123,7 @@ pub(crate) async fn dry_run(client: &SchedulerClient, manifests: &Manifests) -> 
             Err(failure) => return Err(failure),
         }
     }
-    combined(rejections).map(|()| plans)
+    merge_failures(rejections).map(|()| plans)
 }
 
 fn body(service: &Service) -> Result<Value, Failure> {

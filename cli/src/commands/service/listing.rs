@@ -16,7 +16,7 @@ use serde_json::Value;
 
 use super::history::diff_lines;
 use crate::commands::workload::items;
-use crate::commands::{OutputArgs, list_first};
+use crate::commands::{OutputArgs, abbreviated_list};
 use crate::exit::Failure;
 use crate::output::{Format, Formatted, OptionalText, columns, document, lines, optional, print, printable, yes_or_no};
 
@@ -226,7 +226,7 @@ pub(crate) fn wait_reasons(service: &Value) -> Vec<String> {
     }
     let lines = reasons.into_iter().map(|(why, names)| {
         let verb = if names.len() == 1 { "waits" } else { "wait" };
-        let names = list_first(names.iter().map(String::as_str)).unwrap_or_default();
+        let names = abbreviated_list(names.iter().map(String::as_str)).unwrap_or_default();
         format!("{names} {verb}: {}", plain(&why))
     });
     let of_service = service["waits_for"].as_str();

@@ -72,7 +72,7 @@ impl Manifests {
                 }
             }
         }
-        combined(failures)?;
+        merge_failures(failures)?;
         services.sort_by_key(|service| service.stage);
         match (services.is_empty(), is_directory) {
             (true, true) => Err(rejected(path, &"no service in a file named *.yaml, *.yml or *.json")),
@@ -81,8 +81,8 @@ impl Manifests {
         }
     }
 
-    /// Wraps specifications that `origin` has produced.
-    pub(crate) fn of(origin: &str, specs: Vec<ServiceSpec>) -> Self {
+    /// Wraps generated specifications. Messages show `origin` in place of a file name.
+    pub(crate) fn from_specs(origin: &str, specs: Vec<ServiceSpec>) -> Self {
         let service = |spec| Service {
             spec,
             stage: 0,
@@ -113,7 +113,7 @@ impl Service {
 }
 
 /// Merges failures into one with a line for each, and the exit code of the first.
-pub(crate) fn combined(failures: Vec<Failure>) -> Result<(), Failure> {
+pub(crate) fn merge_failures(failures: Vec<Failure>) -> Result<(), Failure> {
     let lines: Vec<&str> = failures.iter().map(|failure| failure.message.as_str()).collect();
     { failures.first() }.map_or(Ok(()), |first| Err(Failure::new(first.kind, lines.join("\n"))))
 }

@@ -6,7 +6,7 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::listing::{wait_reasons, wanted};
-use super::manifests::combined;
+use super::manifests::merge_failures;
 use super::{ChangeArgs, path};
 use crate::commands::workload::client::SchedulerClient;
 use crate::commands::workload::items;
@@ -79,7 +79,7 @@ pub(crate) async fn wait(
             let progress = match client.request("GET", &path(&rollout.id), None).await {
                 Ok(service) => rollout.check(&service, started.elapsed(), timeout),
                 Err(failure) if failure.kind == FailureKind::NotFound => Err(failure),
-                Err(failure) => return combined(failures.into_iter().chain([failure]).collect()),
+                Err(failure) => return merge_failures(failures.into_iter().chain([failure]).collect()),
             };
             match progress {
                 Ok(true) => {}
@@ -88,7 +88,7 @@ pub(crate) async fn wait(
             }
         }
         if pending.is_empty() {
-            return combined(failures);
+            return merge_failures(failures);
         }
         tokio::time::sleep(INTERVAL).await;
     }

@@ -14,7 +14,7 @@ use tokio::task::JoinHandle;
 
 use super::listing::print;
 use super::spec::{ParameterArgs, name_of, text};
-use super::summary::{Connectors, all_rejected, summary};
+use super::summary::{Connectors, fully_rejected_source, summary};
 use crate::exit::{Failure, FailureKind};
 use crate::output::printable;
 use crate::platform;
@@ -103,10 +103,12 @@ pub(super) async fn run(args: &TryArgs) -> Result<(), Failure> {
         printable(&summary(&connectors, &handle.metrics(), &handle.dropped_rows()))
     );
     match result? {
-        Ok(Outcome::Finished) if monitor.interrupted.is_none() => match all_rejected(&connectors, &handle.metrics()) {
-            Some(source) => Err(Failure::failed(format!("{source}: all records were rejected"))),
-            None => Ok(()),
-        },
+        Ok(Outcome::Finished) if monitor.interrupted.is_none() => {
+            match fully_rejected_source(&connectors, &handle.metrics()) {
+                Some(source) => Err(Failure::failed(format!("{source}: all records were rejected"))),
+                None => Ok(()),
+            }
+        }
         Ok(_) if monitor.has_reached_limits => Ok(()),
         Ok(_) => Err(monitor.failure()),
         Err(error) => Err(Failure::failed(with_causes(&error))),

@@ -1,5 +1,5 @@
-//! The summary that `proffer stream try` prints: the rows that each step (source, operator or sink) has read, written
-//! and dropped.
+//! The summary that `proffer stream try` prints: the rows that each vertex (source, operator or sink) has read,
+//! written and dropped.
 
 use std::fmt::Write as _;
 
@@ -37,34 +37,33 @@ impl Connectors {
     }
 }
 
-/// Returns a line for each source and sink, and one for each reason that rows were dropped. `metrics` has the metrics
-/// of each step, and `losses` the dropped rows by step and reason.
+/// Returns a line for each source and sink, and one for each reason that a vertex dropped rows.
 pub(super) fn summary(
     connectors: &Connectors,
     metrics: &[(String, OperatorMetrics)],
-    losses: &[DroppedRows],
+    dropped_rows: &[DroppedRows],
 ) -> String {
     let mut text = String::new();
-    for (step, metrics) in metrics {
-        if connectors.sources.contains(step) {
-            let _ = writeln!(text, "{step}: read {}", rows(metrics.rows_in));
-        } else if connectors.sinks.contains(step) {
-            let row_limits = connectors.row_limits.iter().find(|(sink, _)| sink == step);
+    for (vertex, metrics) in metrics {
+        if connectors.sources.contains(vertex) {
+            let _ = writeln!(text, "{vertex}: read {}", rows(metrics.rows_in));
+        } else if connectors.sinks.contains(vertex) {
+            let row_limits = connectors.row_limits.iter().find(|(sink, _)| sink == vertex);
             let written = row_limits.map_or(u64::MAX, |(_, rows)| *rows).min(metrics.rows_in);
-            let _ = writeln!(text, "{step}: wrote {}", rows(written));
+            let _ = writeln!(text, "{vertex}: wrote {}", rows(written));
         }
-        for loss in losses.iter().filter(|loss| loss.vertex == *step) {
-            let (count, first) = (rows(loss.rows), &loss.first);
-            let _ = match &*loss.reason {
-                DroppedRows::LATE => writeln!(text, "{step}: {count} too late, the first {first}"),
+        for dropped in dropped_rows.iter().filter(|dropped| dropped.vertex == *vertex) {
+            let (count, first) = (rows(dropped.rows), &dropped.first);
+            let _ = match &*dropped.reason {
+                DroppedRows::LATE => writeln!(text, "{vertex}: {count} too late, the first {first}"),
                 DroppedRows::TIMELESS => writeln!(
                     text,
-                    "{step}: {count} in no window, without event time, the first {first}"
+                    "{vertex}: {count} in no window, without event time, the first {first}"
                 ),
                 reason @ DroppedRows::UNKNOWN_VALUE => {
-                    writeln!(text, "{step}: {count} with NULL, {reason}, the first {first}")
+                    writeln!(text, "{vertex}: {count} with NULL, {reason}, the first {first}")
                 }
-                reason => writeln!(text, "{step}: {count} rejected, {reason}, the first at {first}"),
+                reason => writeln!(text, "{vertex}: {count} rejected, {reason}, the first at {first}"),
             };
         }
     }
@@ -72,10 +71,13 @@ pub(super) fn summary(
 }
 
 /// Returns a source that rejected all of its records.
-pub(super) fn all_rejected<'a>(connectors: &Connectors, metrics: &'a [(String, OperatorMetrics)]) -> Option<&'a str> {
-    let mut sources = metrics.iter().filter(|(step, _)| connectors.sources.contains(step));
+pub(super) fn fully_rejected_source<'a>(
+    connectors: &Connectors,
+    metrics: &'a [(String, OperatorMetrics)],
+) -> Option<&'a str> {
+    let mut sources = metrics.iter().filter(|(vertex, _)| connectors.sources.contains(vertex));
     let found = sources.find(|(_, metrics)| metrics.rows_in == 0 && metrics.rejected > 0);
-    found.map(|(step, _)| step.as_str())
+    found.map(|(vertex, _)| vertex.as_str())
 }
 
 fn rows(count: u64) -> String {
@@ -101,27 +103,27 @@ mod tests {
             rows_in,
             ..OperatorMetrics::default()
         };
-        let steps = [("orders", 3), ("out.window", 3), ("out", 2)];
-        let steps = steps.map(|(step, rows)| (step.to_owned(), metrics(rows)));
-        let loss = |vertex: &str, reason: &str, rows, first: &str| DroppedRows {
+        let vertices = [("orders", 3), ("out.window", 3), ("out", 2)];
+        let vertices = vertices.map(|(vertex, rows)| (vertex.to_owned(), metrics(rows)));
+        let dropped = |vertex: &str, reason: &str, rows, first: &str| DroppedRows {
             vertex: vertex.to_owned(),
             reason: reason.to_owned(),
             rows,
             first: first.to_owned(),
         };
-        let losses = [
-            loss("out.window", DroppedRows::LATE, 2, "{\"id\":1}"),
-            loss("orders", "not UTF-8", 1, "/t.csv:7"),
+        let dropped_rows = [
+            dropped("out.window", DroppedRows::LATE, 2, "{\"id\":1}"),
+            dropped("orders", "not UTF-8", 1, "/t.csv:7"),
         ];
         let expected = "orders: read 3 rows\n\
                         orders: 1 row rejected, not UTF-8, the first at /t.csv:7\n\
                         out.window: 2 rows too late, the first {\"id\":1}\n\
                         out: wrote 1 row\n";
-        assert_eq!(summary(&connectors, &steps, &losses), expected);
+        assert_eq!(summary(&connectors, &vertices, &dropped_rows), expected);
         let rejecting = |rows_in| {
-            let mut steps = [("orders".to_owned(), metrics(rows_in))];
-            steps[0].1.rejected = 2;
-            all_rejected(&connectors, &steps).map(str::to_owned)
+            let mut vertices = [("orders".to_owned(), metrics(rows_in))];
+            vertices[0].1.rejected = 2;
+            fully_rejected_source(&connectors, &vertices).map(str::to_owned)
         };
         assert_eq!([rejecting(0), rejecting(1)], [Some("orders".to_owned()), None]);
     }

@@ -1,4 +1,4 @@
-//! `proffer stream top`: live metrics for each step of a job. A step is a vertex of the job's dataflow graph.
+//! `proffer stream top`: live metrics for each vertex of a job's dataflow graph, shown in the column STEP.
 
 use std::io::IsTerminal as _;
 use std::time::Duration;
@@ -18,9 +18,9 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const CLEAR: &str = "\x1b[H\x1b[2J";
 
 #[derive(Serialize)]
-struct Step(Vertex);
+struct VertexRow(Vertex);
 
-columns!(row: Step {
+columns!(row: VertexRow {
     "STEP" => row.0.name,
     "IN/S" => format!("{:.0}", row.0.rows_in_per_s),
     "OUT/S" => format!("{:.0}", row.0.rows_out_per_s),
@@ -42,7 +42,7 @@ pub(super) async fn run(client: &SchedulerClient, output: &OutputArgs, name: Opt
             output::text(CLEAR)?;
         }
         match name {
-            Some(_) => steps(output, &value)?,
+            Some(_) => print_vertices(output, &value)?,
             None => jobs(output, &value)?,
         }
         if !is_live {
@@ -52,8 +52,11 @@ pub(super) async fn run(client: &SchedulerClient, output: &OutputArgs, name: Opt
     }
 }
 
-fn steps(output: &OutputArgs, value: &Value) -> Result<(), Failure> {
+fn print_vertices(output: &OutputArgs, value: &Value) -> Result<(), Failure> {
     let job = read(value)?;
     let vertices = job.report.into_iter().flat_map(|report| report.vertices);
-    Ok(output::print(output.output, &vertices.map(Step).collect::<Vec<_>>())?)
+    Ok(output::print(
+        output.output,
+        &vertices.map(VertexRow).collect::<Vec<_>>(),
+    )?)
 }
