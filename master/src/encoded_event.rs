@@ -7,7 +7,7 @@ use crate::stream_queue::QueuedSize;
 
 /// The size limit of one subscriber's event queue. A stalled subscriber costs 16 MiB: this queue, the event being
 /// written, and the connection's buffers.
-pub const WAITING_BYTES_MAX: usize = 15 << 20;
+pub const QUEUED_BYTES_MAX: usize = 15 << 20;
 
 /// The overhead of a queued event: its queue slot and allocator padding.
 const EVENT_OVERHEAD_BYTES: usize = 80;
@@ -23,7 +23,7 @@ impl EncodedEvent {
 }
 
 impl QueuedSize for EncodedEvent {
-    fn weight(&self) -> usize {
+    fn size_bytes(&self) -> usize {
         self.0.len() + EVENT_OVERHEAD_BYTES
     }
 }

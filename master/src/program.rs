@@ -55,7 +55,7 @@ fn run(args: Args) -> anyhow::Result<()> {
         let (mut terminate, mut interrupt) = (listen(SignalKind::terminate())?, listen(SignalKind::interrupt())?);
         loop {
             let mut server = Server::start(config.clone()).await?;
-            let restart = server.restart_wanted();
+            let restart = server.restart_requested();
             let signal = tokio::select! {
                 result = server.failed() => return result,
                 _ = terminate.recv() => Some("SIGTERM"),

@@ -69,7 +69,7 @@ struct State {
 }
 
 /// Creates the two sides of a queue.
-pub fn answers() -> (CallAdmission, ReplyStream) {
+pub fn reply_queue() -> (CallAdmission, ReplyStream) {
     let shared = Arc::new(Shared {
         permits: Semaphore::new(IN_FLIGHT_MAX as usize),
         state: Mutex::default(),
@@ -263,7 +263,7 @@ mod tests {
 
     #[test]
     fn answers_of_one_step_leave_together_when_the_bell_is_rung() {
-        let (intake, mut output) = answers();
+        let (intake, mut output) = reply_queue();
         let tickets = [7, 8, 9].map(|number| intake.ticket(number));
         let woken = Arc::new(Woken::default());
         let waker = Waker::from(woken.clone());
@@ -281,7 +281,7 @@ mod tests {
 
     #[test]
     fn a_message_of_answers_is_not_much_larger_than_it_may_be() {
-        let (intake, mut output) = answers();
+        let (intake, mut output) = reply_queue();
         for (number, bytes) in [(1, 100), (2, 600 << 10), (3, 600 << 10), (4, 3 << 20), (5, 100)] {
             let _ = intake.ticket(number).answer(got(bytes));
         }
@@ -291,7 +291,7 @@ mod tests {
 
     #[test]
     fn a_dropped_ticket_is_told_and_the_stream_ends_after_the_last_answer() {
-        let (intake, mut output) = answers();
+        let (intake, mut output) = reply_queue();
         let (first, second) = (intake.ticket(1), intake.ticket(2));
         drop(intake);
         assert_eq!(next(&mut output), None);
@@ -305,7 +305,7 @@ mod tests {
 
     #[test]
     fn a_failed_stream_ends_at_once() {
-        let (intake, mut output) = answers();
+        let (intake, mut output) = reply_queue();
         let _waiting = intake.ticket(1);
         intake.fail(Status::invalid_argument("calls"));
         let failure = output.next().now_or_never().unwrap().unwrap().unwrap_err();
@@ -314,7 +314,7 @@ mod tests {
 
     #[test]
     fn who_does_not_read_is_not_listened_to_and_who_left_is_not_waited_for() {
-        let (intake, mut output) = answers();
+        let (intake, mut output) = reply_queue();
         assert_eq!(intake.wait(IN_FLIGHT_MAX).now_or_never(), Some(true));
         assert_eq!(intake.wait(1).now_or_never(), None);
         let _ = intake.ticket(1).answer(Answer::Accepted);

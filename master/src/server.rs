@@ -18,7 +18,7 @@ use proffer_files::modes;
 use proffer_http::guard::Hosts;
 use proffer_identity::server::HostCertificate;
 use proffer_identity::{Authority, JoinRefusal, Kind, Machine, Token, client, server as tls};
-use proffer_proto::raft::Founding;
+use proffer_proto::raft::Founding as InitialConfig;
 use proffer_proto::registry::Member;
 use proffer_proto::v1::{self, Flag};
 use proffer_settings::Effective;
@@ -33,7 +33,7 @@ use crate::access::login_codes::LoginCodes;
 use crate::access::{administrator, keys, welcome};
 use crate::config::{self, Bootstrap, Config};
 use crate::driver::{self, Request, Settings};
-use crate::formation::{self, Formation, Forming};
+use crate::formation::{self, BootstrapHandle, Formation};
 use crate::peers::Dial;
 use crate::transport;
 use crate::work_directory::{
@@ -167,7 +167,7 @@ impl Server {
     }
 
     /// Waits until a key rotation requires a restart.
-    pub fn restart_wanted(&self) -> impl Future<Output = ()> + use<> {
+    pub fn restart_requested(&self) -> impl Future<Output = ()> + use<> {
         let mut restart = self.restart.subscribe();
         async move { signalled(&mut restart).await }
     }
@@ -217,7 +217,7 @@ impl Startup {
             }
         };
         let Some(method) = method else {
-            let running = self.open(directory, None).await?;
+            let running = self.start_serving(directory, None).await?;
             return Ok(tokio::spawn(supervise(running, stop)));
         };
         let (mut directory, member) = blocking(move || {
@@ -246,8 +246,8 @@ impl Startup {
         };
         let pin = self.authority.as_ref().map(|authority| authority.pin().to_string());
         let formation = Formation::new(me.clone(), self.config.cluster.clone(), new_cluster_id(), peers).with_key(pin);
-        let forming = Forming {
-            introduction: formation.introduction(),
+        let forming = BootstrapHandle {
+            handshake: formation.handshake(),
             peer_calls: (method == BootstrapMethod::Peers).then_some(peer_call_sender),
             blocker_messages: blockers,
         };
@@ -257,25 +257,23 @@ impl Startup {
         );
         tracing::info!(member, "this master has no cluster yet");
         let joined = async move {
-            let mut founding_config = None;
+            let mut config_to_announce = None;
             match self.config.bootstrap.clone() {
                 Bootstrap::Join(addresses) => {
                     directory = self
                         .fetch_key(directory, member, &addresses, blocker_messages.clone())
                         .await?;
-                    let me = formation::introduction(&self.member(member));
+                    let me = formation::handshake(&self.member(member));
                     let join = formation::join(directory, me, addresses, self.dial.clone(), blocker_messages);
                     directory = join.await?;
                 }
                 _ => {
                     let forming =
                         formation::form(directory, formation, self.dial.clone(), peer_calls, blocker_messages);
-                    let (formed, founding, founder) = forming.await?;
-                    directory = formed;
-                    founding_config = founder.then_some(founding);
+                    (directory, config_to_announce) = forming.await?;
                 }
             }
-            self.open(directory, founding_config).await
+            self.start_serving(directory, config_to_announce).await
         };
         Ok(tokio::spawn(async move {
             let mut stopped = stop.clone();
@@ -339,7 +337,7 @@ impl Startup {
             server = server.with_chain(chain);
         }
         self.certificates.send_replace(Some(Arc::new(server)));
-        let file = self.administrator();
+        let file = self.administrator_token_path();
         self.administrator_issued = administrator::renew(file.clone(), authority.clone()).await;
         administrator::publish(file, self.local_addresses()).await;
         self.authority = Some(authority);
@@ -347,7 +345,7 @@ impl Startup {
     }
 
     /// Returns the path of the administrator token.
-    fn administrator(&self) -> PathBuf {
+    fn administrator_token_path(&self) -> PathBuf {
         self.config.work_dir.join(administrator::FILE)
     }
 
@@ -430,7 +428,7 @@ impl Startup {
             directory.record_key(authority.pin())?;
             let id = directory.member(BootstrapMethod::Peers)?;
             let cluster_id = new_cluster_id();
-            directory.found(&cluster_id, &cluster, &[Member { id, ..template }])?;
+            directory.bootstrap(&cluster_id, &cluster, &[Member { id, ..template }])?;
             let access = match requires_authentication_at(level) {
                 true => "closed: every caller needs a credential",
                 false => "open: callers need no credential until `proffer access require-auth`",
@@ -457,17 +455,17 @@ impl Startup {
     }
 
     /// Starts the driver and serves all routes. The master that created a new group also announces it to the others.
-    async fn open(
+    async fn start_serving(
         self,
         directory: WorkDirectory,
-        founding_config: Option<Founding>,
+        config_to_announce: Option<InitialConfig>,
     ) -> anyhow::Result<driver::Running> {
         let description = self.description();
-        let administrator = self.administrator();
+        let administrator = self.administrator_token_path();
         let limits = self.config.stream_limits;
         let storage = blocking(move || directory.into_storage()).await??;
         let identity = storage.identity.clone();
-        let founders = transport::Founders::new(identity.founders.clone(), self.dial.clone());
+        let initial_members = transport::InitialMembers::new(identity.founders.clone(), self.dial.clone());
         let level = self.level();
         let keys = self.keys().await?;
         let current = keys.iter().map(|keys| keys.current.clone());
@@ -506,7 +504,7 @@ impl Startup {
         let router = transport::router(
             running.handle.clone(),
             running.incoming.clone(),
-            founders.clone(),
+            initial_members.clone(),
             description,
             limits,
             self.dial,
@@ -521,11 +519,16 @@ impl Startup {
         tracing::debug!(target: "proffer::routes", ?router, "serving routes");
         drop(routers.send_replace(transport::with_aliases(router)));
         if !other_addresses.is_empty() {
-            running.incoming.seek(other_addresses);
+            running.incoming.discover_peers(other_addresses);
         }
-        if let Some(founding) = founding_config {
-            for (id, address) in founders.others(identity.member) {
-                founders.announce(id, address, founding.cluster_id.clone(), founding.cluster.clone());
+        if let Some(initial_config) = config_to_announce {
+            for (id, address) in initial_members.others(identity.member) {
+                initial_members.announce(
+                    id,
+                    address,
+                    initial_config.cluster_id.clone(),
+                    initial_config.cluster.clone(),
+                );
             }
         }
         Ok(running)

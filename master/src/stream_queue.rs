@@ -36,11 +36,11 @@ impl Default for QueueLimits {
 /// A message whose size counts against the byte limit.
 pub trait QueuedSize {
     /// Returns the size in bytes.
-    fn weight(&self) -> usize;
+    fn size_bytes(&self) -> usize;
 }
 
 impl<T: Message> QueuedSize for T {
-    fn weight(&self) -> usize {
+    fn size_bytes(&self) -> usize {
         self.encoded_len()
     }
 }
@@ -58,7 +58,7 @@ pub struct Sent {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SendError {
     /// The reader had disconnected.
-    Left,
+    Disconnected,
     /// The queue overflowed, and the reader is now disconnected.
     TooSlow,
 }
@@ -79,10 +79,10 @@ struct State<T> {
     bytes: usize,
     limits: QueueLimits,
     end: Option<End>,
-    reader_left: bool,
+    is_reader_dropped: bool,
     waker: Option<Waker>,
     /// A callback for when the queue length drops to the given value.
-    when_low: Option<(usize, Callback)>,
+    on_low_watermark: Option<(usize, Callback)>,
     on_overflow: Option<Callback>,
 }
 
@@ -109,9 +109,9 @@ pub fn outbox<T>(limits: QueueLimits, on_drop: impl FnOnce() + Send + 'static) -
         bytes: 0,
         limits,
         end: None,
-        reader_left: false,
+        is_reader_dropped: false,
         waker: None,
-        when_low: None,
+        on_low_watermark: None,
         on_overflow: None,
     }));
     let reader = Reader {
@@ -128,10 +128,10 @@ impl<T: QueuedSize + Send + 'static> Outbox<T> {
     /// The reader disconnected or was too slow.
     pub fn send(&self, message: T) -> Result<Sent, SendError> {
         let mut state = self.0.lock();
-        if state.reader_left || state.end.is_some() {
-            return Err(SendError::Left);
+        if state.is_reader_dropped || state.end.is_some() {
+            return Err(SendError::Disconnected);
         }
-        let size = message.weight();
+        let size = message.size_bytes();
         let full = state.queue.len() >= state.limits.messages
             || (!state.queue.is_empty() && state.bytes + size > state.limits.bytes);
         if full {
@@ -167,11 +167,11 @@ impl<T> Outbox<T> {
     }
 
     /// Calls `callback` once at most `watermark` messages are queued, unless the stream ends first.
-    pub fn when_low(&self, watermark: usize, callback: impl FnOnce() + Send + 'static) {
+    pub fn on_low_watermark(&self, watermark: usize, callback: impl FnOnce() + Send + 'static) {
         {
             let mut state = self.0.lock();
             if state.queue.len() > watermark {
-                state.when_low = Some((watermark, Box::new(callback)));
+                state.on_low_watermark = Some((watermark, Box::new(callback)));
                 return;
             }
         }
@@ -184,13 +184,13 @@ impl<T> Outbox<T> {
     }
 
     /// Returns the queue length.
-    pub fn waiting(&self) -> usize {
+    pub fn queue_length(&self) -> usize {
         self.0.lock().queue.len()
     }
 
     /// Returns true if the reader was dropped.
-    pub fn reader_left(&self) -> bool {
-        self.0.lock().reader_left
+    pub fn is_reader_dropped(&self) -> bool {
+        self.0.lock().is_reader_dropped
     }
 }
 
@@ -219,7 +219,7 @@ impl<T> Stream for Reader<T> {
                 state.queue.shrink_to(64);
             }
             let waiting = state.queue.len();
-            let callback = state.when_low.take_if(|(watermark, _)| waiting <= *watermark);
+            let callback = state.on_low_watermark.take_if(|(watermark, _)| waiting <= *watermark);
             drop(state);
             if let Some((_, callback)) = callback {
                 callback();
@@ -241,9 +241,9 @@ impl<T> Drop for Reader<T> {
     fn drop(&mut self) {
         {
             let mut state = self.state.lock();
-            state.reader_left = true;
+            state.is_reader_dropped = true;
             state.queue = VecDeque::new();
-            state.when_low = None;
+            state.on_low_watermark = None;
         }
         if let Some(on_drop) = self.on_drop.take() {
             on_drop();
@@ -284,11 +284,11 @@ mod tests {
     use super::*;
 
     fn small(messages: usize, bytes: usize) -> (Outbox<String>, Reader<String>, mpsc::Receiver<()>) {
-        let (left, has_left) = mpsc::channel();
+        let (left, is_disconnected) = mpsc::channel();
         let (outbox, reader) = outbox(QueueLimits { messages, bytes }, move || {
             let _ = left.send(());
         });
-        (outbox, reader, has_left)
+        (outbox, reader, is_disconnected)
     }
 
     #[tokio::test]
@@ -297,7 +297,7 @@ mod tests {
         outbox.send("a".to_owned()).unwrap();
         outbox.send("b".to_owned()).unwrap();
         outbox.close();
-        assert_eq!(outbox.send("c".to_owned()).unwrap_err(), SendError::Left);
+        assert_eq!(outbox.send("c".to_owned()).unwrap_err(), SendError::Disconnected);
         let read: Vec<String> = reader.map(Result::unwrap).collect().await;
         assert_eq!(read, ["a", "b"]);
     }
@@ -325,27 +325,27 @@ mod tests {
             let watermark = watermark.clone();
             move || watermark.send(what).unwrap()
         };
-        outbox.when_low(2, tell("empty"));
+        outbox.on_low_watermark(2, tell("empty"));
         assert_eq!(is_low.try_recv(), Ok("empty"));
         for message in ["a", "b", "c", "d"] {
             outbox.send(message.to_owned()).unwrap();
         }
-        outbox.when_low(2, tell("read"));
+        outbox.on_low_watermark(2, tell("read"));
         reader.next().await.unwrap().unwrap();
         assert!(is_low.try_recv().is_err());
         reader.next().await.unwrap().unwrap();
         assert_eq!(is_low.try_recv(), Ok("read"));
-        outbox.when_low(0, tell("never"));
+        outbox.on_low_watermark(0, tell("never"));
         drop(reader);
         assert!(is_low.try_recv().is_err());
     }
 
     #[tokio::test]
     async fn the_driver_hears_of_a_reader_that_left() {
-        let (outbox, reader, has_left) = small(10, 1000);
+        let (outbox, reader, is_disconnected) = small(10, 1000);
         drop(reader);
-        assert!(outbox.reader_left());
-        has_left.recv().unwrap();
-        assert_eq!(outbox.send("a".to_owned()).unwrap_err(), SendError::Left);
+        assert!(outbox.is_reader_dropped());
+        is_disconnected.recv().unwrap();
+        assert_eq!(outbox.send("a".to_owned()).unwrap_err(), SendError::Disconnected);
     }
 }

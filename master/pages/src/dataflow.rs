@@ -1,10 +1,9 @@
-//! Layout of a streaming job's dataflow graph, from left to right.
+//! Layout of a streaming job's dataflow graph, from left to right. A step is one operator of the job, such as a source,
+//! a join or a sink.
 //!
 //! It uses the layered method of Sugiyama, Tagawa and Toda (1981): the longest path determines a step's column, an edge
 //! gets a dummy node in each column that it crosses, and nodes are ordered by the barycenter of their neighbours. The
 //! layout is deterministic.
-//!
-//! A step is one operator of the job, such as a source, a join or a sink.
 
 use std::collections::HashMap;
 

@@ -1,6 +1,6 @@
 //! URL builders for the pages.
 
-use crate::model::{BATCH, JOB, SERVICE, Workload};
+use crate::model::{BATCH_JOB, SERVICE, STREAMING_JOB, Workload};
 use crate::text::encoded;
 
 /// Returns the URL of an agent.
@@ -33,8 +33,8 @@ pub fn file(framework_id: &str, id: &str, path: &str) -> String {
 pub fn workload_of_kind(kind: &str, framework_id: &str, name: &str) -> String {
     let list = match kind {
         SERVICE => "services",
-        JOB => "streaming",
-        BATCH => "jobs",
+        STREAMING_JOB => "streaming",
+        BATCH_JOB => "jobs",
         _ => return framework(framework_id),
     };
     format!("/ui/{list}/{}/{}", encoded(framework_id, ""), encoded(name, ""))

@@ -11,7 +11,7 @@ use proffer_proto::v1::TaskState;
 
 pub use statuses::Statuses;
 pub use task_list::TaskList;
-pub use workload::{BATCH, Instance, JOB, SERVICE, Workload, WorkloadMetric};
+pub use workload::{BATCH_JOB, Instance, SERVICE, STREAMING_JOB, Workload, WorkloadMetric};
 
 /// Milliseconds since the Unix epoch, or a duration in milliseconds.
 pub type Millis = i64;
@@ -346,9 +346,9 @@ impl Task {
         let service = self.label("service").map(|name| (SERVICE, name));
         let batch = || {
             let run = self.label("job").filter(|run| self.id.starts_with(run))?;
-            Some((BATCH, run.split_once('.')?.0))
+            Some((BATCH_JOB, run.split_once('.')?.0))
         };
-        let streaming = || Some((JOB, self.label("streaming.job")?));
+        let streaming = || Some((STREAMING_JOB, self.label("streaming.job")?));
         service.or_else(streaming).or_else(batch)
     }
 
@@ -356,7 +356,7 @@ impl Task {
     /// task of which this task is one attempt.
     pub fn instance(&self) -> Option<&str> {
         let (kind, name) = self.workload()?;
-        if kind == BATCH {
+        if kind == BATCH_JOB {
             return Some(self.id.rsplit_once('.')?.0);
         }
         let (index, _) = self.id.strip_prefix(name)?.strip_prefix('.')?.split_once('.')?;

@@ -25,7 +25,7 @@ use crate::model::{
     QueueDelay, Status, Task, TaskList, Workload, WorkloadMetric,
 };
 use crate::roles;
-use crate::task_source::{Active, TaskSource, role_of};
+use crate::task_source::{ActiveTaskCount, TaskSource, role_of};
 
 /// The maximum age of the metrics in a response: the master caches them for a second, and sending the response takes
 /// some more time.
@@ -171,7 +171,7 @@ impl Model {
         read_roles(&mut model, responses);
         read_tasks(&mut model, tasks);
         read_usage(&mut model, state);
-        roles::complete(&mut model.roles);
+        roles::aggregate_hierarchy(&mut model.roles);
         if responses.hides_roles {
             model.roles.values_mut().for_each(|role| role.fair_share = None);
         }
@@ -436,12 +436,12 @@ fn read_tasks(model: &mut Model, source: impl TaskSource) {
     let mut all_running = 0;
     for active in source.active() {
         match active {
-            Active::OnAgent { agent_id, tasks } => {
+            ActiveTaskCount::OnAgent { agent_id, tasks } => {
                 if let Some(agent) = agents.get(agent_id) {
                     model.agents[*agent].tasks += tasks;
                 }
             }
-            Active::OfFramework {
+            ActiveTaskCount::OfFramework {
                 framework_id,
                 role,
                 tasks,

@@ -29,7 +29,7 @@ impl Key<'_> {
         }
     }
 
-    fn read(text: &str) -> Option<Key<'_>> {
+    fn decode(text: &str) -> Option<Key<'_>> {
         match text.split_at_checked(1)? {
             ("n", number) => number.parse().ok().map(Key::Number),
             ("t", text) => Some(Key::Text(text)),
@@ -49,7 +49,7 @@ pub(crate) struct Column<'a, T> {
     key: &'static str,
     title: &'static str,
     class: &'static str,
-    order: Box<dyn Fn(&T) -> Key<'a> + 'a>,
+    sort_key: Box<dyn Fn(&T) -> Key<'a> + 'a>,
     cell: Box<dyn Fn(&T) -> Cell + 'a>,
 }
 
@@ -58,14 +58,14 @@ impl<'a, T> Column<'a, T> {
     pub(crate) fn text(
         key: &'static str,
         title: &'static str,
-        order: impl Fn(&T) -> Key<'a> + 'a,
+        sort_key: impl Fn(&T) -> Key<'a> + 'a,
         cell: impl Fn(&T) -> Cell + 'a,
     ) -> Self {
         Self {
             key,
             title,
             class: "",
-            order: Box::new(order),
+            sort_key: Box::new(sort_key),
             cell: Box::new(cell),
         }
     }
@@ -74,12 +74,12 @@ impl<'a, T> Column<'a, T> {
     pub(crate) fn number(
         key: &'static str,
         title: &'static str,
-        order: impl Fn(&T) -> Key<'a> + 'a,
+        sort_key: impl Fn(&T) -> Key<'a> + 'a,
         cell: impl Fn(&T) -> Cell + 'a,
     ) -> Self {
         Self {
             class: "num",
-            ..Self::text(key, title, order, cell)
+            ..Self::text(key, title, sort_key, cell)
         }
     }
 
@@ -206,12 +206,12 @@ impl<'a, T> List<'a, T> {
         let descending = order.starts_with('-');
         let total = rows.len();
         let sorted = rows.into_iter().map(|row| KeyedRow {
-            key: (column.order)(&row),
+            key: (column.sort_key)(&row),
             row,
         });
         let id = query.get("id").unwrap_or_default();
         let id = id.split_once('\n').unwrap_or((id, ""));
-        let [before, after] = ["before", "after"].map(|name| query.get(name).and_then(Key::read));
+        let [before, after] = ["before", "after"].map(|name| query.get(name).and_then(Key::decode));
         let id_of = |row: &KeyedRow<'a, T>| (self.id)(&row.row);
         let in_order = |row: &KeyedRow<'a, T>, other: &KeyedRow<'a, T>| {
             compare(descending, &row.key, &other.key).then_with(|| id_of(row).cmp(&id_of(other)))

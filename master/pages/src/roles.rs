@@ -24,7 +24,7 @@ pub fn depth(name: &str) -> usize {
 }
 
 /// Adds missing ancestors, sums child roles into them, and computes fair shares.
-pub(crate) fn complete(roles: &mut BTreeMap<String, Role>) {
+pub(crate) fn aggregate_hierarchy(roles: &mut BTreeMap<String, Role>) {
     let direct: Vec<(String, Role)> = roles.iter().map(|(name, role)| (name.clone(), role.clone())).collect();
     for (name, role) in &direct {
         let mut ancestor = parent(name);
@@ -84,27 +84,26 @@ pub fn subtree<'a>(model: &'a Model, name: &'a str) -> impl Iterator<Item = (&'a
 pub fn subtree_wait_reason(model: &Model, free: &Amounts, name: &str) -> WaitReason {
     let mut candidates = subtree(model, name).map(|(name, _)| wait_reason(model, free, name));
     candidates
-        .find(|reason| *reason != WaitReason::Nothing)
-        .unwrap_or(WaitReason::Nothing)
+        .find(|reason| *reason != WaitReason::NotWaiting)
+        .unwrap_or(WaitReason::NotWaiting)
 }
 
 /// The reason why a role is waiting for resources.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WaitReason {
-    /// It is not waiting.
-    Nothing,
+    NotWaiting,
     /// It has reached its limit for this resource.
     Limit(String),
     /// All of this resource is in use.
     InUse(&'static str),
     /// The role wants more resources for another reason, which the master's EXPLAIN call reports.
-    More,
+    Other,
 }
 
 /// Returns what a role is waiting for.
 pub fn wait_reason(model: &Model, free: &Amounts, name: &str) -> WaitReason {
     if model.roles.get(name).is_none_or(|role| role.waiting == 0) {
-        return WaitReason::Nothing;
+        return WaitReason::NotWaiting;
     }
     // The limits of its ancestors also apply.
     let lineage = std::iter::successors(Some(name), |name| parent(name));
@@ -125,7 +124,7 @@ pub fn wait_reason(model: &Model, free: &Amounts, name: &str) -> WaitReason {
     RESOURCE_KINDS
         .iter()
         .find(is_exhausted)
-        .map_or(WaitReason::More, |(_, label)| WaitReason::InUse(label))
+        .map_or(WaitReason::Other, |(_, label)| WaitReason::InUse(label))
 }
 
 /// Returns the resources of active agents that are neither allocated nor offered.
@@ -167,7 +166,7 @@ mod tests {
             ("ads/web".to_owned(), role(3000, 5)),
             ("shop".to_owned(), role(3000, 7)),
         ]);
-        complete(&mut roles);
+        aggregate_hierarchy(&mut roles);
         assert_eq!(roles["ads"].allocated.cpus, 8);
         let fair: Vec<u64> = roles.values().filter_map(|role| role.fair_share).collect();
         assert_eq!(fair, [250, 62, 187, 750], "ads, ads/etl, ads/web, shop");
@@ -211,7 +210,7 @@ mod tests {
         assert_eq!(wait_reason(&model, &free, "a/b"), WaitReason::Limit("cpus".into()));
         assert_eq!(wait_reason(&model, &free, "c"), WaitReason::InUse("gpus"));
         model.agents[0].allocated.gpus = 0;
-        assert_eq!(wait_reason(&model, &super::free(&model), "c"), WaitReason::More);
-        assert_eq!(wait_reason(&model, &free, "d"), WaitReason::Nothing);
+        assert_eq!(wait_reason(&model, &super::free(&model), "c"), WaitReason::Other);
+        assert_eq!(wait_reason(&model, &free, "d"), WaitReason::NotWaiting);
     }
 }

@@ -59,7 +59,7 @@ pub enum PageRoute {
 
 impl PageRoute {
     /// Returns true if the page needs individual tasks, which are expensive to load in a large cluster.
-    pub fn has_tasks(&self) -> bool {
+    pub fn needs_tasks(&self) -> bool {
         !matches!(
             self,
             Self::Overview

@@ -11,8 +11,8 @@ pub use variants::{full, named, with_every_finding};
 
 use crate::components::Log;
 use crate::model::{
-    Agent, AgentState, Amounts, BATCH, Event, Framework, FrameworkState, Instance, JOB, Machine, Master, Millis, Model,
-    Offer, Role, SERVICE, Status, Task, Workload, WorkloadMetric,
+    Agent, AgentState, Amounts, BATCH_JOB, Event, Framework, FrameworkState, Instance, Machine, Master, Millis, Model,
+    Offer, Role, SERVICE, STREAMING_JOB, Status, Task, Workload, WorkloadMetric,
 };
 use crate::output::{Decoder, Span};
 use crate::pages::Extras;
@@ -197,12 +197,12 @@ fn workloads(model: &Model) -> Vec<Workload> {
                 "workers": [{"read": 56_355, "written": 301, "busy": 97, "behind_s": 0.25, "state_bytes": 6 << 20, "memory_bytes": 90 << 20}],
                 "sql": "INSERT INTO report\nSELECT city, COUNT(*) FROM won GROUP BY city;",
             }),
-            ..workload(JOB, "clicks", "clicks keeps up.")
+            ..workload(STREAMING_JOB, "clicks", "clicks keeps up.")
         },
         Workload {
             metrics: batch.map(|(name, value)| metric((name, value, ""))).into(),
             instances: Vec::new(),
-            ..workload(BATCH, "nightly", "nightly.7 is running.")
+            ..workload(BATCH_JOB, "nightly", "nightly.7 is running.")
         },
     ]
 }
@@ -563,7 +563,7 @@ fn fill_roles(model: &mut Model) {
         research.guarantees = BTreeMap::from([("gpus".to_owned(), 8000)]);
         research.used = BTreeMap::from([("gpus".to_owned(), 8000)]);
     }
-    roles::complete(&mut model.roles);
+    roles::aggregate_hierarchy(&mut model.roles);
 }
 
 fn events(model: &Model) -> Vec<Event> {

@@ -6,7 +6,7 @@ use crate::assets;
 use crate::components::{Body, Cell, Choice, Heading, Link, Section};
 use crate::external_links::{self, PageLink};
 use crate::findings::{self, IgnoreRule};
-use crate::model::{BATCH, JOB, Master, Millis, Model, SERVICE};
+use crate::model::{BATCH_JOB, Master, Millis, Model, SERVICE, STREAMING_JOB};
 use crate::pages::{self, Extras, PageContent, PageResult, View};
 use crate::query::Query;
 use crate::roles;
@@ -247,8 +247,12 @@ fn menu(model: &Model, route: &PageRoute) -> Vec<Vec<MenuEntry>> {
                 "/ui/services",
                 Some(model.workloads_of_kind(SERVICE).count()),
             ),
-            entry("Jobs", "/ui/jobs", Some(model.workloads_of_kind(BATCH).count())),
-            entry("Streaming", "/ui/streaming", Some(model.workloads_of_kind(JOB).count())),
+            entry("Jobs", "/ui/jobs", Some(model.workloads_of_kind(BATCH_JOB).count())),
+            entry(
+                "Streaming",
+                "/ui/streaming",
+                Some(model.workloads_of_kind(STREAMING_JOB).count()),
+            ),
             entry("Frameworks", "/ui/frameworks", Some(model.frameworks.len())),
             entry("Roles", "/ui/roles", Some(model.roles.len())),
             entry("Offers", "/ui/offers", Some(model.offers.len())),

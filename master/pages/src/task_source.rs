@@ -9,7 +9,7 @@ use proffer_proto::v1::{Task, TaskState};
 /// A snapshot of a cluster's tasks.
 pub trait TaskSource: Send + Sync + 'static {
     /// Returns the counts of non-terminal tasks.
-    fn active(&self) -> impl Iterator<Item = Active<'_>>;
+    fn active(&self) -> impl Iterator<Item = ActiveTaskCount<'_>>;
 
     /// Returns all tasks, completed ones last.
     fn all(&self) -> impl Iterator<Item = Cow<'_, Task>>;
@@ -17,7 +17,7 @@ pub trait TaskSource: Send + Sync + 'static {
 
 /// A count of non-terminal tasks. Each task is counted once for its agent and once for its framework.
 #[derive(Debug, Clone, Copy)]
-pub enum Active<'a> {
+pub enum ActiveTaskCount<'a> {
     /// The tasks on an agent.
     OnAgent { agent_id: &'a str, tasks: u64 },
     /// The tasks of a framework in one role.
@@ -31,17 +31,17 @@ pub enum Active<'a> {
 }
 
 impl TaskSource for GetTasks {
-    fn active(&self) -> impl Iterator<Item = Active<'_>> {
+    fn active(&self) -> impl Iterator<Item = ActiveTaskCount<'_>> {
         let tasks = self.tasks.iter().chain(&self.unreachable_tasks);
         tasks.filter(|task| !task.state().is_terminal()).flat_map(|task| {
             let agent_id = &task.agent_id.value;
-            let of_framework = Active::OfFramework {
+            let of_framework = ActiveTaskCount::OfFramework {
                 framework_id: &task.framework_id.value,
                 role: role_of(task),
                 tasks: 1,
                 running: u64::from(task.state() == TaskState::TaskRunning),
             };
-            [Active::OnAgent { agent_id, tasks: 1 }, of_framework]
+            [ActiveTaskCount::OnAgent { agent_id, tasks: 1 }, of_framework]
         })
     }
 

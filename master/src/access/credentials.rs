@@ -11,9 +11,9 @@ use proffer_units::{format_timestamp, unix_time};
 
 use super::task_tokens;
 
-/// The authenticated owner of a credential.
+/// A caller, with the expiry of its credential.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Owner {
+pub struct CallerIdentity {
     pub caller: Caller,
     /// The expiry, in milliseconds since the Unix epoch.
     pub ends_ms: Option<i64>,
@@ -38,7 +38,7 @@ pub fn authenticate(
     access: &Access,
     authority: Option<&Authority>,
     now: SystemTime,
-) -> Result<Owner, CredentialError> {
+) -> Result<CallerIdentity, CredentialError> {
     let now_ms = milliseconds(now);
     match token.kind {
         Kind::Principal => {
@@ -52,7 +52,7 @@ pub fn authenticate(
                     on: format_date(expiry),
                 });
             }
-            Ok(Owner {
+            Ok(CallerIdentity {
                 caller: Caller::Principal(principal.name.as_str().into()),
                 ends_ms: entry.ends_ms,
             })
@@ -62,7 +62,7 @@ pub fn authenticate(
             let secret = authority.derive(Purpose::Administrators).secret(&token.id);
             let expiry = token.id[..].try_into().map(i64::from_be_bytes);
             match expiry {
-                Ok(expiry) if secret.is(token.secret()) && expiry > now_ms => Ok(Owner {
+                Ok(expiry) if secret.is(token.secret()) && expiry > now_ms => Ok(CallerIdentity {
                     caller: Caller::Administrator,
                     ends_ms: Some(expiry),
                 }),
@@ -72,7 +72,7 @@ pub fn authenticate(
         Kind::Task => {
             let caller = authority.and_then(|authority| task_tokens::caller(authority, token));
             let caller = caller.ok_or(CredentialError::Unknown)?;
-            Ok(Owner { caller, ends_ms: None })
+            Ok(CallerIdentity { caller, ends_ms: None })
         }
         Kind::Agent | Kind::Master | Kind::Scraper => Err(CredentialError::Unknown),
     }

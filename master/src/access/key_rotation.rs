@@ -52,7 +52,7 @@ pub enum RotationError {
         "cannot rotate the cluster key online, because --ca-cert certifies the current key: replace the key and \
          that certificate manually, and restart with --new-key"
     )]
-    Certified,
+    ExternalCa,
     #[error(
         "the master at {address} cannot accept a new key: {reason}. Rotation needs all masters, so repair or \
      remove it"
@@ -63,7 +63,7 @@ pub enum RotationError {
     GroupChanged,
     /// The agent is unknown, or has already renewed its certificate.
     #[error("no certificate renewal is pending for this agent")]
-    NoCertificate,
+    NoPendingRenewal,
     #[error("public_key: {0}")]
     PublicKey(#[from] NotAPublicKey),
     /// A file cannot be written.
@@ -120,7 +120,7 @@ impl Rotation {
         let follower = Arc::clone(&rotation);
         tokio::spawn(async move {
             tokio::select! {
-                () = follower.follow() => {}
+                () = follower.adopt_staged_key() => {}
                 () = follower.handle.stopped() => {}
             }
         });
@@ -131,7 +131,7 @@ impl Rotation {
     ///
     /// # Errors
     /// The rotation was aborted, and the key is unchanged.
-    pub async fn lead(&self) -> Result<KeyRotated, RotationError> {
+    pub async fn rotate(&self) -> Result<KeyRotated, RotationError> {
         let _busy = self.lock_rotation()?;
         self.check_leading()?;
         // Only one previous key is kept.
@@ -192,21 +192,21 @@ impl Rotation {
     /// # Errors
     /// No renewal is pending for the agent, or the public key is invalid.
     pub fn renew(&self, credential: &str, public_key: &[u8]) -> Result<JoinAnswer, RotationError> {
-        let next = self.next.borrow().clone().ok_or(RotationError::NoCertificate)?;
+        let next = self.next.borrow().clone().ok_or(RotationError::NoPendingRenewal)?;
         if !self.pending_renewals.lock().contains_key(credential) {
-            return Err(RotationError::NoCertificate);
+            return Err(RotationError::NoPendingRenewal);
         }
         let response = join::certify_agent(&next, public_key)?;
         self.pending_renewals
             .lock()
             .remove(credential)
-            .ok_or(RotationError::NoCertificate)?;
+            .ok_or(RotationError::NoPendingRenewal)?;
         Ok(response)
     }
 
     fn lock_rotation(&self) -> Result<tokio::sync::MutexGuard<'_, ()>, RotationError> {
         if self.keys.has_external_ca {
-            return Err(RotationError::Certified);
+            return Err(RotationError::ExternalCa);
         }
         let rotation_lock = self.rotation_lock.try_lock().ok();
         rotation_lock
@@ -319,7 +319,7 @@ impl Rotation {
     }
 
     /// Adopts the staged key as soon as another master presents a certificate signed by it.
-    async fn follow(&self) {
+    async fn adopt_staged_key(&self) {
         let mut pin = self.next_pin(None).await;
         self.dial.expect_other_key();
         let mut staged = Instant::now();

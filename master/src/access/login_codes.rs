@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use proffer_identity::{random, sha256};
 use proffer_master_core::Caller;
 
-use super::credentials::Owner;
+use super::credentials::CallerIdentity;
 
 /// How long a code can be used.
 const CODE_TTL: Duration = Duration::from_secs(60);
@@ -24,7 +24,7 @@ type Hash = [u8; 32];
 /// The user that a code logs in.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LoginUser {
-    pub owner: Owner,
+    pub owner: CallerIdentity,
     /// The id of the token that the user presented.
     pub token: Vec<u8>,
 }
@@ -71,7 +71,7 @@ impl LoginCodes {
         if self.0.reusable == Some(hash) {
             let caller = Caller::Administrator;
             return Some(LoginUser {
-                owner: Owner { caller, ends_ms: None },
+                owner: CallerIdentity { caller, ends_ms: None },
                 token: Vec::new(),
             });
         }
@@ -91,7 +91,7 @@ mod tests {
     #[test]
     fn a_code_works_once_and_not_after_a_minute() {
         let anna = LoginUser {
-            owner: Owner {
+            owner: CallerIdentity {
                 caller: Caller::Principal("anna".into()),
                 ends_ms: None,
             },

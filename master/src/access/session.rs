@@ -2,8 +2,6 @@
 //!
 //! A cookie contains no secret that is usable elsewhere. The session ends when the token used to log in expires or is
 //! revoked.
-//!
-//! An `Owner` is the authenticated caller with the expiry of its credential.
 
 use std::time::{Duration, SystemTime};
 
@@ -14,7 +12,7 @@ use proffer_identity::{Authority, Purpose};
 use proffer_master_core::{Access, Caller};
 use serde::{Deserialize, Serialize};
 
-use super::credentials::Owner;
+use super::credentials::CallerIdentity;
 use super::credentials::milliseconds;
 use super::login_codes::LoginUser;
 
@@ -33,14 +31,14 @@ struct Session {
 }
 
 /// Returns the cookie's name. It is unique to the cluster, because browsers send cookies to every port of a host.
-pub fn cookie(authority: &Authority) -> String {
+pub fn cookie_name(authority: &Authority) -> String {
     let pin: String = authority.pin().to_string().chars().take(8).collect();
     format!("proffer-{pin}")
 }
 
 /// Starts a session, and returns the cookie's value and lifetime. Returns `None` for a task or an unauthenticated
 /// caller, which cannot log in.
-pub fn begin(authority: &Authority, user: LoginUser, now: SystemTime) -> Option<(String, Duration)> {
+pub fn start_session(authority: &Authority, user: LoginUser, now: SystemTime) -> Option<(String, Duration)> {
     let LoginUser { owner, token } = user;
     let name = match &owner.caller {
         Caller::Principal(name) => Some(name.to_string()),
@@ -59,7 +57,7 @@ pub fn begin(authority: &Authority, user: LoginUser, now: SystemTime) -> Option<
 }
 
 /// Authenticates a request by its session cookie.
-pub fn owner(authority: &Authority, access: &Access, headers: &HeaderMap, now: SystemTime) -> Option<Owner> {
+pub fn owner(authority: &Authority, access: &Access, headers: &HeaderMap, now: SystemTime) -> Option<CallerIdentity> {
     let (payload, mac) = value(authority, headers)?.split_once('.')?;
     let (payload, mac) = (URL_SAFE_NO_PAD.decode(payload).ok()?, URL_SAFE_NO_PAD.decode(mac).ok()?);
     if !authority.derive(Purpose::Sessions).verify(&payload, &mac) {
@@ -78,7 +76,7 @@ pub fn owner(authority: &Authority, access: &Access, headers: &HeaderMap, now: S
             is_valid.then(|| Caller::Principal(name.as_str().into()))?
         }
     };
-    Some(Owner {
+    Some(CallerIdentity {
         caller,
         ends_ms: Some(session.ends_ms),
     })
@@ -86,7 +84,7 @@ pub fn owner(authority: &Authority, access: &Access, headers: &HeaderMap, now: S
 
 /// Returns the cookie's value without verifying it.
 fn value<'a>(authority: &Authority, headers: &'a HeaderMap) -> Option<&'a str> {
-    let name = cookie(authority);
+    let name = cookie_name(authority);
     let cookies = headers.get_all(COOKIE).iter().filter_map(|header| header.to_str().ok());
     let mut pairs = cookies
         .flat_map(|header| header.split(';'))
@@ -104,7 +102,7 @@ mod tests {
     use super::*;
 
     fn cookies(authority: &Authority, value: &str) -> HeaderMap {
-        let header = format!("proffer-theme=dark; {}={value}", cookie(authority));
+        let header = format!("proffer-theme=dark; {}={value}", cookie_name(authority));
         HeaderMap::from_iter([(COOKIE, HeaderValue::from_str(&header).unwrap())])
     }
 
@@ -127,7 +125,7 @@ mod tests {
         };
         let mut master = Master::new(Config::default());
         master.restore(registry(vec![entry]));
-        let anna = Owner {
+        let anna = CallerIdentity {
             caller: Caller::Principal("anna".into()),
             ends_ms: None,
         };
@@ -135,7 +133,7 @@ mod tests {
             owner: anna.clone(),
             token,
         };
-        let (value, lifetime) = begin(&authority, user, now).unwrap();
+        let (value, lifetime) = start_session(&authority, user, now).unwrap();
         assert_eq!(lifetime, SESSION_TTL);
         let headers = cookies(&authority, &value);
         let look = |master: &Master, now| owner(&authority, master.access(), &headers, now).map(|owner| owner.caller);

@@ -19,7 +19,7 @@ pub struct UnauthenticatedCallers(Arc<Mutex<BTreeMap<(&'static str, IpAddr), i64
 
 impl UnauthenticatedCallers {
     /// Records a call.
-    pub fn note(&self, api: &'static str, address: IpAddr) {
+    pub fn record(&self, api: &'static str, address: IpAddr) {
         let now = now_ms();
         let mut callers = self.0.lock();
         if callers.len() >= CALLERS_MAX
@@ -59,13 +59,13 @@ mod tests {
     fn callers_are_deduplicated_and_limited_in_number() {
         let callers = UnauthenticatedCallers::default();
         for number in 0..2 * CALLERS_MAX as u32 {
-            callers.note("calls of State", IpAddr::from((1000 + number).to_be_bytes()));
+            callers.record("calls of State", IpAddr::from((1000 + number).to_be_bytes()));
         }
         assert_eq!(callers.list().len(), CALLERS_MAX);
         let callers = UnauthenticatedCallers::default();
         let address = IpAddr::from([10, 0, 0, 1]);
-        callers.note("calls of State", address);
-        callers.note("calls of State", address);
+        callers.record("calls of State", address);
+        callers.record("calls of State", address);
         let list = callers.list();
         assert!(list.len() == 1 && list[0].address() == "10.0.0.1", "{list:?}");
     }

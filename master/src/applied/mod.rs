@@ -167,7 +167,7 @@ impl AppliedRegistry {
     pub fn flush(&mut self) -> Result<(), Error> {
         catch_panic(|| {
             self.db.flush()?;
-            self.values.flushed()
+            self.values.collect_garbage()
         })
     }
 
@@ -229,7 +229,7 @@ impl AppliedRegistry {
             if let Some(old) = self.db.get(&key)? {
                 self.summary.subtract(&key, &old);
                 if key.first() == Some(&keys::STATE) {
-                    self.values.replaced(&old);
+                    self.values.mark_garbage(&old);
                 }
             }
             let record = match write {

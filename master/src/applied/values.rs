@@ -99,7 +99,7 @@ impl ValueStore {
     }
 
     /// Marks the file of a replaced record for removal after the next flush.
-    pub(super) fn replaced(&mut self, record: &[u8]) {
+    pub(super) fn mark_garbage(&mut self, record: &[u8]) {
         if let Ok((version, Record::InFile { length, .. })) = decode(record) {
             self.garbage.push(version);
             self.garbage_bytes += length;
@@ -112,7 +112,7 @@ impl ValueStore {
     }
 
     /// Removes the garbage files. Call this after sled has flushed.
-    pub(super) fn flushed(&mut self) -> Result<(), Error> {
+    pub(super) fn collect_garbage(&mut self) -> Result<(), Error> {
         self.garbage_bytes = 0;
         for version in std::mem::take(&mut self.garbage) {
             remove_file(&self.path(version))?;

@@ -47,7 +47,7 @@ impl Driver {
     pub(super) fn resume_when_drained(&self, stream: StreamId) {
         if let Some(Stream::Scheduler(subscriber, _)) = self.streams.get(&stream) {
             let drained = self.drained.clone();
-            subscriber.when_low(LOW_WATERMARK, Box::new(move || drained.put(stream)));
+            subscriber.on_low_watermark(LOW_WATERMARK, Box::new(move || drained.put(stream)));
         }
     }
 

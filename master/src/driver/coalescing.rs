@@ -2,7 +2,7 @@
 //!
 //! Agents' messages start the cycle of status updates, offers, scheduler calls and launches. If the master's event loop
 //! (the driver) takes these messages in batches, every later stage is batched too, and shares its wake-ups and system
-//! calls. So the driver pauses between two reads (*visits*) of the queue of agents' messages, for a time that grows
+//! calls. So the driver pauses between two polls of the queue of agents' messages, for a time that grows
 //! with the message rate. It never pauses at low rates, or while there is a backlog.
 
 use std::time::Duration;
@@ -36,13 +36,13 @@ impl Coalescing {
         }
     }
 
-    /// Returns the earliest time of the next visit.
+    /// Returns the earliest time of the next poll.
     pub(super) fn due_at(&self) -> Instant {
         self.due_at
     }
 
-    /// Records a visit that took `messages`. `is_empty` is true if it left no backlog.
-    pub(super) fn served(&mut self, now: Instant, messages: u32, is_empty: bool) {
+    /// Records a poll that took `messages`. `is_empty` is true if it left no backlog.
+    pub(super) fn record_poll(&mut self, now: Instant, messages: u32, is_empty: bool) {
         self.messages += u64::from(messages);
         let elapsed = now - self.window_start;
         if elapsed >= WINDOW {

@@ -63,7 +63,7 @@ impl Driver {
     }
 
     fn answer(&mut self, request: RequestId, answer: Answer) {
-        self.secret_writes.answered(request, &answer);
+        self.secret_writes.log_result(request, &answer);
         let Some(pending) = self.pending_replies.remove(&request) else {
             return;
         };
@@ -130,7 +130,7 @@ impl Driver {
         let Some(outbox) = self.agents.get(&connection) else {
             return;
         };
-        self.launches.note(&self.master, &message);
+        self.launches.record(&self.master, &message);
         secrets::resolve_references(&self.authorities, &self.master, &mut message);
         let sent = outbox.send(EncodedEvent::new(&*message));
         if let Err(error) = self.wake_later(sent) {

@@ -149,11 +149,11 @@ pub enum Request {
     Backup {
         reply: oneshot::Sender<Result<RegistryBackup, MastersError>>,
     },
-    /// Another master's introduction.
-    Introduce {
+    /// Another master's handshake.
+    Handshake {
         /// The other master.
         peer: raft::Introduction,
-        /// Receives this master's introduction.
+        /// Receives this master's handshake.
         reply: oneshot::Sender<raft::Introduction>,
     },
     /// A new master's request to join as a learner.
@@ -312,7 +312,7 @@ impl Handle {
 
     /// Reports a closed stream. It never waits, so that destructors can call it. This bypasses the queue's limit, which
     /// is safe because each stream is reported at most twice.
-    pub fn end(&self, ended: ClosedStream) {
+    pub fn report_closed(&self, ended: ClosedStream) {
         let request = Request::Closed(ended);
         // A stopped driver has no streams.
         let _ = self.requests.force(request.queue(), request);
@@ -337,7 +337,7 @@ impl Handle {
     }
 
     /// Subscribes to new cluster events and leadership changes.
-    pub fn latest(&self) -> watch::Receiver<EventCursor> {
+    pub fn watch_events(&self) -> watch::Receiver<EventCursor> {
         self.latest.clone()
     }
 
@@ -347,18 +347,18 @@ impl Handle {
     }
 
     /// Returns the log's write totals since startup.
-    pub fn log(&self) -> Totals {
+    pub fn log_totals(&self) -> Totals {
         self.written.totals()
     }
 
     /// Returns the log's write latencies since startup.
     pub fn write_times(&self) -> &Histogram {
-        self.written.times()
+        self.written.latencies()
     }
 
     /// Returns the number of queued requests.
-    pub fn requests_waiting(&self) -> usize {
-        self.requests.waiting()
+    pub fn queued_requests(&self) -> usize {
+        self.requests.queue_length()
     }
 
     /// Returns the name and the delay of each of the driver's queues.

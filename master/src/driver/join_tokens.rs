@@ -13,18 +13,18 @@ use tokio::sync::oneshot;
 use super::Driver;
 
 /// The lowest registry level that can count the uses of a token.
-const LEVEL: u32 = 4;
+const USE_COUNT_LEVEL: u32 = 4;
 
 /// The use of a token could not be recorded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum SpendError {
     /// Only the leader records uses.
     #[error("this master is not the leader")]
-    NotLeading,
+    NotLeader,
     /// The registry's level is too low.
     #[error(
-        "limited-use join tokens need registry format level {LEVEL}, which the cluster has not reached. To add a \
-         master, copy `cluster.key` to its work directory. To add an agent, use an unlimited token"
+        "limited-use join tokens need registry format level {USE_COUNT_LEVEL}, which the cluster has not reached. \
+         To add a master, copy `cluster.key` to its work directory. To add an agent, use an unlimited token"
     )]
     Level,
 }
@@ -41,16 +41,16 @@ impl Driver {
     pub(super) fn spend_token(&mut self, spend: SpendToken, reply: Reply) {
         // Errors from `reply.send` are ignored, because the client may have disconnected.
         if !self.master.is_leader() {
-            let _ = reply.send(Err(SpendError::NotLeading));
+            let _ = reply.send(Err(SpendError::NotLeader));
             return;
         }
-        if self.master.level() < LEVEL {
+        if self.master.level() < USE_COUNT_LEVEL {
             let _ = reply.send(Err(SpendError::Level));
             return;
         }
         match self.propose_change(Body::SpendToken(spend)) {
             Some(number) => drop(self.pending_spends.0.insert(number, reply)),
-            None => drop(reply.send(Err(SpendError::NotLeading))),
+            None => drop(reply.send(Err(SpendError::NotLeader))),
         }
     }
 
@@ -70,7 +70,7 @@ impl Driver {
     /// may retry with the same token.
     pub(super) fn token_proposal_dropped(&mut self, number: u64) {
         if let Some(reply) = self.pending_spends.0.remove(&number) {
-            let _ = reply.send(Err(SpendError::NotLeading));
+            let _ = reply.send(Err(SpendError::NotLeader));
         }
     }
 }

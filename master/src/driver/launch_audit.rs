@@ -74,7 +74,7 @@ impl LaunchAudit {
     }
 
     /// Records the tasks that a message to an agent launches.
-    pub(super) fn note(&mut self, master: &Master, message: &MasterMessage) {
+    pub(super) fn record(&mut self, master: &Master, message: &MasterMessage) {
         let Some(master_message::Body::Launch(launch)) = &message.body else {
             return;
         };

@@ -44,13 +44,13 @@ impl Driver {
     pub(super) fn metrics(&self) -> MasterMetrics<PendingMetrics> {
         let mut waiting = QueueLengths::default();
         for outbox in self.agents.values() {
-            waiting.agents += outbox.waiting() as u64;
+            waiting.agents += outbox.queue_length() as u64;
         }
         for stream in self.streams.values() {
             match stream {
-                Stream::Scheduler(outbox, _) => waiting.schedulers += outbox.waiting() as u64,
-                Stream::Watch(outbox) => waiting.watches += outbox.waiting() as u64,
-                Stream::Operator(outbox) => waiting.operators += outbox.waiting() as u64,
+                Stream::Scheduler(outbox, _) => waiting.schedulers += outbox.queue_length() as u64,
+                Stream::Watch(outbox) => waiting.watches += outbox.queue_length() as u64,
+                Stream::Operator(outbox) => waiting.operators += outbox.queue_length() as u64,
             }
         }
         MasterMetrics {

@@ -1,8 +1,8 @@
-//! Queue delay: how long the oldest request of a queue has waited when the master's event loop (the driver) serves that
-//! queue. A *visit* is one occasion on which the loop serves the queue.
+//! Queue delay: how long the oldest request of a queue has waited when the master's event loop (the driver) polls that
+//! queue.
 //!
 //! As in CoDel, a burst is harmless, and only a *standing* delay shows overload: one that stays above a threshold at
-//! every visit.
+//! every poll.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ pub struct QueueDelay {
     standing: Mutex<Option<StandingDelay>>,
 }
 
-/// A delay that was above the threshold at every visit for some time.
+/// A delay that was above the threshold at every poll for some time.
 #[derive(Debug, Clone, Copy)]
 pub struct StandingDelay {
     /// The latest delay.
@@ -44,7 +44,7 @@ impl Default for QueueDelay {
 }
 
 impl QueueDelay {
-    /// Records the delay at one visit.
+    /// Records the delay at one poll.
     pub(super) fn record(&self, now: Instant, delay: Duration) {
         self.histogram.observe(delay);
         let mut standing = self.standing.lock();

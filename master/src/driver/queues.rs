@@ -92,7 +92,7 @@ struct Shared<T> {
 struct Fifo<T> {
     entries: Mutex<VecDeque<Entry<T>>>,
     /// The unused capacity. It is closed when the receiver is dropped.
-    room: Semaphore,
+    free_capacity: Semaphore,
     delay: QueueDelay,
 }
 
@@ -109,7 +109,7 @@ pub(super) fn queues<T>() -> (Sender<T>, Receiver<T>) {
     let shared = Arc::new(Shared {
         queues: Queue::ALL.map(|_| Fifo {
             entries: Mutex::default(),
-            room: Semaphore::new(CAPACITY as usize),
+            free_capacity: Semaphore::new(CAPACITY as usize),
             delay: QueueDelay::default(),
         }),
         raft_delay: QueueDelay::default(),
@@ -133,8 +133,8 @@ impl<T> Sender<T> {
     /// Queues a request, and waits while the queue has no room for its cost. Cancel safe.
     pub(super) async fn send(&self, queue: Queue, cost: usize, request: T) -> Result<(), Stopped> {
         let (cost, arrived) = (cost.clamp(1, CAPACITY as usize) as u32, Instant::now());
-        let room = self.shared.fifo(queue).room.acquire_many(cost).await;
-        room.map_err(|_| Stopped)?.forget();
+        let permits = self.shared.fifo(queue).free_capacity.acquire_many(cost).await;
+        permits.map_err(|_| Stopped)?.forget();
         self.push(queue, Entry { request, cost, arrived })
     }
 
@@ -148,7 +148,7 @@ impl<T> Sender<T> {
         let fifo = self.shared.fifo(queue);
         let mut entries = fifo.entries.lock();
         // Checked under the lock, so that no request stays behind after the receiver has emptied the queue.
-        if fifo.room.is_closed() {
+        if fifo.free_capacity.is_closed() {
             return Err(Stopped);
         }
         let was_empty = entries.is_empty();
@@ -166,7 +166,7 @@ impl<T> Sender<T> {
     }
 
     /// Returns the number of requests in all queues.
-    pub(super) fn waiting(&self) -> usize {
+    pub(super) fn queue_length(&self) -> usize {
         self.shared.queues.iter().map(|fifo| fifo.entries.lock().len()).sum()
     }
 
@@ -225,7 +225,7 @@ impl<T> Receiver<T> {
             }
             let (cost, is_empty) = self.shared.fifo(queue).take(queue.quantum(), now, requests);
             if queue == Queue::Agents && cost > 0 {
-                self.coalescing.served(now, cost, is_empty);
+                self.coalescing.record_poll(now, cost, is_empty);
             }
         }
     }
@@ -243,7 +243,7 @@ impl<T> Receiver<T> {
 impl<T> Drop for Receiver<T> {
     fn drop(&mut self) {
         for fifo in &self.shared.queues {
-            fifo.room.close();
+            fifo.free_capacity.close();
             let entries = std::mem::take(&mut *fifo.entries.lock());
             // Dropped outside the lock, because a request's destructor may send another.
             drop(entries);
@@ -274,7 +274,7 @@ impl<T> Fifo<T> {
         }
         let is_empty = entries.is_empty();
         drop(entries);
-        self.room.add_permits(freed);
+        self.free_capacity.add_permits(freed);
         (served, is_empty)
     }
 }
@@ -325,7 +325,7 @@ mod tests {
         assert!(blocked.as_mut().now_or_never().is_none());
         sender.send(Queue::Schedulers, 1, "call").await.unwrap();
         sender.force(Queue::Agents, "closed").unwrap();
-        assert_eq!(sender.waiting(), 3);
+        assert_eq!(sender.queue_length(), 3);
         assert_eq!(turn(&mut receiver), ["call", "large"]);
         blocked.await.unwrap();
         assert_eq!(turn(&mut receiver), ["closed", "blocked"]);
@@ -340,7 +340,7 @@ mod tests {
                 sender.send(Queue::Agents, per_millisecond, "update").await.unwrap();
                 turn(&mut receiver);
             }
-            while sender.waiting() > 0 {
+            while sender.queue_length() > 0 {
                 assert!(receiver.ready().await);
                 turn(&mut receiver);
             }

@@ -20,7 +20,7 @@ impl Driver {
             Outcome::Send(message) => self.peers.send(*message),
             Outcome::Write(write) => self.writer.write(write),
             Outcome::Compact(snapshot) => self.writer.compact(snapshot),
-            Outcome::SnapshotWanted => self.snapshots.is_wanted = true,
+            Outcome::SnapshotWanted => self.snapshots.is_requested = true,
             Outcome::Committed { index, proposal, data } => self.apply_committed(index, proposal, data)?,
             Outcome::Dropped { proposal } => match group::driver_proposal_number(proposal) {
                 Some(number) => {

@@ -184,14 +184,14 @@ impl RegistryWriter {
     }
 
     #[cfg(test)]
-    pub(super) fn look<T: Send + 'static>(
+    pub(super) fn inspect<T: Send + 'static>(
         &mut self,
-        look: impl FnOnce(Option<&mut AppliedRegistry>) -> T + Send + 'static,
+        inspect: impl FnOnce(Option<&mut AppliedRegistry>) -> T + Send + 'static,
     ) -> T {
         self.submit();
         let (answer, answered) = channel();
         self.send(Job::Inspect(Box::new(move |registry| {
-            answer.send(look(registry)).unwrap()
+            answer.send(inspect(registry)).unwrap()
         })));
         if let Some(thread) = &self.thread {
             thread.thread().unpark();
@@ -240,9 +240,9 @@ impl Worker {
                         self.discard();
                     }
                     #[cfg(test)]
-                    Job::Inspect(look) => {
+                    Job::Inspect(inspect) => {
                         self.apply(&mut changes);
-                        look(self.registry.as_mut());
+                        inspect(self.registry.as_mut());
                     }
                     Job::Stop => {
                         self.apply(&mut changes);

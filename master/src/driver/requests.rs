@@ -79,7 +79,7 @@ impl Driver {
                 outbox,
                 ..
             } => {
-                let has_left = outbox.reader_left();
+                let is_disconnected = outbox.is_reader_dropped();
                 self.inputs.push_back(Input::AgentRegister {
                     connection,
                     register,
@@ -87,7 +87,7 @@ impl Driver {
                     credential,
                 });
                 // The agent may have disconnected while its registration was queued.
-                if has_left {
+                if is_disconnected {
                     self.inputs.push_back(Input::AgentDisconnected { connection });
                 } else {
                     self.agents.insert(connection, outbox);
@@ -108,13 +108,13 @@ impl Driver {
             }
             Request::State { caller, call, reply } => {
                 let request = self.register_reply(PendingReply::Single(reply));
-                self.secret_writes.note(request, &caller, &call);
+                self.secret_writes.record(request, &caller, &call);
                 self.inputs.push_back(Input::State { request, caller, call });
             }
             Request::StateCalls { caller, calls } => {
                 for (ticket, call) in calls {
                     let request = self.register_reply(PendingReply::Batched(ticket));
-                    self.secret_writes.note(request, &caller, &call);
+                    self.secret_writes.record(request, &caller, &call);
                     let (caller, call) = (caller.clone(), Box::new(call));
                     self.inputs.push_back(Input::State { request, caller, call });
                 }
@@ -146,9 +146,9 @@ impl Driver {
                 // The caller may have disconnected.
                 let _ = reply.send(self.backup());
             }
-            Request::Introduce { peer, reply } => {
+            Request::Handshake { peer, reply } => {
                 // The caller may have disconnected.
-                let _ = reply.send(self.handle_introduction(peer));
+                let _ = reply.send(self.handle_handshake(peer));
             }
             Request::Join { new_member, reply } => self.join(new_member, reply),
             Request::SpendToken { spend, reply } => self.spend_token(spend, reply),
@@ -204,13 +204,13 @@ impl Driver {
     /// Reports a disconnect to the core if the client has already closed the stream, possibly before the core knew the
     /// stream.
     pub(super) fn handle_early_close(&mut self, stream: StreamId) {
-        let has_left = match self.streams.get(&stream) {
-            Some(Stream::Scheduler(subscriber, _)) => subscriber.has_left(),
-            Some(Stream::Watch(outbox)) => outbox.reader_left(),
-            Some(Stream::Operator(outbox)) => outbox.reader_left(),
+        let is_disconnected = match self.streams.get(&stream) {
+            Some(Stream::Scheduler(subscriber, _)) => subscriber.is_disconnected(),
+            Some(Stream::Watch(outbox)) => outbox.is_reader_dropped(),
+            Some(Stream::Operator(outbox)) => outbox.is_reader_dropped(),
             None => false,
         };
-        if has_left {
+        if is_disconnected {
             self.disconnect_stream(stream);
         }
     }

@@ -40,7 +40,7 @@ impl Driver {
         // This guard aborts the process on a panic. It is declared last and so dropped first: after a panic, no stream
         // is closed and nothing is written.
         let _fatal = fatal::OnPanic(fatal::abort);
-        self.begin().await?;
+        self.initialize().await?;
         // The caller may have given up.
         let _ = ready.send(());
         loop {
@@ -100,7 +100,7 @@ impl Driver {
     }
 
     /// Runs until a single-master group has elected itself and reconciled the registry.
-    pub(super) async fn begin(&mut self) -> Result<(), Error> {
+    pub(super) async fn initialize(&mut self) -> Result<(), Error> {
         self.check_level()?;
         self.publish_access();
         self.peers.leader(None);
@@ -116,7 +116,7 @@ impl Driver {
 
     /// Reports durable writes to the raft member.
     pub(super) fn poll_writer(&mut self) -> Result<(), Error> {
-        let number = self.writer.written().number()?;
+        let number = self.writer.progress().durable_number()?;
         if number > self.written {
             self.written = number;
             self.member.written(number);
@@ -137,7 +137,7 @@ impl Driver {
             }
             Event::Unreachable(id) => self.member.unreachable(id),
             Event::Down(id) => self.member.peer_down(id),
-            Event::SnapshotSent { id, whole } => self.member.snapshot_sent(id, whole),
+            Event::SnapshotSent { id, succeeded } => self.member.snapshot_sent(id, succeeded),
         }
         Ok(())
     }
@@ -249,7 +249,7 @@ impl Driver {
     fn call_core(&mut self, kind: &'static str, call: impl FnOnce(&mut Master, Timestamp, &mut Effects)) {
         let now = self.clock.now();
         let mut effects = std::mem::take(&mut self.effects);
-        let timer = StepTimer::begin(kind);
+        let timer = StepTimer::start(kind);
         {
             let _span = tracing::trace_span!("step", now = now.0).entered();
             // Inputs may contain secrets.
@@ -261,7 +261,7 @@ impl Driver {
             self.execute_effect(effect);
         }
         self.launches.write();
-        timer.end(count);
+        timer.finish(count);
         self.effects = effects;
     }
 

@@ -35,7 +35,7 @@ impl SecretWrites {
     }
 
     /// Records a call on a secret.
-    pub(super) fn note(&mut self, request: RequestId, caller: &Caller, call: &Call) {
+    pub(super) fn record(&mut self, request: RequestId, caller: &Caller, call: &Call) {
         let (name, key) = match &call.body {
             _ if call.namespace != NAMESPACE => return,
             Some(call::Body::Put(put)) => ("PUT_SECRET", &put.key),
@@ -48,7 +48,7 @@ impl SecretWrites {
     }
 
     /// Logs a write or a denied read.
-    pub(super) fn answered(&mut self, request: RequestId, answer: &Answer) {
+    pub(super) fn log_result(&mut self, request: RequestId, answer: &Answer) {
         if self.pending.is_empty() {
             return;
         }

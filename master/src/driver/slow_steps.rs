@@ -17,14 +17,14 @@ pub(super) struct StepTimer {
 }
 
 impl StepTimer {
-    pub(super) fn begin(kind: &'static str) -> Self {
+    pub(super) fn start(kind: &'static str) -> Self {
         StepTimer {
             kind,
             started: Instant::now(),
         }
     }
 
-    pub(super) fn end(self, effects: usize) {
+    pub(super) fn finish(self, effects: usize) {
         let elapsed = self.started.elapsed();
         if elapsed >= SLOW_STEP_THRESHOLD {
             let (input, spent_ms) = (self.kind, elapsed.as_millis() as u64);

@@ -25,7 +25,7 @@ pub(super) struct SnapshotPolicy {
     /// The size of the last snapshot.
     pub(super) last_bytes: u64,
     /// True if raft has requested a snapshot.
-    pub(super) is_wanted: bool,
+    pub(super) is_requested: bool,
     /// The snapshot being encoded.
     pending: Option<PendingSnapshot>,
 }
@@ -41,7 +41,7 @@ impl SnapshotPolicy {
         SnapshotPolicy {
             entries,
             last_bytes,
-            is_wanted: false,
+            is_requested: false,
             pending: None,
         }
     }
@@ -67,7 +67,7 @@ impl Driver {
     pub(super) fn take_snapshot(&mut self) -> bool {
         let is_done = self.finish_snapshot();
         let (entries, bytes) = self.member.since_snapshot();
-        let is_needed = self.snapshots.is_due(entries, bytes) || self.snapshots.is_wanted;
+        let is_needed = self.snapshots.is_due(entries, bytes) || self.snapshots.is_requested;
         if is_needed && self.snapshots.pending.is_none() {
             self.begin_snapshot();
         }
@@ -89,7 +89,7 @@ impl Driver {
     }
 
     fn begin_snapshot(&mut self) {
-        self.snapshots.is_wanted = false;
+        self.snapshots.is_requested = false;
         let Some(mark) = self.member.mark() else { return };
         let image = self.master.image();
         if self.registry_writer.is_behind() {

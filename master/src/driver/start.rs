@@ -64,7 +64,7 @@ pub fn start(storage: Storage, mut core: proffer_master_core::Config, settings: 
     core.probes = prober.is_some();
     let mut driver = Driver::new(storage, core, settings, me, peers, publishers)?;
     driver.prober = prober;
-    let written = driver.writer.written().clone();
+    let written = driver.writer.progress().clone();
     let inbox = Inbox {
         requests: request_receiver,
         peers: peer_event_receiver,

@@ -19,13 +19,13 @@ pub trait Subscriber: fmt::Debug + Send {
     fn send(&self, event: Box<Event>) -> Result<Sent, SendError>;
 
     /// Calls `callback` once at most `watermark` events are queued, unless the stream closes first.
-    fn when_low(&self, watermark: usize, callback: Box<dyn FnOnce() + Send>);
+    fn on_low_watermark(&self, watermark: usize, callback: Box<dyn FnOnce() + Send>);
 
     /// Returns the queue length.
-    fn waiting(&self) -> usize;
+    fn queue_length(&self) -> usize;
 
     /// Returns true if the reader has disconnected.
-    fn has_left(&self) -> bool;
+    fn is_disconnected(&self) -> bool;
 }
 
 impl Subscriber for Outbox<EncodedEvent> {
@@ -33,15 +33,15 @@ impl Subscriber for Outbox<EncodedEvent> {
         Outbox::send(self, EncodedEvent::new(&*event))
     }
 
-    fn when_low(&self, watermark: usize, callback: Box<dyn FnOnce() + Send>) {
-        Outbox::when_low(self, watermark, callback);
+    fn on_low_watermark(&self, watermark: usize, callback: Box<dyn FnOnce() + Send>) {
+        Outbox::on_low_watermark(self, watermark, callback);
     }
 
-    fn waiting(&self) -> usize {
-        Outbox::waiting(self)
+    fn queue_length(&self) -> usize {
+        Outbox::queue_length(self)
     }
 
-    fn has_left(&self) -> bool {
-        self.reader_left()
+    fn is_disconnected(&self) -> bool {
+        self.is_reader_dropped()
     }
 }

@@ -1,6 +1,6 @@
 use proffer_master_core::{Answer, Caller, Config, Dialect, Effect};
 use proffer_proto::masters::master::Role;
-use proffer_proto::raft::{Introduction, JoinAnswer, join_answer};
+use proffer_proto::raft::{Introduction as Handshake, JoinAnswer, join_answer};
 use proffer_proto::registry::RaiseLevel;
 use proffer_proto::registry::change::Body;
 use proffer_proto::v1;
@@ -14,7 +14,7 @@ use super::*;
 use crate::applied::AppliedRegistry;
 use crate::log::snapshots::Snapshots;
 use crate::log::{self, Batch, LogStore, Position, WriteError};
-use crate::reply_queue::answers;
+use crate::reply_queue::reply_queue;
 use crate::stream_queue::{QueueLimits, outbox};
 use crate::work_directory::Storage;
 
@@ -49,7 +49,7 @@ fn settings(level: u32) -> Settings {
 /// Returns the driver of a single-master group, which the test steps.
 async fn driver(directory: &std::path::Path, level: u32) -> Result<Driver, Error> {
     let mut driver = unsettled(directory, level)?;
-    driver.begin().await?;
+    driver.initialize().await?;
     settled(&mut driver).await?;
     Ok(driver)
 }
@@ -118,14 +118,14 @@ async fn an_applied_registry_that_fails_is_made_anew_and_the_master_goes_on() {
     let id = registry.frameworks[0].info.id.clone().unwrap();
     driver
         .registry_writer
-        .look(move |registry| registry.unwrap().damage(&id));
+        .inspect(move |registry| registry.unwrap().damage(&id));
 
     // The framework's next change reads the record.
     driver.handle_closed_stream(ClosedStream::Scheduler(stream));
     settled(&mut driver).await.unwrap();
-    assert!(driver.registry_writer.look(|registry| registry.is_none()));
+    assert!(driver.registry_writer.inspect(|registry| registry.is_none()));
     driver.run_until_idle().unwrap();
-    assert!(driver.registry_writer.look(|registry| registry.is_some()));
+    assert!(driver.registry_writer.inspect(|registry| registry.is_some()));
     let (applied, registry) = (driver.member.applied(), driver.master.registry());
     assert!(registry.frameworks[0].failover_deadline_ms.is_some());
     driver.stop().unwrap();
@@ -257,7 +257,7 @@ async fn p14_empty_entries_and_every_kind_of_change_are_applied_and_counted() {
     assert_eq!(again.member.applied(), last + 5);
     assert_eq!(again.member.status().learners, [5]);
     assert_eq!(again.master.level(), 2);
-    assert!(again.registry_writer.look(|registry| registry.is_some()));
+    assert!(again.registry_writer.inspect(|registry| registry.is_some()));
     again.stop().unwrap();
     drop(again);
     let (_, _, index) = AppliedRegistry::open(&directory.path().join("registry")).unwrap();
@@ -331,19 +331,19 @@ async fn a_registry_beyond_the_masters_level_is_refused_at_once_and_at_the_next_
     assert!(refusal.to_string().contains("upgrade this master"), "{refusal}");
 }
 
-fn newcomer(level: u32) -> Introduction {
-    Introduction {
+fn newcomer(level: u32) -> Handshake {
+    Handshake {
         pin: None,
         protocol: 1,
         member: 77,
         address: "there:5050".to_owned(),
         level,
         version: "1.2.3".to_owned(),
-        ..Introduction::default()
+        ..Handshake::default()
     }
 }
 
-async fn join(driver: &mut Driver, newcomer: Introduction) -> JoinAnswer {
+async fn join(driver: &mut Driver, newcomer: Handshake) -> JoinAnswer {
     let (reply, mut answer) = oneshot::channel();
     driver.accept(Request::Join {
         new_member: newcomer,
@@ -366,7 +366,7 @@ async fn who_must_not_join_is_told_why() {
     let mut driver = driver(directory.path(), 2).await.unwrap();
     let old = join(&mut driver, newcomer(1)).await;
     assert!(refusal_of(old).contains("upgrade the new master, or give it the cluster key"));
-    let foreign = Introduction {
+    let foreign = Handshake {
         cluster_id: Some("another".to_owned()),
         ..newcomer(2)
     };
@@ -410,13 +410,13 @@ async fn a_member_that_comes_back_elsewhere_is_recorded() {
     let directory = tempfile::tempdir().unwrap();
     let mut driver = driver(directory.path(), 2).await.unwrap();
     join(&mut driver, newcomer(2)).await;
-    let moved = Introduction {
+    let moved = Handshake {
         address: "elsewhere:5050".to_owned(),
         cluster_id: Some(driver.me.cluster_id.clone()),
         ..newcomer(2)
     };
     let (reply, mut answer) = oneshot::channel();
-    driver.accept(Request::Introduce { peer: moved, reply });
+    driver.accept(Request::Handshake { peer: moved, reply });
     settled(&mut driver).await.unwrap();
     assert_eq!(answer.try_recv().unwrap().leader.as_deref(), Some("here:5050"));
     assert_eq!(driver.master.members()[&77].address, "elsewhere:5050");
@@ -452,8 +452,8 @@ async fn names_of_masters_that_are_not_there_are_answered_with_those_that_are() 
 async fn calls_that_came_together_share_a_sync_and_are_answered_together() {
     let directory = tempfile::tempdir().unwrap();
     let mut driver = driver(directory.path(), 2).await.unwrap();
-    let before = driver.writer.written().totals();
-    let (intake, mut output) = answers();
+    let before = driver.writer.progress().totals();
+    let (intake, mut output) = reply_queue();
     let calls = [("a", 1), ("", 2), ("b", 3), ("c", 4)].map(|(key, number)| {
         let put = state::Put {
             key: key.to_owned(),
@@ -482,7 +482,7 @@ async fn calls_that_came_together_share_a_sync_and_are_answered_together() {
     };
     let numbers: Vec<u64> = written.iter().map(|(number, _)| *number).collect();
     assert_eq!(numbers, [1, 3, 4]);
-    let after = driver.writer.written().totals();
+    let after = driver.writer.progress().totals();
     assert_eq!((after.syncs, after.entries), (before.syncs + 1, before.entries + 3));
     // After a stop, the caller gets an error instead of a response.
     drop(intake.ticket(5));

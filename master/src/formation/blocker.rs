@@ -9,25 +9,25 @@ use crate::peers::PROTOCOL;
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum Blocker {
     #[error("waiting for the master at {peer}, which is not reachable yet")]
-    Missing { peer: String },
-    #[error("the master at {peer} was started with --peers {}, this one with --peers {}: all masters need \
+    Unreachable { peer: String },
+    #[error("the master at {peer} was started with --peers {}, but this master with --peers {}: all masters need \
          the same list", theirs.join(","), ours.join(","))]
-    List {
+    PeerListMismatch {
         peer: String,
         theirs: Vec<String>,
         ours: Vec<String>,
     },
     #[error(
-        "the master at {peer} was started with --cluster {theirs}, this one with --cluster {ours}: all \
+        "the master at {peer} was started with --cluster {theirs}, but this master with --cluster {ours}: all \
          masters need the same name"
     )]
-    Name { peer: String, theirs: String, ours: String },
+    ClusterNameMismatch { peer: String, theirs: String, ours: String },
     /// A master has a different `cluster.key`, or only one of the two has a key.
     #[error(
         "the master at {peer} has {}: copy the same key file to each master's work directory",
         key_mismatch(*theirs, *ours)
     )]
-    Key {
+    KeyMismatch {
         peer: String,
         /// True if it has a key.
         theirs: bool,
@@ -39,7 +39,7 @@ pub enum Blocker {
         "the master at {peer} advertises the address {advertised}: --peers must list each master by its \
          --advertise address"
     )]
-    Misnamed {
+    AddressMismatch {
         /// The address in the list.
         peer: String,
         /// The address that it advertises.
@@ -49,7 +49,7 @@ pub enum Blocker {
         "the masters at {peer} and {other} have the same id {member}, so one has a copy of the other's \
          work directory: empty one of the two"
     )]
-    SameId {
+    DuplicateId {
         /// The address of one master.
         peer: String,
         /// The address of the other.
@@ -57,37 +57,37 @@ pub enum Blocker {
         member: u64,
     },
     #[error(
-        "the master at {peer} uses peer protocol version {theirs}, this one version {}: run the same \
+        "the master at {peer} uses peer protocol version {theirs}, but this master uses version {}: run the same \
          release on both",
         PROTOCOL
     )]
-    Protocol { peer: String, theirs: u32 },
+    ProtocolMismatch { peer: String, theirs: u32 },
     /// A peer already belongs to a cluster, and may still confirm that this master is a member.
     #[error(
         "the master at {peer} belongs to cluster {cluster_id}, and has not yet confirmed that this \
-         one is a member"
+         master is a member"
     )]
-    Formed { peer: String, cluster_id: String },
+    AwaitingAnnouncement { peer: String, cluster_id: String },
     /// A peer belongs to a different cluster.
-    #[error("the master at {peer} rejected this one: {answer}")]
-    Foreign {
+    #[error("the master at {peer} rejected the handshake: {rejection}")]
+    OtherCluster {
         peer: String,
         /// Its error message.
-        answer: String,
+        rejection: String,
     },
 }
 
 impl Blocker {
     /// Returns true if an operator must intervene.
     pub fn is_error(&self) -> bool {
-        !matches!(self, Self::Missing { .. } | Self::Formed { .. })
+        !matches!(self, Self::Unreachable { .. } | Self::AwaitingAnnouncement { .. })
     }
 }
 
 fn key_mismatch(theirs: bool, ours: bool) -> &'static str {
     match (theirs, ours) {
-        (true, false) => "a `cluster.key`, and this one has none",
-        (false, _) => "no `cluster.key`, and this one has one",
+        (true, false) => "a `cluster.key`, but this master has none",
+        (false, _) => "no `cluster.key`, but this master has one",
         (true, true) => "a different `cluster.key` from this one",
     }
 }

@@ -1,14 +1,13 @@
-//! The I/O loop that forms a new raft group of masters. It drives the [`Formation`] state machine: polls the other
-//! masters, handles their calls and writes the initial configuration to disk.
+//! The I/O loop that bootstraps a new raft group of masters, by driving the [`Formation`] state machine.
 //!
-//! An introduction is the message in which a master reports its member id, address, version and cluster to another
-//! master. The founder is the master that creates the cluster, and a `Founding` is the initial configuration that it
-//! announces: the cluster id and the members. A blocker is a reason why the group cannot form yet.
+//! The masters exchange handshakes until all are reachable and their settings match. One of them, the coordinator, then
+//! announces the initial configuration (the cluster id and the members), which each master persists. A blocker is a
+//! reason why the group cannot form yet.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use proffer_proto::raft::{Founded, Founding, Introduction};
+use proffer_proto::raft::{Founded as AnnouncementResponse, Founding as InitialConfig, Introduction as Handshake};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
@@ -20,33 +19,32 @@ use crate::work_directory::{self, WorkDirectory};
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often blockers are logged again.
-const REMINDER_INTERVAL: Duration = Duration::from_secs(60);
+const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A call from another master during formation.
 #[derive(Debug)]
 pub enum PeerCall {
-    /// An introduction.
-    Introduced(Introduction),
-    /// An announcement that the group is founded.
-    Founded {
-        founding: Founding,
+    Handshake(Handshake),
+    /// An announcement of the initial configuration.
+    Announcement {
+        config: InitialConfig,
         /// Receives this master's response. Dropped if the configuration cannot be written.
-        reply: oneshot::Sender<Founded>,
+        reply: oneshot::Sender<AnnouncementResponse>,
     },
 }
 
 /// The transport's handle to a master that has no group yet.
 #[derive(Debug, Clone)]
-pub struct Forming {
-    pub introduction: Introduction,
+pub struct BootstrapHandle {
+    pub handshake: Handshake,
     /// The channel for peer calls, if the master forms a group with `--peers`.
     pub peer_calls: Option<mpsc::Sender<PeerCall>>,
     /// The current blockers, for display.
     pub blocker_messages: watch::Receiver<Vec<String>>,
 }
 
-/// Waits until the group is formed and durable on this master. Returns the initial configuration, and true if this
-/// master founded the group.
+/// Waits until the group is formed and durable on this master. On the coordinator, also returns the initial
+/// configuration, which the caller must announce.
 ///
 /// # Errors
 /// The work directory cannot be written.
@@ -56,32 +54,27 @@ pub async fn form(
     dial: Dial,
     mut peer_calls: mpsc::Receiver<PeerCall>,
     blocker_messages: watch::Sender<Vec<String>>,
-) -> Result<(WorkDirectory, Founding, bool), work_directory::Error> {
+) -> Result<(WorkDirectory, Option<InitialConfig>), work_directory::Error> {
     let (input_sender, mut inputs) = mpsc::channel(64);
     let mut pollers = JoinSet::new();
     for peer in formation.others() {
-        let poll_peer = poll_peer(
-            dial.clone(),
-            peer.clone(),
-            formation.introduction(),
-            input_sender.clone(),
-        );
+        let poll_peer = poll_peer(dial.clone(), peer.clone(), formation.handshake(), input_sender.clone());
         pollers.spawn(poll_peer);
     }
     let mut replies = BTreeMap::new();
-    let mut last_ticket = 0;
-    let mut reminder = tokio::time::interval(REMINDER_INTERVAL);
+    let mut last_request_id = 0;
+    let mut report_timer = tokio::time::interval(REPORT_INTERVAL);
     loop {
         let input = tokio::select! {
             biased;
-            _ = reminder.tick() => Input::Remind,
+            _ = report_timer.tick() => Input::ReportTimer,
             Some(input) = inputs.recv() => input,
             Some(call) = peer_calls.recv() => match call {
-                PeerCall::Introduced(introduction) => Input::Introduced { dialed: None, introduction },
-                PeerCall::Founded { founding, reply } => {
-                    last_ticket += 1;
-                    replies.insert(last_ticket, reply);
-                    Input::Founding { founding, ticket: last_ticket }
+                PeerCall::Handshake(handshake) => Input::Handshake { dialed: None, handshake },
+                PeerCall::Announcement { config, reply } => {
+                    last_request_id += 1;
+                    replies.insert(last_request_id, reply);
+                    Input::Announcement { config, request_id: last_request_id }
                 }
             },
         };
@@ -91,30 +84,35 @@ pub async fn form(
         while !effects.is_empty() {
             for effect in std::mem::take(&mut effects) {
                 match effect {
-                    Effect::Write(founding) => {
-                        let Founding {
+                    Effect::Persist(config) => {
+                        let InitialConfig {
                             cluster_id,
                             cluster,
                             members,
                             ..
-                        } = founding;
+                        } = config;
                         directory = write(directory, move |directory| {
-                            directory.found(&cluster_id, &cluster, &members)
+                            directory.bootstrap(&cluster_id, &cluster, &members)
                         })
                         .await?;
-                        formation.step(Input::Written, &mut effects);
+                        formation.step(Input::Persisted, &mut effects);
                     }
-                    Effect::Reply { ticket, rejection } => send_reply(replies.remove(&ticket), rejection),
+                    Effect::Reply { request_id, rejection } => send_reply(replies.remove(&request_id), rejection),
                     Effect::Report(blocker) if blocker.is_error() => tracing::error!("{blocker}"),
                     Effect::Report(blocker) => tracing::info!("{blocker}"),
-                    Effect::Formed { founding, founder } => formed = Some((founding, founder)),
+                    Effect::Formed { config, is_coordinator } => formed = Some((config, is_coordinator)),
                 }
             }
         }
-        if let Some((founding, founder)) = formed {
-            let (cluster_id, members) = (&founding.cluster_id, founding.members.len());
-            tracing::info!(cluster_id, members, founder, "formed the group of masters");
-            return Ok((directory, founding, founder));
+        if let Some((config, is_coordinator)) = formed {
+            let (cluster_id, members) = (&config.cluster_id, config.members.len());
+            tracing::info!(
+                cluster_id,
+                members,
+                founder = is_coordinator,
+                "formed the group of masters"
+            );
+            return Ok((directory, is_coordinator.then_some(config)));
         }
         let texts = formation.blockers().iter().map(ToString::to_string).collect();
         blocker_messages.send_if_modified(|current| {
@@ -137,7 +135,7 @@ pub(super) async fn write(
     }
 }
 
-fn send_reply(reply: Option<oneshot::Sender<Founded>>, rejection: Option<String>) {
+fn send_reply(reply: Option<oneshot::Sender<AnnouncementResponse>>, rejection: Option<String>) {
     if let Some(rejection) = &rejection {
         tracing::error!(
             refusal = rejection,
@@ -146,12 +144,12 @@ fn send_reply(reply: Option<oneshot::Sender<Founded>>, rejection: Option<String>
     }
     if let Some(reply) = reply {
         // The caller retries.
-        let _ = reply.send(Founded { refusal: rejection });
+        let _ = reply.send(AnnouncementResponse { refusal: rejection });
     }
 }
 
-/// Polls one peer for its introduction.
-async fn poll_peer(dial: Dial, peer: String, introduction: Introduction, input_sender: mpsc::Sender<Input>) {
+/// Polls one peer for its handshake.
+async fn poll_peer(dial: Dial, peer: String, handshake: Handshake, input_sender: mpsc::Sender<Input>) {
     let mut client = None;
     loop {
         if client.is_none() {
@@ -165,21 +163,21 @@ async fn poll_peer(dial: Dial, peer: String, introduction: Introduction, input_s
         let input = match &mut client {
             None => Input::Unreachable { peer: peer.clone() },
             Some(connection) => {
-                match tokio::time::timeout(REQUEST_TIMEOUT, connection.introduce(introduction.clone())).await {
-                    Ok(Ok(answer)) => Input::Introduced {
+                match tokio::time::timeout(REQUEST_TIMEOUT, connection.introduce(handshake.clone())).await {
+                    Ok(Ok(response)) => Input::Handshake {
                         dialed,
-                        introduction: answer.into_inner(),
+                        handshake: response.into_inner(),
                     },
-                    Ok(Err(status)) if status.code() == tonic::Code::FailedPrecondition => Input::Foreign {
+                    Ok(Err(status)) if status.code() == tonic::Code::FailedPrecondition => Input::OtherCluster {
                         peer: peer.clone(),
-                        answer: status.message().to_owned(),
+                        rejection: status.message().to_owned(),
                     },
                     failed => {
                         let problem = match failed {
                             Ok(Err(status)) => reason_of(&status),
-                            _ => "the introduction request timed out".to_owned(),
+                            _ => "the handshake timed out".to_owned(),
                         };
-                        tracing::debug!(peer, problem, "failed to get a peer's introduction");
+                        tracing::debug!(peer, problem, "handshake with a peer failed");
                         client = None;
                         Input::Unreachable { peer: peer.clone() }
                     }
@@ -193,17 +191,17 @@ async fn poll_peer(dial: Dial, peer: String, introduction: Introduction, input_s
     }
 }
 
-/// Announces the founded group to one master. There is no retry, because that master keeps sending introductions, and
+/// Announces the new group to one master. There is no retry, because that master keeps sending handshakes, and
 /// each one triggers another announcement.
 ///
 /// # Errors
 /// The master is unreachable or rejects the announcement.
-pub async fn announce(dial: &Dial, address: &str, founding: Founding) -> Result<(), String> {
+pub async fn announce(dial: &Dial, address: &str, config: InitialConfig) -> Result<(), String> {
     let mut client = dial.connect(address).await?;
-    let call = tokio::time::timeout(2 * REQUEST_TIMEOUT, client.found(founding));
-    let answer = call
+    let call = tokio::time::timeout(2 * REQUEST_TIMEOUT, client.found(config));
+    let response = call
         .await
         .map_err(|_| "the announcement of the new group timed out".to_owned())?;
-    let answer = answer.map_err(|status| reason_of(&status))?.into_inner();
-    answer.refusal.map_or(Ok(()), Err)
+    let response = response.map_err(|status| reason_of(&status))?.into_inner();
+    response.refusal.map_or(Ok(()), Err)
 }

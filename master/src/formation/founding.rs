@@ -1,11 +1,8 @@
-//! Validation of the initial configuration of a new raft group of masters.
-//!
-//! The founder is the master that creates the cluster, and a `Founding` is the initial configuration that it announces:
-//! the cluster id and the members.
+//! Validation of the initial configuration of a new raft group of masters: its cluster id and members.
 
 use std::collections::BTreeSet;
 
-use proffer_proto::raft::Founding;
+use proffer_proto::raft::Founding as InitialConfig;
 
 use crate::peers::PROTOCOL;
 
@@ -13,13 +10,13 @@ use crate::peers::PROTOCOL;
 ///
 /// # Errors
 /// The protocol version differs, the cluster id is missing, or the member ids are invalid or lack `member`.
-pub fn check(founding: &Founding, member: u64) -> Result<(), String> {
-    let Founding {
+pub fn check(config: &InitialConfig, member: u64) -> Result<(), String> {
+    let InitialConfig {
         protocol,
         cluster_id,
         members,
         ..
-    } = founding;
+    } = config;
     if *protocol != PROTOCOL {
         return Err(format!(
             "the sender's peer protocol version is {protocol}, but this master uses {}",

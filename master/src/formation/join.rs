@@ -1,12 +1,11 @@
 //! Joining an existing Raft group: the master finds the leader and becomes a learner.
 //!
-//! An introduction is the message in which a master reports its member id, address, version and cluster to another
-//! master. While the master waits, it publishes the latest problem for its health endpoint.
+//! While the master waits, it publishes the latest problem for its health endpoint.
 
 use std::time::Duration;
 
 use proffer_http::leader_search::{LeaderSearch, MasterFailure, SearchPolicy};
-use proffer_proto::raft::{Introduction, JoinAnswer, JoinRequest, Joined, join_answer};
+use proffer_proto::raft::{Introduction as Handshake, JoinAnswer, JoinRequest, Joined, join_answer};
 use tokio::sync::watch;
 
 use crate::peers::PROTOCOL;
@@ -21,7 +20,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// The work directory cannot be written.
 pub async fn join(
     directory: WorkDirectory,
-    me: Introduction,
+    me: Handshake,
     addresses: Vec<String>,
     dial: Dial,
     blockers: watch::Sender<Vec<String>>,
@@ -70,7 +69,7 @@ pub async fn join(
     super::form::write(directory, move |directory| directory.join(&cluster_id, &cluster)).await
 }
 
-async fn request_join(dial: &Dial, address: &str, me: &Introduction) -> Result<join_answer::Body, String> {
+async fn request_join(dial: &Dial, address: &str, me: &Handshake) -> Result<join_answer::Body, String> {
     let mut client = dial.connect(address).await?;
     let request = JoinRequest { newcomer: me.clone() };
     let response = tokio::time::timeout(REQUEST_TIMEOUT, client.join(request)).await;
@@ -79,14 +78,14 @@ async fn request_join(dial: &Dial, address: &str, me: &Introduction) -> Result<j
     body.ok_or_else(|| "the master sent an empty response to the join request".to_owned())
 }
 
-/// Returns the introduction of a master that has not joined a cluster yet.
-pub(crate) fn introduction(me: &proffer_proto::registry::Member) -> Introduction {
-    Introduction {
+/// Returns the handshake of a master that has not joined a cluster yet.
+pub(crate) fn handshake(me: &proffer_proto::registry::Member) -> Handshake {
+    Handshake {
         protocol: PROTOCOL,
         member: me.id,
         address: me.address.clone(),
         level: me.level,
         version: me.version.clone(),
-        ..Introduction::default()
+        ..Handshake::default()
     }
 }

@@ -1,14 +1,12 @@
-//! The bootstrap state machine, without I/O: it checks that all initial masters are present and agree, and picks the
-//! founder.
+//! The state machine that bootstraps a new raft group of masters. It does no I/O.
 //!
-//! An introduction is the message in which a master reports its member id, address, version and cluster to another
-//! master. The founder is the master that creates the cluster, and a `Founding` is the initial configuration that it
-//! announces: the cluster id and the members. The founder is the master with the lowest address. A blocker is a reason
-//! why the group cannot form yet.
+//! The masters exchange handshakes with their ids, addresses and settings. An unreachable peer or a mismatched setting
+//! is a *blocker*. Once no blocker is left, the master with the lowest address (the *coordinator*) persists the initial
+//! configuration, which has the cluster id and the members, and announces it to the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use proffer_proto::raft::{Founding, Introduction};
+use proffer_proto::raft::{Founding as InitialConfig, Introduction as Handshake};
 use proffer_proto::registry::Member;
 
 use super::{Blocker, founding};
@@ -21,63 +19,62 @@ const MISCONFIGURED_MAX: usize = 64;
 /// An input of the state machine.
 #[derive(Debug, Clone)]
 pub enum Input {
-    /// A master introduced itself.
-    Introduced {
+    /// A handshake from another master.
+    Handshake {
         /// The address that this master dialled, or `None` if the other master made the call.
         dialed: Option<String>,
-        introduction: Introduction,
+        handshake: Handshake,
     },
     /// A peer is unreachable.
     Unreachable { peer: String },
     /// A peer belongs to a different cluster.
-    Foreign {
+    OtherCluster {
         peer: String,
         /// Its error message.
-        answer: String,
+        rejection: String,
     },
-    /// A master announced that the group is founded.
-    Founding {
-        founding: Founding,
-        /// A request id, which the matching [`Effect::Reply`] repeats.
-        ticket: u64,
+    /// A master announced the initial configuration.
+    Announcement {
+        config: InitialConfig,
+        /// Repeated in the matching [`Effect::Reply`].
+        request_id: u64,
     },
     /// The requested write is durable.
-    Written,
+    Persisted,
     /// It is time to report the blockers again.
-    Remind,
+    ReportTimer,
 }
 
 /// An effect of the state machine. Effects are executed in order.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Effect {
-    /// Write the initial configuration durably, then feed back [`Input::Written`].
-    Write(Founding),
+    /// Write the initial configuration durably, then feed back [`Input::Persisted`].
+    Persist(InitialConfig),
     /// Reply to an announcement.
     Reply {
-        /// The announcement's ticket.
-        ticket: u64,
+        request_id: u64,
         /// The reason, if it is rejected.
         rejection: Option<String>,
     },
     /// Log a blocker.
     Report(Blocker),
-    /// The group is formed, and the state machine is done. The founder must notify the others.
+    /// The group is formed, and the state machine is done. The coordinator must notify the others.
     Formed {
-        founding: Founding,
-        /// True if this master founded the group.
-        founder: bool,
+        config: InitialConfig,
+        /// True if this master is the coordinator.
+        is_coordinator: bool,
     },
 }
 
 #[derive(Debug)]
 enum State {
     Waiting,
-    Writing {
-        founding: Founding,
-        founder: bool,
-        tickets: Vec<u64>,
+    Persisting {
+        config: InitialConfig,
+        is_coordinator: bool,
+        pending_requests: Vec<u64>,
     },
-    Formed(Founding),
+    Formed(InitialConfig),
 }
 
 /// The bootstrap state of one master.
@@ -85,14 +82,14 @@ enum State {
 pub struct Formation {
     me: Member,
     cluster: String,
-    /// The cluster id to use if this master is the founder.
+    /// The cluster id to use if this master is the coordinator.
     cluster_id: String,
     /// The sorted addresses of all initial members.
     peers: Vec<String>,
     /// The pin (fingerprint) of `cluster.key`, if this master has a key.
     pin: Option<String>,
-    /// The latest introduction of each reachable peer.
-    introductions: BTreeMap<String, Introduction>,
+    /// The latest handshake of each reachable peer.
+    handshakes: BTreeMap<String, Handshake>,
     /// The misconfigurations found, by address.
     misconfigured: BTreeMap<String, Blocker>,
     reported: BTreeSet<Blocker>,
@@ -109,7 +106,7 @@ impl Formation {
             cluster_id,
             peers,
             pin: None,
-            introductions: BTreeMap::new(),
+            handshakes: BTreeMap::new(),
             misconfigured: BTreeMap::new(),
             reported: BTreeSet::new(),
             state: State::Waiting,
@@ -121,13 +118,13 @@ impl Formation {
         Self { pin, ..self }
     }
 
-    /// Returns this master's introduction.
-    pub fn introduction(&self) -> Introduction {
-        Introduction {
+    /// Returns this master's handshake.
+    pub fn handshake(&self) -> Handshake {
+        Handshake {
             cluster: Some(self.cluster.clone()),
             peers: self.peers.clone(),
             pin: self.pin.clone(),
-            ..super::introduction(&self.me)
+            ..super::handshake(&self.me)
         }
     }
 
@@ -140,10 +137,10 @@ impl Formation {
     pub fn blockers(&self) -> BTreeSet<Blocker> {
         let mut blockers: BTreeSet<Blocker> = self.misconfigured.values().cloned().collect();
         for peer in self.others() {
-            match self.introductions.get(peer) {
-                Some(info) => blockers.extend(self.disagreement(peer, info)),
+            match self.handshakes.get(peer) {
+                Some(info) => blockers.extend(self.find_mismatch(peer, info)),
                 None if self.misconfigured.contains_key(peer) => {}
-                None => drop(blockers.insert(Blocker::Missing { peer: peer.clone() })),
+                None => drop(blockers.insert(Blocker::Unreachable { peer: peer.clone() })),
             }
         }
         blockers
@@ -152,75 +149,75 @@ impl Formation {
     /// Applies one input.
     pub fn step(&mut self, input: Input, effects: &mut Vec<Effect>) {
         match input {
-            Input::Introduced { dialed, introduction } => self.handle_introduction(dialed, introduction),
+            Input::Handshake { dialed, handshake } => self.handle_handshake(dialed, handshake),
             Input::Unreachable { peer } => {
-                self.introductions.remove(&peer);
+                self.handshakes.remove(&peer);
                 self.misconfigured.remove(&peer);
             }
-            Input::Foreign { peer, answer } => {
-                self.introductions.remove(&peer);
+            Input::OtherCluster { peer, rejection } => {
+                self.handshakes.remove(&peer);
                 self.misconfigured
-                    .insert(peer.clone(), Blocker::Foreign { peer, answer });
+                    .insert(peer.clone(), Blocker::OtherCluster { peer, rejection });
             }
-            Input::Founding { founding, ticket } => self.handle_founding(founding, ticket, effects),
-            Input::Written => self.written(effects),
-            Input::Remind => {
+            Input::Announcement { config, request_id } => self.handle_announcement(config, request_id, effects),
+            Input::Persisted => self.handle_persisted(effects),
+            Input::ReportTimer => {
                 self.misconfigured.retain(|peer, _| self.peers.contains(peer));
                 self.reported.clear();
             }
         }
         if matches!(self.state, State::Waiting) {
-            self.decide(effects);
+            self.try_bootstrap(effects);
         }
     }
 
-    fn handle_introduction(&mut self, dialed: Option<String>, introduction: Introduction) {
-        let peer = introduction.address.clone();
-        if introduction.member == self.me.id && peer == self.me.address {
+    fn handle_handshake(&mut self, dialed: Option<String>, handshake: Handshake) {
+        let peer = handshake.address.clone();
+        if handshake.member == self.me.id && peer == self.me.address {
             return;
         }
         if let Some(dialed) = dialed.filter(|dialed| *dialed != peer) {
-            self.introductions.remove(&dialed);
-            let misnamed = Blocker::Misnamed {
+            self.handshakes.remove(&dialed);
+            let mismatch = Blocker::AddressMismatch {
                 peer: dialed.clone(),
                 advertised: peer,
             };
-            self.misconfigured.insert(dialed, misnamed);
+            self.misconfigured.insert(dialed, mismatch);
             return;
         }
         if self.peers.contains(&peer) {
             self.misconfigured.remove(&peer);
-            self.introductions.insert(peer, introduction);
-        } else if !introduction.peers.is_empty() && self.misconfigured.len() < MISCONFIGURED_MAX {
+            self.handshakes.insert(peer, handshake);
+        } else if !handshake.peers.is_empty() && self.misconfigured.len() < MISCONFIGURED_MAX {
             // A master outside the peer list names this master as a peer. That is reported, but blocks nothing.
-            let list = self.list(&peer, &introduction);
+            let list = self.peer_list_mismatch(&peer, &handshake);
             self.misconfigured.insert(peer, list);
         }
     }
 
-    fn list(&self, peer: &str, info: &Introduction) -> Blocker {
-        Blocker::List {
+    fn peer_list_mismatch(&self, peer: &str, info: &Handshake) -> Blocker {
+        Blocker::PeerListMismatch {
             peer: peer.to_owned(),
             theirs: info.peers.clone(),
             ours: self.peers.clone(),
         }
     }
 
-    /// Checks a peer's introduction against this master's configuration.
-    fn disagreement(&self, peer: &str, info: &Introduction) -> Option<Blocker> {
+    /// Checks a peer's handshake against this master's configuration.
+    fn find_mismatch(&self, peer: &str, info: &Handshake) -> Option<Blocker> {
         let peer = peer.to_owned();
         if info.protocol != PROTOCOL {
             let theirs = info.protocol;
-            return Some(Blocker::Protocol { peer, theirs });
+            return Some(Blocker::ProtocolMismatch { peer, theirs });
         }
         if let Some(cluster_id) = info.cluster_id.clone() {
-            return Some(Blocker::Formed { peer, cluster_id });
+            return Some(Blocker::AwaitingAnnouncement { peer, cluster_id });
         }
         if info.peers != self.peers {
-            return Some(self.list(&peer, info));
+            return Some(self.peer_list_mismatch(&peer, info));
         }
         if info.cluster.as_ref().is_some_and(|cluster| *cluster != self.cluster) {
-            return Some(Blocker::Name {
+            return Some(Blocker::ClusterNameMismatch {
                 peer,
                 theirs: info.cluster.clone().unwrap_or_default(),
                 ours: self.cluster.clone(),
@@ -228,21 +225,23 @@ impl Formation {
         }
         if info.pin != self.pin {
             let (theirs, ours) = (info.pin.is_some(), self.pin.is_some());
-            return Some(Blocker::Key { peer, theirs, ours });
+            return Some(Blocker::KeyMismatch { peer, theirs, ours });
         }
         let own_address = (self.me.id == info.member).then(|| self.me.address.clone());
         let duplicate = own_address.or_else(|| {
-            let earlier = self.introductions.iter().find(|(_, other)| other.member == info.member);
+            let earlier = self.handshakes.iter().find(|(_, other)| other.member == info.member);
             earlier.map(|(address, _)| address.clone())
         });
-        duplicate.filter(|other| *other != peer).map(|other| Blocker::SameId {
-            peer,
-            other,
-            member: info.member,
-        })
+        duplicate
+            .filter(|other| *other != peer)
+            .map(|other| Blocker::DuplicateId {
+                peer,
+                other,
+                member: info.member,
+            })
     }
 
-    fn decide(&mut self, effects: &mut Vec<Effect>) {
+    fn try_bootstrap(&mut self, effects: &mut Vec<Effect>) {
         let blockers = self.blockers();
         for blocker in &blockers {
             if !self.reported.contains(blocker) {
@@ -252,22 +251,22 @@ impl Formation {
         // Masters outside the peer list do not block formation.
         let is_unblocked = blockers
             .iter()
-            .all(|blocker| matches!(blocker, Blocker::List { peer, .. } if !self.peers.contains(peer)));
+            .all(|blocker| matches!(blocker, Blocker::PeerListMismatch { peer, .. } if !self.peers.contains(peer)));
         self.reported = blockers;
         if !is_unblocked || self.peers.first() != Some(&self.me.address) {
             return;
         }
-        let founding = self.founding();
-        effects.push(Effect::Write(founding.clone()));
-        self.state = State::Writing {
-            founding,
-            founder: true,
-            tickets: Vec::new(),
+        let config = self.initial_config();
+        effects.push(Effect::Persist(config.clone()));
+        self.state = State::Persisting {
+            config,
+            is_coordinator: true,
+            pending_requests: Vec::new(),
         };
     }
 
-    fn founding(&self) -> Founding {
-        let others = self.introductions.values().map(|info| Member {
+    fn initial_config(&self) -> InitialConfig {
+        let others = self.handshakes.values().map(|info| Member {
             id: info.member,
             address: info.address.clone(),
             level: info.level,
@@ -275,7 +274,7 @@ impl Formation {
         });
         let mut members: Vec<Member> = others.chain([self.me.clone()]).collect();
         members.sort_by_key(|member| member.id);
-        Founding {
+        InitialConfig {
             protocol: PROTOCOL,
             cluster_id: self.cluster_id.clone(),
             cluster: self.cluster.clone(),
@@ -283,9 +282,9 @@ impl Formation {
         }
     }
 
-    fn handle_founding(&mut self, announced: Founding, ticket: u64, effects: &mut Vec<Effect>) {
+    fn handle_announcement(&mut self, announced: InitialConfig, request_id: u64, effects: &mut Vec<Effect>) {
         let reject = |rejection| Effect::Reply {
-            ticket,
+            request_id,
             rejection: Some(rejection),
         };
         if let Err(problem) = founding::check(&announced, self.me.id) {
@@ -295,39 +294,43 @@ impl Formation {
         let reject_other_cluster = |cluster_id: &str| reject(format!("this master belongs to cluster {cluster_id}"));
         match &mut self.state {
             State::Waiting => {
-                effects.push(Effect::Write(announced.clone()));
-                self.state = State::Writing {
-                    founding: announced,
-                    founder: false,
-                    tickets: vec![ticket],
+                effects.push(Effect::Persist(announced.clone()));
+                self.state = State::Persisting {
+                    config: announced,
+                    is_coordinator: false,
+                    pending_requests: vec![request_id],
                 };
             }
-            State::Writing { founding, tickets, .. } if *founding == announced => tickets.push(ticket),
-            State::Writing { founding, .. } => effects.push(reject_other_cluster(&founding.cluster_id)),
-            State::Formed(founding) if *founding == announced => effects.push(Effect::Reply {
-                ticket,
+            State::Persisting {
+                config,
+                pending_requests,
+                ..
+            } if *config == announced => pending_requests.push(request_id),
+            State::Persisting { config, .. } => effects.push(reject_other_cluster(&config.cluster_id)),
+            State::Formed(config) if *config == announced => effects.push(Effect::Reply {
+                request_id,
                 rejection: None,
             }),
-            State::Formed(founding) => effects.push(reject_other_cluster(&founding.cluster_id)),
+            State::Formed(config) => effects.push(reject_other_cluster(&config.cluster_id)),
         }
     }
 
-    fn written(&mut self, effects: &mut Vec<Effect>) {
-        let State::Writing {
-            founding,
-            founder,
-            tickets,
+    fn handle_persisted(&mut self, effects: &mut Vec<Effect>) {
+        let State::Persisting {
+            config,
+            is_coordinator,
+            pending_requests,
         } = &self.state
         else {
             return;
         };
-        let (founding, founder) = (founding.clone(), *founder);
-        let answers = tickets.iter().map(|&ticket| Effect::Reply {
-            ticket,
+        let (config, is_coordinator) = (config.clone(), *is_coordinator);
+        let answers = pending_requests.iter().map(|&request_id| Effect::Reply {
+            request_id,
             rejection: None,
         });
         effects.extend(answers);
-        self.state = State::Formed(founding.clone());
-        effects.push(Effect::Formed { founding, founder });
+        self.state = State::Formed(config.clone());
+        effects.push(Effect::Formed { config, is_coordinator });
     }
 }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use proffer_proto::raft::{Founding, Introduction};
+use proffer_proto::raft::{Founding as InitialConfig, Introduction as Handshake};
 use proffer_proto::registry::Member;
 
 use super::{Effect, Formation, Input, founding};
@@ -31,10 +31,10 @@ fn exchange(id: u64, address: &str, peers: &[&str]) -> Formation {
     )
 }
 
-fn heard(introduction: Introduction) -> Input {
-    Input::Introduced {
-        dialed: Some(introduction.address.clone()),
-        introduction,
+fn heard(handshake: Handshake) -> Input {
+    Input::Handshake {
+        dialed: Some(handshake.address.clone()),
+        handshake,
     }
 }
 
@@ -50,19 +50,21 @@ fn check(mut exchange: Formation, inputs: Vec<Input>, expected: &[&str]) {
 }
 
 fn line(effect: &Effect) -> String {
-    let ids = |founding: &Founding| {
-        let ids: Vec<u64> = founding.members.iter().map(|member| member.id).collect();
-        format!("{} {ids:?}", founding.cluster_id)
+    let ids = |config: &InitialConfig| {
+        let ids: Vec<u64> = config.members.iter().map(|member| member.id).collect();
+        format!("{} {ids:?}", config.cluster_id)
     };
     match effect {
-        Effect::Write(founding) => format!("write {}", ids(founding)),
-        Effect::Reply { ticket, rejection } => format!("answer {ticket} {}", rejection.as_deref().unwrap_or("yes")),
+        Effect::Persist(config) => format!("write {}", ids(config)),
+        Effect::Reply { request_id, rejection } => {
+            format!("answer {request_id} {}", rejection.as_deref().unwrap_or("yes"))
+        }
         Effect::Report(blocker) => format!("tell {blocker}"),
-        Effect::Formed { founding, founder } => {
+        Effect::Formed { config, is_coordinator } => {
             format!(
                 "formed {} {}",
-                ids(founding),
-                if *founder { "founder" } else { "follower" }
+                ids(config),
+                if *is_coordinator { "founder" } else { "follower" }
             )
         }
     }
@@ -72,14 +74,14 @@ fn line(effect: &Effect) -> String {
 fn masters_with_different_keys_form_no_group() {
     let others_key = |pin: Option<&str>| {
         let other = exchange(2, "b:1", &["a:1", "b:1"]).with_key(pin.map(str::to_owned));
-        heard(other.introduction())
+        heard(other.handshake())
     };
     let mine = exchange(1, "a:1", &["a:1", "b:1"]).with_key(Some("one".to_owned()));
     check(
         mine,
         vec![others_key(None), others_key(Some("other")), others_key(Some("one"))],
         &[
-            "tell the master at b:1 has no `cluster.key`, and this one has one: copy the same key file to each master's work directory",
+            "tell the master at b:1 has no `cluster.key`, but this master has one: copy the same key file to each master's work directory",
             "tell the master at b:1 has a different `cluster.key` from this one: copy the same key file to each master's work directory",
             "write made-by-1 [1, 2]",
         ],
@@ -88,8 +90,8 @@ fn masters_with_different_keys_form_no_group() {
 
 const ABC: &[&str] = &["a:1", "b:1", "c:1"];
 
-fn made_by_1(ids: &[u64]) -> Founding {
-    Founding {
+fn made_by_1(ids: &[u64]) -> InitialConfig {
+    InitialConfig {
         protocol: 1,
         cluster_id: "made-by-1".to_owned(),
         cluster: "blue".to_owned(),
@@ -101,10 +103,10 @@ fn made_by_1(ids: &[u64]) -> Founding {
 fn the_first_founds_once_all_are_there_and_others_wait_to_be_told() {
     let (b, c) = (exchange(2, "b:1", ABC), exchange(3, "c:1", &["c:1", "b:1", "a:1"]));
     let inputs = vec![
-        heard(b.introduction()),
-        heard(c.introduction()),
+        heard(b.handshake()),
+        heard(c.handshake()),
         Input::Unreachable { peer: "b:1".to_owned() },
-        Input::Written,
+        Input::Persisted,
     ];
     check(
         exchange(1, "a:1", ABC),
@@ -117,20 +119,20 @@ fn the_first_founds_once_all_are_there_and_others_wait_to_be_told() {
     );
     let a = exchange(1, "a:1", ABC);
     let inputs = vec![
-        heard(a.introduction()),
-        heard(c.introduction()),
-        Input::Founding {
-            founding: made_by_1(&[1, 2, 3]),
-            ticket: 7,
+        heard(a.handshake()),
+        heard(c.handshake()),
+        Input::Announcement {
+            config: made_by_1(&[1, 2, 3]),
+            request_id: 7,
         },
-        Input::Founding {
-            founding: made_by_1(&[1, 2, 3]),
-            ticket: 8,
+        Input::Announcement {
+            config: made_by_1(&[1, 2, 3]),
+            request_id: 8,
         },
-        Input::Written,
-        Input::Founding {
-            founding: made_by_1(&[1, 2, 3]),
-            ticket: 9,
+        Input::Persisted,
+        Input::Announcement {
+            config: made_by_1(&[1, 2, 3]),
+            request_id: 9,
         },
     ];
     check(
@@ -151,11 +153,11 @@ fn the_first_founds_once_all_are_there_and_others_wait_to_be_told() {
 fn a_master_that_stopped_answering_is_not_founded_with() {
     let (b, c) = (exchange(2, "b:1", ABC), exchange(3, "c:1", ABC));
     let inputs = vec![
-        heard(b.introduction()),
+        heard(b.handshake()),
         Input::Unreachable { peer: "b:1".to_owned() },
-        heard(c.introduction()),
+        heard(c.handshake()),
         // Its disk was wiped in the meantime.
-        heard(exchange(22, "b:1", ABC).introduction()),
+        heard(exchange(22, "b:1", ABC).handshake()),
     ];
     check(
         exchange(1, "a:1", ABC),
@@ -170,10 +172,10 @@ fn a_master_that_stopped_answering_is_not_founded_with() {
 
 #[test]
 fn a_master_that_is_not_among_the_founded_refuses() {
-    let founding = |founding| Input::Founding { founding, ticket: 1 };
+    let announcement = |config| Input::Announcement { config, request_id: 1 };
     let mut twice = made_by_1(&[2, 3]);
     twice.members.push(member(3, "d:1"));
-    let other_protocol = Founding {
+    let other_protocol = InitialConfig {
         protocol: 2,
         ..made_by_1(&[2])
     };
@@ -182,12 +184,12 @@ fn a_master_that_is_not_among_the_founded_refuses() {
     check(
         exchange(2, "b:1", ABC),
         vec![
-            founding(made_by_1(&[1, 20, 3])),
-            founding(twice),
-            founding(other_protocol),
-            founding(made_by_1(&[1, 2, 3])),
-            Input::Written,
-            founding(Founding {
+            announcement(made_by_1(&[1, 20, 3])),
+            announcement(twice),
+            announcement(other_protocol),
+            announcement(made_by_1(&[1, 2, 3])),
+            Input::Persisted,
+            announcement(InitialConfig {
                 cluster_id: "another".to_owned(),
                 ..made_by_1(&[1, 2, 3])
             }),
@@ -211,21 +213,21 @@ fn a_master_that_is_not_among_the_founded_refuses() {
 fn differing_lists_are_told_with_both() {
     let b = exchange(2, "b:1", &["a:1", "b:1", "d:1"]);
     let d = exchange(4, "d:1", &["a:1", "b:1", "d:1"]);
-    let asked_us = Input::Introduced {
+    let asked_us = Input::Handshake {
         dialed: None,
-        introduction: d.introduction(),
+        handshake: d.handshake(),
     };
     check(
         exchange(1, "a:1", &["a:1", "b:1"]),
         vec![
-            heard(b.introduction()),
-            heard(b.introduction()),
+            heard(b.handshake()),
+            heard(b.handshake()),
             asked_us,
-            heard(exchange(2, "b:1", &["b:1", "a:1"]).introduction()),
+            heard(exchange(2, "b:1", &["b:1", "a:1"]).handshake()),
         ],
         &[
-            "tell the master at b:1 was started with --peers a:1,b:1,d:1, this one with --peers a:1,b:1: all masters need the same list",
-            "tell the master at d:1 was started with --peers a:1,b:1,d:1, this one with --peers a:1,b:1: all masters need the same list",
+            "tell the master at b:1 was started with --peers a:1,b:1,d:1, but this master with --peers a:1,b:1: all masters need the same list",
+            "tell the master at d:1 was started with --peers a:1,b:1,d:1, but this master with --peers a:1,b:1: all masters need the same list",
             "write made-by-1 [1, 2]",
         ],
     );
@@ -234,26 +236,26 @@ fn differing_lists_are_told_with_both() {
 #[test]
 fn a_wrong_name_a_copied_directory_and_another_protocol_are_told() {
     let pair = &["a:1", "b:1"];
-    let mut other_name = exchange(2, "b:1", pair).introduction();
+    let mut other_name = exchange(2, "b:1", pair).handshake();
     other_name.cluster = Some("red".to_owned());
-    let mut other_protocol = exchange(2, "b:1", pair).introduction();
+    let mut other_protocol = exchange(2, "b:1", pair).handshake();
     other_protocol.protocol = 9;
-    let alias = Input::Introduced {
+    let alias = Input::Handshake {
         dialed: Some("b:1".to_owned()),
-        introduction: exchange(2, "10.0.0.1:1", pair).introduction(),
+        handshake: exchange(2, "10.0.0.1:1", pair).handshake(),
     };
     check(
         exchange(1, "a:1", pair),
         vec![
             heard(other_name),
-            heard(exchange(1, "b:1", pair).introduction()),
+            heard(exchange(1, "b:1", pair).handshake()),
             heard(other_protocol),
             alias,
         ],
         &[
-            "tell the master at b:1 was started with --cluster red, this one with --cluster blue: all masters need the same name",
+            "tell the master at b:1 was started with --cluster red, but this master with --cluster blue: all masters need the same name",
             "tell the masters at b:1 and a:1 have the same id 1, so one has a copy of the other's work directory: empty one of the two",
-            "tell the master at b:1 uses peer protocol version 9, this one version 1: run the same release on both",
+            "tell the master at b:1 uses peer protocol version 9, but this master uses version 1: run the same release on both",
             "tell the master at b:1 advertises the address 10.0.0.1:1: --peers must list each master by its --advertise address",
         ],
     );
@@ -261,19 +263,19 @@ fn a_wrong_name_a_copied_directory_and_another_protocol_are_told() {
 
 #[test]
 fn a_new_master_among_those_who_have_a_cluster_founds_nothing_and_says_so_again_and_again() {
-    let answer = "this master belongs to cluster x, and you are not; use --join".to_owned();
-    let foreign = Input::Foreign {
+    let rejection = "this master belongs to cluster x, and you are not; use --join".to_owned();
+    let foreign = Input::OtherCluster {
         peer: "b:1".to_owned(),
-        answer,
+        rejection,
     };
-    let mut formed = exchange(3, "c:1", ABC).introduction();
+    let mut formed = exchange(3, "c:1", ABC).handshake();
     formed.cluster_id = Some("x".to_owned());
     let told_b =
-        "tell the master at b:1 rejected this one: this master belongs to cluster x, and you are not; use --join";
-    let told_c = "tell the master at c:1 belongs to cluster x, and has not yet confirmed that this one is a member";
+        "tell the master at b:1 rejected the handshake: this master belongs to cluster x, and you are not; use --join";
+    let told_c = "tell the master at c:1 belongs to cluster x, and has not yet confirmed that this master is a member";
     check(
         exchange(1, "a:1", ABC),
-        vec![heard(formed), foreign.clone(), foreign, Input::Remind],
+        vec![heard(formed), foreign.clone(), foreign, Input::ReportTimer],
         &[
             "tell waiting for the master at b:1, which is not reachable yet",
             told_c,
@@ -288,7 +290,7 @@ fn a_new_master_among_those_who_have_a_cluster_founds_nothing_and_says_so_again_
 fn a_group_of_one_founds_itself() {
     check(
         exchange(1, "a:1", &["a:1"]),
-        vec![Input::Remind, Input::Written],
+        vec![Input::ReportTimer, Input::Persisted],
         &["write made-by-1 [1]", "formed made-by-1 [1] founder"],
     );
 }
@@ -312,20 +314,20 @@ struct Place {
     address: String,
     /// Durable.
     id: u64,
-    formed: Option<Founding>,
+    formed: Option<InitialConfig>,
     /// `None` while the master is down.
     running: Option<Formation>,
     /// A write that has not been synced.
-    unsynced: Option<Founding>,
+    unsynced: Option<InitialConfig>,
 }
 
 struct Group {
     places: Vec<Place>,
     random: u64,
     next_id: u64,
-    /// Founding messages in flight, with the index of their recipient.
-    on_the_way: Vec<(usize, Founding)>,
-    /// Every founding that became durable on any master, with that master's id.
+    /// Announcements in flight, with the index of their recipient.
+    on_the_way: Vec<(usize, InitialConfig)>,
+    /// Every configuration that became durable on any master, with that master's id.
     ever: BTreeSet<(String, u64)>,
 }
 
@@ -377,7 +379,7 @@ impl Group {
         let place = &mut self.places[index];
         let me = member(place.id, &place.address);
         place.running = Some(Formation::new(me, "blue".to_owned(), cluster_id, peers));
-        self.give(index, Input::Remind);
+        self.give(index, Input::ReportTimer);
     }
 
     fn give(&mut self, index: usize, input: Input) {
@@ -390,13 +392,13 @@ impl Group {
         running.step(input, &mut effects);
         for effect in effects {
             match effect {
-                Effect::Write(founding) => place.unsynced = Some(founding),
-                Effect::Formed { founding, .. } => {
-                    assert_eq!(place.formed.as_ref(), Some(&founding), "formed before it is durable");
+                Effect::Persist(config) => place.unsynced = Some(config),
+                Effect::Formed { config, .. } => {
+                    assert_eq!(place.formed.as_ref(), Some(&config), "formed before it is durable");
                 }
-                Effect::Reply { ticket, rejection } => {
+                Effect::Reply { request_id, rejection } => {
                     let durable = place.formed.is_some();
-                    assert_eq!(rejection.is_none(), durable, "answered {ticket} with {rejection:?}");
+                    assert_eq!(rejection.is_none(), durable, "answered {request_id} with {rejection:?}");
                 }
                 Effect::Report(_) => {}
             }
@@ -405,52 +407,52 @@ impl Group {
 
     fn sync(&mut self, index: usize) {
         let place = &mut self.places[index];
-        let Some(founding) = place.unsynced.take() else { return };
-        assert!(founding::check(&founding, place.id).is_ok());
-        self.ever.insert((founding.cluster_id.clone(), place.id));
-        let formed = founding.clone();
+        let Some(config) = place.unsynced.take() else { return };
+        assert!(founding::check(&config, place.id).is_ok());
+        self.ever.insert((config.cluster_id.clone(), place.id));
+        let formed = config.clone();
         // Deliver the input after the write, so that its effects see the write.
         if let Some(running) = &mut place.running {
             place.formed = Some(formed);
             let mut effects = Vec::new();
-            running.step(Input::Written, &mut effects);
+            running.step(Input::Persisted, &mut effects);
             assert!(matches!(effects.last(), Some(Effect::Formed { .. })), "{effects:?}");
         }
     }
 
-    /// Simulates one master requesting another's introduction.
+    /// Simulates one master requesting another's handshake.
     fn ask(&mut self, from: usize, to: usize) {
         let peer = self.places[to].address.clone();
         let waits = |place: &Place| place.formed.is_none();
         if from == to || !waits(&self.places[from]) {
             return;
         }
-        let Some(asker) = self.places[from].running.as_ref().map(Formation::introduction) else {
+        let Some(asker) = self.places[from].running.as_ref().map(Formation::handshake) else {
             return;
         };
-        let Some(mut answer) = self.places[to].running.as_ref().map(Formation::introduction) else {
+        let Some(mut answer) = self.places[to].running.as_ref().map(Formation::handshake) else {
             self.give(from, Input::Unreachable { peer });
             return;
         };
-        let Some(founding) = self.places[to].formed.clone() else {
-            let introduction = asker;
+        let Some(config) = self.places[to].formed.clone() else {
+            let handshake = asker;
             self.give(
                 to,
-                Input::Introduced {
+                Input::Handshake {
                     dialed: None,
-                    introduction,
+                    handshake,
                 },
             );
             self.give(from, heard(answer));
             return;
         };
-        if founding.members.iter().any(|member| member.id == asker.member) {
-            answer.cluster_id = Some(founding.cluster_id.clone());
-            self.on_the_way.push((from, founding));
+        if config.members.iter().any(|member| member.id == asker.member) {
+            answer.cluster_id = Some(config.cluster_id.clone());
+            self.on_the_way.push((from, config));
             self.give(from, heard(answer));
         } else {
-            let answer = "not of mine".to_owned();
-            self.give(from, Input::Foreign { peer, answer });
+            let rejection = "not of mine".to_owned();
+            self.give(from, Input::OtherCluster { peer, rejection });
         }
     }
 
@@ -459,14 +461,14 @@ impl Group {
             return;
         }
         let chosen = self.below(self.on_the_way.len());
-        let (to, founding) = self.on_the_way.swap_remove(chosen);
-        self.give(to, Input::Founding { founding, ticket: 1 });
+        let (to, config) = self.on_the_way.swap_remove(chosen);
+        self.give(to, Input::Announcement { config, request_id: 1 });
     }
 
     fn check_safety(&self) {
         for place in &self.places {
-            let Some(founding) = &place.formed else { continue };
-            assert!(founding.members.iter().any(|member| member.id == place.id));
+            let Some(config) = &place.formed else { continue };
+            assert!(config.members.iter().any(|member| member.id == place.id));
         }
         let mut by_id = std::collections::BTreeMap::new();
         for (cluster, id) in &self.ever {
@@ -504,7 +506,7 @@ impl Group {
 
     fn clusters(&self) -> BTreeSet<&str> {
         let formed = self.places.iter().filter_map(|place| place.formed.as_ref());
-        formed.map(|founding| founding.cluster_id.as_str()).collect()
+        formed.map(|config| config.cluster_id.as_str()).collect()
     }
 }
 
@@ -554,7 +556,7 @@ fn no_wiped_disk_gives_a_cluster_two_groups_that_could_act() {
                 place
                     .formed
                     .as_ref()
-                    .is_some_and(|founding| founding.cluster_id == **cluster)
+                    .is_some_and(|config| config.cluster_id == **cluster)
             };
             group.places.iter().filter(of_it).count() >= 2
         });

@@ -58,14 +58,14 @@ pub(super) fn open<D: Disk>(disk: D, options: Options) -> Result<(Wal<D>, Recove
     for (index, (sequence, name)) in names.into_iter().enumerate() {
         let bytes = read(&disk, &name)?;
         let segment_file = SegmentFile { name, sequence, bytes };
-        let offset = segment(&segment_file, index + 1 == count, &mut replay)?;
+        let offset = replay_segment(&segment_file, index + 1 == count, &mut replay)?;
         if index + 1 == count {
             tail = Some((segment_file, offset));
         } else {
-            let last = replay.as_ref().map_or(0, ReplayState::last);
+            let last_index = replay.as_ref().map_or(0, ReplayState::last_index);
             closed.push_back(ClosedSegment {
                 name: segment_file.name,
-                last,
+                last_index,
             });
         }
     }
@@ -86,14 +86,14 @@ pub(super) fn open<D: Disk>(disk: D, options: Options) -> Result<(Wal<D>, Recove
     let wal = Wal {
         disk,
         options,
-        segment_bytes: options.segment_bytes_min,
+        segment_capacity: options.segment_bytes_min,
         closed,
         active,
         hard_state: replay.hard_state.clone(),
         snapshot: replay.snapshot,
-        last: replay.last(),
+        last_index: replay.last_index(),
         builder: FrameBuilder::default(),
-        failed: false,
+        is_poisoned: false,
     };
     let recovered = Recovered {
         hard_state: replay.hard_state,
@@ -108,15 +108,15 @@ fn read<D: Disk>(disk: &D, name: &str) -> Result<Vec<u8>, Error> {
 }
 
 /// Replays one segment, and returns the end offset of its last valid frame.
-fn segment(segment_file: &SegmentFile, is_last: bool, replay: &mut Option<ReplayState>) -> Result<usize, Error> {
+fn replay_segment(segment_file: &SegmentFile, is_last: bool, replay: &mut Option<ReplayState>) -> Result<usize, Error> {
     let Some(id) = segment::id_of(&segment_file.bytes) else {
         return Err(damaged(segment_file, 0, "invalid segment header"));
     };
-    let mut offset = segment::HEAD_LENGTH;
+    let mut offset = segment::HEADER_LENGTH;
     loop {
         match frame::read(&id, &segment_file.bytes, offset) {
             Read::Frame { records, next } => {
-                let is_start = offset == segment::HEAD_LENGTH;
+                let is_start = offset == segment::HEADER_LENGTH;
                 replay_frame(segment_file, is_start, records, replay)
                     .map_err(|problem| damaged(segment_file, offset as u64, problem))?;
                 offset = next;
@@ -126,7 +126,7 @@ fn segment(segment_file: &SegmentFile, is_last: bool, replay: &mut Option<Replay
             Read::Empty | Read::Torn => break,
         }
     }
-    if offset == segment::HEAD_LENGTH {
+    if offset == segment::HEADER_LENGTH {
         return Err(damaged(
             segment_file,
             offset as u64,
@@ -147,7 +147,7 @@ fn replay_frame(
     replay: &mut Option<ReplayState>,
 ) -> Result<(), String> {
     if is_start {
-        return start(segment_file.sequence, &records, replay);
+        return replay_first_frame(segment_file.sequence, &records, replay);
     }
     let Some(replay) = replay else {
         return Err("the first frame is missing".to_owned());
@@ -156,7 +156,7 @@ fn replay_frame(
 }
 
 /// Handles a segment's first frame, which starts the replay or must match its state.
-fn start(name_sequence: u64, records: &[Record], replay: &mut Option<ReplayState>) -> Result<(), String> {
+fn replay_first_frame(name_sequence: u64, records: &[Record], replay: &mut Option<ReplayState>) -> Result<(), String> {
     let [
         Record::Start { sequence, first },
         Record::Snapshot(snapshot),
@@ -180,7 +180,7 @@ fn start(name_sequence: u64, records: &[Record], replay: &mut Option<ReplayState
         None => *replay = Some(initial),
         Some(replay) => {
             let is_continuous =
-                replay.last() + 1 == *first && replay.snapshot == *snapshot && replay.hard_state == *state;
+                replay.last_index() + 1 == *first && replay.snapshot == *snapshot && replay.hard_state == *state;
             if !is_continuous {
                 return Err("the segment does not continue the previous one".to_owned());
             }
@@ -234,18 +234,18 @@ struct ReplayState {
 }
 
 impl ReplayState {
-    fn last(&self) -> u64 {
+    fn last_index(&self) -> u64 {
         self.first + self.entries.len() as u64 - 1
     }
 
     fn record(&mut self, record: Record) -> Result<(), String> {
         match record {
-            Record::Entry(entry) if entry.index == self.last() + 1 => self.entries.push_back(entry),
+            Record::Entry(entry) if entry.index == self.last_index() + 1 => self.entries.push_back(entry),
             Record::Entry(entry) => {
                 return Err(format!(
                     "entry {} follows entry {}, but log indexes must be consecutive",
                     entry.index,
-                    self.last()
+                    self.last_index()
                 ));
             }
             Record::HardState(state) => self.hard_state = state,
@@ -257,7 +257,7 @@ impl ReplayState {
             Record::Truncate(index) => self.entries.truncate((index - self.first) as usize),
             Record::Snapshot(position) => {
                 self.snapshot = position;
-                if position.index > self.last() {
+                if position.index > self.last_index() {
                     self.entries.clear();
                     self.first = position.index + 1;
                 }
@@ -278,11 +278,11 @@ impl ReplayState {
         while self.first < next_index && self.entries.pop_front().is_some() {
             self.first += 1;
         }
-        if self.last() < self.snapshot.index || self.last() < self.hard_state.commit {
+        if self.last_index() < self.snapshot.index || self.last_index() < self.hard_state.commit {
             return Err(Error::Incomplete {
                 problem: format!(
                     "the log ends at entry {}, but the snapshot index is {} and the commit index is {}",
-                    self.last(),
+                    self.last_index(),
                     self.snapshot.index,
                     self.hard_state.commit
                 ),

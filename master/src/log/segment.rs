@@ -13,7 +13,7 @@ use proffer_replication::eraftpb::HardState;
 use super::Position;
 use super::frame::{FrameBuilder, SECTOR, SegmentId};
 
-pub(super) const HEAD_LENGTH: usize = 32;
+pub(super) const HEADER_LENGTH: usize = 32;
 const MAGIC: &[u8; 8] = b"PROFWAL\x01";
 const SUFFIX: &str = ".wal";
 
@@ -30,25 +30,31 @@ pub(super) fn sequence_of(name: &str) -> Option<u64> {
 }
 
 /// Encodes the first sector of a new segment: the header and the first frame.
-pub(super) fn opening(id: &SegmentId, sequence: u64, first: u64, snapshot: Position, state: &HardState) -> Vec<u8> {
+pub(super) fn first_sector(
+    id: &SegmentId,
+    sequence: u64,
+    first: u64,
+    snapshot: Position,
+    state: &HardState,
+) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(SECTOR);
     bytes.extend_from_slice(MAGIC);
     bytes.extend_from_slice(id);
     bytes.extend_from_slice(&crc32c::crc32c(&bytes).to_le_bytes());
-    bytes.resize(HEAD_LENGTH, 0);
+    bytes.resize(HEADER_LENGTH, 0);
     let mut builder = FrameBuilder::default();
     builder.clear();
     builder.start(sequence, first);
     builder.snapshot(snapshot);
     builder.hard_state(state);
-    bytes.extend_from_slice(builder.seal(id, HEAD_LENGTH as u64));
+    bytes.extend_from_slice(builder.seal(id, HEADER_LENGTH as u64));
     debug_assert!(bytes.len() <= SECTOR);
     bytes
 }
 
 /// Returns the id in a segment's header, if the header is valid.
 pub(super) fn id_of(bytes: &[u8]) -> Option<SegmentId> {
-    let head = bytes.get(..HEAD_LENGTH)?;
+    let head = bytes.get(..HEADER_LENGTH)?;
     let crc = u32::from_le_bytes(head[24..28].try_into().ok()?);
     let valid = &head[..8] == MAGIC && crc == crc32c::crc32c(&head[..24]) && head[28..] == [0; 4];
     valid.then(|| head[8..24].try_into().ok())?

@@ -1,7 +1,7 @@
-//! The write-ahead log. Each group of batches takes one frame, one write and one sync.
+//! The write-ahead log (WAL) of raft, stored as a series of segment files.
 //!
-//! The log is a series of segment files. A frame is the checksummed unit of one write, and a batch is the data that one
-//! raft step must make durable.
+//! Appends use group commit: the changes of several raft steps (one [`Batch`] each) are written as one checksummed
+//! frame, with one sync. Compaction deletes the segments that a snapshot covers.
 
 use std::collections::VecDeque;
 use std::io;
@@ -13,13 +13,12 @@ use super::frame::{FrameBuilder, LENGTH_MAX, SegmentId};
 use super::{Batch, Directory, Error, LogStore, Position, Recovered, recover, segment};
 use crate::faults;
 
-/// The segment size limits.
+/// The bounds of the segment capacity: the size at which the log rotates to a new segment file.
+///
+/// Disk space is allocated and freed in whole segments, so the capacity scales with the size of the latest snapshot.
 #[derive(Debug, Clone, Copy)]
 pub struct Options {
-    /// The minimum size at which a segment is closed. Between the limits, the segment size is proportional to the size
-    /// of the latest snapshot, because disk space is allocated and freed in whole segments.
     pub segment_bytes_min: u64,
-    /// The maximum size at which a segment is closed.
     pub segment_bytes_max: u64,
 }
 
@@ -32,15 +31,15 @@ impl Default for Options {
     }
 }
 
-/// The segment size is the latest snapshot's size divided by this.
-const SEGMENT_DIVISOR: u64 = 8;
+/// The segment capacity is the latest snapshot's size divided by this.
+const SNAPSHOT_TO_SEGMENT_RATIO: u64 = 8;
 
-/// A closed segment.
+/// A segment that is no longer appended to.
 #[derive(Debug)]
 pub(super) struct ClosedSegment {
     pub(super) name: String,
     /// The index of the log's last entry at the time when this segment was closed.
-    pub(super) last: u64,
+    pub(super) last_index: u64,
 }
 
 /// The segment being appended to.
@@ -59,17 +58,17 @@ pub(super) struct ActiveSegment<F> {
 pub struct Wal<D: Disk = Directory> {
     pub(super) disk: D,
     pub(super) options: Options,
-    /// The current segment size.
-    pub(super) segment_bytes: u64,
+    /// The size in bytes at which the active segment is rotated.
+    pub(super) segment_capacity: u64,
     pub(super) closed: VecDeque<ClosedSegment>,
     pub(super) active: ActiveSegment<D::File>,
     pub(super) hard_state: HardState,
     pub(super) snapshot: Position,
     /// The index of the last entry, or of the snapshot if there is none.
-    pub(super) last: u64,
+    pub(super) last_index: u64,
     pub(super) builder: FrameBuilder,
     /// True once a write has failed. All later writes are then rejected.
-    pub(super) failed: bool,
+    pub(super) is_poisoned: bool,
 }
 
 impl<D: Disk> Wal<D> {
@@ -78,19 +77,19 @@ impl<D: Disk> Wal<D> {
     /// # Errors
     /// The disk failed, or a log already exists.
     pub fn create(disk: D, options: Options, snapshot: Position, hard_state: HardState) -> Result<Self, Error> {
-        let segment_bytes = options.segment_bytes_min;
-        let active = create_segment(&disk, segment_bytes, 1, snapshot.index, snapshot, &hard_state)?;
+        let segment_capacity = options.segment_bytes_min;
+        let active = create_segment(&disk, segment_capacity, 1, snapshot.index, snapshot, &hard_state)?;
         Ok(Self {
             disk,
             options,
-            segment_bytes,
+            segment_capacity,
             closed: VecDeque::new(),
             active,
             hard_state,
             snapshot,
-            last: snapshot.index,
+            last_index: snapshot.index,
             builder: FrameBuilder::default(),
-            failed: false,
+            is_poisoned: false,
         })
     }
 
@@ -109,47 +108,47 @@ impl<D: Disk> Wal<D> {
     }
 
     /// Sizes future segments in proportion to a snapshot.
-    pub fn size_segments(&mut self, snapshot_bytes: u64) {
+    pub fn update_segment_capacity(&mut self, snapshot_bytes: u64) {
         let (min, max) = (self.options.segment_bytes_min, self.options.segment_bytes_max);
-        self.segment_bytes = (snapshot_bytes / SEGMENT_DIVISOR).clamp(min, max);
+        self.segment_capacity = (snapshot_bytes / SNAPSHOT_TO_SEGMENT_RATIO).clamp(min, max);
     }
 
     fn rotate(&mut self) -> Result<(), Error> {
         let sequence = self.active.sequence + 1;
         let next = create_segment(
             &self.disk,
-            self.segment_bytes,
+            self.segment_capacity,
             sequence,
-            self.last,
+            self.last_index,
             self.snapshot,
             &self.hard_state,
         )?;
         let old = std::mem::replace(&mut self.active, next);
         self.closed.push_back(ClosedSegment {
             name: old.name,
-            last: self.last,
+            last_index: self.last_index,
         });
         Ok(())
     }
 
     fn write(&mut self, batches: &[Batch<'_>], keep_entries: bool) -> Result<(), Error> {
-        let (mut last, mut snapshot) = (self.last, self.snapshot);
+        let (mut last_index, mut snapshot) = (self.last_index, self.snapshot);
         self.builder.clear();
         for batch in batches {
             if let Some(position) = batch.snapshot {
-                if position.index < last && !keep_entries {
+                if position.index < last_index && !keep_entries {
                     self.builder.truncate(position.index + 1);
-                    last = position.index;
+                    last_index = position.index;
                 }
                 self.builder.snapshot(position);
-                last = last.max(position.index);
+                last_index = last_index.max(position.index);
                 snapshot = position;
             }
             if let (Some(first), Some(newest)) = (batch.entries.first(), batch.entries.last()) {
-                if first.index <= last {
+                if first.index <= last_index {
                     self.builder.truncate(first.index);
                 }
-                last = newest.index;
+                last_index = newest.index;
             }
             for entry in batch.entries {
                 self.builder.entry(entry);
@@ -160,11 +159,11 @@ impl<D: Disk> Wal<D> {
         if let Some(state) = hard_state {
             self.builder.hard_state(state);
             if (state.term, state.vote) != (self.hard_state.term, self.hard_state.vote) {
-                reach(faults::VOTE_BEFORE_WRITE, &self.active.name)?;
+                check_failpoint(faults::VOTE_BEFORE_WRITE, &self.active.name)?;
             }
         }
         self.write_frame()?;
-        (self.last, self.snapshot) = (last, snapshot);
+        (self.last_index, self.snapshot) = (last_index, snapshot);
         if let Some(state) = hard_state {
             self.hard_state = state.clone();
         }
@@ -181,26 +180,26 @@ impl<D: Disk> Wal<D> {
             );
             return Err(io_error("write", &self.active.name)(source));
         }
-        if self.active.offset + length as u64 > self.segment_bytes {
+        if self.active.offset + length as u64 > self.segment_capacity {
             self.rotate()?;
         }
         let active = &mut self.active;
         let frame = self.builder.seal(&active.id, active.offset);
-        reach(faults::LOG_BEFORE_WRITE, &active.name)?;
+        check_failpoint(faults::LOG_BEFORE_WRITE, &active.name)?;
         self.disk
             .write_at(&active.file, active.offset, frame)
             .map_err(io_error("write", &active.name))?;
-        reach(faults::LOG_WRITTEN, &active.name)?;
+        check_failpoint(faults::LOG_WRITTEN, &active.name)?;
         self.disk.sync(&active.file).map_err(io_error("sync", &active.name))?;
-        reach(faults::LOG_SYNCED, &active.name)?;
+        check_failpoint(faults::LOG_SYNCED, &active.name)?;
         active.offset += length as u64;
         Ok(())
     }
 
-    fn remove_covered(&mut self) -> Result<(), Error> {
+    fn remove_compacted_segments(&mut self) -> Result<(), Error> {
         let mut removed = false;
         while let Some(oldest) = self.closed.front()
-            && oldest.last <= self.snapshot.index
+            && oldest.last_index <= self.snapshot.index
         {
             self.disk
                 .remove(&oldest.name)
@@ -214,54 +213,57 @@ impl<D: Disk> Wal<D> {
         Ok(())
     }
 
-    /// Runs a write, unless an earlier one failed.
-    fn guarded(&mut self, change: impl FnOnce(&mut Self) -> Result<(), Error>) -> Result<(), Error> {
-        if self.failed {
+    /// Runs a write, unless the log is poisoned. A failed write poisons the log.
+    fn poison_on_error(&mut self, change: impl FnOnce(&mut Self) -> Result<(), Error>) -> Result<(), Error> {
+        if self.is_poisoned {
             return Err(Error::Failed);
         }
         let result = change(self);
-        self.failed = result.is_err();
+        self.is_poisoned = result.is_err();
         result
     }
 }
 
 impl<D: Disk> LogStore for Wal<D> {
     fn append(&mut self, batches: &[Batch<'_>]) -> Result<(), Error> {
-        self.guarded(|wal| wal.write(batches, false))
+        self.poison_on_error(|wal| wal.write(batches, false))
     }
 
     fn compact(&mut self, snapshot: Position, snapshot_bytes: u64) -> Result<(), Error> {
-        self.size_segments(snapshot_bytes);
+        self.update_segment_capacity(snapshot_bytes);
         if snapshot.index <= self.snapshot.index {
             return Ok(());
         }
-        self.guarded(|wal| {
+        self.poison_on_error(|wal| {
             let marker = Batch {
                 snapshot: Some(snapshot),
                 ..Batch::default()
             };
             wal.write(&[marker], true)?;
-            if wal.active.offset > wal.segment_bytes / 2 {
+            if wal.active.offset > wal.segment_capacity / 2 {
                 wal.rotate()?;
             }
-            wal.remove_covered()
+            wal.remove_compacted_segments()
         })
     }
 }
 
 fn create_segment<D: Disk>(
     disk: &D,
-    segment_bytes: u64,
+    segment_capacity: u64,
     sequence: u64,
-    last: u64,
+    last_index: u64,
     snapshot: Position,
     hard_state: &HardState,
 ) -> Result<ActiveSegment<D::File>, Error> {
     let id = *uuid::Uuid::new_v4().as_bytes();
-    let name = segment::name(sequence, last + 1);
-    let opening = segment::opening(&id, sequence, last + 1, snapshot, hard_state);
-    let file = disk.create(&name, segment_bytes).map_err(io_error("create", &name))?;
-    disk.write_at(&file, 0, &opening).map_err(io_error("write", &name))?;
+    let name = segment::name(sequence, last_index + 1);
+    let first_sector = segment::first_sector(&id, sequence, last_index + 1, snapshot, hard_state);
+    let file = disk
+        .create(&name, segment_capacity)
+        .map_err(io_error("create", &name))?;
+    disk.write_at(&file, 0, &first_sector)
+        .map_err(io_error("write", &name))?;
     disk.sync(&file).map_err(io_error("sync", &name))?;
     disk.sync_directory().map_err(io_error("sync", "the directory"))?;
     Ok(ActiveSegment {
@@ -269,11 +271,11 @@ fn create_segment<D: Disk>(
         id,
         sequence,
         file,
-        offset: opening.len() as u64,
+        offset: first_sector.len() as u64,
     })
 }
 
-fn reach(failpoint: proffer_faults::Failpoint, name: &str) -> Result<(), Error> {
+fn check_failpoint(failpoint: proffer_faults::Failpoint, name: &str) -> Result<(), Error> {
     failpoint.reach().map_err(io_error("write", name))
 }
 

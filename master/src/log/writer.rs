@@ -74,7 +74,7 @@ impl WriteProgress {
     ///
     /// # Errors
     /// The writer has failed. The error is returned only once.
-    pub fn number(&self) -> Result<u64, WriteError> {
+    pub fn durable_number(&self) -> Result<u64, WriteError> {
         let number = self.number.load(Ordering::Acquire);
         let failure = self.failure.lock().take();
         failure.map_or(Ok(number), Err)
@@ -89,7 +89,7 @@ impl WriteProgress {
     }
 
     /// Returns the histogram of write latencies, including the sync.
-    pub fn times(&self) -> &Histogram {
+    pub fn latencies(&self) -> &Histogram {
         &self.times
     }
 
@@ -180,7 +180,7 @@ impl Writer {
     }
 
     /// Returns the writer's progress.
-    pub fn written(&self) -> &Arc<WriteProgress> {
+    pub fn progress(&self) -> &Arc<WriteProgress> {
         &self.written
     }
 
@@ -190,7 +190,7 @@ impl Writer {
     /// A write failed.
     pub fn stop(&mut self) -> Result<(), WriteError> {
         self.join();
-        self.written.number().map(drop)
+        self.written.durable_number().map(drop)
     }
 
     fn join(&mut self) {

@@ -71,7 +71,7 @@ fn write(number: u64, must_sync: bool) -> Write {
 /// Waits until a write is durable.
 fn wait_for(writer: &Writer, number: u64) -> Result<(), WriteError> {
     let deadline = Instant::now() + PATIENCE;
-    while writer.written().number()? < number {
+    while writer.progress().durable_number()? < number {
         assert!(Instant::now() < deadline, "write {number} does not become durable");
         std::thread::yield_now();
     }
@@ -86,13 +86,13 @@ fn what_comes_during_a_sync_is_written_together() {
     for number in 2..=5 {
         bench.writer.write(write(number, number == 3));
     }
-    assert_eq!(bench.writer.written().number().unwrap(), 0);
+    assert_eq!(bench.writer.progress().durable_number().unwrap(), 0);
     bench.results.send(Ok(())).unwrap();
     assert_eq!(bench.begun(), 4);
-    assert_eq!(bench.writer.written().number().unwrap(), 1);
+    assert_eq!(bench.writer.progress().durable_number().unwrap(), 1);
     bench.results.send(Ok(())).unwrap();
     bench.writer.stop().unwrap();
-    assert_eq!(bench.writer.written().number().unwrap(), 5);
+    assert_eq!(bench.writer.progress().durable_number().unwrap(), 5);
 }
 
 #[test]
@@ -118,7 +118,7 @@ fn after_a_failure_nothing_more_is_said_to_be_durable() {
     assert!(failure.to_string().contains("has free space"), "{failure}");
     bench.writer.write(write(2, true));
     bench.writer.stop().unwrap();
-    assert_eq!(bench.writer.written().number().unwrap(), 0);
+    assert_eq!(bench.writer.progress().durable_number().unwrap(), 0);
     assert_eq!(bench.begun.iter().count(), 1);
 }
 

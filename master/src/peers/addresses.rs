@@ -117,32 +117,32 @@ mod tests {
 
     #[test]
     fn the_later_word_counts() {
-        let book = AddressBook::default();
-        book.set(registry(&[(1, "a:1"), (2, "b:1")]));
-        assert!(book.record_address(2, "b:2"));
-        assert_eq!(book.address(2).as_deref(), Some("b:2"));
-        book.set(registry(&[(1, "a:1"), (2, "b:1"), (3, "c:1")]));
+        let address_book = AddressBook::default();
+        address_book.set(registry(&[(1, "a:1"), (2, "b:1")]));
+        assert!(address_book.record_address(2, "b:2"));
+        assert_eq!(address_book.address(2).as_deref(), Some("b:2"));
+        address_book.set(registry(&[(1, "a:1"), (2, "b:1"), (3, "c:1")]));
         assert_eq!(
-            book.address(2).as_deref(),
+            address_book.address(2).as_deref(),
             Some("b:2"),
             "the registry says nothing new of it"
         );
-        book.set(registry(&[(1, "a:1"), (2, "b:3")]));
-        assert_eq!(book.address(2).as_deref(), Some("b:3"));
-        assert_eq!(book.address(3), None, "it left");
+        address_book.set(registry(&[(1, "a:1"), (2, "b:3")]));
+        assert_eq!(address_book.address(2).as_deref(), Some("b:3"));
+        assert_eq!(address_book.address(3), None, "it left");
     }
 
     #[test]
     fn a_newcomer_knows_who_spoke_to_it_but_not_any_number_of_them() {
-        let book = AddressBook::default();
+        let address_book = AddressBook::default();
         for id in 1..=UNREGISTERED_MAX as u64 {
-            assert!(book.record_address(id, "a:1"));
+            assert!(address_book.record_address(id, "a:1"));
         }
-        assert!(!book.record_address(100, "a:1"));
-        assert!(book.record_address(1, "a:2"));
-        let known = book.set(registry(&[(100, "d:1")]));
+        assert!(!address_book.record_address(100, "a:1"));
+        assert!(address_book.record_address(1, "a:2"));
+        let known = address_book.set(registry(&[(100, "d:1")]));
         assert!(known.contains(&1) && known.contains(&100));
-        book.set_removed([1].into());
-        assert!(book.is_removed(1) && book.address(1).is_none());
+        address_book.set_removed([1].into());
+        assert!(address_book.is_removed(1) && address_book.address(1).is_none());
     }
 }

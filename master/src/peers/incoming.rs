@@ -39,7 +39,7 @@ impl Incoming {
     }
 
     /// Looks for other members at these addresses, in addition to those in the registry, until the leader is known.
-    pub fn seek(&self, addresses: Vec<String>) {
+    pub fn discover_peers(&self, addresses: Vec<String>) {
         tokio::spawn(introduce::at_addresses(self.shared.clone(), addresses));
     }
 
@@ -49,13 +49,17 @@ impl Incoming {
     /// The member was removed.
     pub fn record_address(&self, member: u64, address: &str) -> Result<(), String> {
         self.check_member(member)?;
-        self.shared.book.record_address(member, address);
+        self.shared.address_book.record_address(member, address);
         Ok(())
     }
 
     /// Logs, once, that a master of another cluster made contact.
     pub fn log_foreign_master(&self, address: &str, cluster_id: &str) {
-        if self.shared.book.is_first_occurrence(&format!("{address} {cluster_id}")) {
+        if self
+            .shared
+            .address_book
+            .is_first_occurrence(&format!("{address} {cluster_id}"))
+        {
             tracing::error!(
                 address,
                 their_cluster_id = cluster_id,
@@ -89,7 +93,7 @@ impl Incoming {
             }
             let sender = (envelope.from, envelope.from_address.clone());
             if last_sender.as_ref() != Some(&sender) {
-                if !self.shared.book.record_address(sender.0, &sender.1) {
+                if !self.shared.address_book.record_address(sender.0, &sender.1) {
                     return Ok(rejection(
                         "too many unregistered masters are sending raft messages".to_owned(),
                     ));
@@ -242,7 +246,7 @@ impl Incoming {
     }
 
     fn check_member(&self, member: u64) -> Result<(), String> {
-        if self.shared.book.is_removed(member) {
+        if self.shared.address_book.is_removed(member) {
             return Err(format!(
                 "member {member} was removed from the group; to rejoin, start it with an empty work directory \
                  and --join"

@@ -1,10 +1,10 @@
-//! Introductions: messages in which a master reports its id, address and version to the leader, which records them in
+//! Handshakes: messages in which a master reports its id, address and version to the leader, which records them in
 //! the registry.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use proffer_proto::raft::Introduction;
+use proffer_proto::raft::Introduction as Handshake;
 use proffer_units::backoff::Backoff;
 
 use super::PROTOCOL;
@@ -17,9 +17,9 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const REPEAT_INTERVAL: Duration = Duration::from_secs(10);
 
 impl LocalMember {
-    /// Returns this master's introduction.
-    pub fn introduction(&self, leader: Option<String>) -> Introduction {
-        Introduction {
+    /// Returns this master's handshake.
+    pub fn handshake(&self, leader: Option<String>) -> Handshake {
+        Handshake {
             protocol: PROTOCOL,
             member: self.member,
             address: self.address.clone(),
@@ -28,19 +28,19 @@ impl LocalMember {
             cluster_id: Some(self.cluster_id.clone()),
             cluster: Some(self.cluster.clone()),
             leader,
-            ..Introduction::default()
+            ..Handshake::default()
         }
     }
 }
 
-/// Introduces this master to each new leader, until dropped.
+/// Sends a handshake to each new leader, until dropped.
 pub(super) async fn to_leaders(shared: Arc<Shared>) {
     let mut leader = shared.leader.subscribe();
     loop {
         let id = *leader.borrow_and_update();
         let introduce = async {
             match id.filter(|id| *id != shared.me.member) {
-                Some(id) => introduce_repeatedly(&shared, id).await,
+                Some(id) => handshake_repeatedly(&shared, id).await,
                 None => std::future::pending().await,
             }
         };
@@ -51,7 +51,7 @@ pub(super) async fn to_leaders(shared: Arc<Shared>) {
     }
 }
 
-/// Introduces this master at the given addresses until the leader is known. Without this, masters that have all changed
+/// Sends handshakes to the given addresses until the leader is known. Without this, masters that have all changed
 /// their addresses could not find each other.
 pub(super) async fn at_addresses(shared: Arc<Shared>, addresses: Vec<String>) {
     let mut leader = shared.leader.subscribe();
@@ -59,9 +59,9 @@ pub(super) async fn at_addresses(shared: Arc<Shared>, addresses: Vec<String>) {
         let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX, BACKOFF_FACTOR, shared.me.member);
         loop {
             for address in &addresses {
-                match send_introduction(&shared, address).await {
+                match send_handshake(&shared, address).await {
                     Ok(peer) if peer.member != shared.me.member => {
-                        shared.book.record_address(peer.member, address);
+                        shared.address_book.record_address(peer.member, address);
                     }
                     Ok(_) => {}
                     Err(reason) => tracing::debug!(address, reason, "no member of the group found at this address"),
@@ -78,14 +78,14 @@ pub(super) async fn at_addresses(shared: Arc<Shared>, addresses: Vec<String>) {
     }
 }
 
-/// Introduces this master repeatedly, because a re-elected leader has forgotten uncommitted introductions.
-async fn introduce_repeatedly(shared: &Shared, id: u64) {
+/// Repeats the handshake, because a re-elected leader has forgotten uncommitted handshakes.
+async fn handshake_repeatedly(shared: &Shared, id: u64) {
     let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX, BACKOFF_FACTOR, shared.me.member ^ id);
     loop {
-        let wait = match introduce_to_leader(shared, id).await {
+        let wait = match handshake_with_leader(shared, id).await {
             Ok(()) => REPEAT_INTERVAL,
             Err(reason) => {
-                tracing::debug!(member = id, reason, "failed to introduce this master to the leader");
+                tracing::debug!(member = id, reason, "handshake with the leader failed");
                 backoff.next_delay()
             }
         };
@@ -93,28 +93,31 @@ async fn introduce_repeatedly(shared: &Shared, id: u64) {
     }
 }
 
-async fn introduce_to_leader(shared: &Shared, id: u64) -> Result<(), String> {
-    let address = shared.book.address(id).ok_or("the leader's address is not known yet")?;
-    let peer = send_introduction(shared, &address).await?;
+async fn handshake_with_leader(shared: &Shared, id: u64) -> Result<(), String> {
+    let address = shared
+        .address_book
+        .address(id)
+        .ok_or("the leader's address is not known yet")?;
+    let peer = send_handshake(shared, &address).await?;
     if peer.member != id {
         return Err(format!(
             "member {} responded at the leader's address, but is not the expected leader",
             peer.member
         ));
     }
-    // A new leader ignores introductions until it has committed an entry in its term.
+    // A new leader ignores handshakes until it has committed an entry in its term.
     if peer.leader.as_ref() != Some(&peer.address) {
         return Err("the elected master is not serving as the leader yet".to_owned());
     }
     Ok(())
 }
 
-/// Introduces this master, and returns the peer's introduction.
-async fn send_introduction(shared: &Shared, address: &str) -> Result<Introduction, String> {
+/// Sends a handshake, and returns the peer's handshake.
+async fn send_handshake(shared: &Shared, address: &str) -> Result<Handshake, String> {
     let mut client = shared.dial.connect(address).await?;
-    let call = client.introduce(shared.me.introduction(None));
+    let call = client.introduce(shared.me.handshake(None));
     let response = tokio::time::timeout(REQUEST_TIMEOUT, call).await;
-    let response = response.map_err(|_| "the introduction request timed out")?;
+    let response = response.map_err(|_| "the handshake timed out")?;
     let response = response.map_err(|status| dial::reason_of(&status))?.into_inner();
     if response.cluster_id.as_ref() != Some(&shared.me.cluster_id) {
         return Err("the master at this address belongs to another cluster".to_owned());

@@ -35,7 +35,7 @@ pub(super) fn run(shared: Arc<Shared>) -> impl Future<Output = ()> {
     async move {
         while closed.changed().await.is_ok() {
             let member = *closed.borrow_and_update();
-            if let Some(address) = shared.book.address(member)
+            if let Some(address) = shared.address_book.address(member)
                 && is_down(&shared, &address).await
             {
                 tracing::info!(member, address, "the leader refuses connections");

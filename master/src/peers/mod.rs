@@ -68,7 +68,7 @@ pub enum Event {
     SnapshotSent {
         id: u64,
         /// True if the recipient accepted the whole snapshot.
-        whole: bool,
+        succeeded: bool,
     },
 }
 
@@ -86,7 +86,7 @@ struct SnapshotTimeouts {
 struct Shared {
     me: LocalMember,
     dial: Dial,
-    book: AddressBook,
+    address_book: AddressBook,
     events: mpsc::Sender<Event>,
     leader: watch::Sender<Option<u64>>,
     /// The last leader whose incoming stream closed.
@@ -166,7 +166,7 @@ impl Peers {
         Self::with(Shared {
             me,
             dial,
-            book: AddressBook::default(),
+            address_book: AddressBook::default(),
             events,
             leader: watch::Sender::new(None),
             closed_leader: watch::Sender::default(),
@@ -201,7 +201,7 @@ impl Peers {
     /// Sets the members and their addresses from the registry. The map may include this master.
     pub fn set(&self, mut members: BTreeMap<u64, String>) {
         members.remove(&self.shared.me.member);
-        let member_ids = self.shared.book.set(members);
+        let member_ids = self.shared.address_book.set(members);
         let mut peers = self.peers.lock();
         peers.retain(|id, _| member_ids.contains(id));
         for id in member_ids {
@@ -212,7 +212,7 @@ impl Peers {
     /// Sets the removed members, whose messages are rejected from now on.
     pub fn set_removed(&self, members: Vec<u64>) {
         self.peers.lock().retain(|id, _| !members.contains(id));
-        self.shared.book.set_removed(members.into_iter().collect());
+        self.shared.address_book.set_removed(members.into_iter().collect());
     }
 
     /// Sets the known leader, to which this master introduces itself. Call it at startup and on each change.
@@ -224,7 +224,7 @@ impl Peers {
     pub fn send(&self, message: Message) {
         let id = message.to;
         let mut peers = self.peers.lock();
-        if !peers.contains_key(&id) && self.shared.book.address(id).is_some() {
+        if !peers.contains_key(&id) && self.shared.address_book.address(id).is_some() {
             self.open(&mut peers, id);
         }
         let is_snapshot = message.get_msg_type() == MessageType::MsgSnapshot;
@@ -234,7 +234,7 @@ impl Peers {
             _ => {
                 tracing::debug!(member = id, "dropping a message for a master with no known address");
                 if is_snapshot {
-                    self.emit_later(Event::SnapshotSent { id, whole: false });
+                    self.emit_later(Event::SnapshotSent { id, succeeded: false });
                 }
             }
         }

@@ -1,7 +1,7 @@
 //! The outbound message stream to one master, with reconnection.
 //!
-//! An envelope is a batch of raft messages with the ids of its sender and recipient. The address book (`book`) maps
-//! member ids to addresses. Lost messages are reported to the driver, the thread that runs raft.
+//! An envelope is a batch of raft messages with the ids of its sender and recipient. Lost messages are reported to the
+//! driver, the thread that runs raft.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -52,8 +52,8 @@ pub(super) async fn maintain(shared: Arc<Shared>, id: u64, queue: Arc<Queue>) {
         is_logged: false,
     };
     loop {
-        let activity = stream.shared.book.activity(id);
-        if let Some(address) = stream.shared.book.address(id) {
+        let activity = stream.shared.address_book.activity(id);
+        if let Some(address) = stream.shared.address_book.address(id) {
             let started = Instant::now();
             stream.queue.open();
             let disconnect = stream.run(&address).await;
@@ -102,7 +102,7 @@ impl Outgoing {
             queue: self.queue.clone(),
             is_header_sent: false,
         };
-        let activity = self.shared.book.activity(self.id);
+        let activity = self.shared.address_book.activity(self.id);
         let call = client.deliver(envelopes);
         tokio::pin!(call);
         let accepted = tokio::time::sleep(ACCEPTANCE_DELAY);
@@ -120,7 +120,7 @@ impl Outgoing {
                     self.shared.emit(Event::Unreachable(self.id)).await;
                 }
                 () = activity.notified() => {
-                    if self.shared.book.address(self.id).as_deref() != Some(address) {
+                    if self.shared.address_book.address(self.id).as_deref() != Some(address) {
                         return Disconnect::Moved;
                     }
                 }
@@ -133,13 +133,13 @@ impl Outgoing {
         let member = self.id;
         match &disconnect {
             Disconnect::Moved => tracing::info!(member, address, "peer's address changed"),
-            Disconnect::Rejected(reason) if self.shared.book.is_first_occurrence(reason) => {
+            Disconnect::Rejected(reason) if self.shared.address_book.is_first_occurrence(reason) => {
                 tracing::error!(member, address, reason, "peer rejects this master's messages");
             }
             Disconnect::OtherCluster
                 if self
                     .shared
-                    .book
+                    .address_book
                     .is_first_occurrence(&format!("{address}: {}", ConnectError::OtherCluster)) =>
             {
                 let reason = ConnectError::OtherCluster.to_string();

@@ -15,7 +15,7 @@ use tonic::{Response, Status};
 use super::PROTOCOL;
 use super::{Event, Shared, dial};
 
-const PIECE_BYTES: usize = 256 << 10;
+const CHUNK_BYTES: usize = 256 << 10;
 
 /// Sends each queued snapshot, and reports the result.
 pub(super) async fn send_all(shared: Arc<Shared>, id: u64, mut messages: mpsc::UnboundedReceiver<Message>) {
@@ -29,13 +29,16 @@ pub(super) async fn send_all(shared: Arc<Shared>, id: u64, mut messages: mpsc::U
             Ok(()) => tracing::info!(member = id, index, "peer received the snapshot"),
             Err(reason) => tracing::warn!(member = id, index, reason, "failed to send a snapshot"),
         }
-        let whole = result.is_ok();
-        shared.emit(Event::SnapshotSent { id, whole }).await;
+        let succeeded = result.is_ok();
+        shared.emit(Event::SnapshotSent { id, succeeded }).await;
     }
 }
 
 async fn send(shared: &Shared, id: u64, message: &Message, data: &[u8]) -> Result<(), String> {
-    let address = shared.book.address(id).ok_or("the peer's address is not known")?;
+    let address = shared
+        .address_book
+        .address(id)
+        .ok_or("the peer's address is not known")?;
     let mut client = shared.dial.connect(&address).await?;
     let head = SnapshotHead {
         protocol: PROTOCOL,
@@ -51,7 +54,7 @@ async fn send(shared: &Shared, id: u64, message: &Message, data: &[u8]) -> Resul
     let piece_timeout = shared.snapshot_timeouts.piece;
     let feed = async move {
         let head = std::iter::once(Body::Head(head));
-        let data = data.chunks(PIECE_BYTES).map(|piece| Body::Data(piece.to_vec()));
+        let data = data.chunks(CHUNK_BYTES).map(|piece| Body::Data(piece.to_vec()));
         for body in head.chain(data) {
             let piece = SnapshotPiece { body: Some(body) };
             match tokio::time::timeout(piece_timeout, pieces.send(piece)).await {

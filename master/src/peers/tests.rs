@@ -53,7 +53,7 @@ impl Raft for Service {
         let me = self.incoming.me();
         // It is the leader from the second request on.
         let leads = self.times.fetch_add(1, Ordering::Relaxed) > 0;
-        Ok(Response::new(me.introduction(leads.then(|| me.address.clone()))))
+        Ok(Response::new(me.handshake(leads.then(|| me.address.clone()))))
     }
 
     async fn found(&self, _: Request<Founding>) -> Result<Response<Founded>, Status> {
@@ -101,7 +101,7 @@ impl Making {
         let peers = Peers::with(Shared {
             me,
             dial: Dial::default(),
-            book: AddressBook::default(),
+            address_book: AddressBook::default(),
             events: sender,
             leader: watch::Sender::new(None),
             closed_leader: watch::Sender::default(),
@@ -111,10 +111,10 @@ impl Making {
             },
             snapshot_bytes_max: self.snapshot_bytes_max,
         });
-        let (introductions, introduced) = mpsc::unbounded_channel();
+        let (handshakes, introduced) = mpsc::unbounded_channel();
         let service = Service {
             incoming: peers.incoming(),
-            introduced: introductions,
+            introduced: handshakes,
             times: AtomicUsize::new(0),
         };
         let router = Routes::new(RaftServer::new(service).max_decoding_message_size(64 << 20)).into_axum_router();
@@ -420,7 +420,7 @@ async fn snapshots_of_any_size_arrive_whole() {
         assert!(received == snapshot(2, bytes), "{bytes} bytes");
         loop {
             match one.event().await {
-                Event::SnapshotSent { id: 2, whole: true } => break,
+                Event::SnapshotSent { id: 2, succeeded: true } => break,
                 Event::Unreachable(2) => {}
                 event => panic!("{event:?}"),
             }
@@ -433,7 +433,7 @@ async fn snapshots_of_any_size_arrive_whole() {
 async fn snapshot_failed(place: &mut Place) {
     loop {
         match place.event().await {
-            Event::SnapshotSent { whole, .. } => return assert!(!whole),
+            Event::SnapshotSent { succeeded, .. } => return assert!(!succeeded),
             Event::Unreachable(_) | Event::Down(_) => {}
             Event::Message(message) => panic!("{message:?}"),
         }

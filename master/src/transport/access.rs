@@ -76,7 +76,7 @@ impl Access for Service {
             call,
             reply,
         };
-        let Answer::Access(mut answer) = status::ask(&self.handle, call).await? else {
+        let Answer::Access(mut answer) = status::send_checked(&self.handle, call).await? else {
             return Err(status::unexpected());
         };
         match &mut answer.body {

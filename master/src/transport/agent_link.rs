@@ -72,7 +72,7 @@ impl AgentLink for Service {
         let handle = self.handle.clone();
         let (outbox, reader) = outbox(self.limits, move || {
             drop(close_sender);
-            handle.end(ClosedStream::Agent(connection));
+            handle.report_closed(ClosedStream::Agent(connection));
         });
         let link = Link {
             handle: self.handle.clone(),
@@ -108,7 +108,7 @@ struct Link {
 /// including a panic.
 impl Drop for Link {
     fn drop(&mut self) {
-        self.handle.end(ClosedStream::Agent(self.connection));
+        self.handle.report_closed(ClosedStream::Agent(self.connection));
     }
 }
 

@@ -46,7 +46,7 @@ impl AgentTokens {
             call: Box::new(Call { body }),
             reply,
         };
-        let response = match status::ask(&self.handle, call).await? {
+        let response = match status::send_checked(&self.handle, call).await? {
             Answer::Access(response) => response.body,
             _ => None,
         };

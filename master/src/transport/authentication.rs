@@ -33,7 +33,7 @@ use super::plaintext::PlaintextPolicy;
 use super::ui::login;
 use super::{error_responses, status};
 use crate::access::audit::Audit;
-use crate::access::credentials::{self, Owner, authenticate};
+use crate::access::credentials::{self, CallerIdentity, authenticate};
 use crate::access::session;
 use crate::access::unauthenticated::UnauthenticatedCallers;
 use crate::driver::Handle;
@@ -57,8 +57,8 @@ pub(super) struct Authentication {
 }
 
 /// Returns the owner of a request's credential.
-pub(super) fn owner(extensions: &Extensions) -> Owner {
-    extensions.get::<Owner>().cloned().unwrap_or(Owner {
+pub(super) fn owner(extensions: &Extensions) -> CallerIdentity {
+    extensions.get::<CallerIdentity>().cloned().unwrap_or(CallerIdentity {
         caller: Caller::default(),
         ends_ms: None,
     })
@@ -98,7 +98,7 @@ pub(super) async fn authenticate_request(
     }
     let owner = match state.authenticate_headers(request.uri().path(), request.headers(), access.is_closed()) {
         Ok(Some(owner)) => owner,
-        Ok(None) => Owner {
+        Ok(None) => CallerIdentity {
             caller: Caller::Unknown(address),
             ends_ms: None,
         },
@@ -116,7 +116,7 @@ pub(super) async fn authenticate_request(
                 response.headers_mut().remove(CLUSTER);
                 response
             }
-            _ if login::is_open(request.uri().path()) => {
+            _ if login::is_public_path(request.uri().path()) => {
                 let mut response = next.run(request).await;
                 response.headers_mut().remove(CLUSTER);
                 response
@@ -135,7 +135,7 @@ pub(super) async fn authenticate_request(
     if let (Caller::Unknown(Some(address)), false) = (&owner.caller, is_machine)
         && let Some(label) = caller_label(path)
     {
-        state.unauthenticated_callers.note(label, *address);
+        state.unauthenticated_callers.record(label, *address);
     }
     let (uri, caller) = (request.uri().clone(), owner.caller.clone());
     // A master that forwards a request reports the client's address.
@@ -193,7 +193,7 @@ fn check_path(handle: &Handle, caller: &Caller, path: &str) -> Result<(), HttpEr
         None if is_health_check(path) || route.starts_with("/api/") => RequiredPermission::Public,
         None if matches!(route, "/metrics" | "/metrics/snapshot") => RequiredPermission::Metrics,
         None if matches!(route, "/version" | "/redirect" | "/openapi.json") => RequiredPermission::Authenticated,
-        None if login::is_open(path) => RequiredPermission::Public,
+        None if login::is_public_path(path) => RequiredPermission::Public,
         None => RequiredPermission::AnyRole(Right::List),
     };
     check(handle, caller, required)
@@ -224,7 +224,7 @@ impl Authentication {
         path: &str,
         headers: &HeaderMap,
         requires_authentication: bool,
-    ) -> Result<Option<Owner>, credentials::CredentialError> {
+    ) -> Result<Option<CallerIdentity>, credentials::CredentialError> {
         let Some(header) = headers.get(AUTHORIZATION) else {
             // Cookies are accepted only for the web UI, because browsers send them automatically.
             let authority = self.authority.as_deref().filter(|_| path.starts_with("/ui/"));

@@ -43,7 +43,7 @@ impl Backups for Service {
 
     async fn take(&self, _: Request<TakeBackup>) -> Result<Response<Self::TakeStream>, Status> {
         let response = status::send(&self.handle, |reply| driver::Request::Backup { reply }).await?;
-        let registry = response.map_err(|error| masters::refusal(&self.handle, error))?;
+        let registry = response.map_err(|error| masters::to_status(&self.handle, error))?;
         let me = self.me.clone();
         let encoding =
             tokio::task::spawn_blocking(move || backup::encode(&me.cluster_id, &me.cluster, &me.version, &registry));

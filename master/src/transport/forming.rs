@@ -1,18 +1,18 @@
-//! The routes of a master that is waiting for its group: the formation calls and health checks.
+//! The routes of a master that has not formed or joined a raft group yet.
 //!
-//! An introduction is the message in which a master reports its member id, address, version and cluster to another
-//! master. A `Founding` is the initial configuration of a new group. Every other call fails with "unavailable" until
-//! the group is formed.
+//! It serves health checks and two bootstrap calls: `Introduce` (the handshake) and `Found` (the announcement of the
+//! initial group configuration). Every other call fails with "unavailable".
 
 use axum::Router;
 use axum::extract::Extension;
 use axum::http::{HeaderMap, StatusCode};
-use axum::response::{IntoResponse as _, Json, Response as Page};
+use axum::response::{IntoResponse as _, Json, Response as HttpResponse};
 use axum::routing::get;
 use proffer_http::guard::is_grpc;
 use proffer_proto::api::raft_server::{Raft, RaftServer};
 use proffer_proto::raft::{
-    Envelope, Founded, Founding, Introduction, JoinAnswer, JoinRequest, SnapshotPiece, StreamEnd,
+    Envelope, Founded as AnnouncementResponse, Founding as InitialConfig, Introduction as Handshake, JoinAnswer,
+    JoinRequest, SnapshotPiece, StreamEnd,
 };
 use serde_json::json;
 use tokio::sync::oneshot;
@@ -22,26 +22,26 @@ use tonic::{Request, Response, Status, Streaming};
 use super::operator_http::health;
 use super::{MasterDescription, client_certificate, raft};
 use crate::driver::Handle;
-use crate::formation::{Forming, PeerCall};
+use crate::formation::{BootstrapHandle, PeerCall};
 
 const NOT_FORMED: &str = "this master is waiting to form or join its group; try again";
 
 #[derive(Debug)]
-struct Service(Forming);
+struct Service(BootstrapHandle);
 
 #[derive(Debug, Clone)]
 struct Context {
-    forming: Forming,
+    bootstrap: BootstrapHandle,
     description: MasterDescription,
 }
 
 /// Returns the router of a master that has no group yet.
-pub fn forming(forming: Forming, description: MasterDescription) -> Router {
+pub fn forming(bootstrap: BootstrapHandle, description: MasterDescription) -> Router {
     let context = Context {
-        forming: forming.clone(),
+        bootstrap: bootstrap.clone(),
         description,
     };
-    Routes::new(RaftServer::new(Service(forming)))
+    Routes::new(RaftServer::new(Service(bootstrap)))
         .into_axum_router()
         .route("/health", get(health))
         .route("/livez", get(health::live))
@@ -55,8 +55,8 @@ pub fn forming(forming: Forming, description: MasterDescription) -> Router {
         ))
 }
 
-async fn health(Extension(context): Extension<Context>) -> Page {
-    let Introduction { member, cluster_id, .. } = context.forming.introduction;
+async fn health(Extension(context): Extension<Context>) -> HttpResponse {
+    let Handshake { member, cluster_id, .. } = context.bootstrap.handshake;
     let body = json!({
         "healthy": false,
         "forming": true,
@@ -65,20 +65,20 @@ async fn health(Extension(context): Extension<Context>) -> Page {
         "member": member,
         "cluster_id": cluster_id,
         "address": context.description.advertise,
-        "waits_for": *context.forming.blocker_messages.borrow(),
+        "waits_for": *context.bootstrap.blocker_messages.borrow(),
     });
     (StatusCode::SERVICE_UNAVAILABLE, Json(body)).into_response()
 }
 
-async fn version(Extension(context): Extension<Context>) -> Page {
+async fn version(Extension(context): Extension<Context>) -> HttpResponse {
     health::version_of(&context.description)
 }
 
-async fn ready() -> Page {
+async fn ready() -> HttpResponse {
     health::not_ready(NOT_FORMED)
 }
 
-async fn unavailable(headers: HeaderMap) -> Page {
+async fn unavailable(headers: HeaderMap) -> HttpResponse {
     let status = Status::unavailable(NOT_FORMED);
     super::error_responses::respond(is_grpc(&headers), status, StatusCode::SERVICE_UNAVAILABLE)
 }
@@ -93,7 +93,7 @@ impl Raft for Service {
         Err(Status::unavailable(NOT_FORMED))
     }
 
-    async fn introduce(&self, request: Request<Introduction>) -> Result<Response<Introduction>, Status> {
+    async fn introduce(&self, request: Request<Handshake>) -> Result<Response<Handshake>, Status> {
         let peer = request.into_inner();
         raft::check(&peer)?;
         let Some(peer_calls) = &self.0.peer_calls else {
@@ -102,22 +102,22 @@ impl Raft for Service {
             ));
         };
         // The response does not depend on whether the call is queued.
-        let _ = peer_calls.try_send(PeerCall::Introduced(peer));
-        Ok(Response::new(self.0.introduction.clone()))
+        let _ = peer_calls.try_send(PeerCall::Handshake(peer));
+        Ok(Response::new(self.0.handshake.clone()))
     }
 
-    async fn found(&self, request: Request<Founding>) -> Result<Response<Founded>, Status> {
+    async fn found(&self, request: Request<InitialConfig>) -> Result<Response<AnnouncementResponse>, Status> {
         let Some(peer_calls) = &self.0.peer_calls else {
             let rejection = "this master was started with --join, and cannot be an initial member".to_owned();
-            return Ok(Response::new(Founded {
+            return Ok(Response::new(AnnouncementResponse {
                 refusal: Some(rejection),
             }));
         };
         let (reply, response) = oneshot::channel();
-        let founding = request.into_inner();
+        let config = request.into_inner();
         let unavailable = |()| Status::unavailable(NOT_FORMED);
-        let founded = peer_calls.send(PeerCall::Founded { founding, reply }).await;
-        founded.map_err(|_| unavailable(()))?;
+        let sent = peer_calls.send(PeerCall::Announcement { config, reply }).await;
+        sent.map_err(|_| unavailable(()))?;
         let answer = response.await.map_err(|_| unavailable(()))?;
         Ok(Response::new(answer))
     }

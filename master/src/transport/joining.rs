@@ -44,7 +44,7 @@ impl Joining for Service {
             Some(spend) => {
                 let spent = status::send(&self.handle, |reply| driver::Request::SpendToken { spend, reply }).await?;
                 spent.map_err(|problem| match problem {
-                    SpendError::NotLeading => status::not_leader(self.handle.leader()),
+                    SpendError::NotLeader => status::not_leader(self.handle.leader()),
                     SpendError::Level => Status::failed_precondition(problem.to_string()),
                 })?
             }

@@ -44,7 +44,7 @@ impl Keys for Service {
         audit_events::record_call_name("ROTATE_KEY");
         let rotation = Arc::clone(self.rotation()?);
         // Spawned, so that the rotation continues if the caller disconnects.
-        let result = tokio::spawn(async move { rotation.lead().await }).await;
+        let result = tokio::spawn(async move { rotation.rotate().await }).await;
         let result = result.map_err(|_| status::stopping())?;
         result.map(Response::new).map_err(|error| self.to_status(&error))
     }

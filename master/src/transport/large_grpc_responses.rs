@@ -47,7 +47,7 @@ pub(super) struct SubmitState {
 pub(super) async fn submit(State(submit): State<SubmitState>, request: Request) -> Response {
     let SubmitState { context, operator } = submit;
     let (head, body) = request.into_parts();
-    let context = context.of(authentication::caller(&head.extensions));
+    let context = context.with_caller(authentication::caller(&head.extensions));
     let body = match to_bytes(body, CALL_BYTES_MAX + PREFIX_BYTES).await {
         Ok(body) => body,
         Err(error) => {

@@ -22,10 +22,10 @@ impl Service {
 /// Sends a membership call to the master's event loop, and returns the resulting list of masters.
 pub(super) async fn list(handle: &Handle, call: MastersCall) -> Result<MastersList, Status> {
     let response = status::send(handle, |reply| driver::Request::Masters { call, reply }).await?;
-    response.map_err(|error| refusal(handle, error))
+    response.map_err(|error| to_status(handle, error))
 }
 
-pub(super) fn refusal(handle: &Handle, error: MastersError) -> Status {
+pub(super) fn to_status(handle: &Handle, error: MastersError) -> Status {
     match error {
         MastersError::NotLeader => status::not_leader(handle.leader()),
         MastersError::Invalid(text) => Status::invalid_argument(text),

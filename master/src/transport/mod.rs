@@ -52,7 +52,7 @@ use proffer_proto::limits::LINK_MESSAGE_BYTES_MAX;
 use proffer_proto::v1::Flag;
 use tonic::service::Routes;
 
-pub use self::raft::Founders;
+pub use self::raft::InitialMembers;
 pub use forming::forming;
 pub use listener::{ListenerConfig, serve};
 pub use mesos_paths::with_aliases;
@@ -123,7 +123,7 @@ pub struct Security {
 pub fn router(
     handle: Handle,
     incoming: Incoming,
-    founders: Founders,
+    initial_members: InitialMembers,
     description: MasterDescription,
     limits: QueueLimits,
     dial: Dial,
@@ -196,7 +196,7 @@ pub fn router(
     let raft = RaftServer::new(raft::Service {
         handle: handle.clone(),
         incoming,
-        founders,
+        initial_members,
     });
     Routes::new(scheduler.max_decoding_message_size(CALL_BYTES_MAX))
         .add_service(operator)

@@ -26,7 +26,7 @@ pub(super) struct Service {
 
 impl Service {
     async fn call(&self, request: Request<Call>) -> Result<CallResponse, Status> {
-        let context = self.context.of(authentication::caller(request.extensions()));
+        let context = self.context.with_caller(authentication::caller(request.extensions()));
         let call = request.into_inner();
         if !context.is_leader() {
             return Err(status::not_leader(context.handle.leader()));
@@ -48,7 +48,7 @@ impl Service {
             call: Box::new(call),
             reply,
         };
-        match status::ask(&context.handle, call).await? {
+        match status::send_checked(&context.handle, call).await? {
             Answer::Response(response) => Ok(*response),
             _ => Ok(CallResponse::default()),
         }
@@ -70,7 +70,7 @@ impl Operator for Service {
         if !self.context.is_leader() {
             return Err(status::not_leader(self.context.handle.leader()));
         }
-        let context = self.context.of(authentication::caller(request.extensions()));
+        let context = self.context.with_caller(authentication::caller(request.extensions()));
         let events = events::subscribe(&context, |_| ()).await;
         let (view, events) = events.map_err(|rejection| status::from_http_error(&rejection))?;
         let build_first = move || events::subscribed_event(&view);

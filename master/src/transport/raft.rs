@@ -1,8 +1,7 @@
 //! The gRPC `Raft` service of a master that belongs to a cluster.
 //!
-//! An introduction is the message in which a master reports its member id, address, version and cluster to another
-//! master. The founders are the initial members of the group, and a `Founding` is its initial configuration. An initial
-//! member that missed the announcement of that configuration gets it again when it introduces itself.
+//! Besides raft messages, it handles `Introduce` (the handshake between masters) and `Found` (the announcement of the
+//! initial group configuration). An initial member that missed the announcement gets it again after its next handshake.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,7 +10,8 @@ use parking_lot::Mutex;
 use proffer_identity::Machine;
 use proffer_proto::api::raft_server::Raft;
 use proffer_proto::raft::{
-    Envelope, Founded, Founding, Introduction, JoinAnswer, JoinRequest, SnapshotPiece, StreamEnd,
+    Envelope, Founded as AnnouncementResponse, Founding as InitialConfig, Introduction as Handshake, JoinAnswer,
+    JoinRequest, SnapshotPiece, StreamEnd,
 };
 use proffer_proto::registry::Member;
 use tonic::{Request, Response, Status, Streaming};
@@ -27,13 +27,13 @@ use crate::work_directory::AUTHENTICATION_LEVEL;
 
 /// The initial members of the group. Announces the new cluster to those members that do not know it yet.
 #[derive(Debug, Clone)]
-pub struct Founders {
+pub struct InitialMembers {
     members: Arc<[Member]>,
     dial: Dial,
     in_flight: Arc<Mutex<BTreeSet<u64>>>,
 }
 
-impl Founders {
+impl InitialMembers {
     /// Creates the set. `members` is empty unless this master was one of several initial members.
     pub fn new(members: Vec<Member>, dial: Dial) -> Self {
         Self {
@@ -43,23 +43,23 @@ impl Founders {
         }
     }
 
-    /// Announces the founded cluster to a member, unless an announcement is in flight.
+    /// Announces the new cluster to a member, unless an announcement is in flight.
     pub fn announce(&self, id: u64, address: String, cluster_id: String, cluster: String) {
         let in_flight = || self.in_flight.lock();
         if !in_flight().insert(id) {
             return;
         }
-        let founding = Founding {
+        let config = InitialConfig {
             protocol: PROTOCOL,
             cluster_id,
             cluster,
             members: self.members.to_vec(),
         };
-        let founders = self.clone();
+        let initial_members = self.clone();
         tokio::spawn(async move {
-            match formation::announce(&founders.dial, &address, founding).await {
+            match formation::announce(&initial_members.dial, &address, config).await {
                 Ok(()) => tracing::info!(member = id, address, "announced the new group to a master"),
-                // No retry is needed: the member keeps introducing itself, which triggers another announcement.
+                // No retry is needed: the member keeps sending handshakes, and each triggers another announcement.
                 Err(reason) => tracing::warn!(
                     member = id,
                     address,
@@ -67,7 +67,7 @@ impl Founders {
                     "failed to announce the new group to a master"
                 ),
             }
-            founders.in_flight.lock().remove(&id);
+            initial_members.in_flight.lock().remove(&id);
         });
     }
 
@@ -86,14 +86,14 @@ impl Founders {
 pub(super) struct Service {
     pub(super) handle: Handle,
     pub(super) incoming: Incoming,
-    pub(super) founders: Founders,
+    pub(super) initial_members: InitialMembers,
 }
 
 impl Service {
-    /// Handles the introduction of a master that has no cluster yet.
-    fn handle_unformed_peer(&self, peer: &Introduction) -> Result<Introduction, Status> {
+    /// Handles the handshake of a master that has no cluster yet.
+    fn handle_unformed_peer(&self, peer: &Handshake) -> Result<Handshake, Status> {
         let me = self.incoming.me();
-        if !self.founders.contains(peer.member) {
+        if !self.initial_members.contains(peer.member) {
             return Err(Status::failed_precondition(format!(
                 "this master belongs to cluster {} ({}), and member {} at {} is not part of it: its work \
                  directory is new. To add it, start it with --join={} instead of --peers. If it was a member \
@@ -102,9 +102,9 @@ impl Service {
             )));
         }
         let (cluster_id, cluster) = (me.cluster_id.clone(), me.cluster.clone());
-        self.founders
+        self.initial_members
             .announce(peer.member, peer.address.clone(), cluster_id, cluster);
-        Ok(me.introduction(self.handle.leader()))
+        Ok(me.handshake(self.handle.leader()))
     }
 }
 
@@ -118,7 +118,7 @@ impl Raft for Service {
         self.incoming.snapshot(request.into_inner()).await.map(Response::new)
     }
 
-    async fn introduce(&self, request: Request<Introduction>) -> Result<Response<Introduction>, Status> {
+    async fn introduce(&self, request: Request<Handshake>) -> Result<Response<Handshake>, Status> {
         let machine = machine(&request).cloned();
         let peer = cap_unproven_level(request.into_inner(), machine);
         check(&peer)?;
@@ -135,20 +135,20 @@ impl Raft for Service {
                 return Err(Status::failed_precondition(text));
             }
         }
-        let request = |reply| driver::Request::Introduce { peer, reply };
+        let request = |reply| driver::Request::Handshake { peer, reply };
         let response = status::send(&self.handle, request).await?;
         Ok(Response::new(response))
     }
 
-    async fn found(&self, request: Request<Founding>) -> Result<Response<Founded>, Status> {
-        let founding = request.into_inner();
+    async fn found(&self, request: Request<InitialConfig>) -> Result<Response<AnnouncementResponse>, Status> {
+        let config = request.into_inner();
         let me = self.incoming.me();
-        let rejection = if founding.cluster_id == me.cluster_id {
-            formation::check(&founding, me.member).err()
+        let rejection = if config.cluster_id == me.cluster_id {
+            formation::check(&config, me.member).err()
         } else {
             Some(format!("this master belongs to cluster {}", me.cluster_id))
         };
-        Ok(Response::new(Founded { refusal: rejection }))
+        Ok(Response::new(AnnouncementResponse { refusal: rejection }))
     }
 
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinAnswer>, Status> {
@@ -163,18 +163,18 @@ impl Raft for Service {
 
 /// Caps the level (registry format version) that a peer reports, unless the peer's certificate proves that it has the
 /// cluster key. The levels with authentication require that key.
-fn cap_unproven_level(peer: Introduction, machine: Option<Machine>) -> Introduction {
+fn cap_unproven_level(peer: Handshake, machine: Option<Machine>) -> Handshake {
     match machine {
         Some(Machine::Master { member }) if member == peer.member => peer,
-        _ => Introduction {
+        _ => Handshake {
             level: peer.level.min(AUTHENTICATION_LEVEL - 1),
             ..peer
         },
     }
 }
 
-/// Validates an introduction.
-pub(super) fn check(peer: &Introduction) -> Result<(), Status> {
+/// Validates a handshake.
+pub(super) fn check(peer: &Handshake) -> Result<(), Status> {
     if peer.protocol != PROTOCOL {
         return Err(Status::invalid_argument(format!(
             "protocol: version {} is not supported; accepted: {PROTOCOL}",

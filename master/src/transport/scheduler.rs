@@ -15,7 +15,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::encoded_stream::{self, Placeholder};
 use super::{STREAM_ID, authentication, batched_calls, status};
 use crate::driver::{self, ClosedStream, Handle};
-use crate::reply_queue::{NumberedReply, answers};
+use crate::reply_queue::{NumberedReply, reply_queue};
 use crate::stream_queue::{QueueLimits, outbox};
 
 #[derive(Debug)]
@@ -38,7 +38,9 @@ impl Scheduler for Service {
     async fn subscribe(&self, request: Request<Call>) -> Result<Response<Placeholder<Event>>, Status> {
         let stream = self.handle.new_stream();
         let handle = self.handle.clone();
-        let (outbox, reader) = outbox(self.limits, move || handle.end(ClosedStream::Scheduler(stream)));
+        let (outbox, reader) = outbox(self.limits, move || {
+            handle.report_closed(ClosedStream::Scheduler(stream))
+        });
         let stream_id = uuid::Uuid::new_v4().to_string();
         let metadata = MetadataValue::try_from(stream_id.as_str())
             .map_err(|_| Status::internal("failed to encode the stream id as metadata"))?;
@@ -51,7 +53,7 @@ impl Scheduler for Service {
             subscriber: Box::new(outbox),
             reply,
         };
-        status::ask(&self.handle, subscribe).await?;
+        status::send_checked(&self.handle, subscribe).await?;
         let mut response = encoded_stream::response(reader);
         response.metadata_mut().insert(STREAM_ID, metadata);
         Ok(response)
@@ -65,7 +67,7 @@ impl Scheduler for Service {
             call: Box::new(request.into_inner()),
             reply,
         };
-        status::ask(&self.handle, call).await?;
+        status::send_checked(&self.handle, call).await?;
         Ok(Response::new(CallResponse::default()))
     }
 
@@ -75,7 +77,7 @@ impl Scheduler for Service {
     ) -> Result<Response<Self::SubmitManyStream>, Status> {
         let stream = stream_id(request.metadata());
         let caller = authentication::caller(request.extensions());
-        let (admission, reply_stream) = answers();
+        let (admission, reply_stream) = reply_queue();
         let forwarder =
             batched_calls::forward_calls(self.handle.clone(), request.into_inner(), admission, move |calls| {
                 let (caller, stream) = (caller.clone(), stream.clone());
@@ -109,7 +111,7 @@ impl batched_calls::Message for Calls {
 
 fn to_wire(handle: &Handle, (number, answer): NumberedReply) -> NumberedAnswer {
     let accepted = match answer {
-        Some(answer) => status::accepted(handle, answer),
+        Some(answer) => status::into_result(handle, answer),
         None => Err(status::stopping()),
     };
     NumberedAnswer {

@@ -13,7 +13,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::{authentication, batched_calls, status};
 use crate::driver::{self, ClosedStream, Handle};
-use crate::reply_queue::{NumberedReply, answers};
+use crate::reply_queue::{NumberedReply, reply_queue};
 use crate::secrets;
 use crate::stream_queue::{QueueLimits, Reader, outbox};
 
@@ -36,7 +36,7 @@ impl State for Service {
         let caller = authentication::caller(request.extensions());
         let mut call = Box::new(request.into_inner());
         secrets::seal(self.authority.as_deref(), &mut call);
-        match status::ask(&self.handle, |reply| driver::Request::State { caller, call, reply }).await? {
+        match status::send_checked(&self.handle, |reply| driver::Request::State { caller, call, reply }).await? {
             Answer::State(answer) => Ok(Response::new(*answer)),
             _ => Err(status::unexpected()),
         }
@@ -44,7 +44,7 @@ impl State for Service {
 
     async fn submit_many(&self, request: Request<Streaming<Calls>>) -> Result<Response<Answers>, Status> {
         let caller = authentication::caller(request.extensions());
-        let (admission, reply_stream) = answers();
+        let (admission, reply_stream) = reply_queue();
         let authority = self.authority.clone();
         let forwarder = batched_calls::forward_calls(
             self.handle.clone(),
@@ -70,7 +70,7 @@ impl State for Service {
     async fn watch(&self, request: Request<Watch>) -> Result<Response<Reader<Event>>, Status> {
         let stream = self.handle.new_stream();
         let handle = self.handle.clone();
-        let (outbox, reader) = outbox(self.limits, move || handle.end(ClosedStream::Watch(stream)));
+        let (outbox, reader) = outbox(self.limits, move || handle.report_closed(ClosedStream::Watch(stream)));
         let watch = |reply| driver::Request::Watch {
             caller: authentication::caller(request.extensions()),
             stream,
@@ -78,7 +78,7 @@ impl State for Service {
             outbox,
             reply,
         };
-        status::ask(&self.handle, watch).await?;
+        status::send_checked(&self.handle, watch).await?;
         Ok(Response::new(reader))
     }
 }
@@ -99,7 +99,7 @@ impl batched_calls::Message for Calls {
 
 fn to_wire(handle: &Handle, (number, answer): NumberedReply) -> NumberedAnswer {
     let accepted = match answer {
-        Some(answer) => status::accepted(handle, answer),
+        Some(answer) => status::into_result(handle, answer),
         None => Err(status::stopping()),
     };
     let body = match accepted {

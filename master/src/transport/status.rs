@@ -27,15 +27,15 @@ pub(super) fn unexpected() -> Status {
 }
 
 /// Like [`send`], for a request that the master's state machine decides. A rejection becomes an error.
-pub(super) async fn ask(
+pub(super) async fn send_checked(
     handle: &Handle,
     request: impl FnOnce(oneshot::Sender<Answer>) -> Request,
 ) -> Result<Answer, Status> {
-    accepted(handle, send(handle, request).await?)
+    into_result(handle, send(handle, request).await?)
 }
 
 /// Converts a rejection to a status, and passes other replies through.
-pub(super) fn accepted(handle: &Handle, answer: Answer) -> Result<Answer, Status> {
+pub(super) fn into_result(handle: &Handle, answer: Answer) -> Result<Answer, Status> {
     match answer {
         Answer::Rejected(rejection) | Answer::NoEffect(rejection) | Answer::Removed(rejection) => {
             Err(Status::invalid_argument(rejection.to_string()))

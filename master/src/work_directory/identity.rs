@@ -2,7 +2,7 @@
 //!
 //! The file is JSON, and `FORMAT` is its current version. Format 1 supports only a single master, whose member id is 1.
 //!
-//! The field `way` records how a master without a cluster bootstraps. A pin is the fingerprint by which clients
+//! The JSON field `way` records how a master without a cluster bootstraps. A pin is the fingerprint by which clients
 //! recognize a cluster key.
 
 use std::fs;
@@ -32,11 +32,10 @@ pub enum Membership {
 pub struct Unformed {
     /// Its member id, which peers may already know.
     pub member: u64,
-    /// Its bootstrap method.
-    pub way: BootstrapMethod,
+    pub method: BootstrapMethod,
 }
 
-/// How a master finds its cluster.
+/// The method by which a master finds its cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum BootstrapMethod {
@@ -87,7 +86,7 @@ struct Founder {
 }
 
 /// Generates a random member id that is above 1 and fits in an `i64`.
-pub(super) fn new_member() -> u64 {
+pub(super) fn generate_member_id() -> u64 {
     (uuid::Uuid::new_v4().as_u64_pair().1 >> 1).max(2)
 }
 
@@ -131,8 +130,8 @@ pub(super) fn write(directory: &Path, membership: &Membership) -> Result<(), Err
 
 fn membership(record: Record) -> Option<Membership> {
     let member = record.member;
-    if let Some(way) = record.way {
-        return Some(Membership::Unformed(Unformed { member, way }));
+    if let Some(method) = record.way {
+        return Some(Membership::Unformed(Unformed { member, method }));
     }
     let founders = record.founders.into_iter().map(|founder| Member {
         id: founder.id,
@@ -157,7 +156,7 @@ fn record(membership: &Membership) -> Record {
         Membership::Unformed(unformed) => Record {
             format: FORMAT,
             member: unformed.member,
-            way: Some(unformed.way),
+            way: Some(unformed.method),
             ..Record::default()
         },
         Membership::Formed(identity) => Record {
@@ -194,8 +193,8 @@ mod tests {
     #[test]
     fn what_is_written_is_read() {
         let unformed = Membership::Unformed(Unformed {
-            member: new_member(),
-            way: BootstrapMethod::Join,
+            member: generate_member_id(),
+            method: BootstrapMethod::Join,
         });
         assert_eq!(reread(&unformed), unformed);
         let formed = Membership::Formed(Identity {

@@ -145,12 +145,12 @@ impl WorkDirectory {
             Some(Membership::Formed(identity)) => {
                 return Err(self.invalid(format!("it already belongs to cluster {}", identity.cluster_id)));
             }
-            Some(Membership::Unformed(unformed)) if unformed.way == method => return Ok(unformed.member),
+            Some(Membership::Unformed(unformed)) if unformed.method == method => return Ok(unformed.member),
             Some(Membership::Unformed(_)) => {}
             None => self.clear()?,
         }
-        let member = identity::new_member();
-        self.write(Membership::Unformed(Unformed { member, way: method }))?;
+        let member = identity::generate_member_id();
+        self.write(Membership::Unformed(Unformed { member, method }))?;
         faults::MEMBER_NAMED.pass();
         Ok(member)
     }
@@ -159,7 +159,7 @@ impl WorkDirectory {
     ///
     /// # Errors
     /// The master has no id or already has a cluster, or the file system failed.
-    pub fn found(&mut self, cluster_id: &str, cluster: &str, members: &[Member]) -> Result<(), Error> {
+    pub fn bootstrap(&mut self, cluster_id: &str, cluster: &str, members: &[Member]) -> Result<(), Error> {
         let registry = first_registry(members);
         let voters: Vec<u64> = registry.members.iter().map(|member| member.id).collect();
         let founders = if members.len() > 1 { members } else { &[] };
@@ -210,7 +210,7 @@ impl WorkDirectory {
             position => snapshots.load(position)?,
         };
         snapshots.remove_others(recovered.snapshot);
-        wal.size_segments(snapshot.data.len() as u64);
+        wal.update_segment_capacity(snapshot.data.len() as u64);
         Ok(Storage {
             identity,
             wal,

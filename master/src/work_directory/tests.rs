@@ -51,7 +51,7 @@ fn all_founders_begin_with_the_same_snapshot() {
     let members = ids.map(member);
     let homes = [&one, &other].map(|directory| {
         let mut directory = open(directory.path());
-        directory.found("the-cluster", "blue", &members).unwrap();
+        directory.bootstrap("the-cluster", "blue", &members).unwrap();
         directory.into_storage().unwrap()
     });
     assert_eq!(homes[0].snapshot, homes[1].snapshot);
@@ -69,12 +69,14 @@ fn what_an_interrupted_founding_left_is_made_anew_and_a_used_log_is_not() {
     let path = directory.path();
     let id = open(path).member(BootstrapMethod::Peers).unwrap();
     let waiting = fs::read(path.join("identity")).unwrap();
-    open(path).found("first", "blue", &[member(id)]).unwrap();
+    open(path).bootstrap("first", "blue", &[member(id)]).unwrap();
     // As after a crash just before the identity was written.
     fs::write(path.join("identity"), &waiting).unwrap();
     assert_eq!(open(path).member(BootstrapMethod::Peers).unwrap(), id);
     let mut second = open(path);
-    second.found("second", "blue", &[member(id), member(id + 1)]).unwrap();
+    second
+        .bootstrap("second", "blue", &[member(id), member(id + 1)])
+        .unwrap();
     let home = second.into_storage().unwrap();
     assert_eq!(home.identity.cluster_id, "second");
     assert_eq!(home.snapshot.get_metadata().get_conf_state().voters, [id, id + 1]);
@@ -98,7 +100,7 @@ fn what_an_interrupted_founding_left_is_made_anew_and_a_used_log_is_not() {
         let begun = (|| {
             let mut directory = WorkDirectory::open(path)?;
             let id = directory.member(BootstrapMethod::Peers)?;
-            directory.found("third", "blue", &[member(id)])
+            directory.bootstrap("third", "blue", &[member(id)])
         })();
         let refused = begun.unwrap_err().to_string();
         assert!(refused.contains("names no cluster"), "{refused}");

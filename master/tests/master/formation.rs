@@ -352,7 +352,7 @@ async fn a_founder_that_stopped_before_it_told_anyone_goes_on() -> anyhow::Resul
         });
         directories.push(directory);
     }
-    directories[0].found("the-cluster", "proffer", &members)?;
+    directories[0].bootstrap("the-cluster", "proffer", &members)?;
     drop(directories);
     let peers = group.peers();
     for index in [1, 2, 0] {

@@ -220,9 +220,9 @@ async fn run(id: u64, members: u64, seed: u64, view: SharedView) -> turmoil::Res
                     member.unreachable(id);
                 }
                 Some(Event::Down(id)) => member.peer_down(id),
-                Some(Event::SnapshotSent { id, whole }) => {
-                    look(&view).snapshots_failed += usize::from(!whole);
-                    member.snapshot_sent(id, whole);
+                Some(Event::SnapshotSent { id, succeeded }) => {
+                    look(&view).snapshots_failed += usize::from(!succeeded);
+                    member.snapshot_sent(id, succeeded);
                 }
                 None => break,
             },

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::parse_number;
 use crate::components::{Confirmation, Field};
-use crate::model::{BATCH, JOB, SERVICE, Workload};
+use crate::model::{BATCH_JOB, SERVICE, STREAMING_JOB, Workload};
 use crate::query::Query;
 use crate::text::{count, name, pluralize, quoted};
 
@@ -68,8 +68,8 @@ impl WorkloadAction {
     pub(crate) fn kind(self) -> &'static str {
         match self {
             Self::Scale | Self::Restart | Self::RollBack | Self::Remove => SERVICE,
-            Self::Rescale | Self::RestartJob | Self::StopJob | Self::CancelJob => JOB,
-            Self::CancelRun | Self::RetryRun | Self::DeleteSchedule => BATCH,
+            Self::Rescale | Self::RestartJob | Self::StopJob | Self::CancelJob => STREAMING_JOB,
+            Self::CancelRun | Self::RetryRun | Self::DeleteSchedule => BATCH_JOB,
         }
     }
 

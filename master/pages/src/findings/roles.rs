@@ -53,7 +53,7 @@ pub(super) fn check(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>, f
                 "Its frameworks want more than its quota allows.".to_owned(),
             ),
             WaitReason::InUse(resource) => (format!("{name} waits for {resource}: all are in use."), String::new()),
-            WaitReason::Nothing | WaitReason::More => continue,
+            WaitReason::NotWaiting | WaitReason::Other => continue,
         };
         if filter.should_report("role-waits", name) {
             let severity = super::Severity::Note;

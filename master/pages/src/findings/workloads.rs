@@ -4,7 +4,7 @@
 
 use super::{Finding, IgnoreFilter, Severity, has_lasted};
 use crate::links;
-use crate::model::{BATCH, JOB, Millis, Model, Workload};
+use crate::model::{BATCH_JOB, Millis, Model, STREAMING_JOB, Workload};
 use crate::text::{count, name, quoted};
 
 /// The findings (detected problems) that schedulers may report. Each entry has the kind, the grace period in
@@ -36,7 +36,7 @@ const LISTED_MAX: usize = 3;
 pub(super) fn check(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>, findings: &mut Vec<Finding>) {
     for (kind, grace, plural_text) in WORKLOAD_FINDINGS {
         let affected = model.workloads.iter().filter(|workload| workload.finding == kind);
-        let grace = |workload: &Workload| match workload.kind == JOB && workload.state == WAITING_JOB_STATE {
+        let grace = |workload: &Workload| match workload.kind == STREAMING_JOB && workload.state == WAITING_JOB_STATE {
             true => WAITING_JOB_GRACE,
             false => grace,
         };
@@ -55,8 +55,8 @@ pub(super) fn check(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>, f
 /// Returns the list page and the CLI command of a workload's kind.
 fn page_and_command(workload: &Workload) -> (&'static str, &'static str) {
     match workload.kind.as_str() {
-        JOB => ("/ui/streaming", "stream"),
-        BATCH => ("/ui/jobs", "job"),
+        STREAMING_JOB => ("/ui/streaming", "stream"),
+        BATCH_JOB => ("/ui/jobs", "job"),
         _ => ("/ui/services", "service"),
     }
 }

@@ -9,10 +9,10 @@ use crate::text::quoted;
 /// The `kind` of a service.
 pub const SERVICE: &str = "service";
 /// The `kind` of a streaming job.
-pub const JOB: &str = "job";
+pub const STREAMING_JOB: &str = "job";
 
 /// The `kind` of a batch job.
-pub const BATCH: &str = "batch";
+pub const BATCH_JOB: &str = "batch";
 
 /// A workload that a framework has published.
 #[derive(Debug, Clone, Default)]
@@ -75,7 +75,7 @@ impl Workload {
     /// Returns the flag that selects its scheduler, with a leading space; empty for the default scheduler name.
     pub(crate) fn framework_flag(&self) -> String {
         match (self.kind.as_str(), self.framework.as_str()) {
-            (SERVICE, "services") | (JOB, "streaming") | (BATCH, "jobs") => String::new(),
+            (SERVICE, "services") | (STREAMING_JOB, "streaming") | (BATCH_JOB, "jobs") => String::new(),
             _ => format!(" --framework {}", quoted(&self.framework_id)),
         }
     }

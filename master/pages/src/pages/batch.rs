@@ -10,7 +10,7 @@ use super::{PageContent, PageResult, View, items, workloads};
 use crate::actions::{Action, WorkloadAction};
 use crate::components::{Bar, Body, Cell, Link, Section, Stat, Table};
 use crate::links;
-use crate::model::{BATCH, Task, Workload, is_failed};
+use crate::model::{BATCH_JOB, Task, Workload, is_failed};
 use crate::output::Span;
 use crate::pagination::Key;
 use crate::state_labels::{self, Icon};
@@ -37,11 +37,11 @@ pub(super) fn list(view: &View<'_>) -> PageContent {
         }),
     ];
     let empty_text = "No batch jobs. `proffer jobs` starts the scheduler, and `proffer job run -- COMMAND` a job.";
-    workloads::list(view, BATCH, columns, empty_text)
+    workloads::list(view, BATCH_JOB, columns, empty_text)
 }
 
 pub(super) fn detail(view: &View<'_>, framework: &str, id: &str) -> PageResult {
-    let job = match workloads::find(view, BATCH, framework, id) {
+    let job = match workloads::find(view, BATCH_JOB, framework, id) {
         Ok(job) => job,
         Err(result) => return *result,
     };

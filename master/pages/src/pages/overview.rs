@@ -174,9 +174,9 @@ pub(super) fn share(role: &Role, capacity: &Amounts) -> Bar {
 /// Returns a cell that says what a role is waiting for.
 pub(super) fn wait_cell(view: &View<'_>, name: &str) -> Cell {
     match subtree_wait_reason(view.model, &view.free, name) {
-        WaitReason::Nothing => Cell::Muted("no".to_owned()),
+        WaitReason::NotWaiting => Cell::Muted("no".to_owned()),
         WaitReason::Limit(resource) => Cell::State(Icon::Warn, format!("at its limit for {}", display_name(&resource))),
         WaitReason::InUse(resource) => Cell::Text(format!("{resource}, which are in use")),
-        WaitReason::More => Cell::Text("yes".to_owned()),
+        WaitReason::Other => Cell::Text("yes".to_owned()),
     }
 }

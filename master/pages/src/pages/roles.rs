@@ -158,8 +158,8 @@ pub(super) fn detail(view: &View<'_>, role: &str) -> PageContent {
             format!("{title_name} is at its limit for {}", display_name(&resource)),
         ),
         WaitReason::InUse(resource) => (Icon::Busy, format!("{title_name} waits for {resource}: all are in use")),
-        WaitReason::More => (Icon::Busy, format!("{title_name} is waiting for more resources")),
-        WaitReason::Nothing => (Icon::Good, format!("{title_name} is not waiting for resources")),
+        WaitReason::Other => (Icon::Busy, format!("{title_name} is waiting for more resources")),
+        WaitReason::NotWaiting => (Icon::Good, format!("{title_name} is not waiting for resources")),
     };
     let actions = Vec::from_iter(view.button("Change the quota…", &Action::Quota(role.to_owned())));
     let mut breadcrumbs = vec![Link::new("Roles", "/ui/roles")];

@@ -11,7 +11,7 @@ use crate::actions::{Action, WorkloadAction};
 use crate::chart::{Chart, Line, Unit};
 use crate::components::{Body, Cell, Link, Section, Stat, Table};
 use crate::dataflow::{Flow, Step};
-use crate::model::{Instance, JOB, Millis, Workload};
+use crate::model::{Instance, Millis, STREAMING_JOB, Workload};
 use crate::output::Span;
 use crate::pagination::Key;
 use crate::text::{bytes, count, duration, name, plain};
@@ -38,11 +38,11 @@ pub(super) fn list(view: &View<'_>) -> PageContent {
     ];
     let empty_text =
         "No streaming jobs. `proffer streaming` starts the scheduler, and `proffer stream run clicks.sql` a job.";
-    workloads::list(view, JOB, columns, empty_text)
+    workloads::list(view, STREAMING_JOB, columns, empty_text)
 }
 
 pub(super) fn detail(view: &View<'_>, framework: &str, id: &str) -> PageResult {
-    let job = match workloads::find(view, JOB, framework, id) {
+    let job = match workloads::find(view, STREAMING_JOB, framework, id) {
         Ok(job) => job,
         Err(result) => return *result,
     };

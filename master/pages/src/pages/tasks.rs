@@ -13,7 +13,7 @@ use super::{
 use crate::actions::Action;
 use crate::components::{self, Body, Cell, FeedEntry, Filter, Heading, Link, Section, Stat, Table};
 use crate::links;
-use crate::model::{BATCH, JOB, Millis, SERVICE, Status, Task, is_failed};
+use crate::model::{BATCH_JOB, Millis, SERVICE, STREAMING_JOB, Status, Task, is_failed};
 use crate::output::Span;
 use crate::pagination::{Column, Key, List};
 use crate::query::Query;
@@ -410,7 +410,7 @@ fn details(view: &View<'_>, task: &Task) -> Vec<(String, Cell)> {
     if let Some(workload) = workloads::of_task(view, task) {
         let title = match workload.kind.as_str() {
             SERVICE => "Service",
-            JOB | BATCH => "Job",
+            STREAMING_JOB | BATCH_JOB => "Job",
             _ => "Workload",
         };
         pair(title, Cell::named(&workload.name, links::workload(workload)));

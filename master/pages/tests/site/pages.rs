@@ -79,7 +79,7 @@ fn addresses(model: &Model) -> Vec<(&'static str, String)> {
 fn pages_without_tasks_read_none() {
     for mut model in [healthy(40, 400), troubled(40, 400)] {
         let mut addresses = addresses(&troubled(40, 400));
-        addresses.retain(|(_, address)| !PageRoute::of(address.split('?').next().unwrap_or_default()).has_tasks());
+        addresses.retain(|(_, address)| !PageRoute::of(address.split('?').next().unwrap_or_default()).needs_tasks());
         let pages = |model: &Model| -> Vec<_> {
             let written = |(_, address): &(_, String)| ask(model, address, Theme::System, &Extras::default());
             addresses.iter().map(|page| format!("{:?}", written(page))).collect()

@@ -1,25 +1,24 @@
 //! Membership changes: promoting a learner and removing a member.
 //!
 //! Each master is listed in two places: in the raft configuration, and by a record in the replicated registry. An
-//! operation changes the raft configuration first and the registry record second. The operation's `Goal` holds the
-//! request and the reply channel. An `advance_*` method performs the next step. It returns what the operation waits
-//! for, or `None` once the reply is sent.
+//! operation changes the raft configuration first and the registry record second. An `advance_*` method performs the
+//! next step. It returns what the operation waits for, or `None` once the reply is sent.
 
 use proffer_proto::masters::{AddMaster, RemoveMaster};
 use proffer_proto::registry::RemoveMember;
 use proffer_proto::registry::change::Body;
 use proffer_replication::{GroupChange, GroupChangeError, Status};
 
-use super::{CATCH_UP_TIMEOUT, CHANGE_TIMEOUT, Goal, MastersReply, Progress, TRANSFER_TIMEOUT, WaitingFor};
+use super::{CATCH_UP_TIMEOUT, CHANGE_TIMEOUT, MastersReply, MembershipRequest, TRANSFER_TIMEOUT, Trigger, WaitingFor};
 use crate::driver::{Driver, MastersError};
 use crate::faults;
 use std::time::Duration;
 
-/// A constructor of the goal from the caller's reply channel, and the operation's timeout.
-pub(super) type PreparedGoal = (Box<dyn FnOnce(MastersReply) -> Goal>, Duration);
+/// A constructor of the request from the caller's reply channel, and the operation's timeout.
+pub(super) type PreparedRequest = (Box<dyn FnOnce(MastersReply) -> MembershipRequest>, Duration);
 
 impl Driver {
-    pub(super) fn add_goal(&mut self, add: &AddMaster) -> Result<PreparedGoal, MastersError> {
+    pub(super) fn prepare_add(&mut self, add: &AddMaster) -> Result<PreparedRequest, MastersError> {
         let id = self.resolve(&add.master, |status, id| status.learners.contains(&id))?;
         let replaces = add
             .replaces
@@ -32,22 +31,28 @@ impl Driver {
             ));
         }
         Ok((
-            Box::new(move |reply| Goal::Add { id, replaces, reply }),
+            Box::new(move |reply| MembershipRequest::Add { id, replaces, reply }),
             CATCH_UP_TIMEOUT,
         ))
     }
 
-    pub(super) fn remove_goal(&mut self, remove: &RemoveMaster) -> Result<PreparedGoal, MastersError> {
+    pub(super) fn prepare_remove(&mut self, remove: &RemoveMaster) -> Result<PreparedRequest, MastersError> {
         let id = self.resolve(&remove.master, is_voter)?;
         if id != self.me.member {
-            return Ok((Box::new(move |reply| Goal::Remove { id, reply }), CHANGE_TIMEOUT));
+            return Ok((
+                Box::new(move |reply| MembershipRequest::Remove { id, reply }),
+                CHANGE_TIMEOUT,
+            ));
         }
         if !self.member.transfer_leadership(None) {
             return Err(MastersError::Refused(
                 "cannot remove the leader: no other master can take over".to_owned(),
             ));
         }
-        Ok((Box::new(|reply| Goal::HandOver { reply }), TRANSFER_TIMEOUT))
+        Ok((
+            Box::new(|reply| MembershipRequest::HandOver { reply }),
+            TRANSFER_TIMEOUT,
+        ))
     }
 
     pub(super) fn advance_add(
@@ -55,34 +60,34 @@ impl Driver {
         id: u64,
         replaces: Option<u64>,
         reply: MastersReply,
-        progress: Progress,
-    ) -> Option<(Goal, WaitingFor)> {
-        if progress == Progress::Attempt {
+        trigger: Trigger,
+    ) -> Option<(MembershipRequest, WaitingFor)> {
+        if trigger == Trigger::Attempt {
             faults::ADD_BEFORE_CHANGE.pass();
             let number = self.group.next_number();
             let waiting_for = match self.member.change_group(number, GroupChange::Promote { id, replaces }) {
-                Ok(()) => WaitingFor::Change(number),
+                Ok(()) => WaitingFor::ConfigChange(number),
                 Err(reason @ (GroupChangeError::Behind { .. } | GroupChangeError::Busy)) => {
-                    WaitingFor::Attempt(reason.to_string())
+                    WaitingFor::Retry(reason.to_string())
                 }
                 // A joining master gets its registry record before it becomes a learner, so retry until it is one.
                 Err(reason @ GroupChangeError::NotMember(unknown)) if unknown == id && self.is_only_in_registry(id) => {
-                    WaitingFor::Attempt(reason.to_string())
+                    WaitingFor::Retry(reason.to_string())
                 }
                 // A previous leader changed raft, but stopped before it removed the replaced member's record.
                 Err(GroupChangeError::AlreadyVoter(_)) if replaces.is_some_and(|old| self.is_only_in_registry(old)) => {
-                    let goal = |reply| Goal::Add { id, replaces, reply };
-                    return replaces.and_then(|old| self.remove_member_record(old, reply, goal));
+                    let request = |reply| MembershipRequest::Add { id, replaces, reply };
+                    return replaces.and_then(|old| self.remove_member_record(old, reply, request));
                 }
                 Err(reason) => return reject(reply, reason),
             };
-            return Some((Goal::Add { id, replaces, reply }, waiting_for));
+            return Some((MembershipRequest::Add { id, replaces, reply }, waiting_for));
         }
         match replaces {
-            Some(replaced) if progress == Progress::Changed => {
+            Some(replaced) if trigger == Trigger::ConfigChanged => {
                 faults::REPLACED_BEFORE_FORGOTTEN.pass();
-                let goal = |reply| Goal::Add { id, replaces, reply };
-                self.remove_member_record(replaced, reply, goal)
+                let request = |reply| MembershipRequest::Add { id, replaces, reply };
+                self.remove_member_record(replaced, reply, request)
             }
             _ => self.finish(reply),
         }
@@ -92,25 +97,25 @@ impl Driver {
         &mut self,
         id: u64,
         reply: MastersReply,
-        progress: Progress,
-    ) -> Option<(Goal, WaitingFor)> {
-        let goal = |reply| Goal::Remove { id, reply };
-        match progress {
-            Progress::Committed => self.finish(reply),
-            Progress::Changed => {
+        trigger: Trigger,
+    ) -> Option<(MembershipRequest, WaitingFor)> {
+        let request = |reply| MembershipRequest::Remove { id, reply };
+        match trigger {
+            Trigger::RecordCommitted => self.finish(reply),
+            Trigger::ConfigChanged => {
                 faults::REMOVED_BEFORE_FORGOTTEN.pass();
-                self.remove_member_record(id, reply, goal)
+                self.remove_member_record(id, reply, request)
             }
-            Progress::Attempt => {
+            Trigger::Attempt => {
                 let number = self.group.next_number();
                 match self.member.change_group(number, GroupChange::Remove(id)) {
-                    Ok(()) => Some((goal(reply), WaitingFor::Change(number))),
+                    Ok(()) => Some((request(reply), WaitingFor::ConfigChange(number))),
                     Err(reason @ GroupChangeError::Busy) => {
-                        Some((goal(reply), WaitingFor::Attempt(reason.to_string())))
+                        Some((request(reply), WaitingFor::Retry(reason.to_string())))
                     }
                     // A previous leader removed the member from raft, but stopped before it removed the record.
                     Err(GroupChangeError::NotMember(_)) if self.master.members().contains_key(&id) => {
-                        self.remove_member_record(id, reply, goal)
+                        self.remove_member_record(id, reply, request)
                     }
                     Err(reason) => reject(reply, reason),
                 }
@@ -126,18 +131,18 @@ impl Driver {
         &mut self,
         id: u64,
         reply: MastersReply,
-        goal: impl Fn(MastersReply) -> Goal,
-    ) -> Option<(Goal, WaitingFor)> {
+        request: impl Fn(MastersReply) -> MembershipRequest,
+    ) -> Option<(MembershipRequest, WaitingFor)> {
         match self.propose_change(Body::RemoveMember(RemoveMember { id })) {
-            Some(number) => Some((goal(reply), WaitingFor::Proposal(number))),
+            Some(number) => Some((request(reply), WaitingFor::Proposal(number))),
             None => {
-                goal(reply).fail_uncertain();
+                request(reply).fail_uncertain();
                 None
             }
         }
     }
 
-    fn finish(&mut self, reply: MastersReply) -> Option<(Goal, WaitingFor)> {
+    fn finish(&mut self, reply: MastersReply) -> Option<(MembershipRequest, WaitingFor)> {
         // The caller may have disconnected.
         let _ = reply.send(Ok(self.masters_list()));
         None
@@ -178,7 +183,7 @@ pub(super) fn is_voter(status: &Status, id: u64) -> bool {
     status.voters.contains(&id)
 }
 
-fn reject(reply: MastersReply, reason: GroupChangeError) -> Option<(Goal, WaitingFor)> {
+fn reject(reply: MastersReply, reason: GroupChangeError) -> Option<(MembershipRequest, WaitingFor)> {
     let error = match reason {
         GroupChangeError::NotLeader => MastersError::NotLeader,
         reason => MastersError::Refused(reason.to_string()),

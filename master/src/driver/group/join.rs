@@ -1,16 +1,15 @@
 //! Adding a new master as a learner.
 //!
-//! The leader first writes the new master's record to the registry, and then adds it to raft. An introduction is the
-//! message in which a master reports its member id, address, version and cluster to another master. A level is a
+//! The leader first writes the new master's record to the registry, and then adds it to raft. A level is a
 //! version of the registry's format; a group uses the highest level that all of its masters support.
 
-use proffer_proto::raft::{Introduction, JoinAnswer, Joined, join_answer};
+use proffer_proto::raft::{Introduction as Handshake, JoinAnswer, Joined, join_answer};
 use proffer_proto::registry::change::Body;
 use proffer_proto::registry::{Member, PutMember};
 use proffer_replication::{GroupChange, GroupChangeError};
 use tokio::sync::oneshot;
 
-use super::{CHANGE_TIMEOUT, Goal, Progress, WaitingFor};
+use super::{CHANGE_TIMEOUT, MembershipRequest, Trigger, WaitingFor};
 use crate::driver::Driver;
 use crate::faults;
 
@@ -18,17 +17,17 @@ use crate::faults;
 const MEMBERS_LEVEL: u32 = 2;
 
 impl Driver {
-    pub(in crate::driver) fn join(&mut self, new_member: Introduction, reply: oneshot::Sender<JoinAnswer>) {
+    pub(in crate::driver) fn join(&mut self, new_member: Handshake, reply: oneshot::Sender<JoinAnswer>) {
         if let Some(answer) = self.check_join(&new_member) {
             // Send errors are ignored, here and below: the new master may have disconnected.
             let _ = reply.send(answer);
             return;
         }
         let new_member = member_of(new_member);
-        self.begin_operation(Goal::Join { new_member, reply }, CHANGE_TIMEOUT);
+        self.begin_operation(MembershipRequest::Join { new_member, reply }, CHANGE_TIMEOUT);
     }
 
-    fn check_join(&self, new_member: &Introduction) -> Option<JoinAnswer> {
+    fn check_join(&self, new_member: &Handshake) -> Option<JoinAnswer> {
         if !self.master.is_leader() {
             let leader = self.leader_address.borrow().clone();
             return Some(leader.map_or_else(
@@ -46,7 +45,8 @@ impl Driver {
             .as_ref()
             .is_some_and(|id| *id != self.me.cluster_id)
         {
-            "the new master belongs to another cluster; it needs an empty work directory to join this one".to_owned()
+            "the new master belongs to another cluster; it needs an empty work directory to join this cluster"
+                .to_owned()
         } else if self.master.removed_members().contains(&new_member.member) {
             format!(
                 "member {} was removed from this group; it needs an empty work directory to join as a new member",
@@ -71,29 +71,29 @@ impl Driver {
         &mut self,
         new_member: Member,
         reply: oneshot::Sender<JoinAnswer>,
-        progress: Progress,
-    ) -> Option<(Goal, WaitingFor)> {
+        trigger: Trigger,
+    ) -> Option<(MembershipRequest, WaitingFor)> {
         let id = new_member.id;
-        let waiting_for = match progress {
-            Progress::Attempt if self.master.members().get(&id) != Some(&new_member) => {
+        let waiting_for = match trigger {
+            Trigger::Attempt if self.master.members().get(&id) != Some(&new_member) => {
                 let member = new_member.clone();
                 match self.propose_change(Body::PutMember(PutMember { member })) {
                     Some(number) => Some(WaitingFor::Proposal(number)),
-                    None => Some(WaitingFor::Attempt(
+                    None => Some(WaitingFor::Retry(
                         "the leader is not accepting changes at the moment; try again".to_owned(),
                     )),
                 }
             }
-            Progress::Attempt | Progress::Committed => {
-                if progress == Progress::Committed {
+            Trigger::Attempt | Trigger::RecordCommitted => {
+                if trigger == Trigger::RecordCommitted {
                     faults::JOIN_RECORDED.pass();
                 }
                 let number = self.group.next_number();
                 match self.member.change_group(number, GroupChange::AddLearner(id)) {
-                    Ok(()) => Some(WaitingFor::Change(number)),
+                    Ok(()) => Some(WaitingFor::ConfigChange(number)),
                     Err(GroupChangeError::AlreadyMember(_)) => None,
                     Err(reason @ (GroupChangeError::Busy | GroupChangeError::NotLeader)) => {
-                        Some(WaitingFor::Attempt(reason.to_string()))
+                        Some(WaitingFor::Retry(reason.to_string()))
                     }
                     Err(reason) => {
                         let _ = reply.send(rejection(reason.to_string()));
@@ -101,10 +101,10 @@ impl Driver {
                     }
                 }
             }
-            Progress::Changed => None,
+            Trigger::ConfigChanged => None,
         };
         if let Some(waiting_for) = waiting_for {
-            return Some((Goal::Join { new_member, reply }, waiting_for));
+            return Some((MembershipRequest::Join { new_member, reply }, waiting_for));
         }
         tracing::info!(member = id, address = new_member.address, "master joined as a learner");
         faults::JOIN_BEFORE_ANSWER.pass();
@@ -120,13 +120,13 @@ impl Driver {
     }
 }
 
-/// Converts an introduction to a member record.
-pub(super) fn member_of(introduction: Introduction) -> Member {
+/// Converts a handshake to a member record.
+pub(super) fn member_of(handshake: Handshake) -> Member {
     Member {
-        id: introduction.member,
-        address: introduction.address,
-        level: introduction.level,
-        version: introduction.version,
+        id: handshake.member,
+        address: handshake.address,
+        level: handshake.level,
+        version: handshake.version,
     }
 }
 

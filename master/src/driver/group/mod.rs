@@ -60,12 +60,12 @@ pub(super) struct Group {
 
 /// A requested membership change.
 struct Operation {
-    goal: Goal,
+    request: MembershipRequest,
     waiting_for: WaitingFor,
     deadline: Instant,
 }
 
-enum Goal {
+enum MembershipRequest {
     Join {
         new_member: Member,
         reply: oneshot::Sender<JoinAnswer>,
@@ -91,19 +91,19 @@ enum Goal {
 #[derive(Debug, PartialEq, Eq)]
 enum WaitingFor {
     Proposal(u64),
-    Change(u64),
+    ConfigChange(u64),
     Leader,
     /// A retry, with the reason why the last attempt failed.
-    Attempt(String),
+    Retry(String),
 }
 
 /// The event that advances an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Progress {
+enum Trigger {
     /// The first attempt, or a retry.
     Attempt,
-    Committed,
-    Changed,
+    RecordCommitted,
+    ConfigChanged,
 }
 
 impl Group {
@@ -141,33 +141,35 @@ impl Driver {
                 return;
             }
             _ if !self.master.is_leader() => Err(MastersError::NotLeader),
-            MastersCall::Add(add) => self.add_goal(&add),
-            MastersCall::Remove(remove) => self.remove_goal(&remove),
-            MastersCall::Transfer(transfer) => self.transfer_goal(&transfer),
+            MastersCall::Add(add) => self.prepare_add(&add),
+            MastersCall::Remove(remove) => self.prepare_remove(&remove),
+            MastersCall::Transfer(transfer) => self.prepare_transfer(&transfer),
         };
         match prepared {
-            Ok((goal, timeout)) => self.begin_operation(goal(reply), timeout),
+            Ok((request, timeout)) => self.begin_operation(request(reply), timeout),
             Err(error) => {
                 let _ = reply.send(Err(error));
             }
         }
     }
 
-    fn begin_operation(&mut self, goal: Goal, timeout: Duration) {
+    fn begin_operation(&mut self, request: MembershipRequest, timeout: Duration) {
         let deadline = Instant::now() + timeout;
-        self.advance(goal, deadline, Progress::Attempt);
+        self.advance(request, deadline, Trigger::Attempt);
     }
 
-    fn advance(&mut self, goal: Goal, deadline: Instant, progress: Progress) {
-        let waiting = match goal {
-            Goal::Join { new_member, reply } => self.advance_join(new_member, reply, progress),
-            Goal::Add { id, replaces, reply } => self.advance_add(id, replaces, reply, progress),
-            Goal::Remove { id, reply } => self.advance_remove(id, reply, progress),
-            Goal::Transfer { .. } | Goal::HandOver { .. } => Some((goal, WaitingFor::Leader)),
+    fn advance(&mut self, request: MembershipRequest, deadline: Instant, trigger: Trigger) {
+        let waiting = match request {
+            MembershipRequest::Join { new_member, reply } => self.advance_join(new_member, reply, trigger),
+            MembershipRequest::Add { id, replaces, reply } => self.advance_add(id, replaces, reply, trigger),
+            MembershipRequest::Remove { id, reply } => self.advance_remove(id, reply, trigger),
+            MembershipRequest::Transfer { .. } | MembershipRequest::HandOver { .. } => {
+                Some((request, WaitingFor::Leader))
+            }
         };
-        if let Some((goal, waiting_for)) = waiting {
+        if let Some((request, waiting_for)) = waiting {
             self.group.operations.push(Operation {
-                goal,
+                request,
                 waiting_for,
                 deadline,
             });
@@ -180,7 +182,7 @@ impl Driver {
             return;
         }
         if let Some(operation) = self.group.take(&WaitingFor::Proposal(number)) {
-            self.advance(operation.goal, operation.deadline, Progress::Committed);
+            self.advance(operation.request, operation.deadline, Trigger::RecordCommitted);
         }
     }
 
@@ -191,21 +193,21 @@ impl Driver {
             return;
         }
         if let Some(operation) = self.group.take(&WaitingFor::Proposal(number)) {
-            operation.goal.fail_uncertain();
+            operation.request.fail_uncertain();
         }
     }
 
     /// Handles a completed raft configuration change.
     pub(super) fn group_change_done(&mut self, number: u64) {
-        if let Some(operation) = self.group.take(&WaitingFor::Change(number)) {
-            self.advance(operation.goal, operation.deadline, Progress::Changed);
+        if let Some(operation) = self.group.take(&WaitingFor::ConfigChange(number)) {
+            self.advance(operation.request, operation.deadline, Trigger::ConfigChanged);
         }
     }
 
     /// Handles a raft configuration change whose outcome is unknown.
     pub(super) fn group_change_dropped(&mut self, number: u64) {
-        if let Some(operation) = self.group.take(&WaitingFor::Change(number)) {
-            operation.goal.fail_uncertain();
+        if let Some(operation) = self.group.take(&WaitingFor::ConfigChange(number)) {
+            operation.request.fail_uncertain();
         }
     }
 
@@ -216,7 +218,7 @@ impl Driver {
         }
         while let Some(operation) = self.group.take(&WaitingFor::Leader) {
             let list = self.masters_list();
-            operation.goal.complete_transfer(list);
+            operation.request.complete_transfer(list);
         }
     }
 
@@ -234,13 +236,16 @@ impl Driver {
             .partition(|operation| operation.deadline <= now);
         let (due, waiting) = unexpired
             .into_iter()
-            .partition(|operation| matches!(operation.waiting_for, WaitingFor::Attempt(_)));
+            .partition(|operation| matches!(operation.waiting_for, WaitingFor::Retry(_)));
         self.group.operations = waiting;
-        for Operation { goal, waiting_for, .. } in expired {
-            goal.time_out(waiting_for);
+        for Operation {
+            request, waiting_for, ..
+        } in expired
+        {
+            request.time_out(waiting_for);
         }
-        for Operation { goal, deadline, .. } in due {
-            self.advance(goal, deadline, Progress::Attempt);
+        for Operation { request, deadline, .. } in due {
+            self.advance(request, deadline, Trigger::Attempt);
         }
     }
 
@@ -263,7 +268,7 @@ impl Driver {
     }
 }
 
-impl Goal {
+impl MembershipRequest {
     /// Fails the operation with an unknown outcome.
     fn fail_uncertain(self) {
         self.fail(MastersError::Uncertain(
@@ -273,11 +278,11 @@ impl Goal {
 
     fn time_out(self, waiting_for: WaitingFor) {
         self.fail(match waiting_for {
-            WaitingFor::Attempt(reason) => MastersError::Refused(reason),
+            WaitingFor::Retry(reason) => MastersError::Refused(reason),
             WaitingFor::Leader => MastersError::Refused(
                 "leadership transfer timed out; make sure that another master has caught up, and try again".to_owned(),
             ),
-            WaitingFor::Proposal(_) | WaitingFor::Change(_) => MastersError::Uncertain(
+            WaitingFor::Proposal(_) | WaitingFor::ConfigChange(_) => MastersError::Uncertain(
                 "timed out waiting for the change to commit: a majority of the masters may be down. The change \
                  may still take effect"
                     .to_owned(),
@@ -287,11 +292,11 @@ impl Goal {
 
     fn complete_transfer(self, list: MastersList) {
         match self {
-            Goal::Transfer { reply } => {
+            MembershipRequest::Transfer { reply } => {
                 // The caller may have disconnected, here and below.
                 let _ = reply.send(Ok(list));
             }
-            Goal::HandOver { reply } => {
+            MembershipRequest::HandOver { reply } => {
                 let _ = reply.send(Err(MastersError::NotLeader));
             }
             other => other.fail_uncertain(),
@@ -300,13 +305,13 @@ impl Goal {
 
     fn fail(self, error: MastersError) {
         match self {
-            Goal::Join { reply, .. } => {
+            MembershipRequest::Join { reply, .. } => {
                 let _ = reply.send(join::rejection(error.to_string()));
             }
-            Goal::Add { reply, .. }
-            | Goal::Remove { reply, .. }
-            | Goal::Transfer { reply }
-            | Goal::HandOver { reply } => {
+            MembershipRequest::Add { reply, .. }
+            | MembershipRequest::Remove { reply, .. }
+            | MembershipRequest::Transfer { reply }
+            | MembershipRequest::HandOver { reply } => {
                 let _ = reply.send(Err(error));
             }
         }

@@ -1,11 +1,11 @@
 //! The leader's updates of the registry's *level* and *member records* (the address and version of each master).
 //!
 //! The level is the newest registry format that all masters support. Each master reports its address, version and
-//! highest level to the leader in a message called an introduction.
+//! highest level to the leader in a handshake.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use proffer_proto::raft::Introduction;
+use proffer_proto::raft::Introduction as Handshake;
 use proffer_proto::registry::change::Body;
 use proffer_proto::registry::{Member, PutMember, RaiseLevel};
 
@@ -20,7 +20,7 @@ const LEVEL_WITHOUT_KEY: u32 = AUTHENTICATION_LEVEL - 1;
 
 #[derive(Debug, Default)]
 pub(super) struct Reconciler {
-    /// The latest introduction of each member.
+    /// The latest handshake of each member.
     announced: BTreeMap<u64, Member>,
     /// The proposals that are not yet committed.
     proposed: BTreeSet<u64>,
@@ -49,15 +49,15 @@ impl Reconciler {
 }
 
 impl Driver {
-    /// Handles another master's introduction, and returns this master's.
-    pub(in crate::driver) fn handle_introduction(&mut self, peer: Introduction) -> Introduction {
+    /// Handles another master's handshake, and returns this master's.
+    pub(in crate::driver) fn handle_handshake(&mut self, peer: Handshake) -> Handshake {
         let is_same_cluster = peer.cluster_id.as_ref() == Some(&self.me.cluster_id) && peer.member != self.me.member;
         if is_same_cluster && self.master.is_leader() && self.is_known(peer.member) {
             let member = member_of(peer);
             self.group.reconciler.announced.insert(member.id, member);
             self.reconcile_members();
         }
-        self.me.introduction(self.leader_address.borrow().clone())
+        self.me.handshake(self.leader_address.borrow().clone())
     }
 
     /// Proposes the changes that bring member records and the level up to date. One round runs at a time.
@@ -106,7 +106,7 @@ impl Driver {
         let status = self.member.status();
         let records = self.master.members();
         let has_key = self.master.level() > LEVEL_WITHOUT_KEY;
-        // Level 1 has no member records, so the latest introduction is used.
+        // Level 1 has no member records, so the latest handshake is used.
         let announced = &self.group.reconciler.announced;
         let recorded = |id: u64| {
             let level = records.get(&id)?.level;

@@ -1,16 +1,16 @@
 //! Leadership transfer.
 //!
-//! The leader validates the target and asks raft to hand over. The returned `Goal` is the pending operation, which
-//! completes when another master has become the leader.
+//! The leader validates the target and asks raft to hand over. The request completes when another master has become the
+//! leader.
 
 use proffer_proto::masters::TransferLeadership;
 
-use super::change::{PreparedGoal, is_voter};
-use super::{Goal, TRANSFER_TIMEOUT};
+use super::change::{PreparedRequest, is_voter};
+use super::{MembershipRequest, TRANSFER_TIMEOUT};
 use crate::driver::{Driver, MastersError};
 
 impl Driver {
-    pub(super) fn transfer_goal(&mut self, transfer: &TransferLeadership) -> Result<PreparedGoal, MastersError> {
+    pub(super) fn prepare_transfer(&mut self, transfer: &TransferLeadership) -> Result<PreparedRequest, MastersError> {
         let to = transfer
             .to
             .as_deref()
@@ -33,6 +33,9 @@ impl Driver {
                 "no other master is up to date and can become the leader".to_owned(),
             ));
         }
-        Ok((Box::new(|reply| Goal::Transfer { reply }), TRANSFER_TIMEOUT))
+        Ok((
+            Box::new(|reply| MembershipRequest::Transfer { reply }),
+            TRANSFER_TIMEOUT,
+        ))
     }
 }

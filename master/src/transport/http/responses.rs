@@ -38,7 +38,7 @@ impl Api {
     }
 
     /// Returns the response to any call except SUBSCRIBE.
-    pub(super) fn submitted(&self, answer: Answer, kind: Type, uri: &Uri) -> Response {
+    pub(super) fn call_response(&self, answer: Answer, kind: Type, uri: &Uri) -> Response {
         match answer {
             // UPDATE_FRAMEWORK gets 200 rather than 202: it is the only call that has taken effect by the time of its
             // response.

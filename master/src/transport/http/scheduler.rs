@@ -123,7 +123,7 @@ impl Api {
         if let Answer::Rejected(rejection) = &answer {
             self.warn_rejected(head, rejection);
         }
-        Ok(self.submitted(answer, kind, &head.uri))
+        Ok(self.call_response(answer, kind, &head.uri))
     }
 
     async fn subscribe(&self, head: &Parts, call: Call) -> Result<Response, Response> {
@@ -140,7 +140,7 @@ impl Api {
         let (handle, subscriptions, closed_id) = (self.handle.clone(), self.subscriptions.clone(), stream_id.clone());
         let (outbox, reader) = outbox(self.limits, move || {
             subscriptions.remove(&closed_id);
-            handle.end(ClosedStream::Scheduler(stream));
+            handle.report_closed(ClosedStream::Scheduler(stream));
         });
         let framework_name = subscribe.framework_info.name.clone();
         self.subscriptions.put(&stream_id, framework_name, formats.clone());

@@ -13,7 +13,7 @@ use proffer_proto::v1::scheduler::{Event, event};
 
 use super::legacy_resources::ResourceFormats;
 use crate::driver::Subscriber;
-use crate::encoded_event::{EncodedEvent, WAITING_BYTES_MAX};
+use crate::encoded_event::{EncodedEvent, QUEUED_BYTES_MAX};
 use crate::stream_queue::{Outbox, QueueLimits, SendError, Sent};
 
 /// The heartbeat interval, which is independent of other events.
@@ -25,7 +25,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 /// Returns the queue limits of one scheduler.
 pub(super) fn limits(general: QueueLimits) -> QueueLimits {
     QueueLimits {
-        bytes: general.bytes.min(WAITING_BYTES_MAX),
+        bytes: general.bytes.min(QUEUED_BYTES_MAX),
         ..general
     }
 }
@@ -119,16 +119,16 @@ impl Subscriber for Subscription {
         self.outbox.send(EncodedEvent::new(&*event))
     }
 
-    fn when_low(&self, watermark: usize, callback: Box<dyn FnOnce() + Send>) {
-        self.outbox.when_low(watermark, callback);
+    fn on_low_watermark(&self, watermark: usize, callback: Box<dyn FnOnce() + Send>) {
+        self.outbox.on_low_watermark(watermark, callback);
     }
 
-    fn waiting(&self) -> usize {
-        self.outbox.waiting()
+    fn queue_length(&self) -> usize {
+        self.outbox.queue_length()
     }
 
-    fn has_left(&self) -> bool {
-        self.outbox.reader_left()
+    fn is_disconnected(&self) -> bool {
+        self.outbox.is_reader_dropped()
     }
 }
 

@@ -20,13 +20,13 @@ impl FromRequestParts<Context> for Context {
     type Rejection = Infallible;
 
     async fn from_request_parts(parts: &mut Parts, state: &Context) -> Result<Self, Infallible> {
-        Ok(state.of(authentication::caller(&parts.extensions)))
+        Ok(state.with_caller(authentication::caller(&parts.extensions)))
     }
 }
 
 impl Context {
     /// Returns the context for the given caller.
-    pub(in crate::transport) fn of(&self, caller: proffer_master_core::Caller) -> Self {
+    pub(in crate::transport) fn with_caller(&self, caller: proffer_master_core::Caller) -> Self {
         Context { caller, ..self.clone() }
     }
 

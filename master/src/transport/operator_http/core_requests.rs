@@ -19,7 +19,7 @@ pub(in crate::transport) async fn call(context: &Context, call: Call) -> Result<
         reply,
     };
     let answer = send(&context.handle, request).await?;
-    accepted(answer)
+    into_result(answer)
 }
 
 /// Sends a request to the event loop that runs the core, and waits for the reply.
@@ -31,7 +31,7 @@ pub(super) async fn send<T>(
     handle.call(request).await.map_err(|_| stopping())
 }
 
-pub(super) fn accepted(answer: Answer) -> Result<Answer, HttpError> {
+pub(super) fn into_result(answer: Answer) -> Result<Answer, HttpError> {
     let (status, text) = match answer {
         Answer::Rejected(rejection) | Answer::NoEffect(rejection) | Answer::Removed(rejection) => {
             (StatusCode::BAD_REQUEST, rejection.to_string())

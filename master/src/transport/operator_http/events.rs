@@ -27,7 +27,7 @@ use tonic::Status;
 
 use super::{Context, core_requests, responses};
 use crate::driver::{ClosedStream, Request};
-use crate::encoded_event::{EncodedEvent, WAITING_BYTES_MAX};
+use crate::encoded_event::{EncodedEvent, QUEUED_BYTES_MAX};
 use crate::stream_queue::{Outbox, QueueLimits, Reader, outbox};
 use crate::transport::http::ConnectionCloser;
 use crate::view::{SharedResponse, reader_permit, subscribed};
@@ -37,7 +37,7 @@ const HEARTBEAT: Duration = Duration::from_secs(15);
 /// The queue limits of a subscriber.
 const QUEUE_LIMITS: QueueLimits = QueueLimits {
     messages: 1 << 16,
-    bytes: WAITING_BYTES_MAX,
+    bytes: QUEUED_BYTES_MAX,
 };
 /// The largest initial state that is sent as one chunk. A larger one is streamed.
 const INLINE_BYTES_MAX: usize = 1 << 20;
@@ -56,7 +56,9 @@ pub(in crate::transport) async fn subscribe(
 ) -> Result<(Arc<View>, Events), HttpError> {
     let stream = context.handle.new_stream();
     let handle = context.handle.clone();
-    let (outbox, reader) = outbox(QUEUE_LIMITS, move || handle.end(ClosedStream::Operator(stream)));
+    let (outbox, reader) = outbox(QUEUE_LIMITS, move || {
+        handle.report_closed(ClosedStream::Operator(stream))
+    });
     prepare(&outbox);
     let request = |reply| Request::OperatorSubscribe {
         caller: context.caller.clone(),
@@ -67,7 +69,7 @@ pub(in crate::transport) async fn subscribe(
     let view = match core_requests::send(&context.handle, request).await? {
         Ok(view) => view,
         Err(answer) => {
-            core_requests::accepted(answer)?;
+            core_requests::into_result(answer)?;
             return Err(HttpError::new(
                 StatusCode::SERVICE_UNAVAILABLE,
                 "this master is not the leader",

@@ -35,7 +35,7 @@ pub(super) async fn health(context: Context) -> Response {
         "member": me.member,
         "cluster_id": me.cluster_id,
         "address": me.address,
-        "log": handle.log(),
+        "log": handle.log_totals(),
     }))
     .into_response()
 }

@@ -8,7 +8,7 @@ use proffer_master_core::view::{View, Visibility};
 use proffer_pages::Model;
 use proffer_pages::model::Millis;
 use proffer_pages::model_builder::Responses;
-use proffer_pages::task_source::{Active, TaskSource};
+use proffer_pages::task_source::{ActiveTaskCount, TaskSource};
 use proffer_proto::masters::MastersList;
 use proffer_proto::v1::master::call::Type;
 use proffer_proto::v1::master::response::{GetState, get_events};
@@ -78,18 +78,20 @@ pub(in crate::transport) fn now() -> Millis {
 }
 
 impl TaskSource for ViewTasks {
-    fn active(&self) -> impl Iterator<Item = Active<'_>> {
-        let on_agents = self.0.agents().map(|agent| Active::OnAgent {
+    fn active(&self) -> impl Iterator<Item = ActiveTaskCount<'_>> {
+        let on_agents = self.0.agents().map(|agent| ActiveTaskCount::OnAgent {
             agent_id: &agent.id().value,
             tasks: agent.active_tasks(),
         });
         on_agents.chain(self.0.frameworks().flat_map(|framework| {
-            framework.framework_roles().map(move |role| Active::OfFramework {
-                framework_id: &framework.id().value,
-                role: role.role(),
-                tasks: role.active_tasks(),
-                running: role.running_tasks(),
-            })
+            framework
+                .framework_roles()
+                .map(move |role| ActiveTaskCount::OfFramework {
+                    framework_id: &framework.id().value,
+                    role: role.role(),
+                    tasks: role.active_tasks(),
+                    running: role.running_tasks(),
+                })
         }))
     }
 

@@ -56,7 +56,7 @@ pub(in crate::transport) async fn answer(
 }
 
 /// Adds the fields that the core does not know.
-pub(in crate::transport) fn complete(context: &Context, response: &mut Response) {
+pub(in crate::transport) fn add_process_fields(context: &Context, response: &mut Response) {
     if let Some(master) = &mut response.get_master {
         master.start_time = Some(context.description.started);
     }

@@ -53,7 +53,7 @@ impl Context {
             Some(permit) => permit.run(read).await?,
             None => read(),
         };
-        process_calls::complete(self, &mut response);
+        process_calls::add_process_fields(self, &mut response);
         Ok(response)
     }
 
@@ -84,7 +84,7 @@ impl Context {
     /// Returns the matching events, waiting for new ones if the caller asks to.
     async fn events(&self, call: GetEvents) -> Result<Response, HttpError> {
         let deadline = tokio::time::Instant::now() + wait(&call)?;
-        let mut latest = self.handle.latest();
+        let mut latest = self.handle.watch_events();
         let found = loop {
             latest.mark_unchanged();
             let found = self.view().await?.events(&call);

@@ -63,7 +63,7 @@ pub(in crate::transport) fn router(handle: Handle, authority: Option<Arc<Authori
 }
 
 /// Returns true for the paths that need no permission: login, logout and static assets.
-pub(in crate::transport) fn is_open(path: &str) -> bool {
+pub(in crate::transport) fn is_public_path(path: &str) -> bool {
     [PAGE, LOG_IN, LOG_OUT].contains(&path) || path.starts_with("/ui/static/")
 }
 
@@ -106,7 +106,7 @@ async fn page(State(login): State<Login>, request: Request) -> Response {
     };
     let to = Some(back).filter(|back| is_ui_path(back)).unwrap_or("/ui/");
     let user = login.codes.redeem(code, Instant::now());
-    match user.and_then(|user| login.begin(user, SystemTime::now())) {
+    match user.and_then(|user| login.start_session(user, SystemTime::now())) {
         Some(cookie) => cookie.set_and_redirect(to, request.extensions()),
         // The browser may have prefetched the link and be logged in already. If authentication is optional, no login is
         // needed.
@@ -147,7 +147,7 @@ async fn log_out(State(login): State<Login>, request: Request) -> Response {
         return Redirect::to(PAGE).into_response();
     };
     let expired = Cookie {
-        name: session::cookie(authority),
+        name: session::cookie_name(authority),
         value: String::new(),
         lifetime: Duration::ZERO,
     };
@@ -191,14 +191,14 @@ impl Login {
         let owner = credentials::authenticate(&token, &self.handle.access(), Some(authority), now);
         let owner = owner.map_err(|rejection| rejection.to_string())?;
         let user = LoginUser { owner, token: token.id };
-        Ok(self.begin(user, now).ok_or("Task tokens cannot log in.")?)
+        Ok(self.start_session(user, now).ok_or("Task tokens cannot log in.")?)
     }
 
     /// Starts a session. Returns `None` for a task, or without a cluster key.
-    fn begin(&self, user: LoginUser, now: SystemTime) -> Option<Cookie> {
+    fn start_session(&self, user: LoginUser, now: SystemTime) -> Option<Cookie> {
         let authority = self.authority.as_deref()?;
-        let (value, lifetime) = session::begin(authority, user, now)?;
-        let name = session::cookie(authority);
+        let (value, lifetime) = session::start_session(authority, user, now)?;
+        let name = session::cookie_name(authority);
         Some(Cookie { name, value, lifetime })
     }
 }

@@ -50,7 +50,7 @@ impl FromRequestParts<UiState> for UiState {
 
     async fn from_request_parts(parts: &mut Parts, site: &UiState) -> Result<Self, Infallible> {
         Ok(UiState {
-            context: site.context.of(authentication::caller(&parts.extensions)),
+            context: site.context.with_caller(authentication::caller(&parts.extensions)),
             ..site.clone()
         })
     }

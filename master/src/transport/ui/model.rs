@@ -81,7 +81,7 @@ impl UiState {
 
     /// Returns the model for a page, and loads tasks only if the page needs them.
     pub(super) async fn model_for(&self, page: &PageRoute) -> Result<Arc<Model>, HttpError> {
-        match page.has_tasks() {
+        match page.needs_tasks() {
             true => self.model().await,
             false => self.model_without_tasks().await,
         }

@@ -7,7 +7,7 @@ use axum::response::{IntoResponse as _, Redirect, Response};
 use http::{HeaderMap, StatusCode, header};
 use proffer_http::HttpError;
 use proffer_pages::actions::Action;
-use proffer_pages::model::{BATCH, SERVICE, Workload};
+use proffer_pages::model::{BATCH_JOB, SERVICE, Workload};
 use proffer_pages::query::Query;
 use proffer_pages::route::PageRoute;
 use proffer_pages::site::{self, RenderRequest, Reply, Theme};
@@ -150,7 +150,7 @@ pub(super) async fn extras(site: &UiState, model: &Model, route: &PageRoute, que
             }
         }
         PageRoute::BatchJob { framework, name } => {
-            if let Some(job) = model.workload(BATCH, framework, name) {
+            if let Some(job) = model.workload(BATCH_JOB, framework, name) {
                 let requested = Query::read("", query).get("run").and_then(|run| run.parse().ok());
                 let suffix = match requested.unwrap_or(job.number("run")) {
                     0 => String::new(),

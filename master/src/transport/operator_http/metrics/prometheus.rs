@@ -98,7 +98,7 @@ fn spare(masters: &[Master]) -> usize {
 
 fn queues(page: &mut Page, context: &Context, master_metrics: &MasterMetrics) {
     page.gauge("proffer_master_requests_waiting", "Number of queued requests")
-        .is(context.handle.requests_waiting());
+        .is(context.handle.queued_requests());
     let delays = context.handle.queue_delays().into_iter();
     let delays: Vec<_> = delays.map(|(queue, delay)| (queue, delay.histogram())).collect();
     page.histograms(
@@ -126,7 +126,7 @@ fn queues(page: &mut Page, context: &Context, master_metrics: &MasterMetrics) {
 }
 
 fn log(page: &mut Page, context: &Context) {
-    let totals = context.handle.log();
+    let totals = context.handle.log_totals();
     page.histogram(
         "proffer_master_log_write_duration_seconds",
         "Duration of a log write, including its sync",

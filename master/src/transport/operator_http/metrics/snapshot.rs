@@ -28,7 +28,7 @@ pub(super) fn metrics(
         ("elected", f64::from(u8::from(context.is_leader()))),
         ("uptime_secs", now.as_secs_f64() - context.description.started),
         ("event_queue_messages", master_metrics.waiting.agents as f64),
-        ("event_queue_http_requests", context.handle.requests_waiting() as f64),
+        ("event_queue_http_requests", context.handle.queued_requests() as f64),
         ("outstanding_offers", cluster.offers as f64),
         ("tasks_launched", cluster.tasks_launched as f64),
     ];
