@@ -37,7 +37,7 @@ use full_disk::FullDisk;
 /// The maximum number of events per batch.
 const EVENTS_MAX: usize = 256;
 /// Optional messages (see [`is_droppable`]) are dropped once the queue to the master has this length.
-const QUEUED_BEFORE_DROPPING: usize = 4096;
+const LOAD_SHEDDING_QUEUE_LENGTH: usize = 4096;
 /// How long a leaving agent waits for the cleanup of its containers.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -159,7 +159,7 @@ impl Driver {
                 wake = wake.min(flush_at);
             }
             tokio::select! {
-                Some(ticket) = commits.recv() => self.release(ticket?),
+                Some(ticket) = commits.recv() => self.execute_committed(ticket?),
                 Some(is_full) = disk_full.recv() => self.disk_changed(is_full),
                 event = inbox.recv() => {
                     let Some(event) = event else { break };
@@ -328,7 +328,7 @@ impl Driver {
     }
 
     /// Executes the effects that waited for this ticket or an earlier one.
-    fn release(&mut self, ticket: u64) {
+    fn execute_committed(&mut self, ticket: u64) {
         while let Some((_, effects)) = self.waiting.pop_front_if(|(waits_for, _)| *waits_for <= ticket) {
             effects.into_iter().for_each(|effect| self.execute(effect));
         }
@@ -453,7 +453,7 @@ impl Driver {
             return;
         };
         let queued = stream.outbound.max_capacity() - stream.outbound.capacity();
-        if queued >= QUEUED_BEFORE_DROPPING && is_droppable(&message) {
+        if queued >= LOAD_SHEDDING_QUEUE_LENGTH && is_droppable(&message) {
             tracing::debug!("dropped a message, because the master reads too slowly");
         } else if stream.outbound.try_send(message).is_err() && self.core.is_registered() {
             // Reconnect, so that the next registration conveys what the message would have.

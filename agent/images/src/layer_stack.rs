@@ -36,7 +36,7 @@ pub(crate) struct Resolution {
     /// The remaining components, which do not exist.
     pub(crate) missing: Vec<OsString>,
     /// True if an intermediate component is not a directory.
-    pub(crate) is_blocked: bool,
+    pub(crate) has_non_directory_parent: bool,
 }
 
 impl LayerStack {
@@ -50,7 +50,7 @@ impl LayerStack {
         // The directories entered so far: the name of each, and its path in every layer that contributes to it.
         let mut ancestors: Vec<(OsString, Vec<PathBuf>)> = Vec::new();
         let mut parts = components_of(path);
-        let (mut links, mut last, mut is_blocked) = (0, None, false);
+        let (mut links, mut last, mut has_non_directory_parent) = (0, None, false);
         while let Some(part) = parts.pop_front() {
             if part == ".." {
                 ancestors.pop();
@@ -82,7 +82,7 @@ impl LayerStack {
             } else if parts.is_empty() {
                 last = Some(entry);
             } else {
-                is_blocked = true;
+                has_non_directory_parent = true;
                 parts.push_front(part);
                 break;
             }
@@ -103,7 +103,7 @@ impl LayerStack {
             entry: last.filter(|_| parts.is_empty()),
             directories: ancestors.into_iter().filter_map(uppermost).collect(),
             missing: parts.into(),
-            is_blocked,
+            has_non_directory_parent,
         })
     }
 }

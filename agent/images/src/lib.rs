@@ -39,4 +39,4 @@ pub use layer::IdRange;
 pub use manifest::architecture;
 pub use name::Name;
 pub use store::{ImageRequest, Pulled, Reclaim, Settings, Source, Store, StoreMetrics};
-pub use writable_layer::{HOST_NAME_FILES, MountPoint, WritableLayer};
+pub use writable_layer::{MountPoint, NAME_RESOLUTION_FILES, WritableLayer};

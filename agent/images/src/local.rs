@@ -149,7 +149,7 @@ impl LocalImage {
     fn read_oci_manifest(&self, manifests: &[Descriptor], depth: u32) -> Result<ImageContents, String> {
         let descriptor = match manifests {
             [only] => only,
-            _ => manifest::choose(manifests)?,
+            _ => manifest::select_platform(manifests)?,
         };
         let bytes = self.blob(descriptor)?;
         match Document::parse(&bytes)? {

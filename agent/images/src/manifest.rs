@@ -92,7 +92,7 @@ fn is_layer(kind: &str) -> bool {
 }
 
 /// Selects the index entry for this machine's platform.
-pub(crate) fn choose(manifests: &[Descriptor]) -> Result<&Descriptor, String> {
+pub(crate) fn select_platform(manifests: &[Descriptor]) -> Result<&Descriptor, String> {
     let native = architecture();
     let platforms = manifests
         .iter()
@@ -169,8 +169,8 @@ mod tests {
     fn an_index_has_one_entry_for_this_machine() {
         let native = format!("linux/{}", architecture());
         let entries = index(&["windows/amd64", "linux/s390x", "unknown/unknown", &native, &native]);
-        assert_eq!(choose(&entries).unwrap().size, 3);
-        let error = choose(&index(&["linux/mips", "unknown/unknown", "windows/amd64"])).unwrap_err();
+        assert_eq!(select_platform(&entries).unwrap().size, 3);
+        let error = select_platform(&index(&["linux/mips", "unknown/unknown", "windows/amd64"])).unwrap_err();
         assert_eq!(
             error,
             format!("the image is built for linux/mips, windows/amd64, not for {native}")

@@ -504,7 +504,7 @@ impl Store {
             budget.cancel_if_disk_is_full(&error);
             transport::Error::Permanent(error.to_string())
         };
-        let url = transport::address(url).map_err(transport::Error::Permanent)?;
+        let url = transport::parse_url(url).map_err(transport::Error::Permanent)?;
         let downloader = Downloader::new(&self.settings.transport);
         let headers = HeaderMap::new();
         let mut reply = downloader.request(&Method::GET, &url, &headers, false).await?;

@@ -24,10 +24,10 @@ pub struct Settings {
     pub ca_file: Option<PathBuf>,
     /// Additional CA certificates.
     pub added_ca_file: Option<PathBuf>,
-    /// How long a server may send nothing.
-    pub stall: Duration,
+    /// The timeout for a server that sends no data.
+    pub stall_timeout: Duration,
     /// The delay before the first retry. It quadruples with each further retry.
-    pub pause: Duration,
+    pub retry_delay: Duration,
     pub proxies: Proxies,
 }
 
@@ -65,7 +65,7 @@ impl Downloader {
         let tls = LazyTls::new(CA_SETTINGS, move || owned.load_tls());
         Downloader {
             client: Client::new(settings.proxies.clone(), Some(tls)),
-            stall_timeout: settings.stall,
+            stall_timeout: settings.stall_timeout,
         }
     }
 
@@ -188,7 +188,7 @@ impl Download {
 ///
 /// # Errors
 /// The URL is invalid, has no host, or contains credentials.
-pub fn address(text: &str) -> Result<Uri, String> {
+pub fn parse_url(text: &str) -> Result<Uri, String> {
     let url: Uri = text.parse().map_err(|error| format!("invalid URL: {error}"))?;
     let host = url.authority().ok_or("the URL has no host")?;
     if host.as_str().contains('@') {
@@ -222,7 +222,7 @@ fn resolve_redirect(base: &Uri, location: &str) -> Result<Uri, String> {
         let directory = base.path().rsplit_once('/').map_or("", |(directory, _)| directory);
         format!("{scheme}://{authority}{directory}/{location}")
     };
-    let url = address(&text)?;
+    let url = parse_url(&text)?;
     match url.scheme_str() {
         Some("http" | "https") => Ok(url),
         _ => Err(format!("the URL `{}` must use http or https", without_query(&text))),

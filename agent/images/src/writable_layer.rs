@@ -20,9 +20,9 @@ pub enum MountPoint {
 }
 
 /// The files for name resolution. Containers get the host's copies.
-pub const HOST_NAME_FILES: [&str; 3] = ["etc/hosts", "etc/hostname", "etc/resolv.conf"];
+pub const NAME_RESOLUTION_FILES: [&str; 3] = ["etc/hosts", "etc/hostname", "etc/resolv.conf"];
 
-/// The directories that every container needs, in addition to the [`HOST_NAME_FILES`].
+/// The directories that every container needs, in addition to the [`NAME_RESOLUTION_FILES`].
 const STANDARD_MOUNT_POINTS: [(&str, MountPoint); 5] = [
     ("proc", MountPoint::Directory(0o555)),
     ("sys", MountPoint::Directory(0o555)),
@@ -35,7 +35,7 @@ const STANDARD_MOUNT_POINTS: [(&str, MountPoint); 5] = [
 fn mount_points(working_directory: &Path) -> impl Iterator<Item = (PathBuf, MountPoint)> {
     let standard = STANDARD_MOUNT_POINTS
         .into_iter()
-        .chain(HOST_NAME_FILES.map(|name| (name, MountPoint::File)));
+        .chain(NAME_RESOLUTION_FILES.map(|name| (name, MountPoint::File)));
     let standard = standard.map(|(path, mount_point)| (Path::new("/").join(path), mount_point));
     standard.chain([(working_directory.to_owned(), MountPoint::Directory(0o755))])
 }
@@ -119,7 +119,7 @@ impl WritableLayer {
                 (MountPoint::File, true) => Err(io::Error::other("exists and is a directory")),
             };
         }
-        if resolution.is_blocked {
+        if resolution.has_non_directory_parent {
             return Err(io::Error::other("has a parent that is not a directory"));
         }
         let mut upper_path = self.directory.join("upper");

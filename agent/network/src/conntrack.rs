@@ -45,7 +45,7 @@ pub(crate) fn flush_containers(socket: &Socket, addresses: &[Ipv4Addr]) -> io::R
             .try_for_each(|address| flush_container(socket, *address));
     }
     let addresses: BTreeSet<[u8; 4]> = addresses.iter().map(Ipv4Addr::octets).collect();
-    delete(socket, &socket.list(&all())?, |entry| {
+    delete(socket, &socket.list(&dump_request())?, |entry| {
         let sources =
             [ORIGINAL, REPLY].map(|direction| attribute(entry, &[direction, ADDRESSES, SOURCE])?.first_chunk());
         sources.into_iter().flatten().any(|source| addresses.contains(source))
@@ -104,7 +104,7 @@ pub(crate) fn flush_untranslated(
     /// `IPS_*`
     const SEEN_REPLY: u32 = 1 << 1;
     const TRANSLATED: u32 = 1 << 4 | 1 << 5;
-    delete(socket, &socket.list(&all())?, |entry| {
+    delete(socket, &socket.list(&dump_request())?, |entry| {
         let original = |path: [u16; 2]| attribute(entry, &[ORIGINAL, path[0], path[1]]);
         let protocol = original([PORTS, PROTOCOL]).and_then(|number| Protocol::from_number(*number.first()?));
         let port = original([PORTS, DESTINATION_PORT]).and_then(|port| port.first_chunk().copied());
@@ -119,7 +119,7 @@ pub(crate) fn flush_untranslated(
 }
 
 /// Builds a request for all entries.
-fn all() -> Message {
+fn dump_request() -> Message {
     Message::new(GET, 0, &IPV4)
 }
 
@@ -130,14 +130,14 @@ fn flush(
     matches: impl Fn(&[u8]) -> bool,
 ) -> io::Result<()> {
     // `CTA_FILTER_ORIG_FLAGS`, `CTA_FILTER_REPLY_FLAGS`: they have the same numbers as `ORIGINAL` and `REPLY`.
-    let batch = add_tuple(all()).with_nested(FILTER, |filter| {
+    let batch = add_tuple(dump_request()).with_nested(FILTER, |filter| {
         let flags = [ORIGINAL, REPLY].map(|candidate| if candidate == direction { filter_flag } else { 0 });
         filter
             .with(ORIGINAL, &flags[0].to_ne_bytes())
             .with(REPLY, &flags[1].to_ne_bytes())
     });
     // Kernels before 5.8 cannot filter, so fall back to a full dump.
-    let dump = socket.list(&batch).or_else(|_| socket.list(&all()))?;
+    let dump = socket.list(&batch).or_else(|_| socket.list(&dump_request()))?;
     delete(socket, &dump, matches)
 }
 

@@ -126,9 +126,8 @@ impl DefaultNetwork {
         self.state.lock().table.is_some()
     }
 
-    /// Allocates an address.
-    pub(crate) fn take(&self) -> Result<Ipv4Addr, Error> {
-        let address = self.state.lock().addresses.take();
+    pub(crate) fn allocate_address(&self) -> Result<Ipv4Addr, Error> {
+        let address = self.state.lock().addresses.allocate();
         address.ok_or_else(|| Error::failed(DEFAULT, format!("no address left in {}", self.config.subnet)))
     }
 

@@ -73,7 +73,7 @@ pub(crate) fn host_link_name(address: Ipv4Addr) -> String {
 }
 
 pub(crate) fn loopback_up(socket: &Socket) -> io::Result<()> {
-    socket.request(vec![set_up(1)])
+    socket.request(vec![set_link_up(1)])
 }
 
 /// Creates a veth pair between the host and `interface` in the container, with addresses and routes on both sides. The
@@ -95,12 +95,12 @@ pub(crate) fn connect(
     let container_index = rustix::net::netdevice::name_to_index(container.as_fd(), interface)?;
     host.request(vec![
         settings(host_index),
-        set_up(host_index),
+        set_link_up(host_index),
         add_address(host_index, HOST_ADDRESS),
         add_route(host_index, TABLE_MAIN, Some((address, 32)), None),
     ])?;
     container.request(vec![
-        set_up(container_index),
+        set_link_up(container_index),
         add_address(container_index, address),
         add_route(container_index, TABLE_MAIN, Some((HOST_ADDRESS, 32)), None),
     ])?;
@@ -227,7 +227,7 @@ fn settings(index: u32) -> Message {
     })
 }
 
-fn set_up(index: u32) -> Message {
+fn set_link_up(index: u32) -> Message {
     Message::new(SET_LINK, ACKNOWLEDGE, &link_header(index, UP))
 }
 

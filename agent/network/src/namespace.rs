@@ -146,7 +146,7 @@ pub(crate) fn unmount_all(directory: &Path) -> io::Result<()> {
 }
 
 /// Pins a namespace by bind-mounting it on a path.
-pub(crate) fn bind(namespace: &Namespace, path: &Path) -> io::Result<()> {
+pub(crate) fn pin(namespace: &Namespace, path: &Path) -> io::Result<()> {
     File::create(path)?;
     Ok(mount_bind(namespace.path(), path)?)
 }
@@ -157,7 +157,7 @@ pub(crate) fn is_mounted(path: &Path) -> bool {
 }
 
 /// Unmounts a pinned namespace and removes its file. Idempotent.
-pub(crate) fn release(path: &Path) -> io::Result<()> {
+pub(crate) fn unpin(path: &Path) -> io::Result<()> {
     unmount_all(path)?;
     crate::ignore_not_found(std::fs::remove_file(path))
 }

@@ -65,7 +65,7 @@ impl Socket {
     pub(crate) fn request(&self, mut messages: Vec<Message>) -> io::Result<()> {
         let mut next = self.next.lock();
         let first = *next;
-        let last = messages.iter().rposition(Message::is_acknowledged);
+        let last = messages.iter().rposition(Message::requests_ack);
         let mut bytes = Vec::new();
         for message in &mut messages {
             bytes.extend(message.finish(*next));

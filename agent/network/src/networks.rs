@@ -473,7 +473,7 @@ impl Inner {
         let path = match is_pinned {
             true => {
                 let path = self.namespace_path(container);
-                namespace::bind(&namespace, &path).map_err(failed)?;
+                namespace::pin(&namespace, &path).map_err(failed)?;
                 path
             }
             false => namespace.path(),
@@ -537,9 +537,9 @@ impl Inner {
         let mut occupied = Vec::new();
         let mut connect = || {
             for _ in 0..crate::default_network::ATTEMPTS_MAX {
-                let address = self.default.take().or_else(|_| {
+                let address = self.default.allocate_address().or_else(|_| {
                     self.run_batch();
-                    self.default.take()
+                    self.default.allocate_address()
                 })?;
                 let attachment = Attachment {
                     name: requested.name.clone(),
@@ -571,7 +571,7 @@ impl Inner {
     ) -> Result<DnsConfig, Error> {
         let failed = |problem: String| Error::failed(&configuration.name, problem);
         let chain = Chain::open(configuration, &self.settings.cni_plugins, None).map_err(failed)?;
-        let runtime = runtime(requested, &self.resolver.container_config(false));
+        let runtime = cni_runtime_config(requested, &self.resolver.container_config(false));
         let mut attachment = Attachment {
             name: requested.name.clone(),
             interface: target.interface.to_owned(),
@@ -640,7 +640,7 @@ fn disconnected_error(container: &str) -> Error {
 }
 
 /// Builds the `runtimeConfig` values, which plugins receive if they declare the capability.
-fn runtime(requested: &NetworkRequest, dns: &DnsConfig) -> Map<String, Value> {
+fn cni_runtime_config(requested: &NetworkRequest, dns: &DnsConfig) -> Map<String, Value> {
     let mut runtime = Map::new();
     if !requested.ports.is_empty() {
         let port = |port: &PortMapping| {

@@ -82,7 +82,7 @@ impl AddressPool {
     }
 
     /// Allocates a free address.
-    pub(crate) fn take(&mut self) -> Option<Ipv4Addr> {
+    pub(crate) fn allocate(&mut self) -> Option<Ipv4Addr> {
         let size = self.subnet.size();
         for _ in 0..size {
             let address = Ipv4Addr::from_bits(self.subnet.address.to_bits() + 1 + self.next);
@@ -141,10 +141,13 @@ mod tests {
     fn every_address_is_given_once_and_again_as_late_as_possible() {
         let mut addresses = AddressPool::new(subnet("10.0.0.0/29"), 4);
         addresses.mark_allocated(Ipv4Addr::new(10, 0, 0, 2));
-        let mut take = || addresses.take().map(|address| address.octets()[3]);
-        assert_eq!([take(), take(), take()], [Some(5), Some(6), Some(1)]);
+        let mut allocate = || addresses.allocate().map(|address| address.octets()[3]);
+        assert_eq!([allocate(), allocate(), allocate()], [Some(5), Some(6), Some(1)]);
         addresses.release(Ipv4Addr::new(10, 0, 0, 5));
-        let mut take = || addresses.take().map(|address| address.octets()[3]);
-        assert_eq!([take(), take(), take(), take()], [Some(3), Some(4), Some(5), None]);
+        let mut allocate = || addresses.allocate().map(|address| address.octets()[3]);
+        assert_eq!(
+            [allocate(), allocate(), allocate(), allocate()],
+            [Some(3), Some(4), Some(5), None]
+        );
     }
 }

@@ -1,8 +1,7 @@
 //! Creation, deletion and size limits of btrfs subvolumes, through the ioctls of `linux/btrfs.h` and
 //! `linux/btrfs_tree.h`.
 //!
-//! A quota group (qgroup) counts and limits the bytes of a subvolume. Both have the same id, which this module calls
-//! `number`.
+//! A quota group (qgroup) counts and limits the bytes of a subvolume. Both have the same id.
 
 use std::ffi::CStr;
 use std::io;
@@ -18,7 +17,7 @@ const QGROUP_LIMIT: libc::Ioctl = 0x8030_942b_u32 as libc::Ioctl;
 /// `BTRFS_QGROUP_LIMIT_MAX_RFER`
 const LIMIT_REFERENCED: u64 = 1;
 /// `BTRFS_FIRST_FREE_OBJECTID`, which is also the inode number of a subvolume's root directory.
-pub const ROOT_NUMBER: u64 = 256;
+pub const ROOT_INODE: u64 = 256;
 /// `BTRFS_QUOTA_TREE_OBJECTID`
 const QUOTA_TREE: u64 = 8;
 /// `BTRFS_QGROUP_INFO_KEY`
@@ -86,18 +85,18 @@ pub fn destroy(parent: BorrowedFd<'_>, name: &CStr) -> io::Result<()> {
 }
 
 /// Returns the id of the subvolume that contains a directory.
-pub fn number(directory: BorrowedFd<'_>) -> io::Result<u64> {
+pub fn subvolume_id(directory: BorrowedFd<'_>) -> io::Result<u64> {
     // SAFETY: all zeroes is a valid value of this struct.
     let mut arguments: InodeLookup = unsafe { zeroed() };
-    arguments.object = ROOT_NUMBER;
+    arguments.object = ROOT_INODE;
     ioctl(directory, INODE_LOOKUP, &mut arguments)?;
     Ok(arguments.tree)
 }
 
 /// Limits the bytes that a subvolume may reference. Fails if quotas are disabled.
-pub fn set_limit(directory: BorrowedFd<'_>, number: u64, bytes: u64) -> io::Result<()> {
+pub fn set_limit(directory: BorrowedFd<'_>, subvolume_id: u64, bytes: u64) -> io::Result<()> {
     let mut arguments = QgroupLimit {
-        group: number,
+        group: subvolume_id,
         flags: LIMIT_REFERENCED,
         referenced: bytes,
         exclusive: 0,
@@ -107,11 +106,11 @@ pub fn set_limit(directory: BorrowedFd<'_>, number: u64, bytes: u64) -> io::Resu
 }
 
 /// Returns the bytes that a subvolume references as of the last transaction, or `None` if it has no quota group.
-pub fn used(directory: BorrowedFd<'_>, number: u64) -> io::Result<Option<u64>> {
+pub fn used(directory: BorrowedFd<'_>, subvolume_id: u64) -> io::Result<Option<u64>> {
     // SAFETY: all zeroes is a valid value of this struct.
     let mut arguments: Search = unsafe { zeroed() };
     arguments.tree = QUOTA_TREE;
-    arguments.offsets = [number, number];
+    arguments.offsets = [subvolume_id, subvolume_id];
     arguments.transactions = [0, u64::MAX];
     arguments.kinds = [QGROUP_INFO_KEY, QGROUP_INFO_KEY];
     arguments.items = 1;
@@ -126,10 +125,10 @@ pub fn used(directory: BorrowedFd<'_>, number: u64) -> io::Result<Option<u64>> {
 }
 
 /// Removes the quota group of a deleted subvolume.
-pub fn forget(directory: BorrowedFd<'_>, number: u64) -> io::Result<()> {
+pub fn remove_qgroup(directory: BorrowedFd<'_>, subvolume_id: u64) -> io::Result<()> {
     let mut arguments = QgroupCreate {
         create: 0,
-        group: number,
+        group: subvolume_id,
     };
     ioctl(directory, QGROUP_CREATE, &mut arguments)
 }

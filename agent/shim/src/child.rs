@@ -76,7 +76,7 @@ impl<'a> ChildLaunch<'a> {
         shim: Process,
     ) -> Result<Self, Errno> {
         let (arguments, variables) = (plan.argv.count as usize, plan.environment.count as usize);
-        let pointers = syscalls::pointers(arguments + variables + 2)?;
+        let pointers = syscalls::allocate_pointers(arguments + variables + 2)?;
         let (argv, environment) = pointers.split_at_mut(arguments + 1);
         // The last pointer of each array stays null, as `execve` requires.
         argv.iter_mut()
@@ -111,14 +111,14 @@ impl<'a> ChildLaunch<'a> {
         }
     }
 
-    fn stage(&self, stage: Stage) {
+    fn set_stage(&self, stage: Stage) {
         self.outcome.stage.store(stage.to_u32(), Relaxed);
     }
 }
 
 /// Creates the child, and returns its pid after it has called `execve`. The pid is in the supervisor's pid namespace.
 pub(crate) fn start(task: &ChildLaunch<'_>) -> Result<i32, (Stage, Errno)> {
-    task.stage(Stage::Clone);
+    task.set_stage(Stage::Clone);
     task.inherited.streams.into_iter().for_each(share_pipe);
     let cgroup = task.plan.cgroup();
     let cgroup = if cgroup.is_empty() {
@@ -162,10 +162,10 @@ fn share_pipe(stream: Descriptor) {
 }
 
 fn run(task: &ChildLaunch<'_>) -> Result<(), Errno> {
-    task.stage(Stage::Record);
+    task.set_stage(Stage::Record);
     // SAFETY: a plain system call.
     unsafe { libc::setsid() };
-    record(task)?;
+    write_state_file(task)?;
     let mut state = StepState {
         directory: None,
         rules: None,
@@ -175,17 +175,17 @@ fn run(task: &ChildLaunch<'_>) -> Result<(), Errno> {
         volumes: volumes::EMPTY_SLOTS,
     };
     for (index, step) in task.plan.steps().enumerate() {
-        task.stage(Stage::Step(index as u32));
+        task.set_stage(Stage::Step(index as u32));
         apply(task, &step, &mut state)?;
     }
-    task.stage(Stage::Exec);
+    task.set_stage(Stage::Exec);
     syscalls::unblock_signals()?;
     execute(task)
 }
 
 /// Writes the `state` record before anything runs. An agent that has abandoned this launch has already created that
 /// file, so the write fails and the program never starts.
-fn record(task: &ChildLaunch<'_>) -> Result<(), Errno> {
+fn write_state_file(task: &ChildLaunch<'_>) -> Result<(), Errno> {
     let process = syscalls::current_process()?;
     task.outcome.pid.store(process.pid, Relaxed);
     task.outcome.start_time.store(process.start_time, Relaxed);
@@ -267,9 +267,9 @@ fn apply(task: &ChildLaunch<'_>, step: &Step<'_>, state: &mut StepState) -> Resu
             path,
             resolve,
             read_only,
-            shifted,
+            id_mapped,
         } => {
-            let users = if shifted {
+            let users = if id_mapped {
                 Some(state.users.ok_or(libc::EBADF)?)
             } else {
                 None
@@ -287,7 +287,9 @@ fn apply(task: &ChildLaunch<'_>, step: &Step<'_>, state: &mut StepState) -> Resu
         Step::Credentials { uid, gid, groups } => switch_user(uid, gid, groups),
         Step::WorkingDirectory(path) => syscalls::change_directory(path),
         Step::Stdio { descriptor, path } => redirect(descriptor, path),
-        Step::JoinContainer(namespaces) => syscalls::join(task.inherited.container, namespaces as libc::c_int),
+        Step::JoinContainer(namespaces) => {
+            syscalls::join_namespaces(task.inherited.container, namespaces as libc::c_int)
+        }
         Step::JoinNetwork(path) => join_network(path),
         Step::Detach(path) => detach(path),
         Step::Stream(descriptor) => {
@@ -312,9 +314,9 @@ fn apply(task: &ChildLaunch<'_>, step: &Step<'_>, state: &mut StepState) -> Resu
         Step::CreateRuleset { files, scoped } => {
             sandboxing::create_ruleset(files, scoped).map(|rules| state.rules = Some(rules))
         }
-        Step::AllowPath { path, files } => sandboxing::allow(state.rules.ok_or(libc::EBADF)?, path, files),
-        Step::EnforceRuleset => sandboxing::restrict(state.rules.take().ok_or(libc::EBADF)?),
-        Step::InstallSeccomp(filter) => sandboxing::filter_calls(filter),
+        Step::AllowPath { path, files } => sandboxing::allow_path(state.rules.ok_or(libc::EBADF)?, path, files),
+        Step::EnforceRuleset => sandboxing::enforce_ruleset(state.rules.take().ok_or(libc::EBADF)?),
+        Step::InstallSeccomp(filter) => sandboxing::install_seccomp_filter(filter),
     }
 }
 
@@ -385,7 +387,7 @@ fn enter_root(path: &CStr) -> Result<Descriptor, Errno> {
 /// See "pivot_root(".", ".")" in pivot_root(2): the old root is stacked on the new one until it is unmounted.
 fn change_root(path: &CStr, entered_from: Option<Descriptor>) -> Result<(), Errno> {
     if let Some(namespace) = entered_from {
-        syscalls::join(namespace, libc::CLONE_NEWNS)?;
+        syscalls::join_namespaces(namespace, libc::CLONE_NEWNS)?;
     }
     syscalls::change_directory(path)?;
     let current_dir = c".".as_ptr();
@@ -427,7 +429,7 @@ fn attach(tree: Descriptor, path: &CStr) -> Result<(), Errno> {
 
 fn join_network(path: &CStr) -> Result<(), Errno> {
     let network = syscalls::open(path, libc::O_RDONLY, 0)?;
-    let joined = syscalls::join(network, libc::CLONE_NEWNET);
+    let joined = syscalls::join_namespaces(network, libc::CLONE_NEWNET);
     syscalls::close(network);
     joined
 }

@@ -32,7 +32,7 @@ impl StdinSetup {
     pub(crate) fn new(plan: &Plan<'_>) -> Result<Self, Errno> {
         let terminal = plan.input == INPUT_TERMINAL;
         let ends = if terminal || plan.input == INPUT_PIPE {
-            Some(syscalls::pair(!terminal)?)
+            Some(syscalls::pipe_or_socket_pair(!terminal)?)
         } else {
             None
         };
@@ -60,7 +60,7 @@ impl StdinSetup {
         let [child_end, supervisor_end] = self.ends?;
         syscalls::close(child_end);
         if !self.terminal {
-            let _ = syscalls::renumber(supervisor_end, Descriptor(CONSOLE));
+            let _ = syscalls::move_descriptor(supervisor_end, Descriptor(CONSOLE));
             return None;
         }
         let received = syscalls::receive(supervisor_end, &mut [0]).ok()??;
@@ -68,7 +68,7 @@ impl StdinSetup {
         let &[terminal, log] = received.as_slice() else {
             return None;
         };
-        syscalls::renumber(terminal, Descriptor(CONSOLE)).ok()?;
+        syscalls::move_descriptor(terminal, Descriptor(CONSOLE)).ok()?;
         Some(Console {
             terminal: Descriptor(CONSOLE),
             log,

@@ -27,9 +27,9 @@ pub(crate) fn fork(
     own_pid_namespace: Descriptor,
     report_pipe: Descriptor,
 ) -> Result<i64, Errno> {
-    syscalls::join(container, libc::CLONE_NEWPID)?;
+    syscalls::join_namespaces(container, libc::CLONE_NEWPID)?;
     let forked = fork_and_report(report_pipe, Process::default());
-    if forked != Ok(0) && syscalls::join(own_pid_namespace, libc::CLONE_NEWPID).is_err() {
+    if forked != Ok(0) && syscalls::join_namespaces(own_pid_namespace, libc::CLONE_NEWPID).is_err() {
         // The starter is stuck in the container's pid namespace, where all its later forks would land. Exit, so that
         // the agent launches a new starter.
         syscalls::exit(1);
@@ -48,7 +48,7 @@ pub(crate) fn fork_rootless(container: Descriptor, report_pipe: Descriptor) -> R
         return forked;
     }
     let helper = syscalls::current_process().unwrap_or_default();
-    let joined = syscalls::join(container, libc::CLONE_NEWUSER | libc::CLONE_NEWPID);
+    let joined = syscalls::join_namespaces(container, libc::CLONE_NEWUSER | libc::CLONE_NEWPID);
     match joined.and_then(|()| fork_and_report(report_pipe, helper)) {
         Ok(0) => return Ok(0),
         Ok(_) => {}
@@ -63,7 +63,7 @@ pub(crate) fn fork_rootless(container: Descriptor, report_pipe: Descriptor) -> R
 /// [`fork_rootless`], if any.
 fn fork_and_report(report_pipe: Descriptor, helper: Process) -> Result<i64, Errno> {
     let is_pipe = true;
-    let [barrier_read, barrier_write] = syscalls::pair(is_pipe)?;
+    let [barrier_read, barrier_write] = syscalls::pipe_or_socket_pair(is_pipe)?;
     let forked = syscalls::fork(libc::CLONE_PARENT);
     if forked == Ok(0) {
         syscalls::close(barrier_write);

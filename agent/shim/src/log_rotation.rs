@@ -126,18 +126,18 @@ impl Logs {
         Ok(Some(Logs {
             streams: [log(output.0, NAMES[0])?, log(errors.0, NAMES[1])?],
             task: [output.1, errors.1],
-            buffers: syscalls::buffer(2 * BUFFER_BYTES)?,
+            buffers: syscalls::allocate_buffer(2 * BUFFER_BYTES)?,
             acknowledgements: plan.attached.then(acknowledgement_pipe).transpose()?,
         }))
     }
 
     /// Returns the write ends for standard output and standard error.
-    pub(crate) fn task(&self) -> [Descriptor; 2] {
+    pub(crate) fn write_ends(&self) -> [Descriptor; 2] {
         self.task
     }
 
     /// Closes the supervisor's copies of the write ends.
-    pub(crate) fn started(&self) {
+    pub(crate) fn close_write_ends(&self) {
         self.task.iter().for_each(|end| syscalls::close(*end));
     }
 
@@ -159,10 +159,10 @@ impl Logs {
     }
 
     /// Stores a bounded amount of the available output.
-    pub(crate) fn take(&mut self) {
+    pub(crate) fn copy_output(&mut self) {
         self.read_acknowledgements();
         for (log, buffer) in self.streams.iter_mut().zip(self.buffers.chunks_mut(BUFFER_BYTES)) {
-            log.take(buffer, true);
+            log.copy_output(buffer, true);
         }
     }
 
@@ -171,7 +171,7 @@ impl Logs {
     pub(crate) fn finish(&mut self) {
         self.read_acknowledgements();
         for (log, buffer) in self.streams.iter_mut().zip(self.buffers.chunks_mut(BUFFER_BYTES)) {
-            while log.take(buffer, false) {}
+            while log.copy_output(buffer, false) {}
         }
     }
 
@@ -207,7 +207,7 @@ fn acknowledgement_pipe() -> Result<Descriptor, Errno> {
     let (read_end, write_end) = syscalls::pipe()?;
     syscalls::set_nonblocking(read_end)?;
     syscalls::set_nonblocking(write_end)?;
-    syscalls::renumber(write_end, Descriptor(Acknowledgement::DESCRIPTOR))?;
+    syscalls::move_descriptor(write_end, Descriptor(Acknowledgement::DESCRIPTOR))?;
     Ok(read_end)
 }
 
@@ -231,7 +231,7 @@ impl Log {
     }
 
     /// Copies a bounded amount from the pipe to the file. Returns true if more may be available.
-    fn take(&mut self, buffer: &mut [u8], may_block: bool) -> bool {
+    fn copy_output(&mut self, buffer: &mut [u8], may_block: bool) -> bool {
         self.flush(buffer, may_block);
         for _ in 0..READS_MAX {
             let Some(pipe) = self.pipe.filter(|_| !self.is_blocked()) else {

@@ -41,7 +41,7 @@ use std::ffi::CStr;
 
 use proffer_shim::plan::{
     CAPABILITIES_ARGUMENT, FORMAT_MARK, PROBE_ARGUMENT, ROOTLESS_NAMESPACES_ARGUMENT, ROOTLESS_PLAIN_ARGUMENT,
-    USERS_ARGUMENT,
+    USER_NAMESPACE_ARGUMENT,
 };
 use proffer_shim::record::Report;
 use syscalls::Descriptor;
@@ -66,7 +66,7 @@ pub unsafe extern "C" fn main(count: libc::c_int, arguments: *const *const libc:
         unsafe { CStr::from_ptr(*arguments.add(1)) }
     });
     match argument.and_then(|argument| argument.to_str().ok()) {
-        Some(USERS_ARGUMENT) => user_namespace::create_and_wait(),
+        Some(USER_NAMESPACE_ARGUMENT) => user_namespace::create_and_wait(),
         Some(PROBE_ARGUMENT) => rootless::probe(),
         Some(ROOTLESS_NAMESPACES_ARGUMENT) => rootless::enable(/* has_user_namespaces */ true),
         Some(ROOTLESS_PLAIN_ARGUMENT) => rootless::enable(/* has_user_namespaces */ false),

@@ -1,7 +1,7 @@
 //! The launch plan: the agent's instructions for one container, in a flat format that the shim reads without
 //! allocating.
 //!
-//! The agent sends requests (`ORDER_*`) to the shim's resident process. For each request that process forks a
+//! The agent sends requests (`REQUEST_*`) to the shim's resident process. For each request that process forks a
 //! *supervisor*, which launches and watches one container. The supervisor writes the result of the launch to the
 //! *report pipe*, which the agent reads.
 //!
@@ -20,7 +20,7 @@ use std::fmt;
 use self::codec::read_step;
 use self::read::Reader;
 pub use self::read::StringList;
-pub use self::step::{EDIT_SLOT, NETWORK_FILES, NETWORK_SLOT, OWN_SLOT, RESUME_FILE, SLOTS, Step};
+pub use self::step::{FIRST_AGENT_SLOT, FIRST_EDIT_SLOT, FIRST_NETWORK_SLOT, NETWORK_FILES, RESUME_FILE, SLOTS, Step};
 pub use self::write::Steps;
 use self::write::{put_text, put_u32};
 
@@ -38,16 +38,16 @@ pub const FORMAT: u64 = hash_all(&[
 pub const FORMAT_MARK: [u8; FORMAT_MARK_PREFIX.len() + 8] = mark();
 const FORMAT_MARK_PREFIX: &[u8; 24] = b"proffer-shim plan-format";
 /// The request to start a container in its own pid namespace.
-pub const ORDER_OWN_PIDS: u8 = 1;
+pub const REQUEST_LAUNCH_PRIVATE_PIDS: u8 = 1;
 /// The request to start a container in the host's pid namespace.
-pub const ORDER_HOST_PIDS: u8 = 0;
+pub const REQUEST_LAUNCH_HOST_PIDS: u8 = 0;
 /// The request to run an additional program inside a running container. It passes descriptors for the plan, the report
 /// pipe, a pidfd of the container's main process, and the three standard streams. The first message on the report pipe
 /// carries the supervisor's pid.
-pub const ORDER_ENTER: u8 = 2;
+pub const REQUEST_EXEC: u8 = 2;
 /// The request to pre-fork a supervisor in its own pid namespace, which then waits for a plan. It passes a socket over
 /// which the plan will arrive, and the report pipe, whose first message carries the supervisor's pid.
-pub const ORDER_WAIT: u8 = 3;
+pub const REQUEST_PREFORK: u8 = 3;
 /// The task takes no interactive input: its standard input is a file, and the supervisor holds no pipe or terminal.
 pub const INPUT_NONE: u32 = 0;
 /// Standard input is a pipe. The supervisor holds the write end as [`CONSOLE`] until it receives `SIGUSR1`.
@@ -61,7 +61,7 @@ pub const CONSOLE: i32 = 100;
 /// The shim's argument for the hexadecimal mask of capabilities that any plan may keep.
 pub const CAPABILITIES_ARGUMENT: &str = "--capabilities=";
 /// The shim's argument for creating a user namespace.
-pub const USERS_ARGUMENT: &str = "--users";
+pub const USER_NAMESPACE_ARGUMENT: &str = "--users";
 /// The shim's argument for testing whether its user can set up containers in a user namespace. It exits with an errno.
 pub const PROBE_ARGUMENT: &str = "--probe";
 /// The shim's argument for a rootless agent whose containers each get a user namespace.
@@ -78,7 +78,7 @@ const STRING_SETTINGS: usize = 12;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Settings<'a> {
-    /// True if the supervisor is pid 1 of a new pid namespace. Must agree with the `ORDER_*` that carries the plan.
+    /// True if the supervisor is pid 1 of a new pid namespace. Must agree with the `REQUEST_*` that carries the plan.
     pub pid_namespace: bool,
     /// Additional `CLONE_NEW*` flags for the task only.
     pub clone_flags: u64,

@@ -96,7 +96,7 @@ pub(crate) fn create_ruleset(access_rights: u64, scoped: u64) -> Result<Descript
     Ok(Descriptor(ruleset as libc::c_int))
 }
 
-pub(crate) fn allow(ruleset: Descriptor, path: &CStr, access_rights: u64) -> Result<(), Errno> {
+pub(crate) fn allow_path(ruleset: Descriptor, path: &CStr, access_rights: u64) -> Result<(), Errno> {
     let parent = syscalls::open(path, libc::O_PATH, 0)?;
     let add = |allowed_access: u64| {
         let rule = PathBeneath {
@@ -114,14 +114,14 @@ pub(crate) fn allow(ruleset: Descriptor, path: &CStr, access_rights: u64) -> Res
     added
 }
 
-pub(crate) fn restrict(ruleset: Descriptor) -> Result<(), Errno> {
+pub(crate) fn enforce_ruleset(ruleset: Descriptor) -> Result<(), Errno> {
     // SAFETY: a plain system call with numbers.
     let restricted = check(unsafe { libc::syscall(libc::SYS_landlock_restrict_self, ruleset.0, 0) }).map(drop);
     syscalls::close(ruleset);
     restricted
 }
 
-pub(crate) fn filter_calls(filter: &[u8]) -> Result<(), Errno> {
+pub(crate) fn install_seccomp_filter(filter: &[u8]) -> Result<(), Errno> {
     let program = libc::sock_fprog {
         len: (filter.len() / size_of::<libc::sock_filter>()) as libc::c_ushort,
         filter: filter.as_ptr().cast_mut().cast(),

@@ -1,18 +1,17 @@
 //! The starter: the shim's resident process. For each request from the agent it forks a *supervisor*, the process that
 //! launches and watches one container.
 //!
-//! A request is called an *order*. It is one socket message, with a byte for its kind and with file descriptors. There
-//! are three kinds:
+//! A request is one socket message, with a byte for its kind and with file descriptors. There are three kinds:
 //!
 //! - Launch a container. The descriptors are the launch plan and the pipe for the report to the agent.
 //! - Run a program in a running container. The starter joins that container's pid namespace for the fork
 //!   ([`crate::enter`]).
 //! - Pre-fork a supervisor, which receives its plan later.
 //!
-//! Orders that are in flight when the agent dies are still executed. An agent abandons a launch by creating the
+//! Requests that are in flight when the agent dies are still executed. An agent abandons a launch by creating the
 //! container's `state` file first. The container's program runs only if that has not happened.
 
-use proffer_shim::plan::{ORDER_ENTER, ORDER_HOST_PIDS, ORDER_WAIT, Plan};
+use proffer_shim::plan::{Plan, REQUEST_EXEC, REQUEST_LAUNCH_HOST_PIDS, REQUEST_PREFORK};
 use proffer_shim::record::{Process, Stage};
 
 use crate::child::InheritedDescriptors;
@@ -20,7 +19,7 @@ use crate::startup::{INPUT, install_descriptors, map_plan, stage_report};
 use crate::syscalls::{self, Descriptor, Errno};
 use crate::{REPORT, enter, rootless, supervise};
 
-/// Serves orders until the agent closes the socket. If `capabilities` is given, the bounding set is reduced to it once,
+/// Serves requests until the agent closes the socket. With `capabilities`, the bounding set is reduced to it once,
 /// instead of in every child. The bounding set limits executed programs, not the starter itself.
 pub(crate) fn run(capabilities: Option<u64>) -> ! {
     // All descendants inherit the blocked signals, so signals to the agent's process group do not affect them.
@@ -37,7 +36,7 @@ pub(crate) fn run(capabilities: Option<u64>) -> ! {
     let mut kind = [0];
     while let Ok(Some(files)) = syscalls::receive(INPUT, &mut kind) {
         match (kind[0], files.as_slice()) {
-            (ORDER_ENTER, &[plan, report_pipe, container, input, output, errors]) => {
+            (REQUEST_EXEC, &[plan, report_pipe, container, input, output, errors]) => {
                 let inherited = InheritedDescriptors {
                     container,
                     streams: [input, output, errors],
@@ -53,10 +52,14 @@ pub(crate) fn run(capabilities: Option<u64>) -> ! {
                 }
             }
             (kind, &[input, report_pipe]) => {
-                let pids = if kind == ORDER_HOST_PIDS { 0 } else { libc::CLONE_NEWPID };
+                let pids = if kind == REQUEST_LAUNCH_HOST_PIDS {
+                    0
+                } else {
+                    libc::CLONE_NEWPID
+                };
                 let users = ids.map_or(0, |_| libc::CLONE_NEWUSER);
                 match syscalls::fork(libc::CLONE_PARENT | pids | users) {
-                    Ok(0) => supervisor(input, report_pipe, kind == ORDER_WAIT, ids),
+                    Ok(0) => supervisor(input, report_pipe, kind == REQUEST_PREFORK, ids),
                     forked => report_fork_failure(report_pipe, forked),
                 }
             }

@@ -25,7 +25,7 @@ pub(crate) fn install_descriptors(input: Descriptor, report_pipe: Descriptor) ->
 }
 
 pub(crate) fn map_plan() -> Result<Plan<'static>, Errno> {
-    Plan::parse(syscalls::map(INPUT, PLAN_BYTES_MAX)?).ok_or(libc::EINVAL)
+    Plan::parse(syscalls::map_file(INPUT, PLAN_BYTES_MAX)?).ok_or(libc::EINVAL)
 }
 
 /// Builds the report for a launch that has reached `stage` and has no task process. `errno` is zero unless it failed.

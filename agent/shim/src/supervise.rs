@@ -49,7 +49,7 @@ pub(crate) fn run(plan: &Plan<'static>, state_dir: Descriptor, signals: Descript
     };
     let mut inherited = input.inherited();
     if let Some(logs) = &logs {
-        [inherited.streams[1], inherited.streams[2]] = logs.task();
+        [inherited.streams[1], inherited.streams[2]] = logs.write_ends();
     }
     let task = match ChildLaunch::new(plan, Some(state_dir), inherited, shim) {
         Ok(task) => task,
@@ -67,7 +67,7 @@ pub(crate) fn run(plan: &Plan<'static>, state_dir: Descriptor, signals: Descript
     report.task = task.process();
     crate::report(report);
     if let Some(logs) = &logs {
-        logs.started();
+        logs.close_write_ends();
     }
     let _mounts = open_mount_namespace(report.task);
     let (status, oom_seen) = supervise(plan, &watch, main, (console, &mut logs), &kill_all);
@@ -203,7 +203,7 @@ pub(crate) fn supervise(
                 continue;
             }
             // Poll, because members of the group that are not our children send no SIGCHLD.
-            Some(_) if is_stopping && syscalls::has_group(main) => timeout = GROUP_POLL_MILLISECONDS,
+            Some(_) if is_stopping && syscalls::process_group_exists(main) => timeout = GROUP_POLL_MILLISECONDS,
             Some(_) => kill_all(plan),
             None if !children_left => return (libc::SIGKILL, oom_seen),
             None => {}
@@ -216,7 +216,7 @@ pub(crate) fn supervise(
             timeout,
         );
         if let Some(logs) = logs {
-            logs.take();
+            logs.copy_output();
         }
     }
 }

@@ -59,7 +59,7 @@ pub(crate) fn reset_signals() {
 }
 
 /// Returns true if the process group has any member.
-pub(crate) fn has_group(group: i32) -> bool {
+pub(crate) fn process_group_exists(group: i32) -> bool {
     // SAFETY: signal 0 only checks for existence.
     group > 1 && unsafe { libc::kill(-group, 0) } == 0
 }
@@ -107,7 +107,7 @@ pub(crate) fn bound_capabilities(mask: u64) -> Result<(), Errno> {
 static BOUNDING_SET: AtomicU64 = AtomicU64::new(u64::MAX);
 
 /// Maps a whole file. Fails if it is empty or larger than `bytes_max`.
-pub(crate) fn map(file: Descriptor, bytes_max: usize) -> Result<&'static [u8], Errno> {
+pub(crate) fn map_file(file: Descriptor, bytes_max: usize) -> Result<&'static [u8], Errno> {
     // SAFETY: the mapping is private and never unmapped, and the agent does not write to the file once the shim has it.
     unsafe {
         let length = length(file)?;
@@ -123,7 +123,7 @@ pub(crate) fn map(file: Descriptor, bytes_max: usize) -> Result<&'static [u8], E
 }
 
 /// Zeroed memory for `count` pointers.
-pub(crate) fn pointers(count: usize) -> Result<&'static mut [*const libc::c_char], Errno> {
+pub(crate) fn allocate_pointers(count: usize) -> Result<&'static mut [*const libc::c_char], Errno> {
     let bytes = count
         .checked_mul(size_of::<*const libc::c_char>())
         .ok_or(libc::ENOMEM)?;
@@ -133,7 +133,7 @@ pub(crate) fn pointers(count: usize) -> Result<&'static mut [*const libc::c_char
 }
 
 /// Maps a zeroed buffer. Its pages use no memory until they are written.
-pub(crate) fn buffer(bytes: usize) -> Result<&'static mut [u8], Errno> {
+pub(crate) fn allocate_buffer(bytes: usize) -> Result<&'static mut [u8], Errno> {
     let address = map_anonymous(bytes, libc::MAP_PRIVATE)?;
     // SAFETY: a fresh anonymous mapping is zeroed, exclusively ours and never unmapped.
     Ok(unsafe { std::slice::from_raw_parts_mut(address.cast(), bytes) })
@@ -214,7 +214,7 @@ pub(crate) fn write_some(file: Descriptor, bytes: &[u8]) -> Result<usize, Errno>
 
 /// Creates a pipe, and returns its read and write ends.
 pub(crate) fn pipe() -> Result<(Descriptor, Descriptor), Errno> {
-    pair(true).map(Into::into)
+    pipe_or_socket_pair(true).map(Into::into)
 }
 
 pub(crate) fn set_nonblocking(file: Descriptor) -> Result<(), Errno> {
@@ -313,7 +313,7 @@ pub(crate) fn send(socket: Descriptor, files: [Descriptor; 2]) -> Result<(), Err
 }
 
 /// Creates a socket pair, or a pipe with its read end first.
-pub(crate) fn pair(pipe: bool) -> Result<[Descriptor; 2], Errno> {
+pub(crate) fn pipe_or_socket_pair(pipe: bool) -> Result<[Descriptor; 2], Errno> {
     let mut ends = [-1; 2];
     // SAFETY: the array has room for the two descriptors.
     check(unsafe {
@@ -328,7 +328,7 @@ pub(crate) fn pair(pipe: bool) -> Result<[Descriptor; 2], Errno> {
 }
 
 /// Moves a descriptor to another number, with close-on-exec.
-pub(crate) fn renumber(file: Descriptor, to: Descriptor) -> Result<(), Errno> {
+pub(crate) fn move_descriptor(file: Descriptor, to: Descriptor) -> Result<(), Errno> {
     // SAFETY: a plain system call with numbers.
     check(unsafe { libc::dup3(file.0, to.0, libc::O_CLOEXEC) })?;
     close(file);
@@ -336,14 +336,14 @@ pub(crate) fn renumber(file: Descriptor, to: Descriptor) -> Result<(), Errno> {
 }
 
 /// Calls `setns` with a pidfd or a file in `/proc/PID/ns`. `kinds` are `CLONE_NEW*` flags.
-pub(crate) fn join(namespaces: Descriptor, kinds: libc::c_int) -> Result<(), Errno> {
+pub(crate) fn join_namespaces(namespaces: Descriptor, kinds: libc::c_int) -> Result<(), Errno> {
     // SAFETY: a plain system call with numbers.
     check(unsafe { libc::setns(namespaces.0, kinds) }).map(drop)
 }
 
 /// Joins a user namespace, which resets the bounding set to all capabilities.
 pub(crate) fn join_user_namespace(namespace: Descriptor) -> Result<(), Errno> {
-    join(namespace, libc::CLONE_NEWUSER)?;
+    join_namespaces(namespace, libc::CLONE_NEWUSER)?;
     BOUNDING_SET.store(u64::MAX, Relaxed);
     Ok(())
 }

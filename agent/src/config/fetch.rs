@@ -80,19 +80,21 @@ impl Fetch {
             connection: transport::Settings {
                 ca_file: args.fetch_ca_file,
                 added_ca_file: None,
-                stall: args.fetch_stall_timeout.max(Duration::from_millis(1)),
-                pause: FIRST_RETRY_DELAY,
+                stall_timeout: args.fetch_stall_timeout.max(Duration::from_millis(1)),
+                retry_delay: FIRST_RETRY_DELAY,
                 proxies: proxies()?,
             },
         })
     }
 
     pub(super) fn flags(&self) -> Vec<(&'static str, String)> {
-        let transport::Settings { ca_file, stall, .. } = &self.connection;
+        let transport::Settings {
+            ca_file, stall_timeout, ..
+        } = &self.connection;
         vec![
             ("fetch-cache-bytes", self.cache_bytes.to_string()),
             ("fetch-bytes-max", self.bytes_max.to_string()),
-            ("fetch-stall-timeout", seconds(*stall)),
+            ("fetch-stall-timeout", seconds(*stall_timeout)),
             ("fetch-ca-file", paths(ca_file.as_slice())),
             ("fetch-parallel", self.parallel.to_string()),
         ]

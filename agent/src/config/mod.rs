@@ -27,7 +27,7 @@ use crate::container::isolators::ISOLATORS;
 use crate::core::Timeouts;
 use crate::spec::{CAPABILITY_ENUM_BASE, LogLimits, Policy};
 use crate::storage::checkpoint::layout::Layout;
-use crate::storage::disk::{BACK_ENDS, Choice};
+use crate::storage::disk::{BACK_ENDS, BackEndChoice};
 
 pub use devices::DiscoveryArgs;
 pub(crate) use devices::check_offered;
@@ -134,7 +134,7 @@ pub struct Args {
         value_name = "NAME",
         value_parser = disk_isolation()
     )]
-    pub disk_isolation: Choice,
+    pub disk_isolation: BackEndChoice,
     /// The agent's cgroup in each hierarchy; by default under `proffer-tasks.service` with systemd, else under
     /// `proffer`
     ///
@@ -410,7 +410,7 @@ pub struct Config {
     pub domain: Option<v1::DomainInfo>,
     /// The containerizer's isolators in use.
     pub isolation: Vec<String>,
-    pub disk: Choice,
+    pub disk: BackEndChoice,
     pub allow_root_tasks: bool,
     pub exchange_credentials: bool,
     pub policy: Policy,
@@ -498,7 +498,7 @@ impl Config {
         let explicit_isolators = !isolation.is_empty();
         let disk = match args.disk_isolation {
             // The other back ends need root.
-            Choice::Best if args.rootless => Choice::parse("du").unwrap_or_default(),
+            BackEndChoice::Auto if args.rootless => BackEndChoice::parse("du").unwrap_or_default(),
             chosen => chosen,
         };
         let (isolation, disk) = isolators(isolation, disk);
@@ -674,9 +674,9 @@ fn allowed_host(text: &str) -> Result<String, String> {
     is_host.then(|| text.to_owned()).ok_or_else(accepted)
 }
 
-fn disk_isolation() -> impl TypedValueParser<Value = Choice> {
+fn disk_isolation() -> impl TypedValueParser<Value = BackEndChoice> {
     let names = std::iter::once("auto").chain(BACK_ENDS);
-    PossibleValuesParser::new(names).map(|name| Choice::parse(&name).unwrap_or_default())
+    PossibleValuesParser::new(names).map(|name| BackEndChoice::parse(&name).unwrap_or_default())
 }
 
 fn isolator(name: &str) -> Result<String, String> {
@@ -687,12 +687,12 @@ fn isolator(name: &str) -> Result<String, String> {
 }
 
 /// Splits `--isolation` into the containerizer's isolators and the disk quota choice.
-fn isolators(mut names: Vec<String>, disk: Choice) -> (Vec<String>, Choice) {
+fn isolators(mut names: Vec<String>, disk: BackEndChoice) -> (Vec<String>, BackEndChoice) {
     if names.is_empty() {
         return (ISOLATORS.iter().map(|name| (*name).to_owned()).collect(), disk);
     }
     let has_disk = names.extract_if(.., |name| name == DISK).count() > 0;
-    (names, if has_disk { disk } else { Choice::None })
+    (names, if has_disk { disk } else { BackEndChoice::None })
 }
 
 fn capabilities(names: &[String]) -> Result<u64, Error> {

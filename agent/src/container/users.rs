@@ -21,7 +21,7 @@ pub(crate) fn find(name: &str, default: Option<&str>) -> Result<User, Error> {
 }
 
 /// Returns this process's user and its name. If `/etc/passwd` lacks the user, as in a container, the name is the uid.
-pub(crate) fn own() -> (String, User) {
+pub(crate) fn current() -> (String, User) {
     let (uid, gid) = (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw());
     let (passwd, number) = (read("/etc/passwd").unwrap_or_default(), uid.to_string());
     let line = passwd.lines().find(|line| line.split(':').nth(2) == Some(&number));

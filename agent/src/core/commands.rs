@@ -14,8 +14,8 @@ use super::{Core, Effect, Task, TaskName, volumes};
 use crate::spec::ContainerId;
 use crate::storage::checkpoint::record::{CommandOutcome, Lifecycle, RecordBody, RequestedCommand, TaskLifecycle};
 
-/// The number of requests that are remembered for each task.
-const REMEMBERED_MAX: usize = 16;
+/// The number of requests that are kept for each task, for deduplication.
+const REQUEST_HISTORY_MAX: usize = 16;
 /// The number of requested commands that may run at once in one task.
 const RUNNING_MAX: usize = 4;
 
@@ -77,7 +77,7 @@ pub(super) fn handle_request(core: &mut Core, message: FrameworkMessage, effects
                 && task.lifecycle.is_removed() != is_removed
             {
                 task.lifecycle.is_removed = Some(is_removed);
-                effects.push(write(&name, task));
+                effects.push(checkpoint_lifecycle(&name, task));
             }
             reply(core, &framework, &Reply::StopReasonSet { task_id, reason }, effects);
         }
@@ -92,19 +92,19 @@ pub(super) fn handle_request(core: &mut Core, message: FrameworkMessage, effects
 
 fn run(core: &mut Core, name: &TaskName, id: String, command: String, timeout: Duration, effects: &mut Vec<Effect>) {
     let Some(task) = core.tasks.get_mut(name) else {
-        return reply_ran(core, name, id, failure("the task is not running"), effects);
+        return reply_with_outcome(core, name, id, failure("the task is not running"), effects);
     };
     if let Some(known) = task.lifecycle.commands.iter().find(|known| known.id == id) {
         if let Some(outcome) = known.outcome.clone() {
-            reply_ran(core, name, id, outcome, effects);
+            reply_with_outcome(core, name, id, outcome, effects);
         }
         return;
     }
     if let Some(problem) = validate(task, &id, &command) {
-        return reply_ran(core, name, id, failure(problem), effects);
+        return reply_with_outcome(core, name, id, failure(problem), effects);
     }
     let commands = &mut task.lifecycle.commands;
-    if commands.len() >= REMEMBERED_MAX
+    if commands.len() >= REQUEST_HISTORY_MAX
         && let Some(oldest) = commands.iter().position(|known| known.outcome.is_some())
     {
         commands.remove(oldest);
@@ -113,7 +113,7 @@ fn run(core: &mut Core, name: &TaskName, id: String, command: String, timeout: D
         id: id.clone(),
         outcome: None,
     });
-    effects.push(write(name, task));
+    effects.push(checkpoint_lifecycle(name, task));
     start(core, name, CommandKind::Requested(id), command, timeout, effects);
 }
 
@@ -129,7 +129,7 @@ fn validate(task: &Task, id: &str, command: &str) -> Option<String> {
     } else if !task.is_running() {
         Some("the task is not running".into())
     } else if running.count() >= RUNNING_MAX {
-        Some(format!("{RUNNING_MAX} commands already run in the task"))
+        Some(format!("too many running commands: the limit is {RUNNING_MAX}"))
     } else {
         None
     }
@@ -165,8 +165,8 @@ pub(super) fn finished(core: &mut Core, name: &TaskName, id: String, result: Com
     let CommandResult { error, output, .. } = result;
     let outcome = CommandOutcome { error, output };
     known.outcome = Some(outcome.clone());
-    effects.push(write(name, task));
-    reply_ran(core, name, id, outcome, effects);
+    effects.push(checkpoint_lifecycle(name, task));
+    reply_with_outcome(core, name, id, outcome, effects);
 }
 
 /// Fails the commands that were killed with the previous agent process.
@@ -178,7 +178,7 @@ pub(super) fn restore(mut lifecycle: Lifecycle) -> Lifecycle {
 }
 
 /// Returns the effect that journals a task's life cycle state. No fsync is needed: the task does not survive a reboot.
-pub(super) fn write(name: &TaskName, task: &Task) -> Effect {
+pub(super) fn checkpoint_lifecycle(name: &TaskName, task: &Task) -> Effect {
     let record = TaskLifecycle {
         task: name.clone(),
         lifecycle: task.lifecycle.clone(),
@@ -193,7 +193,7 @@ fn failure(error: impl Into<String>) -> CommandOutcome {
     }
 }
 
-fn reply_ran(core: &Core, name: &TaskName, id: String, outcome: CommandOutcome, effects: &mut Vec<Effect>) {
+fn reply_with_outcome(core: &Core, name: &TaskName, id: String, outcome: CommandOutcome, effects: &mut Vec<Effect>) {
     let ran = Reply::Ran {
         task_id: name.task.clone(),
         id,

@@ -54,7 +54,13 @@ pub(super) fn launched(
 }
 
 /// Reports the progress of an image pull as `TASK_STARTING`.
-pub(super) fn preparing(core: &mut Core, now: Timestamp, name: &TaskName, text: String, effects: &mut Vec<Effect>) {
+pub(super) fn report_launch_progress(
+    core: &mut Core,
+    now: Timestamp,
+    name: &TaskName,
+    text: String,
+    effects: &mut Vec<Effect>,
+) {
     let is_waiting = |task: &super::Task| task.phase == Phase::Launching { cancelled: None };
     if core.tasks.get(name).is_some_and(is_waiting) {
         let mut draft = StatusDraft::new(v1::TaskState::TaskStarting).with_message(text);

@@ -279,7 +279,7 @@ pub struct Core {
     networks: BTreeMap<ContainerId, Vec<v1::NetworkInfo>>,
     timers: BTreeSet<(Timestamp, Owner)>,
     /// Executor exits during registration, to be reported once it completes.
-    unreported: Vec<link::ExecutorExited>,
+    unreported_exits: Vec<link::ExecutorExited>,
     /// The persistent volumes; `None` until the master first sends them.
     volumes: Option<record::Volumes>,
     /// The result of applying the master's last list of persistent volumes in this process.
@@ -321,7 +321,7 @@ impl Core {
         match input {
             Input::Connected(session) => register::connected(self, now, session, effects),
             Input::Disconnected(session) => register::disconnected(self, now, session, effects),
-            Input::Cluster(id) => register::cluster(self, id, effects),
+            Input::Cluster(id) => register::set_cluster_id(self, id, effects),
             Input::MasterRetriesUpdates(session) => {
                 self.master_retries_updates |= self.session == Session::Registering(session);
             }
@@ -333,7 +333,7 @@ impl Core {
             },
             Input::Preparing(container, text) => {
                 if let Some(Owner::Task(name)) = self.containers.get(&container).cloned() {
-                    container_events::preparing(self, now, &name, text, effects);
+                    container_events::report_launch_progress(self, now, &name, text, effects);
                 }
             }
             Input::Prepared(container, image) => {
@@ -354,8 +354,8 @@ impl Core {
                 None => {}
             },
             Input::BindsRefused(container, refused) => refused_binds::report(self, now, &container, refused, effects),
-            Input::Attributes(attributes) => register::attributes(self, attributes, effects),
-            Input::Discovered(amounts) => register::discovered(self, &amounts, effects),
+            Input::Attributes(attributes) => register::update_attributes(self, attributes, effects),
+            Input::Discovered(amounts) => register::update_discovered_resources(self, &amounts, effects),
             Input::Joined(container, infos) => self.joined(container, infos),
             Input::DiskExceeded(container) => match self.containers.get(&container).cloned() {
                 // Without a grace period, in which the task could write more.
@@ -557,7 +557,7 @@ impl Core {
     }
 
     /// Removes a terminal task.
-    fn forget(&mut self, name: &TaskName, effects: &mut Vec<Effect>) {
+    fn remove_task(&mut self, name: &TaskName, effects: &mut Vec<Effect>) {
         if let Some(task) = self.tasks.remove(name) {
             if let Some(at) = task.timer {
                 self.timers.remove(&(at, Owner::Task(name.clone())));

@@ -62,7 +62,7 @@ impl Core {
             networks: BTreeMap::new(),
             tasks,
             executors,
-            unreported: Vec::new(),
+            unreported_exits: Vec::new(),
             volumes: saved.volumes,
             applied_volumes: None,
             timers: BTreeSet::new(),
@@ -73,7 +73,7 @@ impl Core {
         };
         let ended = core.tasks.iter().filter(|(_, task)| task.muted && !task.is_alive());
         for name in ended.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
-            core.forget(&name, effects);
+            core.remove_task(&name, effects);
         }
         executors::link_tasks(&mut core, effects);
         let tasks = core.tasks.values();

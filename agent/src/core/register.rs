@@ -30,7 +30,7 @@ pub(crate) const CAPABILITIES: [capability::Type; 5] = [
 pub(super) fn connected(core: &mut Core, now: Timestamp, session: u64, effects: &mut Vec<Effect>) {
     core.session = Session::None;
     core.master_retries_updates = false;
-    core.unreported.clear();
+    core.unreported_exits.clear();
     status_updates::remove_all_muted(core, now, effects);
     let has_terminating_tasks = !core.executors.is_empty() || core.tasks.values().any(|task| task.muted);
     if core.id.is_none() && has_terminating_tasks {
@@ -78,7 +78,7 @@ pub(super) fn disconnected(core: &mut Core, now: Timestamp, session: u64, effect
 }
 
 /// Registers again if the attributes have changed, because only `Register` carries them.
-pub(super) fn attributes(core: &mut Core, attributes: Vec<v1::Attribute>, effects: &mut Vec<Effect>) {
+pub(super) fn update_attributes(core: &mut Core, attributes: Vec<v1::Attribute>, effects: &mut Vec<Effect>) {
     // While a registration is in progress, a second one could admit the agent twice. Skipping the change is safe,
     // because the attributes are checked again periodically.
     if core.settings.agent.attributes == attributes || matches!(core.session, Session::Registering(_)) {
@@ -93,7 +93,7 @@ pub(super) fn attributes(core: &mut Core, attributes: Vec<v1::Attribute>, effect
 }
 
 /// Replaces the resources of devices and modules, and reports a change to the master.
-pub(super) fn discovered(core: &mut Core, amounts: &BTreeMap<String, f64>, effects: &mut Vec<Effect>) {
+pub(super) fn update_discovered_resources(core: &mut Core, amounts: &BTreeMap<String, f64>, effects: &mut Vec<Effect>) {
     // The master reads no other message before it has accepted the registration. Skipping the change is safe, because
     // this input is repeated periodically.
     if matches!(core.session, Session::Registering(_)) {
@@ -133,14 +133,14 @@ pub(super) fn registered(
     core.session = Session::Registered(session);
     status_updates::remove_all_muted(core, now, effects);
     status_updates::send_all(core, now, effects);
-    for exited in std::mem::take(&mut core.unreported) {
+    for exited in std::mem::take(&mut core.unreported_exits) {
         effects.push(send(session, agent_message::Body::ExecutorExited(exited)));
     }
     terminate::leave_if_idle(core, effects);
 }
 
 /// Checkpoints the cluster ID. From then on, the agent accepts only masters of this cluster.
-pub(super) fn cluster(core: &mut Core, id: String, effects: &mut Vec<Effect>) {
+pub(super) fn set_cluster_id(core: &mut Core, id: String, effects: &mut Vec<Effect>) {
     if core.cluster.as_ref() != Some(&id) {
         core.cluster = Some(id);
         effects.push(core.checkpoint_identity());

@@ -174,7 +174,7 @@ pub(super) fn remove_muted(core: &mut Core, now: Timestamp, name: &TaskName, eff
         };
         effects.push(send(session, agent_message::Body::StatusUpdate(update)));
     }
-    core.forget(name, effects);
+    core.remove_task(name, effects);
 }
 
 /// Removes the muted tasks that terminated during registration.
@@ -204,7 +204,7 @@ pub(super) fn acknowledge(core: &mut Core, now: Timestamp, acknowledge: Acknowle
         remember_uuid(&mut task.acknowledged_uuids, uuid);
     }
     if is_terminal {
-        core.forget(&name, effects);
+        core.remove_task(&name, effects);
         return;
     }
     effects.push(Effect::WriteLazily(RecordBody::Acknowledged(name.clone()).into()));

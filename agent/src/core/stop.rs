@@ -44,7 +44,7 @@ pub(super) fn begin(core: &mut Core, now: Timestamp, name: &TaskName, effects: &
 }
 
 /// Moves the deadline of a running before-stop command, after the grace period was shortened.
-pub(super) fn shorten(task: &mut Task, now: Timestamp, kill_at: Timestamp) {
+pub(super) fn shorten_command_deadline(task: &mut Task, now: Timestamp, kill_at: Timestamp) {
     let deadline = now.after(command_timeout(now, kill_at));
     task.signal_at = task.signal_at.map(|at| at.min(deadline));
 }
@@ -76,7 +76,7 @@ pub(super) fn command_finished(core: &mut Core, name: &TaskName, result: Command
     }
     let output = result.output;
     task.lifecycle.before_stop = Some(CommandOutcome { error, output });
-    effects.push(commands::write(name, task));
+    effects.push(commands::checkpoint_lifecycle(name, task));
     signal(task, effects);
     core.set_timer(name);
 }

@@ -16,7 +16,7 @@ pub struct Task {
     pub info: v1::TaskInfo,
     pub container: ContainerId,
     pub phase: Phase,
-    /// When the agent accepted the task.
+    /// The time at which the agent accepted the task.
     pub launched_at: Timestamp,
     /// The unacknowledged updates, oldest first. The first is in flight.
     pub updates: VecDeque<v1::TaskStatus>,
@@ -92,7 +92,7 @@ pub struct Kill {
 pub struct Termination {
     pub pid: u32,
     pub cause: Cause,
-    /// When `SIGKILL` is due; `None` once it was sent.
+    /// The deadline for `SIGKILL`; `None` once it was sent.
     pub kill_at: Option<Timestamp>,
 }
 

@@ -71,7 +71,7 @@ pub(super) fn leave(core: &mut Core, now: Timestamp, effects: &mut Vec<Effect>) 
     core.leaving = true;
     let names: Vec<TaskName> = core.tasks.keys().cloned().collect();
     for name in names {
-        by_policy(core, now, &name, Cause::AgentLeaving, effects);
+        terminate_with_kill_policy(core, now, &name, Cause::AgentLeaving, effects);
     }
     executors::shut_down_all(core, now, None, Cause::AgentLeaving, effects);
     leave_if_idle(core, effects);
@@ -97,14 +97,20 @@ pub(super) fn expire(core: &mut Core, now: Timestamp, name: &TaskName, effects: 
             effects.push(Effect::Destroy(task.container.clone()));
         }
         Phase::Running { .. } | Phase::Launching { cancelled: None } if overdue => {
-            by_policy(core, now, name, Cause::CompletionTime, effects);
+            terminate_with_kill_policy(core, now, name, Cause::CompletionTime, effects);
         }
         _ => {}
     }
 }
 
 /// Terminates a task with the grace period of its kill policy.
-pub(super) fn by_policy(core: &mut Core, now: Timestamp, name: &TaskName, cause: Cause, effects: &mut Vec<Effect>) {
+pub(super) fn terminate_with_kill_policy(
+    core: &mut Core,
+    now: Timestamp,
+    name: &TaskName,
+    cause: Cause,
+    effects: &mut Vec<Effect>,
+) {
     let policy = core.tasks.get(name).and_then(|task| task.info.kill_policy);
     let grace = grace(policy, core.settings.kill_grace);
     terminate(core, now, name, cause, grace, effects);
@@ -120,7 +126,7 @@ fn mute(core: &mut Core, now: Timestamp, name: &TaskName, cause: Cause, effects:
         return;
     }
     effects.push(Effect::Checkpoint(RecordBody::Muted(name.clone()).into()));
-    by_policy(core, now, name, cause, effects);
+    terminate_with_kill_policy(core, now, name, cause, effects);
 }
 
 /// Terminates a task gracefully, and by force after `grace`. A second request can shorten the grace period but not
@@ -154,7 +160,7 @@ pub(super) fn terminate(
         Phase::Terminating(termination) if termination.kill_at.is_some_and(|at| at > kill_at) => {
             termination.kill_at = Some(kill_at);
             effects.push(checkpoint(name, termination.cause, kill_at));
-            stop::shorten(task, now, kill_at);
+            stop::shorten_command_deadline(task, now, kill_at);
             expire(core, now, name, effects);
         }
         Phase::Recovering { termination } => {

@@ -96,7 +96,7 @@ impl Forwarder {
             tokio::select! {
                 () = serve_udp(Arc::new(udp), &router) => {}
                 () = serve_tcp(tcp, &router) => {}
-                () = router.follow_schedulers() => {}
+                () = router.refresh_scheduler_addresses() => {}
                 _ = stopped => {}
             }
         };
@@ -123,7 +123,7 @@ impl Router {
         }
     }
 
-    async fn follow_schedulers(&self) {
+    async fn refresh_scheduler_addresses(&self) {
         loop {
             sleep(LOOKUP_INTERVAL).await;
             self.look_up_schedulers().await;

@@ -35,7 +35,7 @@ use crate::spec::{ContainerId, ContainerSpec, Resources, User};
 use crate::storage::checkpoint::layout::Layout;
 use crate::storage::disk::{Disk, Limit};
 use crate::storage::fetcher::Fetcher;
-use crate::storage::sandbox::{self, Parent};
+use crate::storage::sandbox::{self, ParentAccess};
 
 pub(crate) use container_spec::{Endpoint, SpecRequest, sandbox_path};
 pub(crate) use metrics::LaunchMetrics;
@@ -277,14 +277,17 @@ impl Launcher {
             bytes_max: bytes.max(bytes_max.unwrap_or(0)),
         });
         // The tasks of a pod can access each other's sandboxes.
-        let parent = spec.shared.as_ref().map_or(self.sandbox_parent(), |_| Parent::Open);
+        let parent = spec
+            .shared
+            .as_ref()
+            .map_or(self.sandbox_parent(), |_| ParentAccess::Open);
         sandbox::create(&spec.sandbox, parent, &spec.user, &self.disk, limit).map_err(|error| failed(error.to_string()))
     }
 
-    fn sandbox_parent(&self) -> Parent {
+    fn sandbox_parent(&self) -> ParentAccess {
         match self.config.policy.hidden_sandboxes {
-            Some(_) => Parent::Private,
-            None => Parent::Open,
+            Some(_) => ParentAccess::Private,
+            None => ParentAccess::Open,
         }
     }
 
@@ -301,7 +304,7 @@ impl Launcher {
 
 fn needs_root(feature: &str) -> LaunchFailure {
     invalid(format!(
-        "container: a task with {feature} needs an agent that runs as root, and this one is rootless"
+        "container: a task with {feature} needs an agent that runs as root, but this agent is rootless"
     ))
 }
 

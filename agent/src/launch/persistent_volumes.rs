@@ -24,7 +24,7 @@ use crate::launch::task_volumes;
 use crate::spec::{ContainerId, ContainerSpec, VolumeSource};
 use crate::storage::checkpoint::layout::Layout;
 use crate::storage::checkpoint::record::{Volume, VolumeFailure, Volumes};
-use crate::storage::disk::{Choice, Disk};
+use crate::storage::disk::{BackEndChoice, Disk};
 
 /// The mode of a volume that is mounted by a task without an image.
 const MODE: u32 = 0o750;
@@ -43,7 +43,7 @@ pub(crate) struct PersistentVolumes {
 
 impl PersistentVolumes {
     /// Chooses the quota back end, and logs unknown volumes.
-    pub(crate) fn open(layout: &Layout, choice: Choice, journaled: Option<&Volumes>) -> io::Result<Self> {
+    pub(crate) fn open(layout: &Layout, choice: BackEndChoice, journaled: Option<&Volumes>) -> io::Result<Self> {
         let disk = Disk::open_for_volumes(&layout.volumes(), layout.volume_images(), choice)?;
         let journaled = journaled
             .iter()
@@ -259,7 +259,7 @@ fn set_owner(path: &Path, target: &Path, spec: &ContainerSpec) -> io::Result<()>
     let directory = File::open(path)?;
     let status = directory.metadata()?;
     let (owner, mode) = ((status.uid(), status.gid()), status.mode() & 0o7777);
-    let used_by_image = spec.image.is_some() && close_parent(path)?;
+    let used_by_image = spec.image.is_some() && make_parent_private(path)?;
     let is_default = match mode {
         ROOT_ONLY => std::fs::read_dir(path)?.next().is_none(),
         MODE => !used_by_image,
@@ -304,13 +304,13 @@ fn initial_access(target: &Path, spec: &ContainerSpec) -> io::Result<((u32, u32)
 
 /// Makes the volume's parent directory root-only, which keeps the host's users out whatever mode the volume has.
 /// Returns true if the parent was root-only already.
-fn close_parent(volume: &Path) -> io::Result<bool> {
+fn make_parent_private(volume: &Path) -> io::Result<bool> {
     let parent = volume.parent().ok_or(io::ErrorKind::NotFound)?;
-    let was_closed = std::fs::metadata(parent)?.mode() & 0o777 == ROOT_ONLY;
-    if !was_closed {
+    let was_private = std::fs::metadata(parent)?.mode() & 0o777 == ROOT_ONLY;
+    if !was_private {
         rustix::fs::chmod(parent, Mode::from_raw_mode(ROOT_ONLY))?;
     }
-    Ok(was_closed)
+    Ok(was_private)
 }
 
 /// Lists the directories of all volumes.

@@ -88,7 +88,7 @@ pub(super) async fn execute(
     let mut container = launcher.container_spec(task).map_err(|failure| failure.message)?;
     task_environment::override_variables(&mut container.environment, command);
     container.argv = shell::argv_in(&container, command)?;
-    let spawned = launcher.containerizer.enter(&container, Streams::Pipes).await;
+    let spawned = launcher.containerizer.exec(&container, Streams::Pipes).await;
     let mut program = spawned.map_err(|error| format!("failed to {}: {}", error.stage, error.reason))?;
     drop(program.input.take());
     // Drain both streams, or the program could block on a full pipe.

@@ -21,7 +21,7 @@ use crate::storage::sandbox::gc;
 const GC_INTERVAL: Duration = Duration::from_secs(60);
 /// The pause after a disk scan lasts this many times as long as the scan, which bounds the share of time spent
 /// scanning.
-const SCAN_DUTY_DIVISOR: u32 = 10;
+const SCAN_PAUSE_FACTOR: u32 = 10;
 
 /// Removes the sandboxes of finished containers: periodically, and when an image pull needs their space.
 #[derive(Debug, Clone)]
@@ -34,9 +34,9 @@ struct SandboxCollector {
 }
 
 impl SandboxCollector {
-    /// Removes old sandboxes, until `is_enough` returns true. `used` is the fraction of the disk that is full; the
+    /// Removes old sandboxes until `has_enough_space` is true. `used` is the fraction of the disk that is full; the
     /// higher it is, the lower the age limit. Returns the number removed, or `None` if the agent is stopping. Blocks.
-    fn remove(&self, used: f64, is_enough: &dyn Fn() -> bool) -> Option<u64> {
+    fn remove(&self, used: f64, has_enough_space: &dyn Fn() -> bool) -> Option<u64> {
         let _guard = self.removal_lock.lock();
         let (query, response) = Event::inspect(|core| {
             let tasks = core
@@ -49,7 +49,7 @@ impl SandboxCollector {
         let live = response.blocking_recv().ok()?;
         let launcher = self.launcher.upgrade()?;
         let age_max = gc::age_max(launcher.config.gc_delay, launcher.config.gc_headroom, used);
-        let removed = gc::remove_old(&launcher.layout, &launcher.disk, &live, age_max, is_enough);
+        let removed = gc::remove_old(&launcher.layout, &launcher.disk, &live, age_max, has_enough_space);
         if removed > 0 {
             tracing::info!(removed, "old sandboxes removed");
         }
@@ -104,7 +104,7 @@ fn log_disk_state(work_dir: &Path, is_full: bool) {
 /// Removes old images and sandboxes, and returns the fraction of the disk that was used before.
 fn collect(launcher: &Launcher, sandboxes: &SandboxCollector) -> Option<f64> {
     launcher.persistent.reserve_all(&launcher.layout);
-    let measured = gc::used(launcher.layout.work_dir()).ok();
+    let measured = gc::used_fraction(launcher.layout.work_dir()).ok();
     // A disk that cannot be measured counts as empty, so that nothing is removed early.
     let used = measured.unwrap_or(0.0);
     let age_max = gc::age_max(launcher.config.gc_delay, launcher.config.gc_headroom, used);
@@ -158,7 +158,7 @@ pub(crate) async fn watch_disks(launcher: Arc<Launcher>, events: mpsc::Sender<Ev
             let _ = events.send(Event::Input(Input::DiskExceeded(container))).await;
         }
         // The upper bound matters if the agent was suspended or the disk stalled during the scan.
-        interval = (started.elapsed() * SCAN_DUTY_DIVISOR).clamp(INTERVAL, 20 * INTERVAL);
+        interval = (started.elapsed() * SCAN_PAUSE_FACTOR).clamp(INTERVAL, 20 * INTERVAL);
     }
 }
 

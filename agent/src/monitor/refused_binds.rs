@@ -14,14 +14,14 @@ use crate::spec::ContainerId;
 const INTERVAL_MIN: Duration = Duration::from_millis(500);
 const INTERVAL_MAX: Duration = Duration::from_secs(5);
 
-/// Reports new refusals until the future is dropped.
+/// Reports newly refused binds until the future is dropped.
 pub(crate) async fn watch(containerizer: &Containerizer, id: &ContainerId, events: &mpsc::Sender<Event>) -> Infallible {
     let (mut interval, mut reported) = (INTERVAL_MIN, None);
     loop {
         tokio::time::sleep(interval).await;
         interval = interval.mul_f64(1.25).min(INTERVAL_MAX);
         let refused = containerizer.refused_binds(id);
-        if let Some(refused) = refused.filter(|refused| refused.is_news(reported.as_ref())) {
+        if let Some(refused) = refused.filter(|refused| refused.should_report(reported.as_ref())) {
             reported = Some(refused.clone());
             let input = Input::BindsRefused(id.clone(), refused);
             let _ = events.send(Event::Input(input)).await;

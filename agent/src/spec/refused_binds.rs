@@ -13,7 +13,7 @@ pub struct RefusedBinds {
 impl RefusedBinds {
     /// Returns true if a new report is due: since `reported`, a port was added or the attempts have doubled. This
     /// bounds the number of reports about a program that retries forever.
-    pub(crate) fn is_news(&self, reported: Option<&Self>) -> bool {
+    pub(crate) fn should_report(&self, reported: Option<&Self>) -> bool {
         reported.is_none_or(|reported| self.ports != reported.ports || self.attempts / 2 >= reported.attempts)
     }
 }
@@ -62,7 +62,7 @@ mod tests {
     #[test]
     fn a_report_is_due_for_a_new_port_or_doubled_attempts() {
         let reported = refused(4, &[80]);
-        assert!(reported.is_news(None) && refused(5, &[80, 81]).is_news(Some(&reported)));
-        assert!(!refused(7, &[80]).is_news(Some(&reported)) && refused(8, &[80]).is_news(Some(&reported)));
+        assert!(reported.should_report(None) && refused(5, &[80, 81]).should_report(Some(&reported)));
+        assert!(!refused(7, &[80]).should_report(Some(&reported)) && refused(8, &[80]).should_report(Some(&reported)));
     }
 }

@@ -18,7 +18,7 @@ async fn enter(host: &Host, container: &ContainerSpec, script: &str, streams: St
         argv: vec!["/bin/sh".into(), "-c".into(), script.into()],
         ..container.clone()
     };
-    let entered = host.containerizer().enter(&spec, streams).await;
+    let entered = host.containerizer().exec(&spec, streams).await;
     entered.unwrap_or_else(|error| panic!("{error}"))
 }
 
@@ -172,7 +172,7 @@ fn everything_that_entered_ends_when_asked_and_with_the_container() {
         host.wait("c").await;
         let refused = host
             .containerizer()
-            .enter(&spec, Streams::Pipes)
+            .exec(&spec, Streams::Pipes)
             .await
             .expect_err("it has ended");
         assert!(refused.to_string().contains("is not running"), "{refused}");
@@ -207,7 +207,7 @@ fn what_entered_ends_with_the_agent_and_a_new_one_can_enter() {
         absent.argv = vec!["/no/such/program".into()];
         let refused = host
             .containerizer()
-            .enter(&absent, Streams::Pipes)
+            .exec(&absent, Streams::Pipes)
             .await
             .expect_err("there is none");
         assert!(
@@ -230,7 +230,7 @@ fn a_container_that_ends_while_it_is_entered_ends() {
                 argv: vec!["/bin/sh".into(), "-c".into(), "kill -9 2".into()],
                 ..spec.clone()
             };
-            match host.containerizer().enter(&killer, Streams::Pipes).await {
+            match host.containerizer().exec(&killer, Streams::Pipes).await {
                 Ok(program) => {
                     program.wait().await;
                 }
@@ -263,7 +263,7 @@ fn many_enter_at_once() {
             };
             let containerizer = host.containerizer().clone();
             entered.push(tokio::spawn(async move {
-                let program = containerizer.enter(&spec, Streams::Pipes).await;
+                let program = containerizer.exec(&spec, Streams::Pipes).await;
                 program.unwrap_or_else(|error| panic!("{error}")).wait().await.code
             }));
         }

@@ -8,7 +8,7 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use proffer_agent::storage::disk::{Choice, Disk, Limit};
+use proffer_agent::storage::disk::{BackEndChoice, Disk, Limit};
 use proffer_shim::loopback;
 use rustix::mount::{MountFlags, UnmountFlags};
 
@@ -50,7 +50,11 @@ fn btrfs_keeps_a_sandbox_within_its_limit() {
     let Some(host) = Host::new("btrfs", Some(("mkfs.btrfs", &["-q"], 512 * MIB, ""))) else {
         return;
     };
-    let refused = Disk::open(&host.sandboxes(), host.path("images"), Choice::parse("btrfs").unwrap());
+    let refused = Disk::open(
+        &host.sandboxes(),
+        host.path("images"),
+        BackEndChoice::parse("btrfs").unwrap(),
+    );
     let refused = refused.expect_err("quotas are off").to_string();
     assert!(refused.contains("btrfs quota enable"), "{refused}");
     let enabled = Command::new("btrfs")
@@ -161,7 +165,7 @@ fn a_host_without_any_of_it_is_told_so() {
         Disk::open(
             &directory.path().join("sandboxes"),
             images,
-            Choice::parse(choice).unwrap(),
+            BackEndChoice::parse(choice).unwrap(),
         )
     };
     for name in ["xfs", "ext4", "btrfs"] {
@@ -370,7 +374,11 @@ impl Host {
 
     /// Returns `None` if this kernel lacks the back end.
     fn open(&self, name: &str) -> Option<Disk> {
-        match Disk::open(&self.sandboxes(), self.path("images"), Choice::parse(name).unwrap()) {
+        match Disk::open(
+            &self.sandboxes(),
+            self.path("images"),
+            BackEndChoice::parse(name).unwrap(),
+        ) {
             Ok(disk) => {
                 assert_eq!(disk.name(), Some(name));
                 Some(disk)

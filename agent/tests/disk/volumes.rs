@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, ensure};
-use proffer_agent::storage::disk::{Choice, Disk};
+use proffer_agent::storage::disk::{BackEndChoice, Disk};
 use proffer_proto::lifecycle::{GROWS_VOLUME_LABEL, Reply, Request};
 use proffer_proto::link;
 use proffer_proto::v1::TaskState::{TaskError, TaskFailed, TaskFinished, TaskRunning};
@@ -23,7 +23,7 @@ use super::support::{AgentProcess, FakeMaster, can_contain, shell, until};
 
 /// Returns `None` if this kernel lacks the back end.
 fn open(host: &Host, name: &str) -> Option<Disk> {
-    let choice = Choice::parse(name).expect("a back end");
+    let choice = BackEndChoice::parse(name).expect("a back end");
     match Disk::open_for_volumes(&host.volumes(), host.path("volume-images"), choice) {
         Ok(disk) => Some(disk),
         Err(error) => {
@@ -193,7 +193,8 @@ fn what_is_written_to_a_volume_is_there_though_others_filled_the_disk() {
         return;
     };
     let images = host.path("mount/images");
-    let Ok(disk) = Disk::open_for_volumes(&host.volumes(), images.clone(), Choice::parse("image").unwrap()) else {
+    let Ok(disk) = Disk::open_for_volumes(&host.volumes(), images.clone(), BackEndChoice::parse("image").unwrap())
+    else {
         proffer_skip::skip!("no file systems in files here");
         return;
     };

@@ -174,13 +174,13 @@ impl Pull {
                 return Err(LayerError::Cancelled);
             }
             failures = if download.bytes > before { 1 } else { failures + 1 };
-            let pause = source
-                .pause(failures)
+            let delay = source
+                .backoff(failures)
                 .filter(|_| matches!(cause, RegistryError::Unreachable(_)));
-            match pause {
-                Some(pause) => {
+            match delay {
+                Some(delay) => {
                     self.progress.note(&format!("{}; resuming", cause.describe(source)));
-                    tokio::time::sleep(pause).await;
+                    tokio::time::sleep(delay).await;
                 }
                 None => {
                     let next = self.next_source(index, &cause);

@@ -211,7 +211,7 @@ impl Pull {
             match Document::parse(&found.bytes)? {
                 Document::Manifest(manifest) => return Ok((found.digest, manifest)),
                 Document::Index(entries) => {
-                    let digest = parse_digest(manifest::choose(&entries)?)?;
+                    let digest = parse_digest(manifest::select_platform(&entries)?)?;
                     found = self.manifest(&digest.to_string(), Some(digest)).await?;
                 }
             }

@@ -69,7 +69,7 @@ impl Registry {
     ) -> Result<Option<String>, RegistryError> {
         let token_error =
             |problem: String| RegistryError::Rejected(format!("uses the token server {realm}: {problem}"));
-        let url = transport::address(realm).map_err(token_error)?;
+        let url = transport::parse_url(realm).map_err(token_error)?;
         if url.scheme_str() != Some("https") && self.base.lock().starts_with("https:") {
             return Err(token_error("the URL is not https".into()));
         }
@@ -80,7 +80,7 @@ impl Registry {
             self.downloader.post(&url, form).await
         } else {
             let separator = if realm.contains('?') { '&' } else { '?' };
-            let url = transport::address(&format!("{realm}{separator}{parameters}")).map_err(token_error)?;
+            let url = transport::parse_url(&format!("{realm}{separator}{parameters}")).map_err(token_error)?;
             let basic = login.and_then(|login| HeaderValue::try_from(login.basic()?).ok());
             let headers = HeaderMap::from_iter(basic.map(|basic| (header::AUTHORIZATION, basic)));
             let allow_downgrade = false;

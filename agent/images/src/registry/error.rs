@@ -75,7 +75,7 @@ impl RegistryError {
                     _ => "is overloaded",
                 };
                 let again =
-                    retry_after.map_or_else(String::new, |pause| format!(", retry after {} s", pause.as_secs()));
+                    retry_after.map_or_else(String::new, |delay| format!(", retry after {} s", delay.as_secs()));
                 format!("{server} {state} ({}{again})", status.as_u16())
             }
             RegistryError::Unreachable(text) => format!("{host} is unreachable: {text}"),

@@ -29,7 +29,7 @@ use crate::name::{DEFAULT_HOST, Name};
 use crate::progress::Progress;
 use crate::transport::{self, Download, Downloader, Proxies, Settings};
 
-/// The number of consecutive attempts without progress, when a connection or a credential helper fails.
+/// The limit on consecutive failures of a connection or a credential helper.
 const ATTEMPTS_MAX: u32 = 5;
 /// The minimum and maximum backoff for a busy server that sends no `Retry-After`.
 const BUSY_BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
@@ -142,7 +142,7 @@ impl ClientContext<'_> {
             name: name.to_owned(),
             repository: repository.to_owned(),
             base: Mutex::new(base),
-            retry_delay: settings.pause,
+            retry_delay: settings.retry_delay,
             credentials: credentials.clone(),
             authorization: Mutex::default(),
             downloader: Downloader::new(&settings),
@@ -210,7 +210,7 @@ impl Registry {
             let Some(url) = urls.first() else {
                 return self.request(Method::GET, &format!("blobs/{digest}"), &headers).await;
             };
-            let url = transport::address(url).map_err(RegistryError::Transport)?;
+            let url = transport::parse_url(url).map_err(RegistryError::Transport)?;
             let reply = self.downloader.request(&Method::GET, &url, &headers, true);
             check_external_response(reply.await?)
         };
@@ -218,7 +218,7 @@ impl Registry {
     }
 
     /// Returns the backoff after this many consecutive failures, or `None` to give up.
-    pub(crate) fn pause(&self, failures: u32) -> Option<Duration> {
+    pub(crate) fn backoff(&self, failures: u32) -> Option<Duration> {
         let may_retry = self.retry_time.is_some_and(|time| !time.is_zero()) && failures < ATTEMPTS_MAX;
         may_retry.then(|| self.retry_delay * 4_u32.pow(failures.saturating_sub(1)))
     }
@@ -235,26 +235,26 @@ impl Registry {
                 Ok(done) => return Ok(done),
                 Err(problem) => problem,
             };
-            let fits = |pause: Duration, time: Duration| started.elapsed().saturating_add(pause) <= time;
-            let pause = match &problem {
+            let fits = |delay: Duration, time: Duration| started.elapsed().saturating_add(delay) <= time;
+            let delay = match &problem {
                 RegistryError::Busy { retry_after, .. } => {
                     // Jitter keeps agents from retrying at the same time.
                     let jitter = Duration::from_millis(proffer_identity::random::<1>()[0].into());
-                    let pause = retry_after.unwrap_or(backoff + jitter).max(self.retry_delay);
+                    let delay = retry_after.unwrap_or(backoff + jitter).max(self.retry_delay);
                     (failures, backoff) = (0, BUSY_BACKOFF.1.min(backoff * 2));
-                    self.retry_time.is_some_and(|time| fits(pause, time)).then_some(pause)
+                    self.retry_time.is_some_and(|time| fits(delay, time)).then_some(delay)
                 }
                 RegistryError::Unreachable(_) | RegistryError::Helper(_) => {
                     failures += 1;
-                    self.pause(failures)
+                    self.backoff(failures)
                 }
                 _ => None,
             };
-            let Some(pause) = pause.filter(|pause| limit.is_none_or(|limit| fits(*pause, limit))) else {
+            let Some(delay) = delay.filter(|delay| limit.is_none_or(|limit| fits(*delay, limit))) else {
                 return Err(problem);
             };
             self.progress.note(&format!("{}; retrying", problem.describe(self)));
-            tokio::time::sleep(pause).await;
+            tokio::time::sleep(delay).await;
         }
     }
 
@@ -274,7 +274,7 @@ impl Registry {
                 headers.insert(header::AUTHORIZATION, authorization.header.clone());
             }
             let url = format!("{}/v2/{}/{path}", self.base.lock(), self.repository);
-            let url = transport::address(&url).map_err(RegistryError::Transport)?;
+            let url = transport::parse_url(&url).map_err(RegistryError::Transport)?;
             let reply = match self.downloader.request(&method, &url, &headers, true).await {
                 Err(transport::Error::NotTls(_)) if self.fall_back_to_http() => continue,
                 reply => reply?,

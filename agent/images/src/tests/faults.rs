@@ -230,7 +230,7 @@ fn a_silent_registry_is_not_waited_for_for_ever() {
         cut: Some(0),
         ..reply
     });
-    let test = TestStore::with(|settings| settings.transport.stall = Duration::from_millis(50));
+    let test = TestStore::with(|settings| settings.transport.stall_timeout = Duration::from_millis(50));
     let error = test.get(&format!("{}/test:1", server.address)).unwrap_err();
     assert!(error.contains("no such") || error.contains("is unreachable"), "{error}");
 }

@@ -350,8 +350,8 @@ impl TestStore {
             transport: transport::Settings {
                 ca_file: None,
                 added_ca_file: None,
-                stall: Duration::from_secs(60),
-                pause: Duration::from_millis(1),
+                stall_timeout: Duration::from_secs(60),
+                retry_delay: Duration::from_millis(1),
                 proxies: Proxies::default(),
             },
             boot_id: "boot".into(),

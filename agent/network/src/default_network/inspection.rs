@@ -12,10 +12,10 @@ use crate::nat_table;
 use crate::ports::Protocol;
 use crate::routes::Routes;
 
-/// A successful inspection is cached for this many times as long as it took, up to [`REUSE_MAX`]. This bounds the share
+/// A successful inspection is cached for this multiple of its duration, up to [`CACHE_TTL_MAX`]. This bounds the share
 /// of launch time that is spent on inspections.
-const REUSE_FACTOR: u32 = 20;
-const REUSE_MAX: Duration = Duration::from_secs(1);
+const CACHE_TTL_FACTOR: u32 = 20;
+const CACHE_TTL_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(super) struct Inspection {
@@ -25,7 +25,7 @@ pub(super) struct Inspection {
     warning: Option<String>,
     /// The MTU of the host's uplinks.
     mtu: Option<u32>,
-    reused_until: Option<Instant>,
+    cached_until: Option<Instant>,
 }
 
 impl DefaultNetwork {
@@ -37,8 +37,8 @@ impl DefaultNetwork {
         inspection.unavailability = self
             .inspect(has_cni, &mut inspection)
             .unwrap_or_else(|error| Some(format!("failed to inspect the host network: {error}")));
-        let reuse = (start.elapsed() * REUSE_FACTOR).min(REUSE_MAX);
-        inspection.reused_until = inspection.unavailability.is_none().then(|| Instant::now() + reuse);
+        let ttl = (start.elapsed() * CACHE_TTL_FACTOR).min(CACHE_TTL_MAX);
+        inspection.cached_until = inspection.unavailability.is_none().then(|| Instant::now() + ttl);
         match &inspection.unavailability {
             same if *same == previous.unavailability => {}
             Some(reason) => tracing::warn!(reason, "the default network is unavailable on this host"),
@@ -59,7 +59,7 @@ impl DefaultNetwork {
     pub(crate) fn was_inspected_recently(&self) -> bool {
         self.inspection
             .lock()
-            .reused_until
+            .cached_until
             .is_some_and(|until| Instant::now() < until)
     }
 

@@ -18,11 +18,11 @@ impl DefaultNetwork {
         let mut state = self.state.lock();
         // The marker file says that this agent enabled IP forwarding. It may be left from before a reboot, so it is
         // trusted only if a container is still running.
-        let is_marked = !state.links.is_empty() && self.forwarding_marker.exists();
+        let agent_enabled_forwarding = !state.links.is_empty() && self.forwarding_marker.exists();
         let has_containers = !state.links.is_empty() || !state.forwards.is_empty();
         let table_exists = || matches!(self.table(false).forwards(&sockets.nftables), Ok(Some(_)));
         match has_containers || table_exists() {
-            true => self.set_up(sockets, &mut state, is_marked),
+            true => self.set_up(sockets, &mut state, agent_enabled_forwarding),
             false => Ok(()),
         }
     }
@@ -82,8 +82,10 @@ impl DefaultNetwork {
         }
     }
 
-    fn set_up(&self, sockets: &Sockets, state: &mut State, is_marked: bool) -> io::Result<()> {
-        let was_off = is_marked || !is_forwarding()? || self.table(false).dropped_packets(&sockets.nftables)?.is_some();
+    fn set_up(&self, sockets: &Sockets, state: &mut State, agent_enabled_forwarding: bool) -> io::Result<()> {
+        let was_off = agent_enabled_forwarding
+            || !is_forwarding()?
+            || self.table(false).dropped_packets(&sockets.nftables)?.is_some();
         let containers_only = was_off && !self.config.forwards_for_others;
         self.mark_forwarding(containers_only)?;
         self.apply(sockets, state, self.table(containers_only))?;

@@ -79,18 +79,18 @@ impl Expression<'_> {
             Expression::Protocol(protocol) => compare(meta(rule, 16), true, &[protocol]),
             Expression::Port(port) => compare(destination_port(rule, FIRST), true, &port.to_be_bytes()),
             // The conntrack keys 0 and 2 are `NFT_CT_STATE` and `NFT_CT_STATUS`.
-            Expression::Established => connection(rule, 0, 2 | 4),
-            Expression::IsDnat => connection(rule, 2, 1 << 5),
+            Expression::Established => conntrack_bits(rule, 0, 2 | 4),
+            Expression::IsDnat => conntrack_bits(rule, 2, 1 << 5),
             Expression::DnatByMap(map) => {
                 let rule = destination_port(meta(rule, 16), SECOND);
                 let rule = append(rule, "lookup", |lookup| {
                     with_numbers(lookup.with_text(1, map), &[(2, FIRST), (3, FIRST)])
                 });
-                forward(rule)
+                dnat(rule)
             }
             Expression::DnatTo(to) => {
                 let rule = immediate(rule, FIRST, &to.ip().octets());
-                forward(immediate(rule, SECOND, &to.port().to_be_bytes()))
+                dnat(immediate(rule, SECOND, &to.port().to_be_bytes()))
             }
             Expression::Masquerade => append(rule, "masq", |masquerade| masquerade),
             Expression::SnatToDestination => append(payload(rule, FIRST, 1, 16, 4), "nat", |nat| {
@@ -183,7 +183,7 @@ fn in_subnet(rule: Message, offset: u32, subnet: Subnet, is_match: bool) -> Mess
 }
 
 /// Matches if a conntrack field has one of these bits.
-fn connection(rule: Message, key: u32, bits: u32) -> Message {
+fn conntrack_bits(rule: Message, key: u32, bits: u32) -> Message {
     let rule = append(rule, "ct", |connection| {
         with_numbers(connection, &[(1, FIRST), (2, key)])
     });
@@ -197,7 +197,7 @@ fn immediate(rule: Message, register: u32, value: &[u8]) -> Message {
 }
 
 /// DNAT to the address in the first register and the port in the second.
-fn forward(rule: Message) -> Message {
+fn dnat(rule: Message) -> Message {
     let (destination, ipv4) = (1, 2);
     append(rule, "nat", |nat| {
         with_numbers(nat, &[(1, destination), (2, ipv4), (3, FIRST), (5, SECOND)])

@@ -27,8 +27,7 @@ impl Message {
         self.bytes[6..8].copy_from_slice(&flags.to_ne_bytes());
     }
 
-    /// Returns true if the message requests an acknowledgement.
-    pub(super) fn is_acknowledged(&self) -> bool {
+    pub(super) fn requests_ack(&self) -> bool {
         u16::from_ne_bytes([self.bytes[6], self.bytes[7]]) & ACKNOWLEDGE != 0
     }
 

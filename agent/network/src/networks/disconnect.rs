@@ -137,7 +137,7 @@ impl Inner {
         if !is_done {
             return;
         }
-        let removed = namespace::release(&self.namespace_path(container)).and_then(|()| self.remove_files(container));
+        let removed = namespace::unpin(&self.namespace_path(container)).and_then(|()| self.remove_files(container));
         faults::FILES_REMOVED.pass();
         if let Err(error) = removed.and_then(|()| self.records.remove(container)) {
             tracing::warn!(container_id = container, %error, "failed to remove the network files of a container");
@@ -175,7 +175,7 @@ impl Inner {
             .flatten();
         let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
         for name in names.filter(|name| !containers.contains_key(name)) {
-            let removed = namespace::release(&self.namespace_path(&name)).and_then(|()| self.remove_files(&name));
+            let removed = namespace::unpin(&self.namespace_path(&name)).and_then(|()| self.remove_files(&name));
             if let Err(error) = removed {
                 tracing::warn!(container_id = name, %error, "failed to remove the network files of a container");
             }

@@ -117,7 +117,7 @@ steps! {
     34 => JoinNetwork(path);
     35 => Detach(path);
     40 => CloneMountBeneath { root, path, slot, resolve };
-    41 => AttachBeneath { root, path, slot, read_only, shifted, resolve };
+    41 => AttachBeneath { root, path, slot, read_only, id_mapped, resolve };
     42 => ChangeRoot(path);
     43 => OpenUserNamespace(path);
     44 => JoinUserNamespace;

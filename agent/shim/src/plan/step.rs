@@ -7,15 +7,15 @@ use std::ffi::CStr;
 use std::fmt;
 
 /// The first mount slot for mounts that the agent adds itself. The 32 slots before it are for task volumes.
-pub const OWN_SLOT: u32 = 32;
+pub const FIRST_AGENT_SLOT: u32 = 32;
 /// The first mount slot for the name resolution files of a container network, such as `/etc/resolv.conf`.
-pub const NETWORK_SLOT: u32 = 40;
+pub const FIRST_NETWORK_SLOT: u32 = 40;
 /// The number of name resolution files, each of which has its own slot.
 pub const NETWORK_FILES: u32 = 3;
 /// The first mount slot for the mounts of devices and isolator modules.
-pub const EDIT_SLOT: u32 = NETWORK_SLOT + NETWORK_FILES;
+pub const FIRST_EDIT_SLOT: u32 = FIRST_NETWORK_SLOT + NETWORK_FILES;
 /// The total number of mount slots.
-pub const SLOTS: u32 = EDIT_SLOT + 512;
+pub const SLOTS: u32 = FIRST_EDIT_SLOT + 512;
 /// The FIFO in the container's state directory on which [`Step::Pause`] waits.
 pub const RESUME_FILE: &CStr = c"resume";
 
@@ -87,7 +87,7 @@ pub enum Step<'a> {
         resolve: u64,
         read_only: bool,
         /// If true, the mount is ID-mapped with the user namespace from [`Step::OpenUserNamespace`].
-        shifted: bool,
+        id_mapped: bool,
     },
     /// Changes the root directory with `chroot`. The mount namespace keeps its old root, for hooks, until
     /// [`Step::ChangeRoot`].

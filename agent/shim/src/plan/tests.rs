@@ -47,7 +47,7 @@ const STEPS: &[Step<'static>] = &[
         path: c"p",
         resolve: 12,
         read_only: true,
-        shifted: false,
+        id_mapped: false,
     },
     Step::ChangeRoot(c"/k"),
     Step::OpenUserNamespace(c"/l"),

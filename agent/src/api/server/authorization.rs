@@ -228,12 +228,12 @@ impl Api {
         uri: &Uri,
     ) -> Result<CallerPermissions, Status> {
         let (right, target) = required_for_path(uri);
-        let permissions = self.scope(&permissions, right, &target).await?;
+        let permissions = self.exchange_credential(&permissions, right, &target).await?;
         permissions.check_path(uri).map(|()| permissions)
     }
 
     /// Exchanges a principal's credential for a scoped token. Returns other permissions unchanged.
-    async fn scope(
+    async fn exchange_credential(
         &self,
         permissions: &CallerPermissions,
         right: Option<Right>,
@@ -289,7 +289,9 @@ impl Api {
                 None => CallTarget::Agent,
             },
         };
-        self.scope(permissions, right, &target).await?.check(right, &target)
+        self.exchange_credential(permissions, right, &target)
+            .await?
+            .check(right, &target)
     }
 
     pub(super) async fn authorize_input(
@@ -301,7 +303,9 @@ impl Api {
             return Ok(());
         }
         let (right, target) = (Some(Right::Exec), self.owner_of_container(container).await?);
-        self.scope(permissions, right, &target).await?.check(right, &target)
+        self.exchange_credential(permissions, right, &target)
+            .await?
+            .check(right, &target)
     }
 
     /// Returns the owner of a container, or of an exec session's parent.

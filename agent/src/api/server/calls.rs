@@ -48,7 +48,7 @@ impl AgentOperator for Api {
     ) -> Result<tonic::Response<Response>, Status> {
         let permissions = CallerPermissions::from_extensions(request.extensions())?;
         self.authorize(&permissions, &streams::input_call()).await?;
-        self.forward_input(&permissions, request.into_inner(), TerminalEof::Type)
+        self.forward_input(&permissions, request.into_inner(), TerminalEof::SendCtrlD)
             .await?;
         Ok(tonic::Response::new(Response::default()))
     }

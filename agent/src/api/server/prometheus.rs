@@ -107,7 +107,7 @@ impl MetricsSnapshot {
             .is(self.containers.0);
         self.write_resources(page);
         let help = "Time from the order to launch a container until its program runs, with the time to fetch its files";
-        page.histogram("proffer_agent_launch_duration_seconds", help, &launches.times);
+        page.histogram("proffer_agent_launch_duration_seconds", help, &launches.durations);
         page.counter(
             "proffer_agent_launch_failures_total",
             "Number of containers that could not be launched",

@@ -20,8 +20,7 @@ const END_OF_TRANSMISSION: &[u8] = &[4];
 /// The effect of an empty data message on a terminal. On a pipe, such a message always means EOF.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum TerminalEof {
-    /// The message is sent as Ctrl-D.
-    Type,
+    SendCtrlD,
     /// The message is ignored, as in Mesos. Mesos clients send one when they detach, and Ctrl-D would stop the task's
     /// shell.
     Ignore,
@@ -30,41 +29,41 @@ pub(crate) enum TerminalEof {
 /// Exclusive access to the input of a session or a task.
 #[derive(Debug)]
 pub(crate) struct Input {
-    reader: Reader,
+    target: InputTarget,
     channel: OwnedMutexGuard<Option<Channel>>,
 }
 
 /// The program that reads the input.
 #[derive(Debug)]
-pub(super) enum Reader {
+pub(super) enum InputTarget {
     Session(Arc<Session>),
     Task(TaskInput),
 }
 
-impl Reader {
+impl InputTarget {
     fn is_terminal(&self) -> bool {
         match self {
-            Reader::Session(session) => session.has_terminal,
-            Reader::Task(task) => task.has_terminal,
+            InputTarget::Session(session) => session.has_terminal,
+            InputTarget::Task(task) => task.has_terminal,
         }
     }
 
     async fn exited(&self) {
         match self {
-            Reader::Session(session) => drop(session.wait().await),
-            Reader::Task(task) => task.exited().await,
+            InputTarget::Session(session) => drop(session.wait().await),
+            InputTarget::Task(task) => task.exited().await,
         }
     }
 
     fn resize(&self, size: WindowSize) -> io::Result<()> {
         match self {
-            Reader::Session(session) => session.program.resize(size),
-            Reader::Task(task) => task.resize(size),
+            InputTarget::Session(session) => session.program.resize(size),
+            InputTarget::Task(task) => task.resize(size),
         }
     }
 
     fn close(&self) {
-        if let Reader::Task(task) = self {
+        if let InputTarget::Task(task) = self {
             task.close();
         }
     }
@@ -74,16 +73,16 @@ impl Session {
     /// Attaches to the session's input.
     pub(crate) fn open_input(self: Arc<Self>) -> Result<Input, Status> {
         let channel = Arc::clone(&self.input);
-        Input::new(Reader::Session(self), channel)
+        Input::new(InputTarget::Session(self), channel)
     }
 }
 
 impl Input {
-    pub(super) fn new(reader: Reader, channel: Arc<tokio::sync::Mutex<Option<Channel>>>) -> Result<Self, Status> {
+    pub(super) fn new(target: InputTarget, channel: Arc<tokio::sync::Mutex<Option<Channel>>>) -> Result<Self, Status> {
         let channel = channel.try_lock_owned();
         let channel = channel
             .map_err(|_| Status::aborted("container_id: another client is attached to the container's input"))?;
-        Ok(Input { reader, channel })
+        Ok(Input { target, channel })
     }
 
     /// Forwards one message to the program. Blocks while the program's input pipe is full. Data for a program that has
@@ -104,21 +103,21 @@ impl Input {
         let Some(channel) = self.channel.as_ref() else {
             return Ok(());
         };
-        let (bytes, is_eof) = match (bytes.is_empty(), self.reader.is_terminal()) {
+        let (bytes, is_eof) = match (bytes.is_empty(), self.target.is_terminal()) {
             (false, _) => (&bytes[..], false),
             (true, true) => match eof {
-                TerminalEof::Type => (END_OF_TRANSMISSION, false),
+                TerminalEof::SendCtrlD => (END_OF_TRANSMISSION, false),
                 TerminalEof::Ignore => return Ok(()),
             },
             (true, false) => (&bytes[..], true),
         };
         let written = tokio::select! {
             written = channel.write_all(bytes) => written,
-            () = self.reader.exited() => Ok(()),
+            () = self.target.exited() => Ok(()),
         };
         if is_eof || written.is_err() {
             *self.channel = None;
-            self.reader.close();
+            self.target.close();
         }
         Ok(())
     }
@@ -130,7 +129,7 @@ impl Input {
                 let size = control.tty_info.and_then(|info| info.window_size);
                 let size = size
                     .ok_or_else(|| Status::invalid_argument("process_io.control.tty_info.window_size: must be set"))?;
-                let resized = self.reader.resize(window(&size));
+                let resized = self.target.resize(window(&size));
                 resized.map_err(|error| Status::internal(format!("failed to resize the terminal: {error}")))
             }
             control::Type::Unknown => Err(Status::invalid_argument(

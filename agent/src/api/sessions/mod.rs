@@ -132,8 +132,8 @@ impl Sessions {
                 "the limit of {SESSIONS_MAX} exec sessions is reached; stop one first"
             ))
         })?;
-        let entered = launcher.containerizer.enter(&spec, streams).await;
-        let mut program = entered
+        let spawned = launcher.containerizer.exec(&spec, streams).await;
+        let mut program = spawned
             .map_err(|error| Status::failed_precondition(format!("failed to {}: {}", error.stage, error.reason)))?;
         let open = |stream: Option<OwnedFd>| {
             let channel = stream.map(Channel::new).transpose();

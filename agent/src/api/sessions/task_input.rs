@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use tonic::Status;
 
-use super::input::{Input, Reader};
+use super::input::{Input, InputTarget};
 use crate::container::channel::Channel;
 use crate::container::containerizer::{Console, Containerizer};
 use crate::spec::{ContainerId, WindowSize};
@@ -53,7 +53,7 @@ impl TaskInputs {
             containerizer: containerizer.clone(),
             container: container.clone(),
         };
-        Input::new(Reader::Task(task), slot)
+        Input::new(InputTarget::Task(task), slot)
     }
 }
 

@@ -60,14 +60,14 @@ pub(super) async fn request_next(channel: Channel, pin: Pin, certificate: &Path)
         return Err("the master's response has no certificate under the cluster's next key".to_owned());
     }
     let (file, text) = (next_file(certificate), credential.to_pem());
-    write(move || write_private(&file, text)).await;
+    write_or_warn(move || write_private(&file, text)).await;
     Ok(credential)
 }
 
 /// Replaces the certificate by `next`, and adds `earlier`, the pin of the old key, to `certificate.earlier`.
 pub(super) async fn replace(certificate: &Path, earlier: Pin, next: &Credential) {
     let (certificate, text) = (certificate.to_owned(), next.to_pem());
-    write(move || {
+    write_or_warn(move || {
         let file = replaced_pins_file(&certificate);
         let pins = fs::read_to_string(&file).unwrap_or_default();
         write_durably(&file, format!("{pins}{earlier}\n"))?;
@@ -77,7 +77,7 @@ pub(super) async fn replace(certificate: &Path, earlier: Pin, next: &Credential)
     .await;
 }
 
-async fn write(write: impl FnOnce() -> io::Result<()> + Send + 'static) {
+async fn write_or_warn(write: impl FnOnce() -> io::Result<()> + Send + 'static) {
     if let Ok(Err(error)) = tokio::task::spawn_blocking(write).await {
         tracing::warn!(%error, "failed to store the certificate under the cluster's new key: a restart may need a new join token");
     }

@@ -23,7 +23,7 @@ impl Cpu {
     /// Changes the CPU limits of a running container or pod (a group of containers under one parent cgroup). cgroup v1
     /// rejects a pod quota that is below the quota of one of its children, even a child that has exited and is not
     /// removed yet. The outcome is then `Partial`.
-    pub fn change(&self, container: &ContainerId, resources: &Resources) -> Result<UpdateOutcome, Error> {
+    pub fn update_limits(&self, container: &ContainerId, resources: &Resources) -> Result<UpdateOutcome, Error> {
         match self.apply(container, resources) {
             Err(error) if self.hierarchy.version == Version::V1 && error.is(Errno::INVAL) => Ok(UpdateOutcome::Partial),
             result => result.map(|()| UpdateOutcome::Complete),

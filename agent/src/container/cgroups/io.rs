@@ -18,7 +18,7 @@ pub struct Io {
 
 impl Io {
     /// Applies each disk's rate limits to the container.
-    pub fn limit(&self, container: &ContainerId, limits: &[IoMax]) -> Result<(), Error> {
+    pub fn set_rate_limits(&self, container: &ContainerId, limits: &[IoMax]) -> Result<(), Error> {
         for limit in limits {
             let rates = [
                 ("rbps", "read_bps", limit.read_bytes),

@@ -37,7 +37,7 @@ impl Memory {
 
     /// Changes the limits of a running container. The hard limit is never lowered below current usage: v2 would kill
     /// the container, and v1 rejects it (Documentation/admin-guide/cgroup-v2.rst and cgroup-v1/memory.rst).
-    pub fn change(&self, container: &ContainerId, resources: &Resources) -> Result<UpdateOutcome, Error> {
+    pub fn update_limits(&self, container: &ContainerId, resources: &Resources) -> Result<UpdateOutcome, Error> {
         let (limit, used) = match self.hierarchy.version {
             Version::V1 if self.hierarchy.has_file(container, MEMORY_AND_SWAP) => {
                 ("memory.limit_in_bytes", "memory.memsw.usage_in_bytes")
@@ -216,7 +216,7 @@ mod tests {
             memory_limit: requested,
             ..Resources::default()
         };
-        let change = memory.change(&container, &resources).unwrap();
+        let change = memory.update_limits(&container, &resources).unwrap();
         let current = std::fs::read_to_string(files.join("memory.max")).unwrap();
         (change, number(current.as_bytes()).unwrap())
     }

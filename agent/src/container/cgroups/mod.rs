@@ -50,7 +50,7 @@ pub enum Error {
     #[error("{component}: {reason}")]
     Missing {
         component: &'static str,
-        /// What is missing, and how to get it.
+        /// The missing feature, and the remedy.
         reason: String,
     },
 }

@@ -108,7 +108,7 @@ pub(super) fn update(inner: &Inner, id: &ContainerId, resources: &Resources) -> 
     let had_devices = previous.iter().any(|unit| is_device(&unit.resource));
     // A container without devices uses the shared, read-only /dev.
     if !had_devices && (resources.devices.iter()).any(|(resource, count)| *count > 0 && is_device(resource)) {
-        return Err("only a container that was started with devices can be given more".into());
+        return Err("cannot add devices to a container that was started without devices".into());
     }
     let (before, after) = (record.container.resources.clone(), amounts(resources));
     let changes = |module: &&ModuleUse| (module.resources.iter()).any(|name| before.get(name) != after.get(name));

@@ -135,7 +135,7 @@ impl ExitWatcher {
 }
 
 /// Runs the spec's program in the running container with the spec's ID.
-pub(super) fn enter(
+pub(super) fn spawn(
     inner: &Inner,
     spec: &ContainerSpec,
     streams: Streams,
@@ -147,14 +147,14 @@ pub(super) fn enter(
         return Err(not_running());
     }
     let Some(record) = inner.edit_records.get(&spec.id) else {
-        return enter_container(inner, spec, &target, streams);
+        return spawn_in_container(inner, spec, &target, streams);
     };
     let mut spec = spec.clone();
     record.edits().apply_to_process(&mut spec);
-    enter_container(inner, &spec, &target, streams)
+    spawn_in_container(inner, &spec, &target, streams)
 }
 
-pub(super) fn enter_container(
+pub(super) fn spawn_in_container(
     inner: &Inner,
     spec: &ContainerSpec,
     target: &Container,
@@ -166,7 +166,7 @@ pub(super) fn enter_container(
         ..LaunchPlan::default()
     };
     for isolator in &inner.isolators {
-        let restricted = isolator.restrict(spec, &mut launch_plan);
+        let restricted = isolator.drop_privileges(spec, &mut launch_plan);
         restricted.map_err(|error| launch::isolation_error(spec, isolator.name(), error))?;
     }
     // The containers of a rootless agent have the host's `/dev`, where only root may open `pts/ptmx`.

@@ -120,7 +120,7 @@ fn in_namespaces(pid: u32, directory: &Path, run: impl FnOnce() -> Result<(), St
         // A thread can join a mount namespace only if it has its own root and working directory.
         #[allow(
             deprecated,
-            reason = "its successor is unsafe for flags that share descriptors, which this one is not"
+            reason = "the replacement is `unsafe` because of the flag FILES, which is not used here"
         )]
         rustix::thread::unshare(UnshareFlags::FS)?;
         for namespace in namespaces {

@@ -33,12 +33,12 @@ enum Pause {
     Unprivileged,
 }
 
-/// Launches a container. `ready` is called after all preparation, just before the program would start; if it returns
-/// false, the launch fails. A failed launch leaves no state files or cgroups behind.
+/// Launches a container. `wait_for_checkpoint` is called just before the program starts; if it returns false, the
+/// launch fails. A failed launch leaves no state files or cgroups behind.
 pub(super) fn launch(
     inner: &Arc<Inner>,
     spec: &ContainerSpec,
-    ready: impl FnOnce() -> bool,
+    wait_for_checkpoint: impl FnOnce() -> bool,
 ) -> Result<Launched, LaunchError> {
     check(spec)
         .and_then(|()| check_isolators(inner, spec))
@@ -48,7 +48,7 @@ pub(super) fn launch(
         _ => failed(spec, "create the container's state directory", &error),
     })?;
     let mut plan = LaunchPlan::default();
-    let container = start(inner, spec, &mut plan, ready).inspect_err(|_| {
+    let container = start(inner, spec, &mut plan, wait_for_checkpoint).inspect_err(|_| {
         let _ = inner.cgroups.kill(&spec.id);
         if let Err(error) = inner.remove(&spec.id) {
             tracing::warn!(container_id = %spec.id, %error, "failed to clean up after a failed launch");
@@ -66,7 +66,7 @@ fn start(
     inner: &Arc<Inner>,
     spec: &ContainerSpec,
     launch_plan: &mut LaunchPlan,
-    ready: impl FnOnce() -> bool,
+    wait_for_checkpoint: impl FnOnce() -> bool,
 ) -> Result<Container, LaunchError> {
     let created = inner.cgroups.create(&spec.id);
     created.map_err(|error| isolation_error(spec, "cgroups", error.into()))?;
@@ -78,7 +78,7 @@ fn start(
     let spec = edited.as_ref().unwrap_or(spec);
     let pauses = record.as_ref().map_or_else(Vec::new, pauses);
     for isolator in &inner.isolators {
-        let limited = isolator.limit(spec, launch_plan);
+        let limited = isolator.apply_limits(spec, launch_plan);
         limited.map_err(|error| isolation_error(spec, isolator.name(), error))?;
     }
     if let Some(ids) = spec.ids() {
@@ -89,7 +89,7 @@ fn start(
     for isolator in &inner.isolators {
         isolator
             .prepare(spec, launch_plan)
-            .and_then(|()| isolator.restrict(spec, launch_plan))
+            .and_then(|()| isolator.drop_privileges(spec, launch_plan))
             .map_err(|error| isolation_error(spec, isolator.name(), error))?;
     }
     let bytes = encode(inner, spec, launch_plan, &pauses);
@@ -98,7 +98,7 @@ fn start(
     let resume = (!pauses.is_empty()).then(|| inner.records.create_resume_fifo(&spec.id));
     let resume =
         (resume.transpose()).map_err(|error| failed(spec, "create the FIFO that resumes the launch", &error))?;
-    if !ready() {
+    if !wait_for_checkpoint() {
         return Err(launch_error(
             spec,
             "wait for the checkpoint",

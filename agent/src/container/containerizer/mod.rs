@@ -157,7 +157,7 @@ impl Containerizer {
         let mountinfo = std::fs::read_to_string("/proc/self/mountinfo").map_err(system_error("read the mounts"))?;
         let rootless = config.policy.rootless.then(|| rootless::Host::probe(&shim, &config));
         let (mut mounted, unavailable) = match &rootless {
-            Some(host) => (host.cgroups.clone(), host.reduce(&mut config)?),
+            Some(host) => (host.cgroups.clone(), host.remove_unavailable_isolators(&mut config)?),
             None => (cgroups::parse_mounts(&mountinfo), Vec::new()),
         };
         let is_enabled = |name: &&'static str| config.isolation.iter().any(|isolator| isolator == name);
@@ -225,18 +225,22 @@ impl Containerizer {
         self.blocking(move |_| this.launch_blocking(&spec, || true)).await
     }
 
-    /// The blocking form of [`Self::launch`]. `ready` is called when all is prepared and may wait for the checkpoint.
+    /// The blocking form of [`Self::launch`]. `wait_for_checkpoint` is called just before the program starts.
     /// If it returns false, the program is not started.
-    pub fn launch_blocking(&self, spec: &ContainerSpec, ready: impl FnOnce() -> bool) -> Result<Launched, LaunchError> {
-        launch::launch(&self.inner, spec, ready)
+    pub fn launch_blocking(
+        &self,
+        spec: &ContainerSpec,
+        wait_for_checkpoint: impl FnOnce() -> bool,
+    ) -> Result<Launched, LaunchError> {
+        launch::launch(&self.inner, spec, wait_for_checkpoint)
     }
 
     /// Executes a program in a running container. `spec` is the container's spec with a different program, environment
     /// and working directory. The program and its descendants are killed when the handle is dropped or the container
     /// exits.
-    pub async fn enter(&self, spec: &ContainerSpec, streams: Streams) -> Result<ExecProcess, LaunchError> {
+    pub async fn exec(&self, spec: &ContainerSpec, streams: Streams) -> Result<ExecProcess, LaunchError> {
         let spec = spec.clone();
-        let (program, exit_watcher) = self.blocking(move |inner| exec::enter(inner, &spec, streams)).await?;
+        let (program, exit_watcher) = self.blocking(move |inner| exec::spawn(inner, &spec, streams)).await?;
         tokio::spawn(exit_watcher.watch_exit(Arc::downgrade(&self.inner)));
         Ok(program)
     }

@@ -6,7 +6,7 @@ use std::ffi::CString;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use proffer_shim::plan::{NETWORK_FILES, NETWORK_SLOT, Step, Steps};
+use proffer_shim::plan::{FIRST_NETWORK_SLOT, NETWORK_FILES, Step, Steps};
 
 use super::Inner;
 use crate::spec::ContainerSpec;
@@ -44,7 +44,7 @@ pub(super) fn mount_files(inner: &Inner, spec: &ContainerSpec, steps: &mut Steps
             path: &c_path(&mount_point(file))?,
             resolve: 0,
             read_only: true,
-            shifted: false,
+            id_mapped: false,
         });
     }
     let networks = inner.records.networks();
@@ -61,7 +61,7 @@ fn files(spec: &ContainerSpec) -> impl Iterator<Item = (u32, &Path)> {
     let is_replaced = move |file: &Path| (spec.resolv_conf.iter()).any(|own| own.file_name() == file.file_name());
     let files = files.filter(move |file| !is_replaced(file)).chain(&spec.resolv_conf);
     let files = files.map(PathBuf::as_path).filter(|file| mount_point(file).exists());
-    (NETWORK_SLOT..NETWORK_SLOT + NETWORK_FILES).zip(files)
+    (FIRST_NETWORK_SLOT..FIRST_NETWORK_SLOT + NETWORK_FILES).zip(files)
 }
 
 fn mount_point(file: &Path) -> PathBuf {

@@ -22,8 +22,8 @@ pub(super) struct Host {
     pub(super) cgroups: Mounted,
     /// The controllers of the delegated cgroups.
     controllers: Vec<&'static str>,
-    /// The reason why containers get no user namespace, if they do not.
-    no_user_namespace: Option<String>,
+    /// The reason why user namespaces are unavailable. `None` if they work.
+    user_namespace_error: Option<String>,
 }
 
 impl Host {
@@ -33,7 +33,7 @@ impl Host {
         let in_v1 = |name: &&str| cgroups.v1.iter().any(|(other, _)| other == name);
         controllers.extend(["cpu", "memory", "pids"].into_iter().filter(in_v1));
         let is_enabled = |name: &&str| config.isolation.iter().any(|other| other == name);
-        let no_user_namespace = match IN_USER_NAMESPACE.iter().all(is_enabled) {
+        let user_namespace_error = match IN_USER_NAMESPACE.iter().all(is_enabled) {
             true => (probe_namespaces(shim).err())
                 .map(|error| format!("this user cannot set up containers in a user namespace: {error}")),
             false => Some(format!(
@@ -44,17 +44,17 @@ impl Host {
         Host {
             cgroups,
             controllers,
-            no_user_namespace,
+            user_namespace_error,
         }
     }
 
     pub(super) fn has_user_namespaces(&self) -> bool {
-        self.no_user_namespace.is_none()
+        self.user_namespace_error.is_none()
     }
 
     /// Removes the unavailable isolators from `config`, and returns a note for each. Fails if the operator explicitly
     /// requested an unavailable isolator.
-    pub(super) fn reduce(&self, config: &mut Config) -> Result<Vec<EnforcementNote>, Error> {
+    pub(super) fn remove_unavailable_isolators(&self, config: &mut Config) -> Result<Vec<EnforcementNote>, Error> {
         let mut missing = Vec::new();
         for isolator in isolators::ISOLATORS.iter().copied() {
             let Some(reason) = self.unavailability(isolator) else {
@@ -82,7 +82,7 @@ impl Host {
             "cpu" | "memory" | "pids" => Some("no cgroup with this controller is delegated to the agent's user".into()),
             "ports" | "devices" | "network" | "io" => Some("it needs root".into()),
             "user" => Some("all tasks run as the agent's user".into()),
-            _ if IN_USER_NAMESPACE.contains(&isolator) => self.no_user_namespace.clone(),
+            _ if IN_USER_NAMESPACE.contains(&isolator) => self.user_namespace_error.clone(),
             _ => None,
         }
     }

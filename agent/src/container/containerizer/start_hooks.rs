@@ -43,7 +43,7 @@ fn run_one(inner: &Arc<Inner>, spec: &ContainerSpec, container: &Container, hook
             .collect(),
         ..spec.clone()
     };
-    let (mut process, exit_watcher) = exec::enter_container(inner, &spec, container, Streams::Pipes)
+    let (mut process, exit_watcher) = exec::spawn_in_container(inner, &spec, container, Streams::Pipes)
         .map_err(|error| format!("failed to {}: {}", error.stage, error.reason))?;
     let runtime = Handle::current();
     runtime.spawn(exit_watcher.watch_exit(Arc::downgrade(inner)));

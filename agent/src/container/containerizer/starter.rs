@@ -15,7 +15,7 @@ use std::thread;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use proffer_shim::plan::{ORDER_ENTER, ORDER_HOST_PIDS, ORDER_OWN_PIDS, ORDER_WAIT};
+use proffer_shim::plan::{REQUEST_EXEC, REQUEST_LAUNCH_HOST_PIDS, REQUEST_LAUNCH_PRIVATE_PIDS, REQUEST_PREFORK};
 use proffer_shim::record::{Process, Report};
 use rustix::io::Errno;
 use rustix::net::{
@@ -65,7 +65,7 @@ impl Starter {
     fn fork_standby(&self) -> io::Result<StandbySupervisor> {
         let kind = SocketType::SEQPACKET;
         let (plans, supervisor_end) = socketpair(AddressFamily::UNIX, kind, SocketFlags::CLOEXEC, None)?;
-        let reports = self.send_request(ORDER_WAIT, supervisor_end.as_fd(), &[])?;
+        let reports = self.send_request(REQUEST_PREFORK, supervisor_end.as_fd(), &[])?;
         Ok(StandbySupervisor {
             plans: Some(plans),
             reports: Some(reports),
@@ -75,7 +75,11 @@ impl Starter {
     /// Requests the launch of a container. Returns the pipe on which its supervisor reports, which stays open while the
     /// supervisor lives.
     pub(super) fn request_launch(&self, private_pids: bool, plan: &File) -> io::Result<File> {
-        let kind = if private_pids { ORDER_OWN_PIDS } else { ORDER_HOST_PIDS };
+        let kind = if private_pids {
+            REQUEST_LAUNCH_PRIVATE_PIDS
+        } else {
+            REQUEST_LAUNCH_HOST_PIDS
+        };
         let standby = if private_pids { self.standby.lock().take() } else { None };
         match standby.and_then(|standby| standby.send_plan(plan)) {
             Some(reports) => Ok(reports),
@@ -91,7 +95,7 @@ impl Starter {
         streams: [BorrowedFd<'_>; 3],
     ) -> io::Result<File> {
         let [input, output, errors] = streams;
-        self.send_request(ORDER_ENTER, plan.as_fd(), &[container, input, output, errors])
+        self.send_request(REQUEST_EXEC, plan.as_fd(), &[container, input, output, errors])
     }
 
     fn send_request(&self, kind: u8, input: BorrowedFd<'_>, extra_fds: &[BorrowedFd<'_>]) -> io::Result<File> {
@@ -120,7 +124,12 @@ struct StandbySupervisor {
 impl StandbySupervisor {
     /// Sends the plan and returns the report pipe, or `None` if the supervisor was killed.
     fn send_plan(mut self, plan: &File) -> Option<File> {
-        send(self.plans.as_ref()?.as_fd(), ORDER_OWN_PIDS, &[plan.as_fd()]).ok()?;
+        send(
+            self.plans.as_ref()?.as_fd(),
+            REQUEST_LAUNCH_PRIVATE_PIDS,
+            &[plan.as_fd()],
+        )
+        .ok()?;
         let mut reports = self.reports.take()?;
         read_report(&mut reports)
             .ok()

@@ -13,7 +13,7 @@ use std::process::{Command, Stdio};
 
 use parking_lot::Mutex;
 use proffer_images::IdRange;
-use proffer_shim::plan::USERS_ARGUMENT;
+use proffer_shim::plan::USER_NAMESPACE_ARGUMENT;
 
 /// A cache of user namespaces by ID range. An agent normally has only one namespace.
 #[derive(Debug)]
@@ -48,7 +48,7 @@ impl UserNamespaces {
 
     fn create(&self, ids: IdRange) -> io::Result<File> {
         let mut child = Command::new(&self.shim)
-            .arg(USERS_ARGUMENT)
+            .arg(USER_NAMESPACE_ARGUMENT)
             .env_clear()
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())

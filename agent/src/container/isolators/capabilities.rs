@@ -46,7 +46,7 @@ impl Isolator for CapabilitiesIsolator {
         Some(self.allowed)
     }
 
-    fn restrict(&self, container: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), Error> {
+    fn drop_privileges(&self, container: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), Error> {
         let confinement = &container.confinement;
         let requested = confinement.effective | confinement.bounding;
         if requested & !self.allowed != 0 {

@@ -28,11 +28,11 @@ impl Isolator for CpuIsolator {
         version_note("cpu", &*self.cpu, "quota and weight")
     }
 
-    fn limit(&self, container: &ContainerSpec, _plan: &mut LaunchPlan) -> Result<(), Error> {
+    fn apply_limits(&self, container: &ContainerSpec, _plan: &mut LaunchPlan) -> Result<(), Error> {
         Ok(self.cpu.apply(&container.id, &container.resources)?)
     }
 
     fn update(&self, container: &ContainerId, resources: &Resources) -> Result<UpdateOutcome, Error> {
-        Ok(self.cpu.change(container, resources)?)
+        Ok(self.cpu.update_limits(container, resources)?)
     }
 }

@@ -118,7 +118,7 @@ impl Isolator for DevicesIsolator {
         EnforcementNote::enforced("devices", text)
     }
 
-    fn limit(&self, container: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), Error> {
+    fn apply_limits(&self, container: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), Error> {
         self.attach(&container.id, &plan.devices, false)
     }
 

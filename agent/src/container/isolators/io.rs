@@ -39,9 +39,9 @@ impl Isolator for IoIsolator {
         version_note("io", &*self.io, &text)
     }
 
-    fn limit(&self, container: &ContainerSpec, _plan: &mut LaunchPlan) -> Result<(), Error> {
+    fn apply_limits(&self, container: &ContainerSpec, _plan: &mut LaunchPlan) -> Result<(), Error> {
         self.io.apply(&container.id, &container.resources)?;
-        Ok(self.io.limit(&container.id, &self.limits)?)
+        Ok(self.io.set_rate_limits(&container.id, &self.limits)?)
     }
 
     fn update(&self, container: &ContainerId, resources: &Resources) -> Result<UpdateOutcome, Error> {

@@ -87,7 +87,7 @@ impl Isolator for LandlockIsolator {
         EnforcementNote::enforced("landlock", text)
     }
 
-    fn restrict(&self, container: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), Error> {
+    fn drop_privileges(&self, container: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), Error> {
         let handled_rights = self.handled_rights();
         plan.rules.push(&Step::CreateRuleset {
             files: handled_rights,

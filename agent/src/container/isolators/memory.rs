@@ -31,7 +31,7 @@ impl Isolator for MemoryIsolator {
         };
         let swap = if self.memory.limits_swap() {
             "swap included"
-        } else if host_swaps() {
+        } else if host_has_swap() {
             "but swap is not limited, because this kernel does not account it: boot with swapaccount=1, or \
              disable swap"
         } else {
@@ -39,12 +39,12 @@ impl Isolator for MemoryIsolator {
         };
         let text = format!("hard limit, {swap}; {killer} kills the whole container when it is reached");
         EnforcementNote {
-            enforced: self.memory.limits_swap() || !host_swaps(),
+            enforced: self.memory.limits_swap() || !host_has_swap(),
             ..version_note("memory", &*self.memory, &text)
         }
     }
 
-    fn limit(&self, container: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), Error> {
+    fn apply_limits(&self, container: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), Error> {
         self.memory.apply(&container.id, &container.resources)?;
         let hierarchy = self.memory.hierarchy();
         let file = |name: &str| hierarchy.path(&container.id, name);
@@ -65,13 +65,13 @@ impl Isolator for MemoryIsolator {
     }
 
     fn update(&self, container: &ContainerId, resources: &Resources) -> Result<UpdateOutcome, Error> {
-        Ok(self.memory.change(container, resources)?)
+        Ok(self.memory.update_limits(container, resources)?)
     }
 }
 
 /// Returns true if the host has swap enabled.
-fn host_swaps() -> bool {
-    let host_swaps = std::fs::read_to_string("/proc/swaps").unwrap_or_default();
+fn host_has_swap() -> bool {
+    let swaps = std::fs::read_to_string("/proc/swaps").unwrap_or_default();
     // The first line is a header.
-    host_swaps.lines().nth(1).is_some()
+    swaps.lines().nth(1).is_some()
 }

@@ -158,7 +158,7 @@ pub trait Isolator: Send + Sync + fmt::Debug {
 
     /// Sets limits on the container's cgroups. Runs for all isolators before any `prepare`, so it may fill `watched`
     /// of the plan.
-    fn limit(&self, _container: &ContainerSpec, _plan: &mut LaunchPlan) -> Result<(), Error> {
+    fn apply_limits(&self, _container: &ContainerSpec, _plan: &mut LaunchPlan) -> Result<(), Error> {
         Ok(())
     }
 
@@ -169,7 +169,7 @@ pub trait Isolator: Send + Sync + fmt::Debug {
 
     /// Adds the steps that drop privileges, to `rules`, `privileges`, `confinement` and `writable` of the plan. Also
     /// called for an exec.
-    fn restrict(&self, _container: &ContainerSpec, _plan: &mut LaunchPlan) -> Result<(), Error> {
+    fn drop_privileges(&self, _container: &ContainerSpec, _plan: &mut LaunchPlan) -> Result<(), Error> {
         Ok(())
     }
 

@@ -64,7 +64,7 @@ impl Isolator for NetworkIsolator {
         }
     }
 
-    fn limit(&self, container: &ContainerSpec, _plan: &mut LaunchPlan) -> Result<(), Error> {
+    fn apply_limits(&self, container: &ContainerSpec, _plan: &mut LaunchPlan) -> Result<(), Error> {
         let directory = self.unified.open(&container.id)?;
         for ((hook, _), program) in HOOKS.iter().zip(&self.programs) {
             bpf::attach(directory.as_fd(), *hook, program.as_fd(), None)

@@ -36,11 +36,14 @@ impl Isolator for PidsIsolator {
         version_note(
             "pids",
             &*self.pids,
-            &format!("{} unless a task names another limit", self.default_max),
+            &format!(
+                "{} processes and threads, unless a task sets another limit",
+                self.default_max
+            ),
         )
     }
 
-    fn limit(&self, container: &ContainerSpec, _plan: &mut LaunchPlan) -> Result<(), Error> {
+    fn apply_limits(&self, container: &ContainerSpec, _plan: &mut LaunchPlan) -> Result<(), Error> {
         self.apply(&container.id, &container.resources)
     }
 

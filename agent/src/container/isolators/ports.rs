@@ -147,7 +147,7 @@ impl Isolator for PortsIsolator {
         }
     }
 
-    fn limit(&self, container: &ContainerSpec, _plan: &mut LaunchPlan) -> Result<(), Error> {
+    fn apply_limits(&self, container: &ContainerSpec, _plan: &mut LaunchPlan) -> Result<(), Error> {
         if container.id.pod().is_some() {
             // The pod's programs apply to all its containers.
             return Ok(());

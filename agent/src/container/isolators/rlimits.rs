@@ -90,7 +90,7 @@ impl Isolator for RlimitsIsolator {
         EnforcementNote::enforced("rlimits", text)
     }
 
-    fn restrict(&self, container: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), Error> {
+    fn drop_privileges(&self, container: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), Error> {
         let requested = &container.confinement.rlimits;
         for limit in requested {
             self.check(limit)

@@ -146,7 +146,7 @@ impl Isolator for SeccompIsolator {
         EnforcementNote::enforced("seccomp", text)
     }
 
-    fn restrict(&self, container: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), Error> {
+    fn drop_privileges(&self, container: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), Error> {
         if container.confinement.unconfined {
             if !self.unconfined_allowed {
                 return Err(Error::rejected(

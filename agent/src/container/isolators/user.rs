@@ -20,7 +20,7 @@ impl Isolator for UserIsolator {
         EnforcementNote::enforced("user", "the task's user and groups, root only where allowed")
     }
 
-    fn restrict(&self, container: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), Error> {
+    fn drop_privileges(&self, container: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), Error> {
         let user = &container.user;
         let rejected = |field, reason: String| Err(Error::Rejected { field, reason });
         if user.uid == 0 && !container.root_allowed {

@@ -280,13 +280,13 @@ impl Isolator for VolumesIsolator {
                 read_only: volume.read_only,
                 // An ID-mapped mount keeps the IDs on disk equal to those that the program sees, with or without an
                 // image.
-                shifted: spec.ids().is_some() && matches!(volume.source, VolumeSource::Persistent { .. }),
+                id_mapped: spec.ids().is_some() && matches!(volume.source, VolumeSource::Persistent { .. }),
             });
         }
         edit_mounts::prepare(spec, plan)
     }
 
-    fn restrict(&self, spec: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), Error> {
+    fn drop_privileges(&self, spec: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), Error> {
         // Volumes inside the sandbox are covered by the sandbox's rule.
         let outside = spec.volumes.iter().filter(|volume| volume.target.is_absolute());
         for volume in outside.filter(|volume| !volume.read_only) {

@@ -338,7 +338,7 @@ pub(super) fn handle_result(
     }
     report_change(core, now, name, kind, result, effects);
     if kill {
-        terminate::by_policy(core, now, name, Cause::Unhealthy, effects);
+        terminate::terminate_with_kill_policy(core, now, name, Cause::Unhealthy, effects);
     }
 }
 

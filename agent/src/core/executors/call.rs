@@ -40,7 +40,7 @@ pub struct ExecutorCall {
 pub struct Rejection {
     /// Determines the status code.
     pub kind: RejectionKind,
-    /// What is wrong, and what would be accepted.
+    /// The error, and the accepted values.
     pub message: String,
 }
 

@@ -63,7 +63,7 @@ fn shut_down(core: &mut Core, now: Timestamp, name: &ExecutorName, cause: Cause,
         Phase::Pod => {
             let names: Vec<TaskName> = executor.tasks.iter().map(|task| task_name(name, task)).collect();
             for task in names {
-                tasks::by_policy(core, now, &task, cause, effects);
+                tasks::terminate_with_kill_policy(core, now, &task, cause, effects);
             }
             return;
         }
@@ -311,7 +311,7 @@ pub(super) fn report_exit(core: &mut Core, name: &ExecutorName, status: i32, eff
     };
     match core.session {
         Session::Registered(session) => effects.push(send(session, agent_message::Body::ExecutorExited(exited))),
-        Session::Registering(_) => core.unreported.push(exited),
+        Session::Registering(_) => core.unreported_exits.push(exited),
         Session::None => {}
     }
 }

@@ -209,6 +209,6 @@ fn running_commands_are_limited_and_never_forgotten() {
         &format!("{RUNNING}0 request f dbINT a\n{finished}{running}"),
         r#"> 1 request f dbINT a
            > 1 request f dbINT e
-             send message {"type":"ran","task_id":"dbINT","id":"e","error":"4 commands already run in the task","output":""}"#,
+             send message {"type":"ran","task_id":"dbINT","id":"e","error":"too many running commands: the limit is 4","output":""}"#,
     );
 }

@@ -101,7 +101,7 @@ impl Launcher {
             let prepared = self.images.get(container);
             prepared.unwrap_or_else(|| self.images.provisional())
         });
-        let own_user = config.policy.rootless.then(users::own);
+        let own_user = config.policy.rootless.then(users::current);
         let (user_name, user) = match (&image, &own_user) {
             (Some(image), _) => (image.settings.user_name.as_str(), image.user()),
             (None, Some((name, user))) => (name.as_str(), user.clone()),

@@ -15,7 +15,7 @@ const DURATION_BUCKETS: &[f64] = &[0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0
 #[derive(Debug)]
 pub(crate) struct LaunchMetrics {
     /// The time from the launch request until the task's program started.
-    pub(crate) times: Histogram,
+    pub(crate) durations: Histogram,
     failures: AtomicU64,
     started: Mutex<HashMap<ContainerId, Instant>>,
 }
@@ -23,7 +23,7 @@ pub(crate) struct LaunchMetrics {
 impl Default for LaunchMetrics {
     fn default() -> Self {
         Self {
-            times: Histogram::new(DURATION_BUCKETS),
+            durations: Histogram::new(DURATION_BUCKETS),
             failures: AtomicU64::default(),
             started: Mutex::default(),
         }
@@ -43,7 +43,7 @@ impl LaunchMetrics {
     pub(crate) fn record_result(&self, container: &ContainerId, succeeded: bool) {
         let started = self.started.lock().remove(container);
         match (started, succeeded) {
-            (Some(started), true) => self.times.observe(started.elapsed()),
+            (Some(started), true) => self.durations.observe(started.elapsed()),
             (Some(_), false) => drop(self.failures.fetch_add(1, Ordering::Relaxed)),
             (None, _) => {}
         }

@@ -46,7 +46,7 @@ const FULL_LOG_INTERVAL: u32 = 20;
 pub enum Error {
     #[error("failed to create {path} in the work directory")]
     Prepare { path: String, source: io::Error },
-    #[error("another agent uses the work directory {path}: stop it, or give this one a --work-dir of its own")]
+    #[error("another agent uses the work directory {path}: stop it, or use a different --work-dir")]
     InUse { path: String },
     #[error(transparent)]
     Journal(#[from] journal::Error),
@@ -78,7 +78,7 @@ pub struct Checkpoint {
     shared: Arc<Shared>,
     batches: mpsc::Sender<Batch>,
     completed: Tickets,
-    /// When the written records must be synced.
+    /// The deadline for syncing the written records.
     flush_at: Option<Instant>,
     /// Set after a fatal error.
     has_failed: bool,

@@ -13,7 +13,7 @@ use std::path::Path;
 use proffer_shim::btrfs;
 use rustix::fs::Mode;
 
-use super::{BackEnd, Limit, Unusable, file_system, open_directory};
+use super::{BackEnd, Limit, UnusableReason, file_system, open_directory};
 
 /// `BTRFS_SUPER_MAGIC`
 const MAGIC: i64 = 0x9123_683e;
@@ -28,7 +28,7 @@ impl BackEnd for Btrfs {
         "btrfs"
     }
 
-    fn probe(&self, sandboxes: &Path) -> Result<String, Unusable> {
+    fn probe(&self, sandboxes: &Path) -> Result<String, UnusableReason> {
         if file_system(sandboxes) != MAGIC {
             // An empty reason means that the back end is for another file system.
             return Err(String::new());
@@ -49,7 +49,7 @@ impl BackEnd for Btrfs {
         btrfs::create(parent.as_fd(), &name)?;
         let limit_set = open_directory(sandbox).and_then(|directory| {
             rustix::fs::fchmod(&directory, Mode::from_raw_mode(0o700))?;
-            let subvolume_id = btrfs::number(directory.as_fd())?;
+            let subvolume_id = btrfs::subvolume_id(directory.as_fd())?;
             btrfs::set_limit(directory.as_fd(), subvolume_id, limit.bytes)
         });
         if limit_set.is_err() {
@@ -60,22 +60,22 @@ impl BackEnd for Btrfs {
 
     fn resize(&self, sandbox: &Path, bytes: u64) -> io::Result<()> {
         let directory = open_directory(sandbox)?;
-        btrfs::set_limit(directory.as_fd(), btrfs::number(directory.as_fd())?, bytes)
+        btrfs::set_limit(directory.as_fd(), btrfs::subvolume_id(directory.as_fd())?, bytes)
     }
 
     fn owns(&self, sandbox: &Path) -> bool {
-        let is_root = std::fs::symlink_metadata(sandbox).is_ok_and(|status| status.ino() == btrfs::ROOT_NUMBER);
+        let is_root = std::fs::symlink_metadata(sandbox).is_ok_and(|status| status.ino() == btrfs::ROOT_INODE);
         is_root && file_system(sandbox) == MAGIC
     }
 
     fn used(&self, sandbox: &Path) -> io::Result<Option<u64>> {
         let directory = open_directory(sandbox)?;
-        btrfs::used(directory.as_fd(), btrfs::number(directory.as_fd())?)
+        btrfs::used(directory.as_fd(), btrfs::subvolume_id(directory.as_fd())?)
     }
 
     fn remove(&self, sandbox: &Path) -> io::Result<()> {
         let (parent, name) = parent_and_name(sandbox)?;
-        let subvolume_id = btrfs::number(open_directory(sandbox)?.as_fd())?;
+        let subvolume_id = btrfs::subvolume_id(open_directory(sandbox)?.as_fd())?;
         match btrfs::destroy(parent.as_fd(), &name) {
             // The sandbox contains a nested subvolume.
             Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => {
@@ -85,7 +85,7 @@ impl BackEnd for Btrfs {
         }
         // Removes the quota group. Newer kernels do this themselves, and older ones refuse until they have cleaned up
         // the subvolume. A leftover group is harmless.
-        let _ = btrfs::forget(parent.as_fd(), subvolume_id);
+        let _ = btrfs::remove_qgroup(parent.as_fd(), subvolume_id);
         Ok(())
     }
 }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags};
 use rustix::io::Errno;
 
-use super::{BackEnd, Limit, Unusable, create_plain, open_directory};
+use super::{BackEnd, Limit, UnusableReason, create_plain, open_directory};
 use crate::storage::confined_path;
 
 pub(super) const NAME: &str = "du";
@@ -30,7 +30,7 @@ impl BackEnd for Du {
         NAME
     }
 
-    fn probe(&self, _: &Path) -> Result<String, Unusable> {
+    fn probe(&self, _: &Path) -> Result<String, UnusableReason> {
         Ok(format!(
             "no limit is enforced by the kernel: sandboxes and volumes are scanned every {} seconds, and tasks \
              beyond their limit are killed",

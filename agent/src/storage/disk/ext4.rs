@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 
 use rustix::fs::{AtFlags, FallocateFlags, Mode, OFlags};
 
-use super::{Unusable, is_mounted};
+use super::{UnusableReason, is_mounted};
 use crate::storage::file_modes;
 
 pub(super) const BLOCK_BYTES: u64 = 4096;
@@ -18,7 +18,7 @@ const INODES_MIN: u64 = 1024;
 const INODE_BYTES: u64 = 256;
 
 /// Creates the directories of images, and checks that the host has the `tools` and loop devices.
-pub(super) fn probe(directories: &[&Path], tools: &[&str]) -> Result<(), Unusable> {
+pub(super) fn probe(directories: &[&Path], tools: &[&str]) -> Result<(), UnusableReason> {
     for directory in directories {
         let created = file_modes::create_private(directory);
         created.map_err(|error| format!("failed to create {}: {error}", directory.display()))?;

@@ -26,8 +26,8 @@ use proffer_images::checksum;
 use self::pool::ImagePool;
 use self::sizing::ImageSize;
 use super::{
-    BackEnd, Limit, Unusable, create_plain, ext4, is_mounted, is_writable, open_directory, remove_on_error, unmount,
-    with_parents,
+    BackEnd, Limit, UnusableReason, create_plain, ext4, is_mounted, is_writable, open_directory, remove_on_error,
+    unmount, with_parents,
 };
 use crate::storage::checkpoint::layout::{NAME_BYTES_MAX, SHARED, TASKS};
 
@@ -123,7 +123,7 @@ impl BackEnd for SandboxImages {
         "image"
     }
 
-    fn probe(&self, sandboxes: &Path) -> Result<String, Unusable> {
+    fn probe(&self, sandboxes: &Path) -> Result<String, UnusableReason> {
         ext4::probe(&[&self.directory, self.pool.directory()], &["mkfs.ext4"])?;
         self.remove_orphans(sandboxes)
             .map_err(|error| format!("failed to clean up {}: {error}", self.directory.display()))?;

@@ -28,7 +28,7 @@ pub const BACK_ENDS: [&str; 5] = ["xfs", "ext4", "btrfs", "image", "du"];
 
 /// The reason why a back end is unusable, with advice for the operator. It is empty if the back end is for another kind
 /// of file system.
-type Unusable = String;
+type UnusableReason = String;
 
 /// One mechanism for disk quotas. Methods block.
 trait BackEnd: Send + Sync + fmt::Debug {
@@ -37,7 +37,7 @@ trait BackEnd: Send + Sync + fmt::Debug {
 
     /// Checks that the back end works in the existing directory `sandboxes`, and returns a description of how it
     /// enforces limits.
-    fn probe(&self, sandboxes: &Path) -> Result<String, Unusable>;
+    fn probe(&self, sandboxes: &Path) -> Result<String, UnusableReason>;
 
     /// Creates a sandbox with a limit, owned by the agent. May fail with `NotFound` if the parent is missing.
     fn create(&self, sandbox: &Path, limit: Limit) -> io::Result<()>;
@@ -112,49 +112,49 @@ impl Limit {
 
 /// The operator's choice of back end.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Choice {
+pub enum BackEndChoice {
     /// The first usable one.
     #[default]
-    Best,
+    Auto,
     /// The one with this index in [`BACK_ENDS`]. It is an error if it is unusable.
     Named(usize),
     /// No limits.
     None,
 }
 
-impl fmt::Display for Choice {
+impl fmt::Display for BackEndChoice {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(match self {
-            Choice::Best => "auto",
-            Choice::Named(index) => BACK_ENDS[*index],
-            Choice::None => "none",
+            BackEndChoice::Auto => "auto",
+            BackEndChoice::Named(index) => BACK_ENDS[*index],
+            BackEndChoice::None => "none",
         })
     }
 }
 
-impl Choice {
+impl BackEndChoice {
     pub fn parse(text: &str) -> Option<Self> {
         if text == "auto" {
-            return Some(Choice::Best);
+            return Some(BackEndChoice::Auto);
         }
         let index = BACK_ENDS.iter().position(|name| *name == text)?;
-        Some(Choice::Named(index))
+        Some(BackEndChoice::Named(index))
     }
 }
 
 impl Disk {
     /// Creates the directory `sandboxes` and chooses a back end for it. `images` is the directory for disk images.
-    pub fn open(sandboxes: &Path, images: PathBuf, choice: Choice) -> io::Result<Self> {
+    pub fn open(sandboxes: &Path, images: PathBuf, choice: BackEndChoice) -> io::Result<Self> {
         Self::choose(sandboxes, Box::new(image::SandboxImages::new(images)), choice)
     }
 
     /// Like [`Self::open`], for persistent volumes. They survive a power loss and are never cleaned up automatically.
-    pub fn open_for_volumes(volumes: &Path, images: PathBuf, choice: Choice) -> io::Result<Self> {
+    pub fn open_for_volumes(volumes: &Path, images: PathBuf, choice: BackEndChoice) -> io::Result<Self> {
         let images = volume_image::VolumeImages::new(images, volumes.to_owned());
         Self::choose(volumes, Box::new(images), choice)
     }
 
-    fn choose(sandboxes: &Path, images: Box<dyn BackEnd>, choice: Choice) -> io::Result<Self> {
+    fn choose(sandboxes: &Path, images: Box<dyn BackEnd>, choice: BackEndChoice) -> io::Result<Self> {
         std::fs::create_dir_all(sandboxes)?;
         let back_ends: Vec<Box<dyn BackEnd>> = vec![
             Box::new(project_quota::XFS),
@@ -166,13 +166,13 @@ impl Disk {
         let mut disk = Disk {
             back_ends,
             chosen: None,
-            note: "disabled: nothing keeps a task within its `disk`".into(),
+            note: "disabled: `disk` limits are not enforced".into(),
         };
         let mut advice = Vec::new();
         let is_candidate = |index: &usize| match choice {
-            Choice::Best => true,
-            Choice::Named(chosen_index) => *index == chosen_index,
-            Choice::None => false,
+            BackEndChoice::Auto => true,
+            BackEndChoice::Named(chosen_index) => *index == chosen_index,
+            BackEndChoice::None => false,
         };
         for index in (0..disk.back_ends.len()).filter(is_candidate) {
             let back_end = &disk.back_ends[index];
@@ -187,7 +187,7 @@ impl Disk {
                     disk.chosen = Some(index);
                     return Ok(disk);
                 }
-                Err(reason) if choice == Choice::Best => advice.push(reason),
+                Err(reason) if choice == BackEndChoice::Auto => advice.push(reason),
                 Err(reason) => {
                     let reason = if reason.is_empty() {
                         format!("{} is on a different kind of file system", sandboxes.display())

@@ -9,7 +9,7 @@ use std::path::Path;
 
 use proffer_shim::quota;
 
-use super::{BackEnd, Limit, Unusable, create_plain, file_system, open_directory, remove_on_error};
+use super::{BackEnd, Limit, UnusableReason, create_plain, file_system, open_directory, remove_on_error};
 
 /// The agent's range of project IDs.
 const PROJECT_ID_FIRST: u32 = 0x5000_0000;
@@ -60,7 +60,7 @@ impl BackEnd for ProjectQuota {
         self.name
     }
 
-    fn probe(&self, sandboxes: &Path) -> Result<String, Unusable> {
+    fn probe(&self, sandboxes: &Path) -> Result<String, UnusableReason> {
         if file_system(sandboxes) != self.magic {
             return Err(String::new());
         }

@@ -22,11 +22,11 @@ pub(crate) fn remove(directory: &Path) -> io::Result<()> {
     let parent = rustix::fs::open(parent, flags, Mode::empty())?;
     let root = open_subdirectory(&parent, &name)?;
     let mut moved = 0;
-    empty(&root, &root, 0, &mut moved)?;
+    remove_contents(&root, &root, 0, &mut moved)?;
     // Directories that were moved up need another pass.
     while moved > 0 {
         moved = 0;
-        empty(&root, &root, 0, &mut moved)?;
+        remove_contents(&root, &root, 0, &mut moved)?;
     }
     Ok(rustix::fs::unlinkat(&parent, &name, AtFlags::REMOVEDIR)?)
 }
@@ -50,7 +50,7 @@ fn make_accessible(parent: impl AsFd, path: &Path) {
     }
 }
 
-fn empty(root: &OwnedFd, directory: &OwnedFd, depth: usize, moved: &mut u64) -> io::Result<()> {
+fn remove_contents(root: &OwnedFd, directory: &OwnedFd, depth: usize, moved: &mut u64) -> io::Result<()> {
     for entry in Dir::read_from(directory)? {
         let entry = entry?;
         let name = entry.file_name();
@@ -72,7 +72,7 @@ fn empty(root: &OwnedFd, directory: &OwnedFd, depth: usize, moved: &mut u64) -> 
             move_up(root, directory, name)?;
         } else {
             let subdirectory = open_subdirectory(directory, name)?;
-            empty(root, &subdirectory, depth + 1, moved)?;
+            remove_contents(root, &subdirectory, depth + 1, moved)?;
             drop(subdirectory);
             rustix::fs::unlinkat(directory, name, AtFlags::REMOVEDIR)?;
         }

@@ -29,7 +29,9 @@ use rustix::thread::{CapabilitySet, capabilities};
 
 use super::ext4::{self, BLOCK_BYTES, run, tool};
 use super::image::loop_mount::{self, MountDurability};
-use super::{BackEnd, Limit, Unusable, create_plain, is_mounted, is_writable, remove_on_error, shared_mount, unmount};
+use super::{
+    BackEnd, Limit, UnusableReason, create_plain, is_mounted, is_writable, remove_on_error, shared_mount, unmount,
+};
 use crate::storage::file_modes;
 
 /// The smallest journal that ext4 allows.
@@ -122,7 +124,7 @@ impl BackEnd for VolumeImages {
         "image"
     }
 
-    fn probe(&self, _: &Path) -> Result<String, Unusable> {
+    fn probe(&self, _: &Path) -> Result<String, UnusableReason> {
         ext4::probe(&[&self.directory], &["mkfs.ext4", "e2fsck"])?;
         Ok("an ext4 image for each volume, enforced by the kernel".into())
     }
@@ -147,7 +149,7 @@ impl BackEnd for VolumeImages {
     fn resize(&self, volume: &Path, bytes: u64) -> io::Result<()> {
         let image = self.image(volume);
         self.mount(volume, &image)?;
-        let (capacity, requested) = (capacity(volume, &image)?, rounded(bytes));
+        let (capacity, requested) = (capacity(volume, &image)?, round_up_to_block(bytes));
         if capacity < requested {
             match change_offline(volume, &image, || grow_offline(&image, bytes)) {
                 Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {
@@ -169,7 +171,7 @@ impl BackEnd for VolumeImages {
         if !is_mounted(volume)? {
             self.mount(volume, &image)?;
         }
-        if capacity(volume, &image)? < rounded(bytes) {
+        if capacity(volume, &image)? < round_up_to_block(bytes) {
             self.grow_online(volume, bytes, "a task uses the volume")?;
         }
         set_limit(volume, &image, bytes)
@@ -223,7 +225,7 @@ fn create_image(image: &Path, bytes: u64) -> io::Result<()> {
     options.read(true).write(true).create(true).truncate(true).mode(0o600);
     let create = || {
         let file = options.open(&temporary)?;
-        extend_file(&file, length(bytes))?;
+        extend_file(&file, image_bytes(bytes))?;
         let journal = format!("size={}", JOURNAL_BYTES >> 20);
         let features = ["-O", "has_journal,^resize_inode", "-J", &journal];
         ext4::format(&temporary, ext4::inodes(bytes), &features)?;
@@ -275,7 +277,10 @@ fn attach(image: &Path, volume: &Path, bytes: u64) -> io::Result<()> {
     let total = (status.f_blocks * status.f_frsize).saturating_sub(overhead(image));
 
     if bytes > 0 {
-        reserve_surplus(number, total.checked_sub(rounded(bytes)).ok_or_else(too_small)?)?;
+        reserve_surplus(
+            number,
+            total.checked_sub(round_up_to_block(bytes)).ok_or_else(too_small)?,
+        )?;
     }
     let flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH;
     Ok(move_mount(&mount, c"", CWD, volume, flags)?)
@@ -329,7 +334,7 @@ fn wait_until_free(image: &Path) -> io::Result<()> {
 fn extend_image(image: &Path, bytes: u64) -> io::Result<File> {
     let file = OpenOptions::new().write(true).open(image)?;
     let old_length = file.metadata()?.len();
-    if let Err(error) = extend_file(&file, length(bytes).max(old_length)) {
+    if let Err(error) = extend_file(&file, image_bytes(bytes).max(old_length)) {
         // Releases a partial preallocation.
         file.set_len(old_length)?;
         return Err(error);
@@ -405,7 +410,7 @@ fn overhead(image: &Path) -> u64 {
 
 /// Reserves the capacity of a mounted volume beyond `bytes`.
 fn set_limit(volume: &Path, image: &Path, bytes: u64) -> io::Result<()> {
-    let surplus = capacity(volume, image)?.checked_sub(rounded(bytes));
+    let surplus = capacity(volume, image)?.checked_sub(round_up_to_block(bytes));
     let number = rustix::fs::minor(std::fs::metadata(volume)?.dev());
     reserve_surplus(number, surplus.ok_or_else(too_small)?)
 }
@@ -422,12 +427,12 @@ fn too_small() -> io::Error {
     )
 }
 
-fn rounded(bytes: u64) -> u64 {
+fn round_up_to_block(bytes: u64) -> u64 {
     bytes.next_multiple_of(BLOCK_BYTES)
 }
 
 /// Returns the image size for a limit, including the journal.
-fn length(bytes: u64) -> u64 {
+fn image_bytes(bytes: u64) -> u64 {
     ext4::image_bytes(bytes, ext4::inodes(bytes)) + JOURNAL_BYTES
 }
 

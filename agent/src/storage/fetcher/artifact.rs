@@ -140,7 +140,7 @@ fn source(value: &str) -> Result<Source, String> {
         return Err(format!("the URI has an unsupported scheme; {accepted}"));
     }
     let without_fragment = value.split('#').next().unwrap_or(value);
-    transport::address(without_fragment).map(Source::Remote)
+    transport::parse_url(without_fragment).map(Source::Remote)
 }
 
 fn format(name: &str) -> Result<Option<Format>, String> {

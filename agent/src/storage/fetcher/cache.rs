@@ -20,7 +20,7 @@ use std::time::{Duration, SystemTime};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use proffer_images::checksum;
 
-use super::download::{Downloaded, Version};
+use super::download::{CacheValidators, Downloaded};
 use crate::storage::file_modes;
 
 const PART_PREFIX: &str = ".part-";
@@ -69,7 +69,7 @@ pub(super) struct Metadata {
     uri: String,
     pub(super) checksum: String,
     pub(super) bytes: u64,
-    version: Version,
+    version: CacheValidators,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -132,7 +132,7 @@ impl Cache {
         uri: &str,
         checksum: Option<&str>,
         is_wanted: &dyn Fn() -> bool,
-        fill: impl FnOnce(&mut File, Option<&Version>) -> Result<Option<Downloaded>, String>,
+        fill: impl FnOnce(&mut File, Option<&CacheValidators>) -> Result<Option<Downloaded>, String>,
     ) -> Result<Arc<Content>, String> {
         let key = key(uri, checksum);
         let mut state = self.state.lock();
@@ -208,7 +208,7 @@ impl Cache {
         key: &str,
         part: &Path,
         cached: Option<&Arc<Content>>,
-        fill: impl FnOnce(&mut File, Option<&Version>) -> Result<Option<Downloaded>, String>,
+        fill: impl FnOnce(&mut File, Option<&CacheValidators>) -> Result<Option<Downloaded>, String>,
     ) -> Result<Arc<Content>, String> {
         let failed =
             |error: io::Error| format!("failed to write to the cache in {}: {error}", self.directory.display());
@@ -342,7 +342,7 @@ mod tests {
     use super::super::checksum::Hasher;
     use super::*;
 
-    fn give(text: &str) -> impl FnOnce(&mut File, Option<&Version>) -> Result<Option<Downloaded>, String> {
+    fn give(text: &str) -> impl FnOnce(&mut File, Option<&CacheValidators>) -> Result<Option<Downloaded>, String> {
         move |file, _| {
             file.write_all(text.as_bytes()).unwrap();
             let mut hasher = Hasher::new();
@@ -350,7 +350,7 @@ mod tests {
             Ok(Some(Downloaded {
                 checksum: hasher.finish(),
                 bytes: text.len() as u64,
-                version: Version {
+                version: CacheValidators {
                     etag: Some("\"1\"".into()),
                     last_modified: None,
                 },

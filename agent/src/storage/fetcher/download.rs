@@ -20,7 +20,7 @@ const CACHED_ATTEMPTS_MAX: u32 = 2;
 
 /// The HTTP cache validators of a file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub(super) struct Version {
+pub(super) struct CacheValidators {
     pub(super) etag: Option<String>,
     pub(super) last_modified: Option<String>,
 }
@@ -29,7 +29,7 @@ pub(super) struct Version {
 pub(super) struct Downloaded {
     pub(super) checksum: Checksum,
     pub(super) bytes: u64,
-    pub(super) version: Version,
+    pub(super) version: CacheValidators,
 }
 
 pub(super) struct DownloadRequest<'a> {
@@ -37,7 +37,7 @@ pub(super) struct DownloadRequest<'a> {
     pub(super) file: &'a mut File,
     pub(super) bytes_max: u64,
     /// The validators of the cached copy, if there is one, for a conditional request.
-    pub(super) cached_version: Option<&'a Version>,
+    pub(super) cached_version: Option<&'a CacheValidators>,
     /// True to follow redirects to plain HTTP.
     pub(super) allow_http_redirects: bool,
 }
@@ -46,7 +46,7 @@ struct PartialDownload<'a> {
     file: &'a mut File,
     hasher: Hasher,
     bytes: u64,
-    version: Version,
+    version: CacheValidators,
     /// The value of `If-Range`; `None` if the download cannot resume.
     validator: Option<String>,
 }
@@ -61,7 +61,7 @@ pub(super) async fn download(
         file: spec.file,
         hasher: Hasher::new(),
         bytes: 0,
-        version: Version::default(),
+        version: CacheValidators::default(),
         validator: None,
     };
     let (mut failures, downloader) = (0, Downloader::new(settings));
@@ -91,11 +91,11 @@ pub(super) async fn download(
             return Err(format!("{error} (tried {failures} times)"));
         }
         progress.log(&format!("{error}; trying again after {} bytes", part.bytes));
-        tokio::time::sleep(settings.pause * 4_u32.pow(failures - 1)).await;
+        tokio::time::sleep(settings.retry_delay * 4_u32.pow(failures - 1)).await;
     }
 }
 
-fn request_headers(part: &PartialDownload<'_>, cached_version: Option<&Version>) -> HeaderMap {
+fn request_headers(part: &PartialDownload<'_>, cached_version: Option<&CacheValidators>) -> HeaderMap {
     let mut headers = HeaderMap::new();
     let mut set = |name, value: Option<&str>| {
         if let Some(value) = value.and_then(|value| HeaderValue::from_str(value).ok()) {
@@ -129,7 +129,7 @@ async fn receive(
         StatusCode::PARTIAL_CONTENT if part.bytes > 0 && starts_at(headers, part.bytes) => {}
         StatusCode::PARTIAL_CONTENT | StatusCode::RANGE_NOT_SATISFIABLE => {
             part.restart()?;
-            (part.version, part.validator) = (Version::default(), None);
+            (part.version, part.validator) = (CacheValidators::default(), None);
             return Err(Error::Transient(format!(
                 "the server responded with an unexpected {status}"
             )));
@@ -147,7 +147,7 @@ async fn receive(
     let total = length.map(|length| part.bytes.saturating_add(length));
     let too_large = || {
         Error::Permanent(format!(
-            "the file is larger than {bytes_max} bytes, which is what the task may fetch"
+            "the file is larger than {bytes_max} bytes, the task's fetch limit"
         ))
     };
     if total.is_some_and(|total| total > bytes_max) {
@@ -180,9 +180,9 @@ impl PartialDownload<'_> {
     }
 }
 
-fn version(headers: &HeaderMap) -> Version {
+fn version(headers: &HeaderMap) -> CacheValidators {
     let text = |name| Some(headers.get(name)?.to_str().ok()?.to_owned());
-    Version {
+    CacheValidators {
         etag: text(header::ETAG),
         last_modified: text(header::LAST_MODIFIED),
     }

@@ -29,7 +29,7 @@ use tokio::sync::{Semaphore, watch};
 
 use self::artifact::Source;
 use self::cache::{Cache, Content};
-use self::download::{DownloadRequest, Downloaded, Version};
+use self::download::{CacheValidators, DownloadRequest, Downloaded};
 use self::unpack::Budget;
 use crate::spec::User;
 use crate::storage::confined_path::ConfinedDirectory;
@@ -259,7 +259,7 @@ impl TaskFetch<'_> {
         for _ in 0..2 {
             let content = self.cached(artifact, budget.remaining_bytes())?;
             check(artifact, content.info.checksum.parse()?)?;
-            match self.use_content(artifact, &content, budget)? {
+            match self.install_cached(artifact, &content, budget)? {
                 Ok(()) => return Ok(()),
                 // The cached file is damaged, so download it again.
                 Err(problem) => {
@@ -300,7 +300,7 @@ impl TaskFetch<'_> {
     }
 
     /// Copies or extracts a cached file. The inner error means that it is damaged.
-    fn use_content(
+    fn install_cached(
         &mut self,
         artifact: &Artifact,
         content: &Content,
@@ -338,7 +338,7 @@ impl TaskFetch<'_> {
         artifact: &Artifact,
         to: &mut File,
         bytes_max: u64,
-        cached_version: Option<&Version>,
+        cached_version: Option<&CacheValidators>,
     ) -> Result<Option<Downloaded>, String> {
         let (fetcher, progress, cancelled) = (self.fetcher, &mut self.progress, &mut self.cancelled);
         let downloaded = if let Source::Remote(url) = &artifact.source {

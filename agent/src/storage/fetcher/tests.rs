@@ -124,8 +124,8 @@ impl Place {
             cache_bytes: 1 << 20,
             bytes_max: 1 << 20,
             connection: transport::Settings {
-                stall: Duration::from_secs(60),
-                pause: Duration::from_millis(1),
+                stall_timeout: Duration::from_secs(60),
+                retry_delay: Duration::from_millis(1),
                 ca_file: None,
                 added_ca_file: None,
                 proxies: transport::Proxies::default(),
@@ -334,7 +334,7 @@ fn there_is_an_end_to_patience_redirects_and_sizes() {
             _ => reply("503 Service Unavailable", b""),
         }
     });
-    let place = Place::with(|settings| settings.connection.stall = Duration::from_millis(50));
+    let place = Place::with(|settings| settings.connection.stall_timeout = Duration::from_millis(50));
     place.fetch("s", &uri(&server.url("here"))).unwrap();
     assert_eq!(place.read("s/here"), "found");
     for (path, says) in [

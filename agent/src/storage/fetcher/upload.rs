@@ -17,7 +17,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 
 use super::FetchRequest;
-use super::download::{Downloaded, Version};
+use super::download::{CacheValidators, Downloaded};
 
 /// The time without data after which the scheduler is asked again. It may have failed over.
 const REQUEST_INTERVAL: Duration = Duration::from_secs(10);
@@ -113,7 +113,7 @@ fn write_chunks(
             return Ok(Downloaded {
                 checksum: hasher.finish(),
                 bytes,
-                version: Version::default(),
+                version: CacheValidators::default(),
             });
         }
     }

@@ -31,7 +31,7 @@ pub(crate) fn age_max(delay: Duration, headroom: f64, used: f64) -> Duration {
 }
 
 /// Returns the used fraction of the disk's space or inodes, whichever is higher.
-pub(crate) fn used(directory: &Path) -> std::io::Result<f64> {
+pub(crate) fn used_fraction(directory: &Path) -> std::io::Result<f64> {
     let status = rustix::fs::statvfs(directory)?;
     let fraction = |total: u64, free: u64, available: u64| {
         let used = total.saturating_sub(free) as f64;
@@ -59,13 +59,13 @@ pub(crate) fn disk_space(directory: &Path) -> std::io::Result<DiskSpace> {
 
 /// Removes the sandboxes that are older than `delay`, except those of `live` containers, and returns their number.
 ///
-/// It starts with the oldest, and stops when `is_enough` returns true.
+/// It starts with the oldest, and stops when `has_enough_space` returns true.
 pub(crate) fn remove_old(
     layout: &Layout,
     disk: &Disk,
     live: &HashSet<String>,
     delay: Duration,
-    is_enough: &dyn Fn() -> bool,
+    has_enough_space: &dyn Fn() -> bool,
 ) -> u64 {
     let frameworks = subdirectories(&layout.sandboxes()).collect::<Vec<_>>();
     let tasks: Vec<PathBuf> = frameworks
@@ -84,7 +84,7 @@ pub(crate) fn remove_old(
     let mut old: Vec<(Duration, PathBuf)> = aged.collect();
     old.sort_unstable();
     let mut removed = 0;
-    for (_, run) in old.iter().rev().take_while(|_| !is_enough()) {
+    for (_, run) in old.iter().rev().take_while(|_| !has_enough_space()) {
         faults::SANDBOX_BEFORE_REMOVAL.pass();
         match remove(disk, run) {
             Ok(()) => removed += 1,
@@ -127,7 +127,7 @@ fn age(path: &Path) -> Option<Duration> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::disk::Choice;
+    use crate::storage::disk::BackEndChoice;
 
     #[test]
     fn the_fuller_the_disk_the_sooner_a_sandbox_goes() {
@@ -141,7 +141,7 @@ mod tests {
             Duration::from_secs(1),
             "no longer than asked for"
         );
-        let used = used(Path::new("/var/tmp")).unwrap();
+        let used = used_fraction(Path::new("/var/tmp")).unwrap();
         assert!((0.0..=1.0).contains(&used), "{used}");
     }
 
@@ -149,7 +149,7 @@ mod tests {
     fn only_old_sandboxes_of_ended_containers_are_removed() {
         let directory = tempfile::tempdir().unwrap();
         let layout = Layout::new(directory.path());
-        let disk = Disk::open(&layout.sandboxes(), layout.sandbox_images(), Choice::None).unwrap();
+        let disk = Disk::open(&layout.sandboxes(), layout.sandbox_images(), BackEndChoice::None).unwrap();
         for (task, run) in [("a", "dead"), ("a", "live"), ("b", "dead-2")] {
             std::fs::create_dir_all(layout.sandbox("f", task, run).unwrap().join("deep/er")).unwrap();
         }
@@ -167,7 +167,7 @@ mod tests {
     fn the_oldest_sandboxes_go_first_and_no_more_than_needed() {
         let directory = tempfile::tempdir().unwrap();
         let layout = Layout::new(directory.path());
-        let disk = Disk::open(&layout.sandboxes(), layout.sandbox_images(), Choice::None).unwrap();
+        let disk = Disk::open(&layout.sandboxes(), layout.sandbox_images(), BackEndChoice::None).unwrap();
         let runs = [("a", 2), ("b", 3), ("c", 1)].map(|(task, hours)| {
             let run = layout.sandbox("f", task, "run").unwrap();
             std::fs::create_dir_all(&run).unwrap();

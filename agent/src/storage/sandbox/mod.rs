@@ -34,7 +34,7 @@ fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error 
 
 /// The users that may enter the parent directory of a sandbox.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Parent {
+pub(crate) enum ParentAccess {
     /// Only the agent. The container reaches its sandbox through a mount.
     Private,
     /// The agent and the task's user.
@@ -44,13 +44,13 @@ pub(crate) enum Parent {
 /// Creates a sandbox with a limit, owned by the user. Fails if it exists, because a container is launched only once.
 pub(crate) fn create(
     sandbox: &Path,
-    parent: Parent,
+    parent: ParentAccess,
     user: &User,
     disk: &Disk,
     limit: Option<Limit>,
 ) -> Result<(), Error> {
     disk.create(sandbox, limit).map_err(failed("create", sandbox))?;
-    set_parent(sandbox, parent, user).map_err(failed("set the mode of the parent of", sandbox))?;
+    set_parent_access(sandbox, parent, user).map_err(failed("set the mode of the parent of", sandbox))?;
     // The owner changes last, so that only the agent can touch the directory until then.
     let directory = File::open(sandbox).map_err(failed("open", sandbox))?;
     rustix::fs::fchmod(&directory, Mode::from_raw_mode(0o750))
@@ -80,9 +80,9 @@ pub(crate) fn share(spec: &ContainerSpec) -> io::Result<()> {
 
 /// For `Private`, closes the sandbox's parent directory to other users. For `Open`, admits the group of the task's user
 /// if the parent was closed for an earlier task with the same ID.
-fn set_parent(sandbox: &Path, access: Parent, user: &User) -> io::Result<()> {
+fn set_parent_access(sandbox: &Path, access: ParentAccess, user: &User) -> io::Result<()> {
     let parent = sandbox.parent().ok_or(io::ErrorKind::NotFound)?;
-    if access == Parent::Private {
+    if access == ParentAccess::Private {
         modes::set(parent, PRIVATE_DIRECTORY)?;
         return modes::set(parent.parent().ok_or(io::ErrorKind::NotFound)?, TRAVERSE_ONLY);
     }
@@ -110,15 +110,18 @@ pub(crate) fn change_owner(sandbox: &Path, file: &Path, user: &User) -> Result<(
 /// group may enter them. Idempotent, but calls for one pod must not overlap.
 pub(crate) fn create_pod(
     sandbox: &Path,
-    parent: Parent,
+    parent: ParentAccess,
     user: &User,
     disk: &Disk,
     limit: Option<Limit>,
 ) -> Result<(), Error> {
     // Leaves the parent of an existing private pod unchanged: tasks that an older agent started may depend on its mode.
-    if let Some(directory) = sandbox.parent().filter(|_| parent == Parent::Open || !sandbox.exists()) {
+    if let Some(directory) = sandbox
+        .parent()
+        .filter(|_| parent == ParentAccess::Open || !sandbox.exists())
+    {
         std::fs::create_dir_all(directory).map_err(failed("create the parent of", sandbox))?;
-        set_parent(sandbox, parent, user).map_err(failed("set the mode of the parent of", sandbox))?;
+        set_parent_access(sandbox, parent, user).map_err(failed("set the mode of the parent of", sandbox))?;
     }
     let shared = sandbox.join(SHARED);
     for (path, created) in [

@@ -79,7 +79,7 @@ impl Evaluation<'_> {
         match name {
             "counter" | "log" => Some(Match::Yes),
             "meta" => self.store(data.number(1)?, meta(self.packet, data.number(2)?)),
-            "ct" => self.store(data.number(1)?, connection(self.packet, data.number(2)?)),
+            "ct" => self.store(data.number(1)?, conntrack(self.packet, data.number(2)?)),
             "payload" => {
                 let header = header(self.packet, data.number(2)?)
                     .into_iter()
@@ -100,15 +100,15 @@ impl Evaluation<'_> {
                 let info = attribute(data.0, &[3])?;
                 Some(xtables::matches(&data.text(1)?, data.number(2)?, info, self.packet))
             }
-            "target" => self.decide(xtables::target(&data.text(1)?)),
-            "reject" => self.decide(Verdict::Drop),
+            "target" => self.set_verdict(xtables::target(&data.text(1)?)),
+            "reject" => self.set_verdict(Verdict::Drop),
             // A userspace queue or a SYN proxy may accept the packet, so it does not count as dropped.
-            "queue" | "synproxy" => self.decide(Verdict::Accept),
+            "queue" | "synproxy" => self.set_verdict(Verdict::Accept),
             _ => None,
         }
     }
 
-    fn decide(&mut self, verdict: Verdict) -> Option<Match> {
+    fn set_verdict(&mut self, verdict: Verdict) -> Option<Match> {
         self.verdict = verdict;
         Some(Match::Yes)
     }
@@ -140,7 +140,7 @@ impl Evaluation<'_> {
             return self.store(register, known(attribute(data, &[VALUE])?));
         }
         let verdict = Expression(attribute(data, &[DATA_VERDICT])?);
-        self.decide(match verdict.number(1)? as i32 {
+        self.set_verdict(match verdict.number(1)? as i32 {
             0 => Verdict::Drop,
             -2 | -1 => Verdict::Continue,
             -3 => Verdict::Jump(verdict.text(2)?),
@@ -227,7 +227,7 @@ fn meta(packet: &Packet, key: u32) -> Bytes {
 }
 
 /// `enum nft_ct_keys`
-fn connection(packet: &Packet, key: u32) -> Bytes {
+fn conntrack(packet: &Packet, key: u32) -> Bytes {
     /// `IPS_*`
     const SEEN_REPLY_AND_CONFIRMED: u32 = 1 << 1 | 1 << 3;
     const DESTINATION_NAT: u32 = 1 << 5;

@@ -7,7 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use libc::{RESOLVE_BENEATH, RESOLVE_NO_SYMLINKS};
-use proffer_shim::plan::{OWN_SLOT, Step};
+use proffer_shim::plan::{FIRST_AGENT_SLOT, Step};
 
 use super::TMP_NAME;
 use crate::container::isolators::{Error, LaunchPlan, c_string, system_error};
@@ -32,7 +32,7 @@ pub(super) fn mount_into(program: &Path, container: &ContainerSpec, plan: &mut L
         program.display()
     )))?;
     let path = c_string("program", program.as_os_str().as_encoded_bytes())?;
-    let (slot, root, resolve) = (OWN_SLOT, c"/tmp", RESOLVE_BENEATH | RESOLVE_NO_SYMLINKS);
+    let (slot, root, resolve) = (FIRST_AGENT_SLOT, c"/tmp", RESOLVE_BENEATH | RESOLVE_NO_SYMLINKS);
     plan.mount_sources.push(&Step::CloneMountBeneath {
         slot,
         root,
@@ -45,7 +45,7 @@ pub(super) fn mount_into(program: &Path, container: &ContainerSpec, plan: &mut L
         path: &path,
         resolve,
         read_only: true,
-        shifted: false,
+        id_mapped: false,
     });
     Ok(())
 }

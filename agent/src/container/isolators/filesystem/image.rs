@@ -10,8 +10,8 @@ use std::ffi::CStr;
 use std::path::Path;
 
 use libc::{MS_NOSUID, RESOLVE_IN_ROOT, RESOLVE_NO_MAGICLINKS};
-use proffer_images::HOST_NAME_FILES;
-use proffer_shim::plan::{OWN_SLOT, Step};
+use proffer_images::NAME_RESOLUTION_FILES;
+use proffer_shim::plan::{FIRST_AGENT_SLOT, Step};
 
 use crate::container::isolators::{Error, LaunchPlan, c_string, system_error};
 use crate::spec::{ContainerSpec, ImageRoot};
@@ -22,7 +22,7 @@ pub(super) fn change_root(container: &ContainerSpec, image: &ImageRoot, plan: &m
         .create_writable_layer(&container.sandbox)
         .map_err(system_error("create the writable layer of the image"))?;
     let mut attached = vec![("sys", "sys", true)];
-    let names = HOST_NAME_FILES
+    let names = NAME_RESOLUTION_FILES
         .into_iter()
         .filter(|name| Path::new("/").join(name).is_file());
     attached.extend(names.map(|name| (name, name, true)));
@@ -32,7 +32,7 @@ pub(super) fn change_root(container: &ContainerSpec, image: &ImageRoot, plan: &m
     // The overlay is mounted over its own work directory, which saves creating a mount point.
     let root = (plan.staged_root.clone()).unwrap_or_else(|| container.sandbox.join(ImageRoot::LAYER_DIRECTORY));
     let root = c_string("sandbox", root.as_os_str().as_encoded_bytes())?;
-    for (slot, (from, _, _)) in (OWN_SLOT..).zip(&attached) {
+    for (slot, (from, _, _)) in (FIRST_AGENT_SLOT..).zip(&attached) {
         plan.mount_sources.push(&Step::CloneMountBeneath {
             slot,
             root: c"/",
@@ -47,14 +47,14 @@ pub(super) fn change_root(container: &ContainerSpec, image: &ImageRoot, plan: &m
     } else {
         plan.mounts.push(&Step::ChangeRoot(&root));
     }
-    for (slot, (_, to, read_only)) in (OWN_SLOT..).zip(&attached) {
+    for (slot, (_, to, read_only)) in (FIRST_AGENT_SLOT..).zip(&attached) {
         plan.mounts.push(&Step::AttachBeneath {
             slot,
             root: c"/",
             path: &c_string("image", *to)?,
             resolve: RESOLVE_IN_ROOT | RESOLVE_NO_MAGICLINKS,
             read_only: *read_only,
-            shifted: false,
+            id_mapped: false,
         });
     }
     Ok(())

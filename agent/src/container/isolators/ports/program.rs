@@ -97,7 +97,7 @@ pub(super) fn bind(hook: Hook, ranges: &[RangeInclusive<u16>], settings: Setting
     }
     code.patch_jumps(allocated);
     if let Some(address) = settings.task_address {
-        let unchanged = code.unless_wildcard(hook);
+        let unchanged = code.jump_unless_wildcard(hook);
         code.set_address(hook, address);
         code.get_storage(settings.map);
         code.record_port(REBOUND_PORTS);
@@ -114,8 +114,8 @@ pub(super) fn connect(hook: Hook, address: Ipv4Addr, settings: Settings) -> Vec<
     code.load_port(settings.host_cookie, ALLOW);
     let localhost = word(Ipv4Addr::LOCALHOST);
     let mut unchanged = match is_ipv6(hook) {
-        true => code.unless_equal(IPV6.into_iter().zip([0, 0, MAPPED, localhost])),
-        false => code.unless_equal([(IPV4, localhost)]),
+        true => code.jump_unless_equal(IPV6.into_iter().zip([0, 0, MAPPED, localhost])),
+        false => code.jump_unless_equal([(IPV4, localhost)]),
     };
     // Port 0 would match an empty slot.
     unchanged.push(code.jump(EQUAL_K_32, (PORT_NUMBER, 0), 0));
@@ -223,7 +223,7 @@ impl Assembler {
     }
 
     /// Returns jumps that are taken unless each word of the context has its value.
-    fn unless_equal(&mut self, words: impl IntoIterator<Item = (i16, i32)>) -> Vec<Jump> {
+    fn jump_unless_equal(&mut self, words: impl IntoIterator<Item = (i16, i32)>) -> Vec<Jump> {
         let compare = |(offset, value)| {
             self.push(LOAD_32, (1, CONTEXT), offset, 0);
             self.jump(NOT_EQUAL_K_32, (1, 0), value)
@@ -232,11 +232,11 @@ impl Assembler {
     }
 
     /// Returns jumps that are taken unless the bind covers all IPv4 addresses.
-    fn unless_wildcard(&mut self, hook: Hook) -> Vec<Jump> {
+    fn jump_unless_wildcard(&mut self, hook: Hook) -> Vec<Jump> {
         if !is_ipv6(hook) {
-            return self.unless_equal([(IPV4, 0)]);
+            return self.jump_unless_equal([(IPV4, 0)]);
         }
-        let mut jumps = self.unless_equal([(IPV6[0], 0), (IPV6[1], 0), (IPV6[3], 0)]);
+        let mut jumps = self.jump_unless_equal([(IPV6[0], 0), (IPV6[1], 0), (IPV6[3], 0)]);
         self.push(LOAD_32, (1, CONTEXT), IPV6[2], 0);
         self.push(EQUAL_K_32, (1, 0), 1, MAPPED);
         jumps.push(self.jump(NOT_EQUAL_K_32, (1, 0), 0));

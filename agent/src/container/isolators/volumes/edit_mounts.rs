@@ -4,7 +4,7 @@
 
 use std::path::PathBuf;
 
-use proffer_shim::plan::{EDIT_SLOT, SLOTS, Step};
+use proffer_shim::plan::{FIRST_EDIT_SLOT, SLOTS, Step};
 
 use super::{c_path, create_mount_point, target};
 use crate::container::edits::Mount;
@@ -13,13 +13,13 @@ use crate::spec::{ContainerSpec, Volume, VolumeSource};
 
 pub(super) fn prepare(spec: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), Error> {
     let mut mounts = plan.edit_mounts.clone();
-    if mounts.len() > (SLOTS - EDIT_SLOT) as usize {
-        let reason = format!("{} exceed the limit of {}", mounts.len(), SLOTS - EDIT_SLOT);
+    if mounts.len() > (SLOTS - FIRST_EDIT_SLOT) as usize {
+        let reason = format!("{} exceed the limit of {}", mounts.len(), SLOTS - FIRST_EDIT_SLOT);
         return Err(Error::rejected("the mounts of devices and modules", reason));
     }
     // Outer mounts first, so that none covers another.
     mounts.sort_by_key(|mount| mount.container_path.components().count());
-    for (slot, mount) in (EDIT_SLOT..).zip(&mounts) {
+    for (slot, mount) in (FIRST_EDIT_SLOT..).zip(&mounts) {
         let volume = Volume {
             source: VolumeSource::Host {
                 allowed: PathBuf::from("/"),
@@ -44,7 +44,7 @@ pub(super) fn prepare(spec: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(),
             path: &c_path(&path)?,
             resolve,
             read_only: volume.read_only,
-            shifted: false,
+            id_mapped: false,
         });
     }
     Ok(())
