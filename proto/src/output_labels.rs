@@ -1,5 +1,6 @@
-//! Labels about the output of a task. An *attached* task has output backpressure: its output is kept until a reader has
-//! acknowledged it. The task's terminal status reports how many bytes were stored and lost.
+//! Labels that control and report the capture of a task's stdout and stderr. An *attached* task has output
+//! backpressure: the agent keeps its output until a reader acknowledges it. The task's terminal status reports how many
+//! bytes were stored and lost.
 
 use crate::v1;
 

@@ -23,7 +23,7 @@ pub(crate) struct PendingWrites {
     /// Snapshots from the leader, which are reported once they are durable.
     restoring: VecDeque<(u64, Restored)>,
     /// The number of the newest write that changes the term or the vote.
-    election_write: u64,
+    term_or_vote_write: u64,
     hard_state: HardState,
     /// The number of ticks since the commit index changed, while that change is not yet written.
     unwritten_commit_ticks: Option<u32>,
@@ -66,7 +66,7 @@ impl PendingWrites {
     pub(crate) fn write(&mut self, ready: &mut Ready) -> Option<Write> {
         if let Some(state) = ready.hs() {
             if (state.term, state.vote) != (self.hard_state.term, self.hard_state.vote) {
-                self.election_write = self.last_number + 1;
+                self.term_or_vote_write = self.last_number + 1;
             }
             self.hard_state = state.clone();
             self.unwritten_commit_ticks.get_or_insert(0);
@@ -131,7 +131,7 @@ impl PendingWrites {
         let newest = self.waiting.back().map(|write| write.number);
         let oldest = self.waiting.front().map(|write| write.number);
         let wait_for = match (oldest, newest) {
-            (Some(oldest), _) if is_leader && oldest <= self.election_write => Some(self.election_write),
+            (Some(oldest), _) if is_leader && oldest <= self.term_or_vote_write => Some(self.term_or_vote_write),
             (_, newest) if !is_leader => newest,
             _ => None,
         };

@@ -8,7 +8,7 @@ use raft::eraftpb::Message;
 pub enum MessageError {
     #[error("the raft message cannot be decoded: {0}")]
     Undecodable(String),
-    #[error("the raft message is addressed to member {0}, not to this one")]
+    #[error("the raft message is addressed to member {0}, not to the member that received it")]
     WrongRecipient(u64),
     #[error("raft message type {0} is never sent between masters")]
     UnexpectedType(String),
@@ -28,22 +28,25 @@ pub fn encode(message: &Message) -> Vec<u8> {
 /// # Errors
 /// [`MessageError::Undecodable`].
 pub fn decode(bytes: &[u8]) -> Result<Message, MessageError> {
-    check_fields(bytes, MESSAGE)
+    reject_groups(bytes, MESSAGE)
         .ok_or_else(|| MessageError::Undecodable("the encoding is truncated or contains protobuf groups".to_owned()))?;
     Message::parse_from_bytes(bytes).map_err(|error| MessageError::Undecodable(error.to_string()))
 }
 
 /// The fields of a protobuf message that are messages themselves: each field number, with the nested fields of that
 /// message.
-struct Nested(&'static [(u64, Nested)]);
+struct NestedFields(&'static [(u64, NestedFields)]);
 
 /// The nested fields of a raft `Message`: entries (7), and the snapshot (9) with its metadata (2) and configuration
 /// (1).
-const MESSAGE: &Nested = &Nested(&[(7, Nested(&[])), (9, Nested(&[(2, Nested(&[(1, Nested(&[]))]))]))]);
+const MESSAGE: &NestedFields = &NestedFields(&[
+    (7, NestedFields(&[])),
+    (9, NestedFields(&[(2, NestedFields(&[(1, NestedFields(&[]))]))])),
+]);
 
 /// Rejects protobuf groups, which raft never uses. rust-protobuf 2 skips them recursively, so nested groups would
 /// overflow the stack (RUSTSEC-2024-0437).
-fn check_fields(mut bytes: &[u8], nested: &Nested) -> Option<()> {
+fn reject_groups(mut bytes: &[u8], nested: &NestedFields) -> Option<()> {
     while !bytes.is_empty() {
         let tag = varint(&mut bytes)?;
         match tag & 7 {
@@ -56,7 +59,7 @@ fn check_fields(mut bytes: &[u8], nested: &Nested) -> Option<()> {
                 let (field, rest) = bytes.split_at_checked(length)?;
                 bytes = rest;
                 if let Some((_, inner)) = nested.0.iter().find(|(number, _)| *number == tag >> 3) {
-                    check_fields(field, inner)?;
+                    reject_groups(field, inner)?;
                 }
             }
             5 => bytes = bytes.get(4..)?,

@@ -82,21 +82,21 @@ mod native {
 
     impl FileExt for File {
         fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-            at(self, offset, |file| {
+            with_position(self, offset, |file| {
                 std::os::windows::fs::FileExt::seek_read(file, buffer, offset)
             })
         }
 
         fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
-            at(self, offset, |mut file| file.read_exact(buffer))
+            with_position(self, offset, |mut file| file.read_exact(buffer))
         }
 
         fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-            at(self, offset, |mut file| file.write_all(bytes))
+            with_position(self, offset, |mut file| file.write_all(bytes))
         }
     }
 
-    fn at<T>(mut file: &File, offset: u64, operation: impl FnOnce(&File) -> io::Result<T>) -> io::Result<T> {
+    fn with_position<T>(mut file: &File, offset: u64, operation: impl FnOnce(&File) -> io::Result<T>) -> io::Result<T> {
         let position = file.stream_position()?;
         file.seek(SeekFrom::Start(offset))?;
         let result = operation(file);

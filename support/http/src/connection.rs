@@ -31,7 +31,7 @@ use crate::body;
 use crate::pending_connections::PendingSlot;
 
 /// The timeout for the first request's headers, and for later headers once they have begun. Up to one tick is added.
-const HEAD_TIMEOUT: Duration = Duration::from_secs(25);
+const HEADER_TIMEOUT: Duration = Duration::from_secs(25);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// The idle timeout after a successful POST. It is long, because some scheduler and executor libraries keep one
 /// connection for all their calls, and cannot retry a call.
@@ -80,7 +80,7 @@ where
         () = activity.evicted(slot) => return Ok(()),
         () = stop => {}
         () = activity.expired(None) => {
-            if activity.awaits_head() {
+            if activity.awaits_headers() {
                 return Ok(());
             }
         }
@@ -89,7 +89,7 @@ where
     connection.as_mut().graceful_shutdown();
     tokio::select! {
         result = connection => result,
-        () = activity.expired(Some(HEAD_TIMEOUT)) => Ok(()),
+        () = activity.expired(Some(HEADER_TIMEOUT)) => Ok(()),
     }
 }
 
@@ -108,7 +108,7 @@ struct Activity {
 }
 
 impl Activity {
-    fn awaits_head(&self) -> bool {
+    fn awaits_headers(&self) -> bool {
         !self.has_had_request.load(Relaxed) || self.has_partial_head.load(Relaxed)
     }
 
@@ -128,7 +128,7 @@ impl Activity {
         let (mut idle, mut head) = (Duration::ZERO, Duration::ZERO);
         loop {
             let tick = if self.is_http2.load(Relaxed) { HTTP2_TICK } else { TICK };
-            let was_awaiting_head = self.awaits_head();
+            let was_awaiting_head = self.awaits_headers();
             tokio::time::sleep(tick).await;
             if self.has_progressed.swap(false, Relaxed) || self.in_flight.load(Relaxed) > 0 {
                 (idle, head) = (Duration::ZERO, Duration::ZERO);
@@ -142,7 +142,7 @@ impl Activity {
                 true => API_IDLE_TIMEOUT,
                 false => IDLE_TIMEOUT,
             };
-            if head >= HEAD_TIMEOUT || idle >= idle_timeout.unwrap_or(default_timeout) {
+            if head >= HEADER_TIMEOUT || idle >= idle_timeout.unwrap_or(default_timeout) {
                 return;
             }
         }

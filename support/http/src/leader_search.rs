@@ -18,7 +18,7 @@ const CONNECT_TIMEOUT_MAX: Duration = Duration::from_secs(4);
 const RESPONSE_TIMEOUT_MIN: Duration = Duration::from_secs(3);
 const RESPONSE_TIMEOUT_MAX: Duration = Duration::from_secs(15);
 /// The maximum number of redirects that one round follows to addresses that are not in the configured list.
-const UNCONFIGURED_MAX: usize = 4;
+const UNCONFIGURED_REDIRECTS_MAX: usize = 4;
 /// The maximum random delay before reconnecting after the leader is lost. It spreads out the thousands of agents that
 /// lose the leader at once.
 const RECONNECT_JITTER: Duration = Duration::from_millis(100);
@@ -261,7 +261,7 @@ impl LeaderSearch {
         let is_configured = |address: &String| self.masters.contains(address);
         let unconfigured = self.tried.iter().filter(|address| !is_configured(address)).count();
         let redirect = self.redirect.as_ref().filter(|leader| !self.tried.contains(*leader));
-        redirect.filter(|leader| unconfigured < UNCONFIGURED_MAX || is_configured(leader))
+        redirect.filter(|leader| unconfigured < UNCONFIGURED_REDIRECTS_MAX || is_configured(leader))
     }
 
     /// Returns the next master of this round.

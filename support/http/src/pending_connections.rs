@@ -35,26 +35,26 @@ pub struct PendingSlot {
     connections: PendingConnections,
     address: IpAddr,
     id: u64,
-    lost: oneshot::Receiver<()>,
+    evicted: oneshot::Receiver<()>,
 }
 
 impl PendingConnections {
     /// Adds a connection, and evicts another one if the set is full.
     pub fn enter(&self, address: IpAddr) -> PendingSlot {
-        let (sender, lost) = oneshot::channel();
+        let (sender, evicted) = oneshot::channel();
         let mut registry = self.lock();
         if registry.count >= COUNT_MAX {
             registry.evict_one();
         }
         let id = registry.next_id;
         registry.next_id += 1;
-        registry.change(address, |queue| drop(queue.insert(id, sender)));
+        registry.update_queue(address, |queue| drop(queue.insert(id, sender)));
         drop(registry);
         PendingSlot {
             connections: self.clone(),
             address,
             id,
-            lost,
+            evicted,
         }
     }
 
@@ -67,11 +67,11 @@ impl PendingConnections {
 impl Registry {
     fn evict_one(&mut self) {
         if let Some(&(_, _, address)) = self.eviction_order.last() {
-            self.change(address, |queue| drop(queue.pop_first()));
+            self.update_queue(address, |queue| drop(queue.pop_first()));
         }
     }
 
-    fn change(&mut self, address: IpAddr, change: impl FnOnce(&mut Queue)) {
+    fn update_queue(&mut self, address: IpAddr, change: impl FnOnce(&mut Queue)) {
         let rank = |queue: &Queue| Some((queue.len(), Reverse(*queue.keys().next()?), address));
         let mut queue = self.queues.remove(&address).unwrap_or_default();
         if let Some(rank) = rank(&queue) {
@@ -91,14 +91,14 @@ impl PendingSlot {
     /// Waits until this connection is evicted.
     pub async fn lost(&mut self) {
         // Eviction drops the sender.
-        let _ = (&mut self.lost).await;
+        let _ = (&mut self.evicted).await;
     }
 }
 
 impl Drop for PendingSlot {
     fn drop(&mut self) {
         let remove_slot = |queue: &mut Queue| drop(queue.remove(&self.id));
-        self.connections.lock().change(self.address, remove_slot);
+        self.connections.lock().update_queue(self.address, remove_slot);
     }
 }
 
@@ -131,9 +131,9 @@ mod tests {
         let mut connections: Vec<PendingSlot> = (0..COUNT_MAX + 3)
             .map(|id| pending_connections.enter(address(id)))
             .collect();
-        let lost: Vec<usize> = (0..connections.len())
+        let evicted: Vec<usize> = (0..connections.len())
             .filter(|id| connections[*id].lost().now_or_never().is_some())
             .collect();
-        assert_eq!(lost, [0, 1, 2]);
+        assert_eq!(evicted, [0, 1, 2]);
     }
 }

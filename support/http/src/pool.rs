@@ -190,7 +190,7 @@ impl Client {
                 let was_reused = connection
                     .connection_metadata()
                     .as_ref()
-                    .is_some_and(UsedMarker::replace);
+                    .is_some_and(UsedMarker::test_and_set);
                 match result {
                     Ok(response) => {
                         proxy.map_or(Ok(()), |proxy| check_login(proxy, response.status()))?;
@@ -311,7 +311,7 @@ struct UsedMarker(Arc<AtomicBool>);
 
 impl UsedMarker {
     /// Sets the mark, and returns its previous value.
-    fn replace(connection: &Connected) -> bool {
+    fn test_and_set(connection: &Connected) -> bool {
         let mut extras = Extensions::new();
         connection.get_extras(&mut extras);
         extras

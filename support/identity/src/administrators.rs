@@ -64,7 +64,7 @@ fn link_in(directory: &Path, file: &Path, addresses: &[String]) -> io::Result<()
     }
     let target = std::path::absolute(file)?;
     for address in addresses {
-        let link = directory.join(name(address));
+        let link = directory.join(link_name(address));
         if fs::read_link(&link).is_ok_and(|current_target| current_target == target) {
             continue;
         }
@@ -76,7 +76,7 @@ fn link_in(directory: &Path, file: &Path, addresses: &[String]) -> io::Result<()
 
 /// Returns the file name of the link for an address. For a loopback address the name includes the network namespace,
 /// because the same loopback address means a different master in each namespace.
-fn name(address: &str) -> String {
+fn link_name(address: &str) -> String {
     let address = address.replace('/', "_");
     let (host, _) = address.rsplit_once(':').unwrap_or_default();
     let namespace = fs::read_link("/proc/thread-self/ns/net").unwrap_or_default();
@@ -94,7 +94,7 @@ pub fn find(addresses: &[String]) -> Option<PathBuf> {
 
 fn find_in(directory: Option<&Path>, packaged_file: &Path, addresses: &[String]) -> Option<PathBuf> {
     let linked = directory.and_then(|directory| {
-        let mut links = addresses.iter().map(|address| directory.join(name(address)));
+        let mut links = addresses.iter().map(|address| directory.join(link_name(address)));
         links.find(|link| link.exists())
     });
     let path = linked.unwrap_or_else(|| packaged_file.to_owned());

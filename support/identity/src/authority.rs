@@ -215,8 +215,8 @@ fn subject(pin: Pin) -> CertificateParams {
 /// The chain does not certify the cluster's CA.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "not a certificate for the cluster's CA: expected the certificate issued for `proffer access ca \
-     --request`, with the subject unchanged, followed by its chain"
+    "invalid CA certificate chain: the first PEM certificate must have the key and subject of the cluster's CA; have \
+     your own CA sign the output of `proffer access ca --request`, and append the issuer's chain"
 )]
 pub struct NotCertified;
 

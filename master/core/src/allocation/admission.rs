@@ -27,7 +27,7 @@ use crate::state::timers::Timer;
 
 const STALL_TIMEOUT: Duration = Duration::from_millis(250);
 /// The limit is divided among at most this many throttled frameworks.
-const SHARES_MAX: usize = 8;
+const LIMIT_DIVISOR_MAX: usize = 8;
 
 /// The parts of a backlog.
 #[derive(Debug, Clone, Copy)]
@@ -99,7 +99,7 @@ impl Backlog {
 
 /// Returns one framework's backlog limit, given the number of throttled frameworks.
 fn limit(step: &Step<'_>, throttled: usize) -> u64 {
-    (step.config.backlog_max / throttled.clamp(1, SHARES_MAX) as u64).max(1)
+    (step.config.backlog_max / throttled.clamp(1, LIMIT_DIVISOR_MAX) as u64).max(1)
 }
 
 /// Adds launches or updates to a framework's backlog. Returns the sequence number for [`on_answered`].

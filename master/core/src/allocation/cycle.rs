@@ -15,8 +15,8 @@ const OFFERS_IN_EVENT_MAX: usize = 512;
 
 /// Returns true if more inputs may be handled before the next cycle.
 pub(crate) fn may_postpone(allocation: &Allocation) -> bool {
-    // An optimistic offer goes to several frameworks as copies. Once the original has ended, its copies are detached,
-    // and the cycle must decide whether they are still valid before an ACCEPT names one.
+    // An optimistic offer is copied to several frameworks. A copy whose original has ended is *detached*: the cycle
+    // must revalidate or rescind it before the next ACCEPT.
     !optimistic::has_detached_copies(allocation)
 }
 
@@ -59,7 +59,7 @@ fn make_offers(allocation: &mut Allocation, step: &mut Step<'_>, new_offers: &mu
     let mut decisions = std::mem::take(&mut allocation.decisions);
     let sequences = admission::allocate(allocation, step, &mut decisions);
     for (decision, sequence) in decisions.drain(..).zip(sequences) {
-        let (recipient, agent, is_trial) = (decision.framework_role, decision.agent, decision.consumed_priority);
+        let (recipient, agent, is_trial) = (decision.framework_role, decision.agent, decision.is_trial);
         let number = offers::create(allocation, step, recipient, agent, decision.resources, is_trial);
         allocation
             .offers

@@ -49,7 +49,7 @@ pub(crate) fn unmet_shapes(allocation: &Allocation, framework_role: FrameworkRol
     )
 }
 
-pub(crate) fn declare(allocation: &mut Allocation, slot: FrameworkSlot, requests: Vec<RequestedShape>) {
+pub(crate) fn replace(allocation: &mut Allocation, slot: FrameworkSlot, requests: Vec<RequestedShape>) {
     allocation.framework_allocations[slot].demand = (!requests.is_empty()).then_some(Demand { requests });
     framework_roles::refresh_preferences(allocation, slot);
 }

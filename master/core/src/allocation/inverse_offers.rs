@@ -209,7 +209,7 @@ pub(crate) fn handle_response(
         );
         // Declining does not stop a preemption.
         if !accepted && key.2 == Cause::Maintenance {
-            let retry_at = step.now.plus(filter_duration.max(step.config.decline_pause));
+            let retry_at = step.now.plus(filter_duration.max(step.config.filter_duration_min));
             allocation.timers.set(Timer::InverseOffer(key.0, key.1), retry_at);
         }
     }

@@ -59,7 +59,7 @@ pub(crate) struct Hoarding {
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct HoardingRecord {
-    level: PenaltyState,
+    penalty: PenaltyState,
     /// The number of consecutive offers that were rescinded for hoarding.
     strikes: u32,
     /// The time at which the framework last became trusted.
@@ -79,22 +79,22 @@ enum PenaltyState {
 impl HoardingRecord {
     /// Returns the end of the framework's penalty, if it has one.
     pub(crate) fn penalized_until(&self) -> Option<Timestamp> {
-        match self.level {
+        match self.penalty {
             PenaltyState::Penalized(until) => Some(until),
             PenaltyState::Trusted | PenaltyState::Trial(_) => None,
         }
     }
 
     fn priority(&self) -> OfferPriority {
-        match self.level {
+        match self.penalty {
             PenaltyState::Trusted => OfferPriority::Regular,
-            PenaltyState::Trial(None) => OfferPriority::Once,
-            PenaltyState::Penalized(_) | PenaltyState::Trial(Some(_)) => OfferPriority::Last,
+            PenaltyState::Trial(None) => OfferPriority::Trial,
+            PenaltyState::Penalized(_) | PenaltyState::Trial(Some(_)) => OfferPriority::Penalized,
         }
     }
 
     /// Returns how long the framework may hold a trial offer.
-    fn allowance(&self, timeout: Duration) -> Duration {
+    fn response_timeout(&self, timeout: Duration) -> Duration {
         timeout * (1 << self.strikes.saturating_sub(1).min(STRIKES_MAX - 1))
     }
 }
@@ -118,13 +118,13 @@ pub(crate) fn on_created(
 ) -> Option<Duration> {
     let timeout = step.config.contended_offer_timeout?;
     let hoarding = &mut allocation.framework_allocations[slot].hoarding;
-    if !is_trial || hoarding.level != PenaltyState::Trial(None) {
+    if !is_trial || hoarding.penalty != PenaltyState::Trial(None) {
         return Some(timeout);
     }
-    hoarding.level = PenaltyState::Trial(Some(number));
-    let allowance = hoarding.allowance(timeout);
+    hoarding.penalty = PenaltyState::Trial(Some(number));
+    let response_timeout = hoarding.response_timeout(timeout);
     update_priority(allocation, slot);
-    Some(allowance)
+    Some(response_timeout)
 }
 
 /// Handles an accepted or declined offer.
@@ -132,14 +132,14 @@ pub(crate) fn on_answered(allocation: &mut Allocation, step: &mut Step<'_>, numb
     let Some(timeout) = step.config.contended_offer_timeout else {
         return;
     };
-    if allocation.framework_allocations[offer.framework].hoarding.level != PenaltyState::Trial(Some(number)) {
+    if allocation.framework_allocations[offer.framework].hoarding.penalty != PenaltyState::Trial(Some(number)) {
         return;
     }
     if step.now > offer.created_at.plus(timeout) && offers::is_held_for(allocation, step, offer, timeout) {
         return penalize_trial(allocation, step, offer, timeout);
     }
     let hoarding = &mut allocation.framework_allocations[offer.framework].hoarding;
-    hoarding.level = PenaltyState::Trusted;
+    hoarding.penalty = PenaltyState::Trusted;
     hoarding.trusted_since = step.now;
     allocation.hoarding.next_trial = step.now;
     update_priority(allocation, offer.framework);
@@ -150,7 +150,7 @@ pub(crate) fn on_unanswered(allocation: &mut Allocation, step: &mut Step<'_>, nu
     let Some(timeout) = step.config.contended_offer_timeout else {
         return;
     };
-    if allocation.framework_allocations[offer.framework].hoarding.level == PenaltyState::Trial(Some(number)) {
+    if allocation.framework_allocations[offer.framework].hoarding.penalty == PenaltyState::Trial(Some(number)) {
         penalize_trial(allocation, step, offer, timeout);
     }
 }
@@ -176,7 +176,7 @@ fn penalize_trial(allocation: &mut Allocation, step: &mut Step<'_>, offer: &Offe
     let hoarded = hoarded.min(
         allocation.framework_allocations[offer.framework]
             .hoarding
-            .allowance(timeout),
+            .response_timeout(timeout),
     );
     penalize(allocation, offer.framework, step.now.plus(hoarded * PENALTY_FACTOR));
 }
@@ -190,7 +190,7 @@ fn record_strike(
     timeout: Duration,
 ) {
     let hoarding = &mut allocation.framework_allocations[slot].hoarding;
-    match hoarding.level {
+    match hoarding.penalty {
         PenaltyState::Trusted if step.now >= hoarding.trusted_since.plus(STRIKE_RESET_AFTER) => hoarding.strikes = 0,
         PenaltyState::Trusted => {}
         PenaltyState::Trial(Some(trial_offer)) if trial_offer == number => {}
@@ -198,12 +198,12 @@ fn record_strike(
         PenaltyState::Penalized(_) | PenaltyState::Trial(_) => return,
     }
     hoarding.strikes = (hoarding.strikes + 1).min(STRIKES_MAX);
-    let until = step.now.plus(hoarding.allowance(timeout) * PENALTY_FACTOR);
+    let until = step.now.plus(hoarding.response_timeout(timeout) * PENALTY_FACTOR);
     penalize(allocation, slot, until);
 }
 
 fn penalize(allocation: &mut Allocation, slot: FrameworkSlot, until: Timestamp) {
-    allocation.framework_allocations[slot].hoarding.level = PenaltyState::Penalized(until);
+    allocation.framework_allocations[slot].hoarding.penalty = PenaltyState::Penalized(until);
     allocation.timers.set(Timer::HoardingPenalty(slot), until);
     update_priority(allocation, slot);
 }
@@ -219,11 +219,11 @@ pub(crate) fn start_trial(allocation: &mut Allocation, step: &mut Step<'_>, slot
     let hoarding = &mut allocation.framework_allocations[slot].hoarding;
     let next_trial = allocation.hoarding.next_trial;
     if step.now < next_trial {
-        hoarding.level = PenaltyState::Penalized(next_trial);
+        hoarding.penalty = PenaltyState::Penalized(next_trial);
         return allocation.timers.set(Timer::HoardingPenalty(slot), next_trial);
     }
-    hoarding.level = PenaltyState::Trial(None);
-    let trial_cost = hoarding.allowance(timeout) * PENALTY_FACTOR;
+    hoarding.penalty = PenaltyState::Trial(None);
+    let trial_cost = hoarding.response_timeout(timeout) * PENALTY_FACTOR;
     let agents = u32::try_from(allocation.agents.iter().count()).unwrap_or(u32::MAX);
     allocation.hoarding.next_trial = step.now.plus(trial_cost / agents.max(1));
     update_priority(allocation, slot);

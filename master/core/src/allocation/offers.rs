@@ -69,7 +69,7 @@ pub(crate) fn create(
     allocation.counters.offers += 1;
     let number = OfferNumber(allocation.counters.offers);
     let framework = allocation.framework_roles[framework_role].framework;
-    let allowance = offer_hoarding::on_created(allocation, step, framework, number, is_trial);
+    let response_timeout = offer_hoarding::on_created(allocation, step, framework, number, is_trial);
     let offer = Offer {
         framework,
         framework_role,
@@ -77,9 +77,9 @@ pub(crate) fn create(
         resources,
         sequence: 0,
         created_at: step.now,
-        clock_reading: allocation.offer_clock.start(allowance),
+        clock_reading: allocation.offer_clock.start(response_timeout),
         deadline: step.config.offer_timeout.map(|timeout| step.now.plus(timeout)),
-        rescindable_after: allowance.map(|allowance| step.now.plus(allowance)),
+        rescindable_after: response_timeout.map(|response_timeout| step.now.plus(response_timeout)),
         backfill: None,
     };
     allocation.agent_usage[agent].offers.insert(number);

@@ -52,7 +52,7 @@ pub(crate) fn insert(
         reported_by_agent,
         launch_sequence: 0,
         acknowledged: None,
-        kill: None,
+        pending_kill: None,
         backfill: None,
         preempted: false,
         gang: None,

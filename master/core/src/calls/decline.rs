@@ -31,7 +31,7 @@ pub(crate) fn decline(
         Ok((filter_duration, open)) => {
             step.effects.answer(request, Answer::Accepted);
             // Apply a minimum duration even if `refuse_seconds` is zero, to prevent a busy loop of offers and declines.
-            let until = step.now.plus(filter_duration.max(step.config.decline_pause));
+            let until = step.now.plus(filter_duration.max(step.config.filter_duration_min));
             let is_used = false;
             for number in open {
                 if let Some(offer) = offers::take(leader, number) {

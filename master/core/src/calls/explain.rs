@@ -1,11 +1,10 @@
-//! EXPLAIN: the reasons why a framework role is not offered more, per agent. A *framework role* is one framework in one
-//! of its roles, the recipient of offers.
+//! The EXPLAIN call, which tells an operator why a framework gets no more offers.
 //!
-//! The allocator evaluates every agent with the same code that makes offers. After each step of the master, all
-//! resources that can be offered have been offered, so there is a reason for every resource that is still free. This
-//! module adds the reasons that the allocator does not know: why an agent or framework role is inactive, and which
-//! offers or gangs hold the other resources. Each agent is counted under exactly one reason. In the response, a
-//! framework role is called a `Claim`.
+//! The response has an entry (`Claim` in the API) for each *framework role*: one framework in one of its roles. The
+//! entry counts each agent under the one reason that prevents an offer, such as a quota limit or an offer filter.
+//!
+//! The allocator supplies the reasons for free resources, from the same checks that it uses to make offers. This module
+//! adds why an agent or framework role is inactive, and which offers or gangs hold the resources that are not free.
 
 use std::collections::BTreeMap;
 
@@ -211,7 +210,7 @@ fn find_holders(
     let gang_holders: Vec<ResourceHolder> = gang_holders
         .map(|(role, resources)| ResourceHolder::new(role, resources, None))
         .collect();
-    let loans = revocable::loans_on(leader, agent_slot);
+    let loans = revocable::allocations_on(leader, agent_slot);
     let backing = leader.agent_usage[agent_slot].backing.available_to(role);
     let borrower = loans.borrowers.first().filter(|_| !backing.is_empty());
     let lent = Vec::from_iter(borrower.map(|(role, _)| ResourceHolder::new(*role, backing, loans.until)));

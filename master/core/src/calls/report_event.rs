@@ -23,13 +23,13 @@ const BURST: u32 = 100;
 /// The rate limit: one event per interval, after a burst of up to `BURST` events.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Returns true if the rate limit allows an event now, and counts the event. `idle_at` is the limiter's state: the time
-/// at which a full burst of events is allowed again.
-fn is_allowed(idle_at: &mut Timestamp, now: Timestamp) -> bool {
-    let next = (*idle_at).max(now).plus(INTERVAL);
+/// Takes a token from the rate limiter's token bucket, or returns false if the bucket is empty. `full_at` is the time
+/// at which the bucket will be full again.
+fn try_take_token(full_at: &mut Timestamp, now: Timestamp) -> bool {
+    let next = (*full_at).max(now).plus(INTERVAL);
     let allowed = next.since(now) <= INTERVAL * BURST;
     if allowed {
-        *idle_at = next;
+        *full_at = next;
     }
     allowed
 }
@@ -45,7 +45,7 @@ pub(crate) fn report(
     check(&call)?;
     step.effects.answer(request, Answer::Accepted);
     let framework = &mut leader.frameworks[slot];
-    if !is_allowed(&mut framework.reports_idle_at, step.now) {
+    if !try_take_token(&mut framework.report_bucket_full_at, step.now) {
         return Ok(());
     }
     let event = Event {
@@ -95,10 +95,10 @@ mod tests {
 
     #[test]
     fn reports_are_limited_to_one_per_second() {
-        let mut idle_at = Timestamp::default();
+        let mut full_at = Timestamp::default();
         let mut count_allowed = |now: u64, times: usize| {
             let now = Timestamp(1_000_000 + now);
-            (0..times).filter(|_| is_allowed(&mut idle_at, now)).count()
+            (0..times).filter(|_| try_take_token(&mut full_at, now)).count()
         };
         assert_eq!(count_allowed(0, 1000), 100);
         assert_eq!(count_allowed(999, 1000), 0);

@@ -32,7 +32,7 @@ pub(crate) fn request(
         shapes.push(checked.map_err(|rejection| rejection.at(index).within("requests"))?);
     }
     step.effects.answer(request, Answer::Accepted);
-    demand::declare(leader, slot, shapes);
+    demand::replace(leader, slot, shapes);
     Ok(())
 }
 

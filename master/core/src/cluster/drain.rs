@@ -71,7 +71,7 @@ pub(crate) fn handle_request(
     drain_request: DrainRequest,
     request: RequestId,
 ) {
-    if let Err(reason) = feature_level::check(step, "draining or deactivating an agent") {
+    if let Err(reason) = feature_level::require(step, 2, "draining or deactivating an agent") {
         return step.effects.answer(request, Answer::Refused(reason));
     }
     let slot = match agents::find(cluster, id) {

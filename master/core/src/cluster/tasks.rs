@@ -71,7 +71,7 @@ fn terminate(cluster: &mut Cluster, step: &mut Step<'_>, slot: TaskSlot, termina
             termination.message,
         );
         status.agent_id = Some(base.agents[agent].id.clone());
-        task.record.describe(&mut status);
+        task.record.fill_status(&mut status);
         base.record(slot, &status);
         send::event(cluster, step, framework, scheduler_events::update(status));
         gangs::task_state_changed(cluster, step, slot);
@@ -113,7 +113,7 @@ pub(crate) fn unreachable_status(cluster: &Cluster, now: Timestamp, slot: TaskSl
         unreachable_time: Some(since.to_wire()),
         ..scheduler_events::master_status(now, &task.record.id(), state, None, "the agent is unreachable")
     };
-    task.record.describe(&mut status);
+    task.record.fill_status(&mut status);
     status
 }
 
@@ -214,7 +214,7 @@ fn report_reachable(cluster: &mut Cluster, step: &mut Step<'_>, slot: TaskSlot, 
     );
     status.agent_id = Some(base.agents[task.agent].id.clone());
     task_record::fill_missing(&mut status, reported);
-    task.record.describe(&mut status);
+    task.record.fill_status(&mut status);
     let framework = task.framework;
     base.record(slot, &status);
     send::event(cluster, step, framework, scheduler_events::update(status));
@@ -250,7 +250,7 @@ fn kill_orphan(cluster: &Cluster, step: &mut Step<'_>, agent: AgentSlot, message
 /// Sends the kills that were requested while the agent was disconnected.
 fn send_kills(cluster: &mut Cluster, step: &mut Step<'_>, agent: AgentSlot) {
     for slot in cluster.agents[agent].tasks.clone() {
-        if let Some(kill_policy) = cluster.tasks[slot].kill.take() {
+        if let Some(kill_policy) = cluster.tasks[slot].pending_kill.take() {
             send::kill(cluster, step, slot, *kill_policy);
         }
     }

@@ -23,7 +23,7 @@ pub struct Config {
     /// How often schedulers get a HEARTBEAT.
     pub heartbeat_interval: Duration,
     /// The minimum duration of an offer filter. It prevents a busy loop of offers and declines.
-    pub decline_pause: Duration,
+    pub filter_duration_min: Duration,
     /// Unanswered offers are rescinded after this time. `None` disables the timeout.
     pub offer_timeout: Option<Duration>,
     /// After this time, an offer is rescinded as soon as another framework waits for it. `None` disables the timeout.
@@ -129,7 +129,7 @@ impl Default for Config {
             agent_reregister_timeout: Duration::from_secs(600),
             framework_resubscribe_timeout: Duration::from_secs(60),
             heartbeat_interval: Duration::from_secs(15),
-            decline_pause: Duration::from_secs(1),
+            filter_duration_min: Duration::from_secs(1),
             offer_timeout: Some(Duration::from_secs(300)),
             contended_offer_timeout: Some(Duration::from_secs(1)),
             probes: false,

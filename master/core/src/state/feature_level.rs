@@ -3,14 +3,9 @@
 
 use crate::state::step::Step;
 
-/// Checks that a feature of registry level 2 may be used; see `check_at`.
-pub(crate) fn check(step: &Step<'_>, feature: &str) -> Result<(), String> {
-    check_at(step, 2, feature)
-}
-
 /// Fails unless both this master and the registry are at level `required`. `feature` is the start of the error message,
 /// such as "setting quotas".
-pub(crate) fn check_at(step: &Step<'_>, required: u32, feature: &str) -> Result<(), String> {
+pub(crate) fn require(step: &Step<'_>, required: u32, feature: &str) -> Result<(), String> {
     let (supported, level) = (step.config.level, step.registry.level());
     if supported < required {
         return Err(format!(

@@ -40,9 +40,9 @@ pub(crate) struct Framework {
     /// True if the registry records the framework as disconnected. False if it lost its connection only through a
     /// master failover.
     pub(crate) disconnection_recorded: bool,
-    /// The rate limiter's state for REPORT calls: the time at which a full burst is allowed again. A scheduler uses
+    /// The time at which the token bucket that rate-limits REPORT calls is full again. A scheduler uses
     /// REPORT to add an entry to the event history.
-    pub(crate) reports_idle_at: Timestamp,
+    pub(crate) report_bucket_full_at: Timestamp,
     /// The services and jobs that its scheduler has published.
     pub(crate) workloads: Arc<Workloads>,
     /// True if its scheduler handles the HTTP requests that masters forward from operators.

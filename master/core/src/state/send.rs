@@ -39,7 +39,7 @@ pub(crate) fn to_agent(base: &BaseState, step: &mut Step<'_>, agent: AgentSlot, 
 pub(crate) fn kill(base: &mut BaseState, step: &mut Step<'_>, slot: TaskSlot, kill_policy: Option<KillPolicy>) {
     let task = &mut base.tasks[slot];
     let Some(connection) = base.agents[task.agent].connection() else {
-        task.kill = Some(Box::new(kill_policy));
+        task.pending_kill = Some(Box::new(kill_policy));
         return;
     };
     let kill = link::Kill {

@@ -30,7 +30,7 @@ pub(crate) struct Task {
     /// The uuid of the last acknowledged update.
     pub(crate) acknowledged: Option<[u8; 16]>,
     /// A kill that was requested while the agent was disconnected, with its optional kill policy.
-    pub(crate) kill: Option<Box<Option<KillPolicy>>>,
+    pub(crate) pending_kill: Option<Box<Option<KillPolicy>>>,
     /// Set for a backfill task. It runs on resources held for a waiting *gang* (tasks that are launched all or none),
     /// and is killed when the gang needs them.
     pub(crate) backfill: Option<BackfillState>,

@@ -165,7 +165,7 @@ impl TaskRecord {
     }
 
     /// Fills a master-generated status with details from the task's latest status.
-    pub(crate) fn describe(&self, status: &mut TaskStatus) {
+    pub(crate) fn fill_status(&self, status: &mut TaskStatus) {
         let mut task = self.task();
         let latest = task.statuses.pop().unwrap_or_default();
         status.executor_id = status.executor_id.take().or(task.executor_id);

@@ -51,8 +51,8 @@ pub(crate) enum Timer {
 }
 
 impl Timer {
-    /// Returns the index into `Timers::set`. The few global timers are read in every step, so they are stored apart
-    /// from the thousands of per-agent and per-framework timers.
+    /// Returns the index into `Timers::deadlines`. The few global timers are read in every step, so they are stored
+    /// apart from the thousands of per-agent and per-framework timers.
     fn table(self) -> usize {
         usize::from(matches!(
             self,
@@ -70,7 +70,7 @@ impl Timer {
 pub(crate) struct Timers {
     queue: BTreeSet<(Timestamp, Timer)>,
     /// Indexed by [`Timer::table`].
-    set: [BTreeMap<Timer, Timestamp>; 2],
+    deadlines: [BTreeMap<Timer, Timestamp>; 2],
     /// The current setting of the driver's timer.
     armed: Option<Timestamp>,
 }
@@ -78,7 +78,7 @@ pub(crate) struct Timers {
 impl Timers {
     /// Sets or reschedules a timer.
     pub(crate) fn set(&mut self, timer: Timer, at: Timestamp) {
-        if let Some(previous) = self.set[timer.table()].insert(timer, at) {
+        if let Some(previous) = self.deadlines[timer.table()].insert(timer, at) {
             self.queue.remove(&(previous, timer));
         }
         self.queue.insert((at, timer));
@@ -92,7 +92,7 @@ impl Timers {
     }
 
     pub(crate) fn cancel(&mut self, timer: Timer) {
-        if let Some(at) = self.set[timer.table()].remove(&timer) {
+        if let Some(at) = self.deadlines[timer.table()].remove(&timer) {
             self.queue.remove(&(at, timer));
         }
     }
@@ -119,7 +119,7 @@ impl Timers {
 
     /// Returns the due time of a timer, if it is set.
     pub(crate) fn at(&self, timer: Timer) -> Option<Timestamp> {
-        self.set[timer.table()].get(&timer).copied()
+        self.deadlines[timer.table()].get(&timer).copied()
     }
 
     /// Removes and returns the first due timer.
@@ -129,7 +129,7 @@ impl Timers {
             return None;
         }
         self.queue.pop_first();
-        self.set[timer.table()].remove(&timer);
+        self.deadlines[timer.table()].remove(&timer);
         Some(timer)
     }
 }

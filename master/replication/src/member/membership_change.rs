@@ -13,7 +13,7 @@ use crate::output::Outcome;
 /// A membership change that this member proposed and that is not complete. `number` is the caller's id for it; `index`
 /// and `term` identify its log entry.
 #[derive(Debug)]
-pub(crate) struct Change {
+pub(crate) struct PendingChange {
     number: u64,
     index: u64,
     term: u64,
@@ -42,7 +42,7 @@ impl Member {
         if self.node.propose_conf_change(Vec::new(), change).is_err() {
             return Err(GroupChangeError::Busy);
         }
-        self.change = Some(Change {
+        self.change = Some(PendingChange {
             number,
             index: self.node.raft.raft_log.last_index(),
             term: self.node.raft.term,
@@ -143,7 +143,7 @@ impl Member {
 
     /// Drops the pending change if an ordinary entry was committed at its index.
     pub(crate) fn drop_change_if_overwritten(&mut self, entry: &Entry, outcomes: &mut Vec<Outcome>) {
-        let is_at_index = |change: &Change| !change.joint && change.index == entry.index;
+        let is_at_index = |change: &PendingChange| !change.joint && change.index == entry.index;
         if self.change.as_ref().is_some_and(is_at_index) {
             self.drop_change(outcomes);
         }
@@ -152,7 +152,7 @@ impl Member {
     /// Reports the pending change as dropped.
     pub(crate) fn drop_change(&mut self, outcomes: &mut Vec<Outcome>) {
         let change = self.change.take();
-        outcomes.extend(change.map(|Change { number: change, .. }| Outcome::ChangeDropped { change }));
+        outcomes.extend(change.map(|PendingChange { number: change, .. }| Outcome::ChangeDropped { change }));
     }
 
     /// Chooses the target of a leadership transfer among the remaining voters. The default is a responsive one with the

@@ -24,7 +24,7 @@ use crate::snapshot::{Mark, Position};
 use crate::wire::MessageError;
 use crate::{election_timeout, logger};
 use early_election::EarlyElection;
-use membership_change::Change;
+use membership_change::PendingChange;
 
 pub use status::{Progress, Role, Status};
 
@@ -69,7 +69,7 @@ pub struct Member {
     pub(crate) proposals: Proposals,
     pub(crate) reads: Reads,
     pub(crate) contacts: LastContact,
-    pub(crate) change: Option<Change>,
+    pub(crate) change: Option<PendingChange>,
     early_election: Option<EarlyElection>,
     /// The last pre-vote request that arrived while a leader was known. It is handled again if that leader exits.
     deferred_pre_vote: Option<Message>,
@@ -91,7 +91,7 @@ pub struct Member {
     /// The followers that wait for a newer snapshot.
     pub(crate) snapshot_waiters: Vec<u64>,
     /// Set if the leader says that this member acknowledged an index that its log lacks. The next `drive` then fails.
-    pub(crate) lost_index: Option<u64>,
+    pub(crate) lost_acknowledged_index: Option<u64>,
 }
 
 impl std::fmt::Debug for Member {
@@ -143,7 +143,7 @@ impl Member {
             is_first_drive: true,
             snapshot_retry_ticks: 0,
             snapshot_waiters: Vec::new(),
-            lost_index: None,
+            lost_acknowledged_index: None,
         };
         member.reset_election_timeout();
         Ok(member)
@@ -185,7 +185,7 @@ impl Member {
             Verdict::Ignored => return Ok(()),
             Verdict::Lost { known: acknowledged } => {
                 // The next `drive` returns the fatal error.
-                self.lost_index = Some(acknowledged);
+                self.lost_acknowledged_index = Some(acknowledged);
                 return Ok(());
             }
         }

@@ -22,7 +22,7 @@ impl Member {
     /// A fatal error: the member must stop.
     pub fn drive(&mut self, outcomes: &mut Vec<Outcome>) -> Result<(), Error> {
         // The log lacks an entry that this member once acknowledged to the leader.
-        if let Some(acknowledged) = self.lost_index {
+        if let Some(acknowledged) = self.lost_acknowledged_index {
             let last = self.node.raft.raft_log.last_index();
             return Err(Error::LogTooShort {
                 last,

@@ -103,7 +103,7 @@ fn endless_redirects_end_the_round() {
             search.next_candidate();
             !search.failed(redirect(&format!("unconfigured-{attempt}"))).is_zero()
         });
-        assert_eq!(attempts, Some(1 + UNCONFIGURED_MAX));
+        assert_eq!(attempts, Some(1 + UNCONFIGURED_REDIRECTS_MAX));
     }
 }
 

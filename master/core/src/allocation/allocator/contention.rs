@@ -15,45 +15,48 @@ pub(super) enum CandidateFilter {
     /// The framework roles that are served in the order of the allocation policy.
     Regular,
     /// The framework roles that are penalized for hoarding offers, and so are served after all others.
-    Last,
+    Penalized,
     /// Like `Regular`, without the framework roles in the set.
     RegularExcept(BitSet),
 }
 
 impl CandidateFilter {
-    /// Returns the bit mask of the selected framework roles among the 64 that start at `64 * index`. `last` is the set
-    /// of framework roles that are served last.
+    /// Returns the bit mask of the selected framework roles among the 64 that start at `64 * index`.
     #[inline]
-    pub(super) fn word(&self, last: &BitSet, index: usize) -> u64 {
+    pub(super) fn word(&self, penalized: &BitSet, index: usize) -> u64 {
         match self {
-            CandidateFilter::Regular => !last.word(index),
-            CandidateFilter::Last => last.word(index),
-            CandidateFilter::RegularExcept(others) => !last.word(index) & !others.word(index),
+            CandidateFilter::Regular => !penalized.word(index),
+            CandidateFilter::Penalized => penalized.word(index),
+            CandidateFilter::RegularExcept(others) => !penalized.word(index) & !others.word(index),
         }
     }
 }
 
 impl HierarchicalAllocator {
-    /// Called when `framework_role` is chosen for an offer on the agent. The priority `Once` lasts for only one
-    /// contended offer. If another framework role would also take this offer, demotes `framework_role` from `Once` to
-    /// `Last` and returns true.
-    pub(super) fn consume_once(&mut self, slot: AgentSlot, framework_role: FrameworkRoleSlot, all_roles: bool) -> bool {
-        if !self.once.contains(framework_role.index()) {
+    /// Returns true if an offer on the agent uses up the *trial* of `framework_role`: the one contended offer that it
+    /// gets at regular priority after a hoarding penalty. Its priority then returns to `Penalized`.
+    pub(super) fn consume_trial(
+        &mut self,
+        slot: AgentSlot,
+        framework_role: FrameworkRoleSlot,
+        all_roles: bool,
+    ) -> bool {
+        if !self.on_trial.contains(framework_role.index()) {
             return false;
         }
         let mut excluded = BitSet::default();
         excluded.insert(framework_role.index());
         let others = CandidateFilter::RegularExcept(excluded);
-        let consumed_priority = self.choose_among(slot, all_roles, &others).is_some();
-        if consumed_priority {
-            self.once.remove(framework_role.index());
-            self.last.insert(framework_role.index());
+        let is_trial = self.choose_among(slot, all_roles, &others).is_some();
+        if is_trial {
+            self.on_trial.remove(framework_role.index());
+            self.penalized.insert(framework_role.index());
         }
-        consumed_priority
+        is_trial
     }
 
     /// Returns true if rescinding these offers would give resources of the agent to a framework role that is neither in
-    /// `except` nor served last.
+    /// `except` nor penalized.
     pub fn is_contended(
         &mut self,
         slot: AgentSlot,
@@ -65,7 +68,7 @@ impl HierarchicalAllocator {
             others.insert(framework_role.index());
         }
         let filter = CandidateFilter::RegularExcept(others);
-        if (0..self.active.words()).all(|index| self.active.word(index) & filter.word(&self.last, index) == 0) {
+        if (0..self.active.words()).all(|index| self.active.word(index) & filter.word(&self.penalized, index) == 0) {
             return false;
         }
         let Some(agent) = self.agent(slot).filter(|agent| agent.active) else {

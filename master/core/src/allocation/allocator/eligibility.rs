@@ -90,7 +90,7 @@ impl FrameworkRole {
     /// Returns true if the amounts meet the minimum offer size.
     pub(super) fn meets_minimum(&self, amounts: &ResourceVector) -> bool {
         match &self.minimum {
-            None => is_worth_offering(amounts),
+            None => meets_default_minimum(amounts),
             Some(minimum) => {
                 !amounts.is_zero() && (minimum.is_empty() || minimum.iter().any(|required| amounts.contains(required)))
             }
@@ -116,14 +116,14 @@ impl FrameworkRole {
     }
 }
 
-pub(super) fn is_worth_offering(amounts: &ResourceVector) -> bool {
+pub(super) fn meets_default_minimum(amounts: &ResourceVector) -> bool {
     amounts.get(CPUS) >= CPUS_MIN || amounts.get(MEM) >= MEM_MIN
 }
 
 impl HierarchicalAllocator {
     /// Returns the free amount of a resource kind that is not set aside for guarantees.
     pub(super) fn surplus(&self, kind: usize) -> u64 {
-        let required = self.roles.required().map_or(0, |required| required.get(kind));
+        let required = self.roles.headroom().map_or(0, |required| required.get(kind));
         // Resources that are lent as revocable can be preempted at any time, so they count as part of the headroom.
         let headroom = required.saturating_sub(self.lent.get(kind));
         self.available.get(kind).saturating_sub(headroom)
@@ -140,16 +140,18 @@ impl HierarchicalAllocator {
         stage: Stage,
     ) -> Eligibility {
         let mut eligibility = Eligibility::WHOLE;
-        let bound = self.bound(slot, agent, stage, &mut eligibility);
+        let bound = self.quota_bound(slot, agent, stage, &mut eligibility);
         if eligibility.grant.is_err() {
             return eligibility;
         }
         if agent.is_plain {
             let max_amounts = match &bound {
-                None => &agent.all,
-                Some(bound) => &agent.plain.elementwise_min(bound),
+                None => &agent.free_amounts,
+                Some(bound) => &agent.free_plain.elementwise_min(bound),
             };
-            if let Err(reason) = Self::check_useful(framework_role, agent_slot, agent, max_amounts, &eligibility) {
+            if let Err(reason) =
+                Self::check_size_and_demand(framework_role, agent_slot, agent, max_amounts, &eligibility)
+            {
                 eligibility.grant = Err(reason);
                 return eligibility;
             }
@@ -157,13 +159,13 @@ impl HierarchicalAllocator {
                 return eligibility;
             }
         }
-        let part = self.part(framework_role, agent, bound);
+        let part = self.usable_within_bound(framework_role, agent, bound);
         eligibility.grant = self.check_grant(slot, framework_role, agent_slot, agent, part, &eligibility);
         eligibility
     }
 
     /// Returns the quota's bound on each kind of plain resource, or `None` if quota allows all that is free.
-    pub(super) fn bound(
+    pub(super) fn quota_bound(
         &self,
         framework_role: FrameworkRoleSlot,
         agent: &Agent,
@@ -180,7 +182,7 @@ impl HierarchicalAllocator {
             ResourceVector::default()
         };
         let (mut is_reduced, mut serves_guarantee) = (false, false);
-        for (kind, free) in agent.plain.iter() {
+        for (kind, free) in agent.free_plain.iter() {
             let allowed = if stage == Stage::Guaranteed && self.roles.is_guaranteed(framework_role, kind) {
                 entitled.get(kind)
             } else {
@@ -200,7 +202,7 @@ impl HierarchicalAllocator {
     }
 
     /// Returns the free resources that the framework role may use, cut to the bound.
-    pub(super) fn part(
+    pub(super) fn usable_within_bound(
         &self,
         framework_role: &FrameworkRole,
         agent: &Agent,
@@ -221,7 +223,7 @@ impl HierarchicalAllocator {
     }
 
     /// Checks the amounts against the minimum offer size and the declared demand.
-    fn check_useful(
+    fn check_size_and_demand(
         framework_role: &FrameworkRole,
         agent_slot: AgentSlot,
         agent: &Agent,
@@ -236,7 +238,8 @@ impl HierarchicalAllocator {
             return Ok(());
         };
         // Blame quota if the uncut resources would have passed.
-        let unreduced_passes = framework_role.meets_minimum(&agent.all) && framework_role.fits(agent_slot, &agent.all);
+        let unreduced_passes =
+            framework_role.meets_minimum(&agent.free_amounts) && framework_role.fits(agent_slot, &agent.free_amounts);
         Err(match unreduced_passes {
             true if eligibility.reduced_by_limit => Ineligible::Limit,
             true if eligibility.reduced_by_headroom => Ineligible::Headroom,
@@ -257,7 +260,7 @@ impl HierarchicalAllocator {
             return Err(Ineligible::Reserved);
         }
         let amounts = self.amounts(&part);
-        Self::check_useful(framework_role, agent_slot, agent, &amounts, eligibility)?;
+        Self::check_size_and_demand(framework_role, agent_slot, agent, &amounts, eligibility)?;
         let filters = self.filters.for_agent(agent_slot);
         if filters.is_filtered(slot, &part) {
             return Err(Ineligible::Filtered(filters.until(slot, &part).unwrap_or_default()));
@@ -266,9 +269,12 @@ impl HierarchicalAllocator {
     }
 
     /// Returns the quota limit that leaves the least room for the agent's free resources.
-    fn limit(&self, framework_role: FrameworkRoleSlot, agent: &Agent) -> Option<Reason> {
+    fn limit_reason(&self, framework_role: FrameworkRoleSlot, agent: &Agent) -> Option<Reason> {
         let remaining = self.roles.remaining_limit(framework_role, self.kinds.len());
-        let limited_kinds = agent.plain.iter().filter(|(kind, free)| remaining.get(*kind) < *free);
+        let limited_kinds = agent
+            .free_plain
+            .iter()
+            .filter(|(kind, free)| remaining.get(*kind) < *free);
         let (kind, _) = limited_kinds.min_by_key(|(kind, _)| (remaining.get(*kind), *kind))?;
         Some(Reason::Limit {
             role: self.roles.tightest_limit(framework_role, kind)?,
@@ -292,10 +298,10 @@ impl HierarchicalAllocator {
         if agent.free.is_empty() {
             return Err(Reason::NothingFree);
         }
-        if agent.gpus && !framework_role.preferences.gpus {
+        if agent.has_gpus && !framework_role.preferences.gpus {
             return Err(Reason::Gpus);
         }
-        if agent.remote && !framework_role.preferences.regions {
+        if agent.is_remote && !framework_role.preferences.regions {
             return Err(Reason::Region);
         }
         if agent.rejected_by.contains(slot.index()) {
@@ -315,7 +321,7 @@ impl HierarchicalAllocator {
             Err(Ineligible::TooSmall) => Err(Reason::TooSmall),
             Err(Ineligible::NoShapeFits) => Err(Reason::NoShapeFits),
             Err(Ineligible::Headroom) => Err(Reason::Headroom),
-            Err(Ineligible::Limit) => Err(self.limit(slot, agent).unwrap_or(Reason::TooSmall)),
+            Err(Ineligible::Limit) => Err(self.limit_reason(slot, agent).unwrap_or(Reason::TooSmall)),
         }
     }
 }

@@ -19,8 +19,8 @@ impl HierarchicalAllocator {
     ) -> Option<(&FrameworkRole, &Agent)> {
         let agent = self.agent(agent_slot).filter(|agent| agent.active)?;
         let framework_role = self.framework_role(slot)?;
-        let matches_preferences = (!agent.gpus || framework_role.preferences.gpus)
-            && (!agent.remote || framework_role.preferences.regions)
+        let matches_preferences = (!agent.has_gpus || framework_role.preferences.gpus)
+            && (!agent.is_remote || framework_role.preferences.regions)
             && !agent.rejected_by.contains(slot.index());
         matches_preferences.then_some((framework_role, agent))
     }
@@ -45,11 +45,11 @@ impl HierarchicalAllocator {
         }
         let free = Agent::from_free(resources.clone(), all, plain);
         let mut eligibility = Eligibility::WHOLE;
-        let bound = self.bound(slot, &free, Stage::Fair, &mut eligibility);
+        let bound = self.quota_bound(slot, &free, Stage::Fair, &mut eligibility);
         if bound.is_none() && free.is_plain {
             return free.free;
         }
-        self.part(framework_role, &free, bound)
+        self.usable_within_bound(framework_role, &free, bound)
     }
 
     /// Sorts the framework roles in the current allocation order, and drops the inactive ones.
@@ -63,10 +63,11 @@ impl HierarchicalAllocator {
             candidates.insert(framework_role.index());
         }
         let mut order = Vec::new();
-        self.roles.first(&candidates, candidates.len(), |framework_role| {
-            order.push(framework_role);
-            false
-        });
+        self.roles
+            .find_by_rank(&candidates, candidates.len(), |framework_role| {
+                order.push(framework_role);
+                false
+            });
         order
     }
 }

@@ -15,7 +15,7 @@ use proffer_proto::v1;
 
 use super::bitset::BitSet;
 use super::contention::CandidateFilter;
-use super::eligibility::{FrameworkRole, Grant, Stage, is_worth_offering};
+use super::eligibility::{FrameworkRole, Grant, Stage, meets_default_minimum};
 use super::offer_filters::OfferFilters;
 use super::resource_vector::{CPUS, MEM, ResourceKinds, ResourceVector, is_plain};
 use super::role_tree::RoleTree;
@@ -53,16 +53,16 @@ pub(super) struct Agent {
     /// Reserved amounts, by role.
     reserved: Vec<(String, ResourceVector)>,
     pub(super) active: bool,
-    pub(super) gpus: bool,
+    pub(super) has_gpus: bool,
     /// The agent is in a different region than the masters.
-    pub(super) remote: bool,
+    pub(super) is_remote: bool,
     /// Framework roles whose offer constraints reject this agent.
     pub(super) rejected_by: BitSet,
     pub(super) free: Resources,
     /// The amounts in `free`, by resource kind.
-    pub(super) all: ResourceVector,
+    pub(super) free_amounts: ResourceVector,
     /// The amounts of the *plain* free resources: those that are neither reserved nor revocable.
-    pub(super) plain: ResourceVector,
+    pub(super) free_plain: ResourceVector,
     /// True if all free resources are plain.
     pub(super) is_plain: bool,
     /// The plain resources that are lent to other roles as revocable resources, and can be preempted.
@@ -79,8 +79,8 @@ impl Agent {
         Agent {
             is_plain: free.iter().all(is_plain),
             free,
-            all,
-            plain,
+            free_amounts: all,
+            free_plain: plain,
             ..Agent::default()
         }
     }
@@ -112,7 +112,7 @@ pub struct HierarchicalAllocator {
     /// Framework roles that accept revocable resources.
     pub(super) borrowers: BitSet,
     /// Framework roles that are GPU-aware.
-    gpus: BitSet,
+    accepts_gpus: BitSet,
     /// Framework roles that are region-aware.
     regions: BitSet,
     /// Framework roles with offer constraints.
@@ -126,10 +126,10 @@ pub struct HierarchicalAllocator {
     /// Active agents with free resources.
     with_free_resources: BitSet,
     pub(super) dirty_roles: BitSet,
-    /// Framework roles with priority `Last`, which are served after all others as a penalty for hoarding offers.
-    pub(super) last: BitSet,
-    /// Framework roles with priority `Once`, which get one trial offer after a penalty.
-    pub(super) once: BitSet,
+    /// Framework roles with priority `Penalized`, which are served after all others as a penalty for hoarding offers.
+    pub(super) penalized: BitSet,
+    /// Framework roles with priority `Trial`, which get one trial offer after a penalty.
+    pub(super) on_trial: BitSet,
     /// Demand may have grown since the last `take_demand_changed`.
     pub(super) demand_changed: bool,
     /// True if the *headroom* (the amount kept free for unmet quota guarantees) has reduced or prevented an offer.
@@ -202,7 +202,7 @@ impl HierarchicalAllocator {
     fn subtract_from_totals(&mut self, agent: &Agent) {
         self.total.subtract(&agent.scalars);
         if agent.active {
-            self.available.subtract(&agent.plain);
+            self.available.subtract(&agent.free_plain);
             self.lent.subtract(&agent.lent);
         }
         for (role, amounts) in &agent.reserved {
@@ -272,7 +272,7 @@ impl HierarchicalAllocator {
                     continue;
                 };
                 let mut used = agent.scalars.clone();
-                used.subtract(&agent.all);
+                used.subtract(&agent.free_amounts);
                 let used = used.dominant_share(&agent.scalars);
                 visit.0 = if self.order == AgentOrder::Pack {
                     u64::MAX - used
@@ -295,9 +295,9 @@ impl HierarchicalAllocator {
             // An offer that is cut to a quota limit may now contain different ports or set items. Existing offer
             // filters do not cover those, so all framework roles become candidates.
             all_roles |= self.roles.has_quota();
-            let consumed_priority = self.consume_once(slot, framework_role, all_roles);
+            let is_trial = self.consume_trial(slot, framework_role, all_roles);
             let decision = Decision {
-                consumed_priority,
+                is_trial,
                 ..self.grant(slot, framework_role, grant)
             };
             self.record_grant(stage, &decision);
@@ -307,7 +307,7 @@ impl HierarchicalAllocator {
             {
                 Some(earlier) => {
                     earlier.resources += decision.resources;
-                    earlier.consumed_priority |= decision.consumed_priority;
+                    earlier.is_trial |= decision.is_trial;
                 }
                 None => decisions.push(decision),
             }
@@ -321,13 +321,13 @@ impl HierarchicalAllocator {
         self.grants.push((stage, decision.clone()));
     }
 
-    /// Chooses the next framework role and its grant. Those with priority `Last` get only what no other takes.
+    /// Chooses the next framework role and its grant. Those with priority `Penalized` get only what no other takes.
     pub(super) fn choose(&mut self, slot: AgentSlot, all_roles: bool) -> Option<(Stage, FrameworkRoleSlot, Grant)> {
         let chosen = self.choose_among(slot, all_roles, &CandidateFilter::Regular);
-        if chosen.is_some() || self.last.is_empty() {
+        if chosen.is_some() || self.penalized.is_empty() {
             return chosen;
         }
-        self.choose_among(slot, all_roles, &CandidateFilter::Last)
+        self.choose_among(slot, all_roles, &CandidateFilter::Penalized)
     }
 
     /// Chooses the next framework role among some, serving guarantees first.
@@ -365,7 +365,7 @@ impl HierarchicalAllocator {
             let mut limited = Vec::new();
             let mut headroom_limited = false;
             let agent = self.agents[slot.index()].as_ref()?;
-            let framework_role = self.roles.first(&candidates, count, |candidate| {
+            let framework_role = self.roles.find_by_rank(&candidates, count, |candidate| {
                 let Some(framework_role) = &self.framework_roles[candidate.index()] else {
                     return false;
                 };
@@ -409,15 +409,16 @@ impl HierarchicalAllocator {
             agent_filters.collect_filtered_roles(&agent.free, &mut agent.filtered_by);
             agent.filter_cache_valid = true;
         }
-        let (gpus, remote, is_plain) = (agent.gpus, agent.remote, agent.is_plain);
-        let below_minimum = !is_worth_offering(&agent.all);
+        let (gpus, remote, is_plain) = (agent.has_gpus, agent.is_remote, agent.is_plain);
+        let below_minimum = !meets_default_minimum(&agent.free_amounts);
         let lent = !is_plain && agent.free.iter().all(|entry| entry.key().is_revocable());
         let (under_guarantee, exhausted) = (self.roles.under_guarantee(), self.roles.exhausted());
         let quota = self.roles.has_quota();
         let mut count = 0;
         let mut headroom_limited = false;
         candidates.fill(self.active.words(), |index| {
-            let mut word = self.active.word(index) & !agent.filtered_by.word(index) & filter.word(&self.last, index);
+            let mut word =
+                self.active.word(index) & !agent.filtered_by.word(index) & filter.word(&self.penalized, index);
             if word == 0 {
                 return 0;
             }
@@ -426,7 +427,7 @@ impl HierarchicalAllocator {
                 word &= self.dirty_roles.word(index);
             }
             if gpus {
-                word &= self.gpus.word(index);
+                word &= self.accepts_gpus.word(index);
             }
             if remote {
                 word &= self.regions.word(index);
@@ -461,8 +462,8 @@ impl HierarchicalAllocator {
         let (resources, all, plain) = match grant {
             Grant::Whole => (
                 std::mem::take(&mut agent.free),
-                std::mem::take(&mut agent.all),
-                std::mem::take(&mut agent.plain),
+                std::mem::take(&mut agent.free_amounts),
+                std::mem::take(&mut agent.free_plain),
             ),
             Grant::Part(part) => {
                 let (all, plain) = self.kinds.sum_all_and_plain(&part);
@@ -470,8 +471,8 @@ impl HierarchicalAllocator {
                     .free
                     .checked_sub(&part)
                     .expect("a grant is part of the free resources");
-                agent.all.subtract(&all);
-                agent.plain.subtract(&plain);
+                agent.free_amounts.subtract(&all);
+                agent.free_plain.subtract(&plain);
                 agent.is_plain = agent.free.iter().all(is_plain);
                 (part, all, plain)
             }
@@ -483,7 +484,7 @@ impl HierarchicalAllocator {
             agent: slot,
             framework_role,
             resources,
-            consumed_priority: false,
+            is_trial: false,
         }
     }
 }
@@ -504,7 +505,7 @@ impl HierarchicalAllocator {
             let Some(agent) = &self.agents[index] else { continue };
             let remote = self.is_remote(&agent.properties.describe());
             if let Some(agent) = &mut self.agents[index] {
-                agent.remote = remote;
+                agent.is_remote = remote;
             }
         }
         self.dirty.extend(&self.with_free_resources);
@@ -546,8 +547,8 @@ impl HierarchicalAllocator {
                 .reserved
                 .push((role.to_owned(), self.kinds.sum(total, is_reserved_for_role)));
         }
-        agent.gpus = !total.gpus().is_zero();
-        agent.remote = self.is_remote(description);
+        agent.has_gpus = !total.gpus().is_zero();
+        agent.is_remote = self.is_remote(description);
         agent.rejected_by.clear();
         for framework_role in self.constrained.iter() {
             if self.is_rejected_by(framework_role, description) {
@@ -557,7 +558,7 @@ impl HierarchicalAllocator {
         agent.properties = properties;
         self.total.add(&agent.scalars);
         if agent.active {
-            self.available.add(&agent.plain);
+            self.available.add(&agent.free_plain);
             self.lent.add(&agent.lent);
         }
         for (role, amounts) in &agent.reserved {
@@ -587,11 +588,11 @@ impl HierarchicalAllocator {
         if let Some(agent) = self.agents.get_mut(slot.index()).and_then(Option::as_mut) {
             match (agent.active, active) {
                 (false, true) => {
-                    self.available.add(&agent.plain);
+                    self.available.add(&agent.free_plain);
                     self.lent.add(&agent.lent);
                 }
                 (true, false) => {
-                    self.available.subtract(&agent.plain);
+                    self.available.subtract(&agent.free_plain);
                     self.lent.subtract(&agent.lent);
                 }
                 _ => {}
@@ -627,7 +628,7 @@ impl HierarchicalAllocator {
         if before.is_some_and(|before| before.preferences == preferences) {
             return;
         }
-        self.gpus.set(index, preferences.gpus);
+        self.accepts_gpus.set(index, preferences.gpus);
         self.regions.set(index, preferences.regions);
         self.borrowers.set(index, preferences.revocable);
         self.with_minimum.set(index, preferences.minimum.is_some());
@@ -651,14 +652,14 @@ impl HierarchicalAllocator {
         self.evaluate_constraints(framework_role);
         self.roles.remove(framework_role);
         let preferences = [
-            &mut self.gpus,
+            &mut self.accepts_gpus,
             &mut self.regions,
             &mut self.with_minimum,
             &mut self.dirty_roles,
         ];
         for set in preferences
             .into_iter()
-            .chain([&mut self.last, &mut self.once, &mut self.borrowers])
+            .chain([&mut self.penalized, &mut self.on_trial, &mut self.borrowers])
         {
             set.remove(framework_role.index());
         }
@@ -675,9 +676,11 @@ impl HierarchicalAllocator {
 
     /// Sets the framework role's priority. The default is `Regular`.
     pub fn set_priority(&mut self, framework_role: FrameworkRoleSlot, priority: OfferPriority) {
-        self.demand_changed |= priority != OfferPriority::Last && self.last.contains(framework_role.index());
-        self.last.set(framework_role.index(), priority == OfferPriority::Last);
-        self.once.set(framework_role.index(), priority == OfferPriority::Once);
+        self.demand_changed |= priority != OfferPriority::Penalized && self.penalized.contains(framework_role.index());
+        self.penalized
+            .set(framework_role.index(), priority == OfferPriority::Penalized);
+        self.on_trial
+            .set(framework_role.index(), priority == OfferPriority::Trial);
     }
 
     pub fn active_framework_roles(&self) -> usize {
@@ -880,7 +883,7 @@ impl HierarchicalAllocator {
             }
             let Some(agent) = agent else { continue };
             if agent.active {
-                available.add(&agent.plain);
+                available.add(&agent.free_plain);
                 lent.add(&agent.lent);
             }
             let mut filtered_by = BitSet::default();
@@ -908,10 +911,10 @@ impl HierarchicalAllocator {
         };
         let (all, plain) = self.kinds.sum_all_and_plain(&free);
         if agent.active {
-            self.available.subtract(&agent.plain);
+            self.available.subtract(&agent.free_plain);
             self.available.add(&plain);
         }
-        (agent.all, agent.plain) = (all, plain);
+        (agent.free_amounts, agent.free_plain) = (all, plain);
         agent.is_plain = free.iter().all(is_plain);
         agent.free = free;
         agent.filter_cache_valid = false;

@@ -29,20 +29,20 @@ impl HierarchicalAllocator {
     /// Returns the part of a resource kind's headroom that is not lent yet. The *headroom* is the amount that is kept
     /// free for unmet quota guarantees.
     fn unlent_headroom(&self, kind: usize) -> u64 {
-        let required = self.roles.required().map_or(0, |required| required.get(kind));
+        let required = self.roles.headroom().map_or(0, |required| required.get(kind));
         required.saturating_sub(self.lent.get(kind))
     }
 
     /// Returns the agent's free resources that may be lent: reservations and headroom that their owners do not want
     /// now. An owner counts as wanting them if its offer filter on the agent expires before `until`, or if it is in
-    /// `returning` (throttled or recently disconnected).
-    pub fn lendable(&self, slot: AgentSlot, until: Timestamp, returning: &[FrameworkRoleSlot]) -> Resources {
+    /// `paused` (throttled or recently disconnected).
+    pub fn lendable(&self, slot: AgentSlot, until: Timestamp, paused: &[FrameworkRoleSlot]) -> Resources {
         let Some(agent) = self.agent(slot).filter(|agent| agent.active) else {
             return Resources::new();
         };
         let mut interested = self.filters.for_agent(slot).expiring_before(until);
         interested.retain(|framework_role| self.roles.is_active(*framework_role));
-        interested.extend(returning);
+        interested.extend(paused);
         let wanted = interested
             .iter()
             .any(|framework_role| !self.roles.entitled(*framework_role).is_zero());
@@ -72,7 +72,11 @@ impl HierarchicalAllocator {
     }
 
     /// Returns the first framework role that would accept these revocable resources of the agent, and its part of them.
-    pub fn borrower(&mut self, slot: AgentSlot, resources: &Resources) -> Option<(FrameworkRoleSlot, Resources)> {
+    pub fn choose_borrower(
+        &mut self,
+        slot: AgentSlot,
+        resources: &Resources,
+    ) -> Option<(FrameworkRoleSlot, Resources)> {
         self.agent(slot).filter(|agent| agent.active)?;
         self.simulate_free(slot, &[], resources.clone(), |allocator| {
             let all_roles = true;

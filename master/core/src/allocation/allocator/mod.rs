@@ -74,8 +74,8 @@ pub struct Decision {
     /// The resources, without an allocation role.
     pub resources: Resources,
     /// True if this offer uses up the recipient's trial. After a penalty for holding offers too long, a framework role
-    /// gets only one offer that another framework role would also take (priority `Once`).
-    pub consumed_priority: bool,
+    /// gets only one offer that another framework role would also take (priority `Trial`).
+    pub is_trial: bool,
 }
 
 /// The properties of an agent that allocation depends on.
@@ -128,10 +128,10 @@ pub enum OfferPriority {
     /// Served in policy order.
     #[default]
     Regular,
-    /// Served in policy order for one contended agent, and as `Last` afterwards.
-    Once,
+    /// Served in policy order for one contended agent, and as `Penalized` afterwards.
+    Trial,
     /// Served after all others.
-    Last,
+    Penalized,
 }
 
 /// A unit of declared demand: a set of resources and a count.

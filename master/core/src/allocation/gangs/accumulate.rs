@@ -12,13 +12,13 @@ use super::Member;
 use super::placement::RemainingResources;
 
 /// Assigns the agent's remaining resources to unplaced members. Members that already accumulate on this agent come
-/// first. If `may_grow` is set, members that have not picked an agent come next. `capacity` is the part of the agent's
-/// total resources that the gang may use.
+/// first. If `may_place_more` is set, members that have not picked an agent come next. `capacity` is the part of the
+/// agent's total resources that the gang may use.
 pub(super) fn accumulate(
     members: &mut [Member],
     remaining: &mut RemainingResources,
     capacity: &Resources,
-    may_grow: bool,
+    may_place_more: bool,
 ) {
     let placements = members.iter().filter_map(|member| member.placement.as_ref());
     let local = placements.filter(|placement| placement.agent == remaining.agent);
@@ -30,7 +30,7 @@ pub(super) fn accumulate(
             if member.placement.is_some()
                 || member.accumulating_on != expected_agent
                 || !fits
-                || (!already_here && !may_grow)
+                || (!already_here && !may_place_more)
             {
                 continue;
             }

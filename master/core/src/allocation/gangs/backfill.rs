@@ -23,7 +23,7 @@ use crate::state::time::Timestamp;
 use crate::state::{scheduler_events, send};
 
 /// Backfill ends this long before the gang's deadline.
-const MARGIN: Duration = Duration::from_secs(5);
+const DEADLINE_MARGIN: Duration = Duration::from_secs(5);
 /// The shortest period for which resources are lent.
 const LEASE_MIN: Duration = Duration::from_secs(5);
 
@@ -94,8 +94,8 @@ pub(super) fn lend(allocation: &mut Allocation, step: &mut Step<'_>, agents: &BT
     let numbers: Vec<GangNumber> = allocation.gangs.waiting.keys().copied().collect();
     for number in numbers {
         let gang = &allocation.gangs.waiting[&number];
-        let until = Timestamp(gang.deadline.0.saturating_sub(MARGIN.as_millis() as u64));
-        if gang.placed().0 >= gang.minimum || until < step.now.plus(LEASE_MIN) {
+        let until = Timestamp(gang.deadline.0.saturating_sub(DEADLINE_MARGIN.as_millis() as u64));
+        if gang.placed_count() >= gang.minimum || until < step.now.plus(LEASE_MIN) {
             continue;
         }
         let held: Vec<AgentSlot> = gang
@@ -164,7 +164,7 @@ fn lend_on(
 /// Preempts backfill if the gang needs nothing else to launch.
 pub(super) fn preempt(allocation: &mut Allocation, step: &mut Step<'_>, number: GangNumber) {
     let gang = &allocation.gangs.waiting[&number];
-    let (placed, held) = gang.placed();
+    let (placed, held) = (gang.placed_count(), gang.held_count());
     if placed < gang.minimum {
         return;
     }

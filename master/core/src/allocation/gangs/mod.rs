@@ -145,7 +145,7 @@ impl Gangs {
     pub(crate) fn check(&self, allocation: &Allocation) -> Result<(), String> {
         let mut withheld = 0;
         for gang in self.waiting.values() {
-            if gang.placed().1 >= gang.minimum {
+            if gang.held_count() >= gang.minimum {
                 return Err(format!(
                     "gang {} is waiting although enough members are placed",
                     gang.id
@@ -231,10 +231,13 @@ impl Gang {
         self.members.iter().filter_map(|member| member.placement.as_ref())
     }
 
-    /// Returns the number of placed members, and how many of those have all their resources held.
-    pub(crate) fn placed(&self) -> (usize, usize) {
-        let held = self.placements().filter(|placement| placement.held);
-        (self.placements().count(), held.count())
+    pub(crate) fn placed_count(&self) -> usize {
+        self.placements().count()
+    }
+
+    /// Returns the number of placed members whose resources are all held.
+    pub(crate) fn held_count(&self) -> usize {
+        self.placements().filter(|placement| placement.held).count()
     }
 }
 

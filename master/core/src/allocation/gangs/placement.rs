@@ -88,13 +88,13 @@ impl RemainingResources {
 }
 
 /// Places a gang's members on an agent, using free resources first and `backfill_lent` second. New members are placed
-/// only if `may_grow` is set. Returns true if the gang lost a placement.
+/// only if `may_place_more` is set. Returns true if the gang lost a placement.
 pub(super) fn place_gang(
     allocation: &mut Allocation,
     number: GangNumber,
     agent: AgentSlot,
     backfill_lent: &mut Resources,
-    may_grow: bool,
+    may_place_more: bool,
 ) -> bool {
     release(allocation, number, agent);
     let Some(gang) = allocation.gangs.waiting.get_mut(&number) else {
@@ -137,7 +137,7 @@ pub(super) fn place_gang(
         };
         let unplaced = gang.members.iter_mut();
         let unplaced =
-            unplaced.filter(|member| member.placement.is_none() && may_grow && is_due(member.accumulating_on));
+            unplaced.filter(|member| member.placement.is_none() && may_place_more && is_due(member.accumulating_on));
         for member in unplaced.filter(|member| member.shape.agent.is_none_or(|other| other == agent)) {
             if remaining.is_empty() {
                 break;
@@ -158,9 +158,9 @@ pub(super) fn place_gang(
         true => allocation.base.agents[agent].total.available_to(role),
         false => Resources::new(),
     };
-    accumulate::accumulate(&mut gang.members, &mut remaining, &capacity, may_grow);
+    accumulate::accumulate(&mut gang.members, &mut remaining, &capacity, may_place_more);
     gang.has_held |= !remaining.held.is_empty();
-    gang.max_placed = gang.max_placed.max(gang.placed().0);
+    gang.max_placed = gang.max_placed.max(gang.placed_count());
     let owner = (gang.framework, gang.framework_role);
     if is_eligible {
         *backfill_lent = remaining.lent;

@@ -15,7 +15,7 @@ pub(super) fn rescind_blocking_offers(allocation: &mut Allocation, step: &mut St
     let numbers: Vec<GangNumber> = allocation.gangs.waiting.keys().copied().collect();
     for number in numbers {
         let gang = &allocation.gangs.waiting[&number];
-        let missing = gang.minimum.saturating_sub(gang.placed().0);
+        let missing = gang.minimum.saturating_sub(gang.placed_count());
         if missing > 0 && !schedule::in_cooldown(allocation, number, step.now) {
             rescind_for(allocation, step, number, missing);
         }
@@ -29,19 +29,19 @@ fn rescind_for(allocation: &mut Allocation, step: &mut Step<'_>, number: GangNum
         if missing == 0 {
             return;
         }
-        let stale = stale_offers(allocation, step, agent);
-        if !stale.is_empty() && would_fit(allocation, number, agent, &stale) {
+        let aged = aged_offers(allocation, step, agent);
+        if !aged.is_empty() && would_fit(allocation, number, agent, &aged) {
             missing -= 1;
-            for number in stale {
+            for number in aged {
                 offers::rescind(allocation, step, number);
             }
         }
     }
 }
 
-/// Returns the agent's offers that are older than `AGE_MIN`. Backfill offers (resources that a gang lends to short
-/// tasks) are preempted separately.
-fn stale_offers(allocation: &Allocation, step: &Step<'_>, agent: AgentSlot) -> Vec<OfferNumber> {
+/// Returns the agent's offers that are older than `AGE_MIN`. Backfill offers (resources that a gang lends to
+/// short tasks) are preempted separately.
+fn aged_offers(allocation: &Allocation, step: &Step<'_>, agent: AgentSlot) -> Vec<OfferNumber> {
     let offers = allocation.agent_usage[agent].offers.iter();
     let is_old = |number: &&OfferNumber| {
         let offer = &allocation.offers[number];

@@ -92,9 +92,9 @@ pub(super) fn try_place_all(allocation: &mut Allocation, number: GangNumber, age
     let was_placing = std::mem::replace(&mut allocation.gangs.placing, true);
     // A failed try is undone, so it must not mark the gang as having held resources.
     let held_before = allocation.gangs.waiting.get(&number).is_some_and(|gang| gang.has_held);
-    let may_grow = true;
+    let may_place_more = true;
     for agent in agents {
-        placement::place_gang(allocation, number, *agent, &mut Default::default(), may_grow);
+        placement::place_gang(allocation, number, *agent, &mut Default::default(), may_place_more);
     }
     let is_placed = is_ready(allocation, number);
     if !is_placed {
@@ -109,7 +109,7 @@ pub(super) fn try_place_all(allocation: &mut Allocation, number: GangNumber, age
 
 fn is_ready(allocation: &Allocation, number: GangNumber) -> bool {
     let gang = allocation.gangs.waiting.get(&number);
-    gang.is_some_and(|gang| gang.placed().1 >= gang.minimum)
+    gang.is_some_and(|gang| gang.held_count() >= gang.minimum)
 }
 
 /// Launches every gang that is ready. A gang that lacks only lent resources preempts them.

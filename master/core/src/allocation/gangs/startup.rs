@@ -16,8 +16,7 @@ use crate::state::step::Step;
 pub(super) struct StartingGang {
     framework: FrameworkSlot,
     members: Vec<v1::TaskId>,
-    /// The members that are not running yet.
-    missing: BTreeSet<v1::TaskId>,
+    not_yet_running: BTreeSet<v1::TaskId>,
 }
 
 /// Starts tracking a gang that was just launched, until all of its members are running.
@@ -34,7 +33,7 @@ pub(super) fn watch(
     }
     let starting = StartingGang {
         framework,
-        missing: members.iter().cloned().collect(),
+        not_yet_running: members.iter().cloned().collect(),
         members,
     };
     allocation.gangs.starting.insert(number, starting);
@@ -49,8 +48,8 @@ pub(crate) fn task_state_changed(allocation: &mut Allocation, step: &mut Step<'_
     };
     let state = task.state();
     if state == TaskState::TaskRunning {
-        starting.missing.remove(&task.record.id());
-        if starting.missing.is_empty() {
+        starting.not_yet_running.remove(&task.record.id());
+        if starting.not_yet_running.is_empty() {
             allocation.gangs.starting.remove(&number);
         }
         return;

@@ -21,7 +21,7 @@ pub(crate) fn status(
     let message = format!(
         "the task is waiting in gang {:?}: {} of its {} members are placed, and it needs {}",
         gang.id,
-        gang.placed().0,
+        gang.placed_count(),
         gang.members.len(),
         gang.minimum
     );

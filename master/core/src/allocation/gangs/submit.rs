@@ -75,7 +75,7 @@ pub(crate) fn submit(allocation: &mut Allocation, step: &mut Step<'_>, submissio
     let filter_duration = if is_launched {
         filter_duration
     } else {
-        filter_duration.max(step.config.decline_pause)
+        filter_duration.max(step.config.filter_duration_min)
     };
     filter_unused(allocation, step, accepted, used, filter_duration);
 }

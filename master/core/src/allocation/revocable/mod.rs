@@ -30,7 +30,7 @@ use std::time::Duration;
 pub(crate) use offer::lend;
 pub(crate) use preemption::{forget_framework_role, on_deadline, promised_to};
 pub(crate) use preemption_rate::on_answered;
-pub(crate) use status::{Totals, loans_on, status};
+pub(crate) use status::{Totals, allocations_on, status};
 
 use crate::allocation::{Allocation, agent_usage};
 use crate::state::slots::{AgentSlot, FrameworkRoleSlot};

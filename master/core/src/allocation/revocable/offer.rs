@@ -31,10 +31,10 @@ pub(crate) fn lend(
     }
     let offers_before = allocation.revocable.totals.offers;
     let until = step.now.plus(step.config.idle_after);
-    let returning = returning_roles(allocation, step);
+    let paused = paused_roles(allocation, step);
     for agent in agents {
         if !allocation.revocable.preemptions.contains_key(&agent) {
-            lend_on(allocation, step, agent, until, &returning, new_offers);
+            lend_on(allocation, step, agent, until, &paused, new_offers);
         }
     }
     allocation.revocable.totals.offers > offers_before
@@ -54,8 +54,8 @@ fn next_agents(allocation: &mut Allocation) -> Vec<AgentSlot> {
 }
 
 /// Returns the roles of frameworks that are throttled or recently disconnected, and so may soon want their resources.
-fn returning_roles(allocation: &Allocation, step: &Step<'_>) -> Vec<FrameworkRoleSlot> {
-    let returning = allocation.frameworks.iter().filter(|(slot, framework)| {
+fn paused_roles(allocation: &Allocation, step: &Step<'_>) -> Vec<FrameworkRoleSlot> {
+    let paused = allocation.frameworks.iter().filter(|(slot, framework)| {
         let disconnected_at = match framework.phase {
             Phase::Connected(_) => return allocation.throttled.contains(slot),
             Phase::Disconnected { recovered: true } => allocation.elected,
@@ -63,26 +63,26 @@ fn returning_roles(allocation: &Allocation, step: &Step<'_>) -> Vec<FrameworkRol
         };
         !framework.removing && step.now < disconnected_at.plus(step.config.idle_after)
     });
-    allocation.roles_wanting_offers(returning.map(|(_, framework)| framework))
+    allocation.roles_wanting_offers(paused.map(|(_, framework)| framework))
 }
 
 /// Makes revocable offers on one agent until no idle resources or no borrowers remain. Resources are not idle if their
-/// owner's offer filter expires before `until`, or if the owner is in `returning`.
+/// owner's offer filter expires before `until`, or if the owner is in `paused`.
 fn lend_on(
     allocation: &mut Allocation,
     step: &Step<'_>,
     agent: AgentSlot,
     until: Timestamp,
-    returning: &[FrameworkRoleSlot],
+    paused: &[FrameworkRoleSlot],
     new_offers: &mut NewOffers,
 ) {
     loop {
-        let idle = allocation.allocator.lendable(agent, until, returning);
+        let idle = allocation.allocator.lendable(agent, until, paused);
         if idle.is_empty() {
             return;
         }
         let revocable = normalize(&idle).to_revocable();
-        let Some((framework_role, part)) = allocation.allocator.borrower(agent, &revocable) else {
+        let Some((framework_role, part)) = allocation.allocator.choose_borrower(agent, &revocable) else {
             return;
         };
         allocation.agent_usage[agent].backing += &select_backing(&idle, &part);

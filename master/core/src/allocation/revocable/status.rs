@@ -29,7 +29,7 @@ pub(crate) struct RevocableAllocations {
 }
 
 /// Returns the revocable resources that tasks hold on an agent.
-pub(crate) fn loans_on(allocation: &Allocation, agent: AgentSlot) -> RevocableAllocations {
+pub(crate) fn allocations_on(allocation: &Allocation, agent: AgentSlot) -> RevocableAllocations {
     let tasks = allocation.tasks_on(agent);
     let held = tasks.filter(|task| task.holds_resources);
     let lent = held.map(|task| (task.framework_role, task.resources.revocable()));

@@ -20,7 +20,7 @@ pub(super) fn check(info: &ExecutorInfo, framework: &v1::FrameworkId, role: &str
     }
     if let Some(command) = &info.command {
         let container = info.container.as_deref();
-        validate::check_program(command, container).map_err(|rejection| rejection.within("command"))?;
+        validate::check_main_command(command, container).map_err(|rejection| rejection.within("command"))?;
     }
     if let Some(container) = &info.container {
         validate::check_container(container).map_err(|rejection| rejection.within("container"))?;
@@ -141,7 +141,7 @@ pub(super) fn check_group_task(task: &v1::TaskInfo, executor: &ExecutorInfo) -> 
     }
     if let Some(command) = &task.command {
         let container = task.container.as_deref();
-        validate::check_program(command, container).map_err(|rejection| rejection.within("command"))?;
+        validate::check_main_command(command, container).map_err(|rejection| rejection.within("command"))?;
     } else if executor.r#type() == Type::Default {
         let problem = "is missing, and the executor is the agent's own (DEFAULT)";
         return Err(Rejection::new("command", problem, "the task's command"));

@@ -143,7 +143,7 @@ pub(crate) fn resume(leader: &mut LeaderState, step: &mut Step<'_>, mut pending_
     let filter_duration = if launcher.launched {
         filter_duration
     } else {
-        filter_duration.max(step.config.decline_pause)
+        filter_duration.max(step.config.filter_duration_min)
     };
     let remaining = match &offered {
         Some(offered) => launcher.remaining.common(offered),

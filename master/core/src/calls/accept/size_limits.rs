@@ -16,12 +16,12 @@ use crate::state::slots::{AgentSlot, FrameworkSlot};
 use crate::state::step::Step;
 
 /// The limit for all large metadata on one agent: half the size limit of a registration.
-const AGENT_BYTES_MAX: usize = 32 << 20;
+const AGENT_METADATA_BYTES_MAX: usize = 32 << 20;
 /// The limit for the secret values that one ACCEPT refers to, counted per reference. They are sent to the agent with
 /// the tasks.
 const SECRETS_BYTES_MAX: usize = 32 << 20;
 /// The limit for the copies of `FrameworkInfo` that one ACCEPT sends to its agent.
-const COPIES_BYTES_MAX: usize = 64 << 20;
+const FRAMEWORK_INFO_COPIES_BYTES_MAX: usize = 64 << 20;
 
 /// Returns `bytes` if that size counts as large metadata, and otherwise 0.
 fn large_bytes(bytes: usize) -> usize {
@@ -73,7 +73,7 @@ pub(super) fn check_agent_total(leader: &LeaderState, agent: AgentSlot, added: u
     let tasks = agent.tasks.iter().map(|slot| leader.tasks[*slot].record.stored().len());
     let executors = agent.executors.values().map(|executor| executor.info.encoded_len());
     let present: usize = tasks.chain(executors).map(large_bytes).sum();
-    if present + added <= AGENT_BYTES_MAX {
+    if present + added <= AGENT_METADATA_BYTES_MAX {
         return Ok(());
     }
     let problem = format!(
@@ -82,7 +82,7 @@ pub(super) fn check_agent_total(leader: &LeaderState, agent: AgentSlot, added: u
     );
     let accepted = format!(
         "at most {} MiB on one agent, or at most {} KiB for a task",
-        AGENT_BYTES_MAX >> 20,
+        AGENT_METADATA_BYTES_MAX >> 20,
         SMALL_METADATA_BYTES_MAX >> 10
     );
     Err(Rejection::new("", problem, accepted))
@@ -105,7 +105,7 @@ fn check_framework_info_copies(info: &v1::FrameworkInfo, accept: &Accept) -> Res
     let launches = accept.operations.iter().flat_map(|operation| &operation.launch);
     let tasks = launches.flat_map(|launch| &launch.task_infos);
     let messages = accept.operations.len() + tasks.filter(|task| task.executor.is_some()).count();
-    if messages <= 1 || messages * info.encoded_len() <= COPIES_BYTES_MAX {
+    if messages <= 1 || messages * info.encoded_len() <= FRAMEWORK_INFO_COPIES_BYTES_MAX {
         return Ok(());
     }
     let problem = format!(
@@ -113,7 +113,10 @@ fn check_framework_info_copies(info: &v1::FrameworkInfo, accept: &Accept) -> Res
          `framework_info`",
         info.encoded_len()
     );
-    let accepted = format!("at most {} MiB in all; launch fewer at a time", COPIES_BYTES_MAX >> 20);
+    let accepted = format!(
+        "at most {} MiB in all; launch fewer at a time",
+        FRAMEWORK_INFO_COPIES_BYTES_MAX >> 20
+    );
     Err(Rejection::new("accept.operations", problem, accepted))
 }
 

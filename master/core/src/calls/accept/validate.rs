@@ -48,7 +48,7 @@ pub(super) fn check_task(info: &v1::TaskInfo, target: &LaunchTarget<'_>) -> Resu
 pub(super) fn check_command_or_executor(info: &v1::TaskInfo) -> Result<(), Rejection> {
     match (&info.command, &info.executor) {
         (Some(command), None) => {
-            check_program(command, info.container.as_deref()).map_err(|rejection| rejection.within("command"))
+            check_main_command(command, info.container.as_deref()).map_err(|rejection| rejection.within("command"))
         }
         (None, Some(_)) => Ok(()),
         (Some(_), Some(_)) => {
@@ -65,10 +65,13 @@ pub(super) fn check_command_or_executor(info: &v1::TaskInfo) -> Result<(), Rejec
 
 /// Validates a container's main command. The command may be empty if the container has an image, because the image has
 /// a default command.
-pub(super) fn check_program(command: &v1::CommandInfo, container: Option<&v1::ContainerInfo>) -> Result<(), Rejection> {
+pub(super) fn check_main_command(
+    command: &v1::CommandInfo,
+    container: Option<&v1::ContainerInfo>,
+) -> Result<(), Rejection> {
     let is_empty = command.value.as_deref().unwrap_or_default().is_empty();
     match is_empty && has_image(container) {
-        true => check_texts(command),
+        true => check_command_strings(command),
         false => check_command(command),
     }
 }
@@ -82,10 +85,10 @@ pub(super) fn check_command(command: &v1::CommandInfo) -> Result<(), Rejection> 
         let accepted = "the path of the program, because `shell` is false";
         return Err(Rejection::new("value", "is empty", accepted));
     }
-    check_texts(command)
+    check_command_strings(command)
 }
 
-fn check_texts(command: &v1::CommandInfo) -> Result<(), Rejection> {
+fn check_command_strings(command: &v1::CommandInfo) -> Result<(), Rejection> {
     let texts = command.value.iter().chain(&command.arguments);
     if texts.into_iter().any(|text| text.contains('\0')) {
         let field = if command.value.as_deref().is_some_and(|value| value.contains('\0')) {

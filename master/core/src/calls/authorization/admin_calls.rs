@@ -27,7 +27,7 @@ use crate::state::registry::{Access, Registry};
 use crate::state::step::Step;
 
 /// The first feature level (registry format version) that supports principals.
-const LEVEL: u32 = 4;
+const REQUIRED_LEVEL: u32 = 4;
 /// The maximum number of tokens per principal, including expired ones. The oldest are dropped.
 const TOKENS_MAX: usize = 8;
 const PRINCIPALS_MAX: usize = 10_000;
@@ -70,7 +70,7 @@ pub(crate) fn call(
             .effects
             .answer(request, result.map_or_else(|denial| denial, to_answer));
     }
-    if let Err(reason) = feature_level::check_at(step, LEVEL, "managing principals and tokens") {
+    if let Err(reason) = feature_level::require(step, REQUIRED_LEVEL, "managing principals and tokens") {
         return step.effects.answer(request, Answer::Refused(reason));
     }
     if leader.access.changes.change_pending {

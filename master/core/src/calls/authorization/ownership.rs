@@ -23,8 +23,8 @@ use crate::state::effect::Answer;
 use crate::state::framework::Framework;
 use crate::state::registry::{OWNED_PREFIX, Registry};
 
-/// A framework, and the caller that wants to act on it.
-pub(super) struct Target<'a> {
+/// The permission checks of one caller on one framework.
+pub(super) struct FrameworkAccess<'a> {
     caller: &'a Caller,
     permissions: Permissions<'a>,
     info: &'a FrameworkInfo,
@@ -45,8 +45,8 @@ pub(super) enum Denial<'a> {
     HiddenFramework,
 }
 
-impl<'a> Target<'a> {
-    /// Creates the target for a registered framework.
+impl<'a> FrameworkAccess<'a> {
+    /// Prepares the checks for a registered framework.
     pub(super) fn new(registry: &'a Registry, caller: &'a Caller, framework: &'a Framework) -> Self {
         let mut target = Self::from_info(registry, caller, &framework.info);
         target
@@ -55,7 +55,7 @@ impl<'a> Target<'a> {
         target
     }
 
-    /// Creates the target for a removed framework, of which only the `FrameworkInfo` remains.
+    /// Prepares the checks for a removed framework, of which only the `FrameworkInfo` remains.
     pub(super) fn from_info(registry: &'a Registry, caller: &'a Caller, info: &'a FrameworkInfo) -> Self {
         let served = match is_shared(info) {
             true => served_roles(&registry.access, info),
@@ -145,7 +145,7 @@ pub(super) fn check_subscribe(
     if other_owner.is_none() && (is_handed_over || is_owner(leader, registry, principal, framework) || is_adopted()) {
         return Ok(());
     }
-    if !Target::new(registry, caller, framework).is_visible() {
+    if !FrameworkAccess::new(registry, caller, framework).is_visible() {
         return Err(unknown());
     }
     let name = &principal.name;
@@ -169,7 +169,7 @@ pub(super) fn check_teardown(
         return Ok(());
     };
     let framework = &leader.frameworks[*slot];
-    let target = Target::new(registry, caller, framework);
+    let target = FrameworkAccess::new(registry, caller, framework);
     if matches!(target.permissions, Permissions::Of(principal) if is_owner(leader, registry, principal, framework)) {
         return Ok(());
     }
@@ -188,7 +188,7 @@ pub(super) fn check_kill_task(
         return Ok(());
     };
     let framework = &leader.frameworks[*slot];
-    let target = Target::new(registry, caller, framework);
+    let target = FrameworkAccess::new(registry, caller, framework);
     let task = framework.tasks.get(&call.task_id);
     let denial = match task.map(|task| leader.framework_roles[leader.tasks[task].framework_role].role.as_str()) {
         Some(role) if is_shared(&framework.info) && target.permissions.may(Right::Run, role) => return Ok(()),

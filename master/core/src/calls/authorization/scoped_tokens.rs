@@ -9,7 +9,7 @@ use proffer_proto::v1::{AgentId, FrameworkId};
 use proffer_proto::{Rejection, registry as wire};
 
 use super::forbidden;
-use super::ownership::{Denial, Target};
+use super::ownership::{Denial, FrameworkAccess};
 use super::permissions::{ALL, Permissions};
 use crate::calls::LeaderState;
 use crate::cluster::frameworks;
@@ -100,8 +100,8 @@ fn check_scope(leader: &LeaderState, step: &Step<'_>, caller: &Caller, request: 
     };
     let slot = leader.framework_ids.get(&id).copied();
     let target = match (slot, registry.completed_info(&id)) {
-        (Some(slot), _) => Target::new(registry, caller, &leader.frameworks[slot]),
-        (None, Some(removed)) => Target::from_info(registry, caller, removed),
+        (Some(slot), _) => FrameworkAccess::new(registry, caller, &leader.frameworks[slot]),
+        (None, Some(removed)) => FrameworkAccess::from_info(registry, caller, removed),
         (None, None) => return Err(Answer::Rejected(frameworks::unknown_framework(&id).within("pass"))),
     };
     let Err(framework_denial) = target.check_all(right) else {

@@ -11,7 +11,7 @@ const NAMESPACE_BYTES_MAX: usize = 256;
 const KEY_BYTES_MAX: usize = 1024;
 const VALUE_BYTES_MAX: usize = 1 << 20;
 /// The size that encryption adds to a secret: a marker, a nonce and a tag.
-const SEALING_BYTES: usize = secrets::SEALED.len() + 12 + 16;
+const ENCRYPTION_OVERHEAD_BYTES: usize = secrets::SEALED.len() + 12 + 16;
 pub(super) const LIST_DEFAULT: usize = 1000;
 /// The size limit of one page, chosen to fit a 4 MiB message.
 pub(super) const LIST_BYTES_MAX: usize = (4 << 20) - 1024;
@@ -84,7 +84,7 @@ pub(super) fn check_secret(namespace: &str, put: &Put) -> Result<(), Rejection> 
             "secrets once the masters have a cluster key",
         ));
     }
-    if put.value.len() > secrets::BYTES_MAX + SEALING_BYTES {
+    if put.value.len() > secrets::BYTES_MAX + ENCRYPTION_OVERHEAD_BYTES {
         let accepted = format!("at most {} bytes", secrets::BYTES_MAX);
         return Err(Rejection::new("value", "is too long for a secret", accepted));
     }

@@ -41,7 +41,7 @@ use crate::state::step::Step;
 use convert::Requester;
 
 /// The first registry level (format version) that supports layouts.
-const LEVEL: u32 = 3;
+const REQUIRED_LEVEL: u32 = 3;
 
 /// A batch of proposed operations, and the call that waits for their commit. `withheld` identifies the resources that
 /// are not offered until then.
@@ -201,7 +201,7 @@ fn check(
 
 /// Checks that the registry level and the agent support conversions.
 fn check_supported(agent: &Agent, step: &Step<'_>) -> Result<(), String> {
-    feature_level::check_at(step, LEVEL, "changing reservations or volumes")?;
+    feature_level::require(step, REQUIRED_LEVEL, "changing reservations or volumes")?;
     if agent.supports_layouts() {
         return Ok(());
     }

@@ -32,7 +32,7 @@ use crate::state::input::RequestId;
 use crate::state::step::Step;
 
 /// The first registry level (format version) that supports quotas and weights.
-const LEVEL: u32 = 3;
+const REQUIRED_LEVEL: u32 = 3;
 
 /// An operator's update, validated as far as possible without the cluster state.
 #[derive(Debug)]
@@ -43,7 +43,7 @@ pub(crate) enum RoleUpdate {
 
 /// Validates and proposes an update.
 pub(crate) fn update(leader: &mut LeaderState, step: &mut Step<'_>, change: RoleUpdate, request: RequestId) {
-    if let Err(reason) = feature_level::check_at(step, LEVEL, "setting quotas or weights") {
+    if let Err(reason) = feature_level::require(step, REQUIRED_LEVEL, "setting quotas or weights") {
         return step.effects.answer(request, Answer::Refused(reason));
     }
     if leader.roles.change_pending {

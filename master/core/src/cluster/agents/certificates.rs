@@ -2,8 +2,8 @@
 //!
 //! The registry binds a certificate to the id of the first agent that registers with it. After that, a machine with a
 //! different certificate, or with none, cannot register under this id. A machine with a cloned work directory has the
-//! same certificate. Such a clone is detected by its different boot id, as long as the original agent is connected. In
-//! messages, `credential` is the id of a certificate.
+//! same certificate. Such a clone is detected by its different boot id, as long as the original agent is connected.
+//! Fields named `credential` hold a certificate id.
 
 use proffer_proto::v1::AgentId;
 
@@ -12,9 +12,9 @@ use crate::cluster::Cluster;
 use crate::state::step::Step;
 
 /// The first registry level (format version) that supports agent certificates.
-const LEVEL: u32 = 4;
+const REQUIRED_LEVEL: u32 = 4;
 /// A certificate id starts with this many characters that identify the cluster key which signed it.
-const KEY_LENGTH: usize = 8;
+const KEY_PREFIX_LENGTH: usize = 8;
 
 /// Checks that a registration may use the agent id.
 ///
@@ -46,7 +46,8 @@ pub(super) fn check(
 /// by a different cluster key than the bound one, as happens after a key rotation.
 fn bound_certificate<'a>(step: &Step<'a>, id: &AgentId, presented: Option<&str>) -> Option<&'a String> {
     let bound = step.registry.agents.get(id)?.credential.as_ref()?;
-    let has_same_key = presented.is_none_or(|presented| presented.get(..KEY_LENGTH) == bound.get(..KEY_LENGTH));
+    let has_same_key =
+        presented.is_none_or(|presented| presented.get(..KEY_PREFIX_LENGTH) == bound.get(..KEY_PREFIX_LENGTH));
     has_same_key.then_some(bound)
 }
 
@@ -65,7 +66,7 @@ fn check_boot(cluster: &Cluster, id: &AgentId, registration: &Registration) -> R
 
 /// Returns the certificate to bind to a new agent.
 pub(super) fn for_new_agent(step: &Step<'_>, registration: &Registration) -> Option<String> {
-    let is_supported = step.config.level >= LEVEL && step.registry.level() >= LEVEL;
+    let is_supported = step.config.level >= REQUIRED_LEVEL && step.registry.level() >= REQUIRED_LEVEL;
     registration.from.credential.clone().filter(|_| is_supported)
 }
 

@@ -33,7 +33,7 @@ pub(crate) fn handle_request(
     update: MaintenanceRequest,
     request: RequestId,
 ) {
-    if let Err(reason) = feature_level::check(step, "scheduling maintenance") {
+    if let Err(reason) = feature_level::require(step, 2, "scheduling maintenance") {
         return step.effects.answer(request, Answer::Refused(reason));
     }
     if cluster.maintenance.change_pending {

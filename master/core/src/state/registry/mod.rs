@@ -30,7 +30,7 @@ pub(crate) use shared_map::SharedMap;
 pub use snapshot::RegistrySnapshot;
 
 /// The default *level* (format version), for a registry that has not recorded one.
-const LEVEL_FIRST: u32 = 1;
+const DEFAULT_LEVEL: u32 = 1;
 /// The prefix of a framework's own state namespace. The framework id follows.
 pub const OWNED_PREFIX: &str = "framework/";
 
@@ -121,7 +121,7 @@ impl Registry {
 
     /// Returns the registry level. Changes from a higher level must not be proposed.
     pub(crate) fn level(&self) -> u32 {
-        self.level.max(LEVEL_FIRST)
+        self.level.max(DEFAULT_LEVEL)
     }
 
     /// Returns true if a namespace may be used. A framework's own namespace is usable only while it is registered.

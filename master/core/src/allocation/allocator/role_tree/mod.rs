@@ -54,7 +54,7 @@ struct Node {
     rank: Rank,
     weight: u64,
     /// True if an operator set the weight.
-    weighted: bool,
+    has_explicit_weight: bool,
     /// The number of active framework roles in the subtree. If zero, the node is not in its parent's `order`.
     active: u32,
     /// The XOR of the active framework roles' indices. If only one is active, this is its index.
@@ -312,7 +312,7 @@ impl RoleTree {
             (None, Some(_)) => self.role(role),
             (None, None) => return,
         };
-        let was_weighted = std::mem::replace(&mut self.nodes[node].weighted, weight.is_some());
+        let was_weighted = std::mem::replace(&mut self.nodes[node].has_explicit_weight, weight.is_some());
         self.nodes[node].weight = weight.unwrap_or(WEIGHT_DEFAULT).max(1);
         self.reorder(node);
         match (was_weighted, weight) {
@@ -342,7 +342,7 @@ impl RoleTree {
 
     /// Returns the first of the `count` candidates, in rank order, that `predicate` accepts. Calls `predicate` at most
     /// once for each.
-    pub(super) fn first(
+    pub(super) fn find_by_rank(
         &self,
         candidates: &BitSet,
         count: usize,

@@ -121,7 +121,7 @@ impl RoleTree {
     }
 
     /// Returns the headroom: the amounts that must stay free to meet every guarantee.
-    pub(crate) fn required(&self) -> Option<&ResourceVector> {
+    pub(crate) fn headroom(&self) -> Option<&ResourceVector> {
         self.nodes[self.root].quota_state.as_ref().map(|state| &state.need)
     }
 
@@ -325,7 +325,7 @@ impl RoleTree {
             let active = self.nodes[*leaf].active > 0;
             let (under_guarantee, exhausted) = self.quota_flags(framework_role, active);
             if self.under_guarantee.contains(framework_role.index()) != under_guarantee {
-                return Err(format!("stale flag: whether {framework_role:?} is below its quota"));
+                return Err(format!("{framework_role:?} has a stale flag for an unmet guarantee"));
             }
             if self.exhausted.contains(framework_role.index()) != exhausted {
                 return Err(format!(

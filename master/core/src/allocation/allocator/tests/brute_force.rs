@@ -55,7 +55,7 @@ pub(super) struct Twin {
     pub(super) weights: BTreeMap<String, u64>,
     pub(super) quotas: BTreeMap<String, Quota>,
     pub(super) refused: Vec<(u32, u32, Resources, Timestamp)>,
-    /// The framework roles with priority `Last`, and those with `Once`.
+    /// The framework roles with priority `Penalized`, and those with `Trial`.
     pub(super) last: BTreeSet<u32>,
     pub(super) once: BTreeSet<u32>,
 }

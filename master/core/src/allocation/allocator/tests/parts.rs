@@ -115,11 +115,11 @@ fn empty_roles_are_forgotten() {
     roles.charge(framework_role(1), &cpu, &cpu);
     assert!(roles.set_active(framework_role(1), true));
     assert!(!roles.set_active(framework_role(1), true));
-    assert_eq!(roles.first(&any, 2, |_| true), Some(framework_role(1)));
-    assert_eq!(roles.first(&any, 2, |_| false), None);
+    assert_eq!(roles.find_by_rank(&any, 2, |_| true), Some(framework_role(1)));
+    assert_eq!(roles.find_by_rank(&any, 2, |_| false), None);
     roles.credit(framework_role(1), &cpu, &cpu);
     roles.remove(framework_role(1));
-    assert_eq!(roles.first(&any, 2, |_| true), None);
+    assert_eq!(roles.find_by_rank(&any, 2, |_| true), None);
     roles.check().expect("consistent");
     roles.remove(framework_role(2));
     roles.check().expect("consistent");
@@ -153,7 +153,7 @@ fn few_candidates_come_in_the_order_of_a_walk() {
     }
     let order = |candidates: &BitSet, count| {
         let mut met = Vec::new();
-        roles.first(candidates, count, |framework_role| {
+        roles.find_by_rank(candidates, count, |framework_role| {
             met.push(framework_role);
             false
         });

@@ -245,8 +245,8 @@ impl Pair {
         if self.twin.framework_roles.contains_key(&by) {
             self.ours.set_priority(framework_role(by), turn);
             let rows = [
-                (&mut self.twin.last, OfferPriority::Last),
-                (&mut self.twin.once, OfferPriority::Once),
+                (&mut self.twin.last, OfferPriority::Penalized),
+                (&mut self.twin.once, OfferPriority::Trial),
             ];
             for (row, own) in rows {
                 match turn == own {
@@ -357,7 +357,7 @@ impl Pair {
             23 => self.remove_framework_role(by),
             24 | 25 => self.set_priority(
                 by,
-                [OfferPriority::Regular, OfferPriority::Once, OfferPriority::Last][usize::from(what) % 3],
+                [OfferPriority::Regular, OfferPriority::Trial, OfferPriority::Penalized][usize::from(what) % 3],
             ),
             _ => {}
         }
@@ -407,9 +407,9 @@ impl Pair {
                 !is_last(by) || others.is_empty(),
                 "agent {on} went to {by}, not to {others:?}"
             );
-            let consumed_priority = twin.once.contains(&by) && !others.is_empty();
+            let is_trial = twin.once.contains(&by) && !others.is_empty();
             assert_eq!(
-                grant.consumed_priority, consumed_priority,
+                grant.is_trial, is_trial,
                 "of claim {by} on agent {on}, beside {others:?}"
             );
             let best = twin.best(on, stage, alike);
@@ -418,7 +418,7 @@ impl Pair {
                 "agent {on} went to claim {by}, not to one of {best:?}"
             );
             assert_eq!(Some(&grant.resources), self.twin.part(by, on, stage).as_ref());
-            if consumed_priority {
+            if is_trial {
                 self.twin.once.remove(&by);
                 self.twin.last.insert(by);
             }
@@ -436,7 +436,7 @@ impl Pair {
             match same {
                 Some(made) => {
                     made.resources += grant.resources;
-                    made.consumed_priority |= grant.consumed_priority;
+                    made.is_trial |= grant.is_trial;
                 }
                 None => merged.push(grant),
             }
