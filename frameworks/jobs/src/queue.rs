@@ -22,7 +22,7 @@ pub(crate) use stored::{Key, MUTABLE_PREFIXES, SPEC_PREFIX};
 use crate::Millis;
 use crate::cause::Outcome;
 use crate::progress::chunk_of;
-use crate::run::{Example, Run, RunRecord};
+use crate::run::{Run, RunRecord, SampleFailure};
 use crate::schedule::Schedule;
 use crate::spec::{JobSpec, Overlap, UploadId};
 use crate::status::StepState;
@@ -118,7 +118,7 @@ impl Queue {
     }
 
     /// The earlier run that a run must wait for, because its schedule allows no overlap.
-    fn blocker(&self, key: RunKey) -> Option<RunKey> {
+    fn blocking_run(&self, key: RunKey) -> Option<RunKey> {
         let spec = &self.runs[&key].spec;
         spec.schedule
             .as_ref()
@@ -131,7 +131,7 @@ impl Queue {
     pub(crate) fn launchable(&self, now: Millis) -> Vec<Launchable> {
         let mut all = Vec::new();
         for (key, run) in self.unfinished() {
-            if run.record.is_cancelled || self.blocker(key).is_some() {
+            if run.record.is_cancelled || self.blocking_run(key).is_some() {
                 continue;
             }
             for (step, state) in run.step_states().into_iter().enumerate() {
@@ -182,19 +182,19 @@ impl Queue {
         all
     }
 
-    /// Records the outcome of an attempt, unless it is not active. If the attempt was kept as the [`Example`] of its
-    /// failure cause, returns that example, so that the caller can add the task's output.
+    /// Records the outcome of an attempt, unless it is not active. If the attempt was kept as the [`SampleFailure`] of
+    /// its failure cause, returns that example, so that the caller can add the task's output.
     pub(crate) fn finish(
         &mut self,
         now: Millis,
         task_id: &str,
         outcome: Outcome,
         message: &str,
-    ) -> Option<&mut Example> {
+    ) -> Option<&mut SampleFailure> {
         let (key, step, index) = self.find_attempt(task_id)?;
         self.dirty.insert(Key::Tasks(key, step, chunk_of(index)));
         let has_changed_examples = self.run_mut(key).finish_task(now, step, index, outcome, message);
-        self.settle(now, key);
+        self.finish_run_if_done(now, key);
         if !has_changed_examples {
             return None;
         }
@@ -204,7 +204,7 @@ impl Queue {
     }
 
     /// Finishes a run if it has nothing left to do.
-    fn settle(&mut self, now: Millis, key: RunKey) {
+    fn finish_run_if_done(&mut self, now: Millis, key: RunKey) {
         let run = self.run_mut(key);
         if let Some(result) = run.result() {
             run.record.finished = Some((result, now));
@@ -218,7 +218,7 @@ impl Queue {
         if self.unfinished.contains(&key) {
             self.run_mut(key).record.is_cancelled = true;
             self.dirty.insert(Key::Run(key));
-            self.settle(now, key);
+            self.finish_run_if_done(now, key);
         }
     }
 

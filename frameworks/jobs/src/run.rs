@@ -11,12 +11,12 @@ use crate::spec::{Condition, JobSpec};
 use crate::status::{RunState, StepState};
 use crate::task_id::AttemptId;
 
-/// The maximum number of [`Example`]s, the sample failures that one run keeps.
+/// The maximum number of [`SampleFailure`]s that one run keeps.
 const EXAMPLES_MAX: usize = 32;
 
 const MESSAGE_BYTES_MAX: usize = 512;
 
-/// The approximate stored size of an example.
+/// The approximate stored size of a sample failure.
 const EXAMPLE_BYTES: u64 = 2048;
 
 /// The approximate stored size of the location of a task's outputs.
@@ -43,12 +43,12 @@ pub(crate) struct RunRecord {
     pub(crate) is_cancelled: bool,
     /// The final state and its time. A finished run launches nothing, whatever the state of its tasks.
     pub(crate) finished: Option<(RunState, Millis)>,
-    pub(crate) examples: Vec<Example>,
+    pub(crate) examples: Vec<SampleFailure>,
 }
 
-/// A sample failure: the first task of a step that failed with a given cause.
+/// The first task of a step that failed with a given cause.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Example {
+pub(crate) struct SampleFailure {
     pub(crate) step: usize,
     pub(crate) cause: Cause,
     pub(crate) index: u32,
@@ -174,7 +174,7 @@ impl Run {
                     && self.record.examples.len() < EXAMPLES_MAX =>
             {
                 let message = message[..message.floor_char_boundary(MESSAGE_BYTES_MAX)].to_owned();
-                self.record.examples.push(Example {
+                self.record.examples.push(SampleFailure {
                     step,
                     cause,
                     index,

@@ -10,7 +10,7 @@ use crate::spec::{JobSpec, MissedRunPolicy, ScheduleSpec};
 
 /// A run that would start more than this after its scheduled time is *missed*. A scheduler failover is shorter, so it
 /// causes no missed runs.
-const LATE_MS: Millis = 60_000;
+const START_DEADLINE_MS: Millis = 60_000;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Schedule {
@@ -61,22 +61,22 @@ impl Schedule {
     pub(crate) fn advance(&mut self, now: Millis) -> Option<Millis> {
         let next = self.next_ms.filter(|next| *next <= now)?;
         let last_before = |time| self.rules().times.at_or_before(time).unwrap_or(next).max(next);
-        let (time, is_started) = match self.rules().missed {
-            _ if now - next <= LATE_MS => (next, true),
+        let (time, should_start) = match self.rules().missed {
+            _ if now - next <= START_DEADLINE_MS => (next, true),
             MissedRunPolicy::All => (next, true),
             MissedRunPolicy::Latest => (last_before(now), true),
-            MissedRunPolicy::Skip => (last_before(now - LATE_MS - 1), false),
+            MissedRunPolicy::Skip => (last_before(now - START_DEADLINE_MS - 1), false),
         };
-        if !is_started {
+        if !should_start {
             self.record.skipped_ms = Some(time);
         } else if time > next {
             self.record.skipped_ms = Some(last_before(time - 1));
         }
-        self.handle_until(time);
-        is_started.then_some(time)
+        self.mark_handled_until(time);
+        should_start.then_some(time)
     }
 
-    pub(crate) fn handle_until(&mut self, time: Millis) {
+    pub(crate) fn mark_handled_until(&mut self, time: Millis) {
         self.record.handled_ms = self.record.handled_ms.max(time);
         self.next_ms = self.rules().times.after(self.record.handled_ms);
     }

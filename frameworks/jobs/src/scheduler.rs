@@ -37,7 +37,7 @@ pub(crate) struct Jobs {
     roles: Roles,
     cluster: ClusterView,
     demand: Demand,
-    deliveries: UploadTransfers,
+    upload_transfers: UploadTransfers,
     web_ui: WebUi,
     /// Why the last commit failed. Nothing is launched until one succeeds.
     store_error: Option<String>,
@@ -71,7 +71,7 @@ impl Jobs {
             cluster,
             demand: Demand::default(),
             web_ui: WebUi::default(),
-            deliveries: UploadTransfers::new(uploads),
+            upload_transfers: UploadTransfers::new(uploads),
             store_error: None,
         };
         Driver::new(jobs, options)

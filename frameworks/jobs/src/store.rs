@@ -86,12 +86,12 @@ impl Store {
             let value = queue.value(key).map(Bytes::from);
             phases[key.phase(value.is_none())].push((key.clone(), value));
         }
-        let (mut refusal, mut has_created) = (None, false);
+        let (mut write_error, mut has_created) = (None, false);
         for batch in phases.iter().flat_map(|phase| phase.chunks(BATCH_MAX)) {
-            // After a refusal, deletions continue, because they make room.
+            // After a rejected write, deletions continue, because they make room.
             let batch: Vec<_> = batch
                 .iter()
-                .filter(|(_, value)| refusal.is_none() || value.is_none())
+                .filter(|(_, value)| write_error.is_none() || value.is_none())
                 .collect();
             let results = join_all(
                 batch
@@ -106,14 +106,14 @@ impl Store {
                         queue.dirty.remove(key);
                     }
                     Err(CommitError::Replaced) => return Err(CommitError::Replaced),
-                    Err(error) => refusal = Some(error),
+                    Err(error) => write_error = Some(error),
                 }
             }
         }
         if has_created && retry_while_unavailable(|| self.fence.check()).await.is_err() {
             return Err(CommitError::Replaced);
         }
-        refusal.map_or(Ok(()), Err)
+        write_error.map_or(Ok(()), Err)
     }
 
     /// Writes or deletes a key, and returns its new version.

@@ -97,7 +97,7 @@ impl OptionSpec {
                 Ok(map.iter().map(|(key, item)| (key.clone(), text(item))).collect())
             }
             (OptionType::Map, _) | (_, Value::Array(_) | Value::Object(_)) => {
-                Err("has another type than the option".into())
+                Err("does not match the option's type".into())
             }
             _ => self.convert(&text_of(default)),
         }

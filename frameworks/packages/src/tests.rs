@@ -175,7 +175,7 @@ fn an_invalid_definition_is_rejected() {
         ("a: {type: choice}", "`choices`"),
         ("a: {type: string, min: 1}", "bound"),
         ("a: {type: integer, default: 0, min: 1}", "has a default that is \"0\""),
-        ("a: {type: string, default: [b]}", "another type"),
+        ("a: {type: string, default: [b]}", "does not match the option's type"),
     ] {
         assert_fails(define(options), expected);
     }

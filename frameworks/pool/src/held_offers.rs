@@ -11,7 +11,7 @@ use proffer_sdk::{Context, Offers};
 
 /// The time for which an offer is held. Even if the offer is declined one timer tick late, it stays within the masters'
 /// timeout for offers that other frameworks need.
-const HOLD: Duration = Duration::from_millis(600);
+const HOLD_DURATION: Duration = Duration::from_millis(600);
 
 #[derive(Debug, Default)]
 pub(crate) struct HeldOffers {
@@ -28,7 +28,7 @@ impl HeldOffers {
             .filter(is_revocable)
             .map(|offer| offer.id.clone())
             .collect();
-        let expiry = Instant::now() + HOLD;
+        let expiry = Instant::now() + HOLD_DURATION;
         self.offers
             .extend(ids.iter().filter_map(|id| Some((batch.take(id)?, expiry))));
         !ids.is_empty()

@@ -10,10 +10,9 @@ use proffer_sdk::operator::OperatorClient;
 
 use crate::pool::{Drain, Input, Pool, millis};
 
-/// The polling interval is `INTERVAL` times a number of steps. Each group of this many agents adds one step, because
-/// the response gets larger.
-const AGENTS_PER_STEP: usize = 200;
-const STEPS_MAX: usize = 10;
+/// Large clusters are polled less often: the interval grows by `INTERVAL` for every this many agents.
+const AGENTS_PER_INTERVAL: usize = 200;
+const INTERVAL_FACTOR_MAX: usize = 10;
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Polls until `send` returns false. An idle pool makes no calls.
@@ -24,9 +23,9 @@ pub(crate) async fn poll(
     describe: fn(&Explain) -> String,
     send: impl Fn(Input) -> bool,
 ) {
-    let mut steps = 1;
+    let mut interval_factor = 1;
     loop {
-        tokio::time::sleep(INTERVAL * steps as u32).await;
+        tokio::time::sleep(INTERVAL * interval_factor as u32).await;
         let (has_tasks, has_waiting) = {
             let pool = pool.lock();
             (pool.has_tasks(), pool.has_waiting())
@@ -35,7 +34,7 @@ pub(crate) async fn poll(
         if has_tasks {
             match operator.get_agents().await {
                 Ok(list) => {
-                    steps = (1 + list.agents.len() / AGENTS_PER_STEP).min(STEPS_MAX);
+                    interval_factor = (1 + list.agents.len() / AGENTS_PER_INTERVAL).min(INTERVAL_FACTOR_MAX);
                     drains.extend(list.agents.iter().filter_map(drain));
                 }
                 Err(error) => tracing::warn!(%error, "failed to check for draining agents; retrying"),

@@ -17,7 +17,7 @@ const RECOVER_LABEL: &str = "proffer/pool-recover";
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Marks the framework as recoverable, and gives it the id of its predecessor if there is one.
-pub(crate) async fn resume(config: &Config, framework: &mut FrameworkInfo) -> Result<(), CallError> {
+pub(crate) async fn enable_takeover(config: &Config, framework: &mut FrameworkInfo) -> Result<(), CallError> {
     let caller = AccessClient::new(config.masters.clone())
         .timeout(config.timeout)
         .whoami()

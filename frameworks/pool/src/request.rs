@@ -19,7 +19,7 @@ pub(crate) enum Request {
         id: String,
     },
     Close,
-    /// A line that names no worker, and what is wrong with it.
+    /// A malformed request, with its error message.
     Invalid(String),
 }
 

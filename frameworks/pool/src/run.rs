@@ -74,7 +74,7 @@ fn fatal(error: &impl ToString) -> Event {
 async fn serve(config: &Config, output: &Output, interrupt: impl Future<Output = ()>) -> Result<(), Error> {
     let mut framework = framework(config);
     match config.recover {
-        Some(_) => recovery::resume(config, &mut framework).await?,
+        Some(_) => recovery::enable_takeover(config, &mut framework).await?,
         // Fail early if there is no leading master, because the SDK's driver would search for one forever.
         None => drop(config.operator().get_master().await?),
     }

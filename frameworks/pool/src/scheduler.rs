@@ -12,7 +12,7 @@ use proffer_units::unix_time;
 
 use crate::config::Config;
 use crate::held_offers::HeldOffers;
-use crate::pool::{Demand, Effect, Input, Launched, Millis, Pool};
+use crate::pool::{Demand, Effect, Input, Millis, Pool, WorkerTask};
 use crate::stdio::Output;
 use crate::{monitor, recovery};
 
@@ -48,7 +48,7 @@ impl PoolScheduler {
                     context.launch(placement, *task);
                 }
                 Effect::Kill(task_id) => context.kill(&task_id),
-                Effect::Declare(demand) => self.declare(context, &demand),
+                Effect::UpdateDemand(demand) => self.update_demand(context, &demand),
                 Effect::AcceptInverseOffer(id) => context.accept_inverse_offers(vec![id]),
                 Effect::DeclineInverseOffer(id, retry) => {
                     context.decline_inverse_offers(vec![id], Duration::from_millis(retry))
@@ -60,7 +60,7 @@ impl PoolScheduler {
         self.held.release(context, self.pool.lock().has_waiting());
     }
 
-    fn declare(&mut self, context: &mut Context<Message>, demand: &Demand) {
+    fn update_demand(&mut self, context: &mut Context<Message>, demand: &Demand) {
         if demand.counts.is_empty() {
             return context.suppress();
         }
@@ -77,15 +77,19 @@ impl PoolScheduler {
     }
 
     /// Adopts the listed tasks that are running, and kills all others.
-    fn ready(&mut self, context: &mut Context<Message>, listed: &[Task]) {
+    fn adopt_running_tasks(&mut self, context: &mut Context<Message>, listed: &[Task]) {
         let is_running = |task: &&Task| {
             let known = context.tasks().get(&task.task_id);
             known.is_some_and(|known| known.state == TaskState::TaskRunning)
         };
-        let survivors: Vec<Launched> = listed.iter().filter(is_running).filter_map(Launched::recover).collect();
-        let adopted: Vec<TaskId> = survivors.iter().map(Launched::id).collect();
+        let adopted_tasks: Vec<WorkerTask> = listed
+            .iter()
+            .filter(is_running)
+            .filter_map(WorkerTask::recover)
+            .collect();
+        let adopted_ids: Vec<TaskId> = adopted_tasks.iter().map(WorkerTask::id).collect();
         let known = context.tasks().iter().map(|known| known.task_id.clone());
-        for task_id in known.filter(|id| !adopted.contains(id)).collect::<Vec<_>>() {
+        for task_id in known.filter(|id| !adopted_ids.contains(id)).collect::<Vec<_>>() {
             context.kill(&task_id);
         }
         let framework_id = context.framework_id().cloned().unwrap_or_default();
@@ -102,7 +106,7 @@ impl PoolScheduler {
             context,
             Input::Ready {
                 framework_id,
-                survivors,
+                adopted_tasks,
             },
         );
     }
@@ -113,7 +117,7 @@ impl Scheduler for PoolScheduler {
 
     async fn registered(&mut self, context: &mut Context<Message>, _: &FrameworkId) {
         if context.is_reconciled() {
-            self.ready(context, &[]);
+            self.adopt_running_tasks(context, &[]);
         }
     }
 
@@ -162,7 +166,7 @@ impl Scheduler for PoolScheduler {
     async fn message(&mut self, context: &mut Context<Message>, message: Message) {
         match message {
             Message::Input(input) => self.step(context, input),
-            Message::Tasks(tasks) => self.ready(context, &tasks),
+            Message::Tasks(tasks) => self.adopt_running_tasks(context, &tasks),
         }
     }
 

@@ -140,7 +140,7 @@ impl Autoscaler {
             None => load.needed_instances(policy, current),
         };
         let (to, reason) = match needed {
-            Ok(needed) => self.follow(now_ms, policy, trend, current, needed),
+            Ok(needed) => self.update_trend(now_ms, policy, trend, current, needed),
             Err(reason) => (None, reason),
         };
         let status = AutoscaleStatus {
@@ -162,7 +162,7 @@ impl Autoscaler {
 
     /// Extends the trend by a round that calls for `needed` instances. Returns the new number once the trend has lasted
     /// long enough, and a description.
-    fn follow(
+    fn update_trend(
         &mut self,
         now_ms: u64,
         policy: &Autoscale,

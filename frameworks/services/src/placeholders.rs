@@ -41,7 +41,7 @@ pub struct InstanceContext<'a> {
     pub instances: u32,
     pub agent: &'a AgentMetadata,
     pub ports: &'a [PortAssignment],
-    /// The placed instances in index order, including this one. The extra instances of an update are not among them.
+    /// The placed instances in index order, including this one. The surge instances of an update are excluded.
     pub peers: &'a [Member<'a>],
     /// The service's generated values, by name.
     pub generated: &'a BTreeMap<String, String>,

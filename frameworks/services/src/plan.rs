@@ -41,7 +41,7 @@ pub mod volume_sets;
 pub use blue_green::SECOND_SIDE_START;
 pub use instance::{CheckResults, InstanceId, Launch, LaunchedSidecar, Millis, ReadinessGates};
 pub use rollout::{Rollout, RolloutState};
-pub use service::{BROKEN_AFTER, Gate, Service, StopBlocker, StopCause};
+pub use service::{Gate, READINESS_TIMEOUT, Service, StopBlocker, StopCause};
 pub use slot::{Phase, Slot};
 pub use stop_request::{InstanceAction, StopRequest};
 pub use task_group::TaskGroup;
@@ -736,7 +736,7 @@ impl Plan {
             checks,
         } in all
         {
-            if !task_group.is_broken() {
+            if !task_group.has_failed() {
                 self.abandoned.insert(launch.task_id.clone(), (launch, checks));
                 continue;
             }

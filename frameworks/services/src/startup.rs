@@ -161,7 +161,7 @@ impl Program for ServicesProgram {
         let roles = Roles::new(role.clone(), framework, masters.clone());
         let secrets = scheduler::secrets_client(masters.clone());
         let (mut services, known_tasks) = Services::new(store, recovered, catalogue_tx, roles, secrets, seed);
-        let options = Options::new(masters.clone(), services.description())
+        let options = Options::new(masters.clone(), services.framework_for_subscribe())
             .framework_id(framework_id.map(Into::into))
             .known_tasks(known_tasks)
             // Launches are stored first, so there are no unknown tasks to wait for.

@@ -22,7 +22,7 @@ pub const HISTORY_MAX: usize = 20;
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Version {
     pub version: u64,
-    /// The instance version, as defined in the module documentation.
+    /// The version that instances run: the last one that changed more than the number of instances.
     #[serde(default)]
     pub instance_version: u64,
     /// When it was accepted, as Unix time in milliseconds.

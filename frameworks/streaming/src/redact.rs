@@ -1,5 +1,4 @@
-//! Redaction of a worker's status report, for callers without the `read` permission. A `WorkerProblem` is a current
-//! problem of the job, and its `place` names the affected component.
+//! Redaction of a worker's status report, for callers without the `read` permission.
 
 use proffer_sdk::HIDDEN;
 use proffer_stream_engine::dataflow::STALL_PREFIX;
@@ -12,22 +11,23 @@ pub(crate) fn report(report: &mut Status) {
     savepoints(&mut report.savepoints);
     for problem in &mut report.troubles {
         let name = &report.job;
-        problem.text = match problem.place.starts_with(STALL_PREFIX) {
+        let is_watermark_stall = problem.place.starts_with(STALL_PREFIX);
+        problem.text = match is_watermark_stall {
             true => format!(
                 "stalled by an idle file or partition; set the source option idle_ms to skip it. With the \
                  `read` permission, `proffer stream show {name}` names it"
             ),
-            false => hint(name),
+            false => redacted_error_text(name),
         };
     }
 }
 
-pub(crate) fn hint(name: &str) -> String {
+pub(crate) fn redacted_error_text(name: &str) -> String {
     format!("`proffer stream show {name}` has the error, for callers with `read`")
 }
 
-/// Hides the paths of savepoints. A path contains the job's unique id. That id is secret, because other jobs with the
-/// same Unix user could use it to access this job's snapshots.
+/// Redacts savepoint paths. They contain the job's secret id, with which another job of the same Unix user could access
+/// the snapshots.
 pub(crate) fn savepoints(savepoints: &mut [Savepoint]) {
     for savepoint in savepoints {
         HIDDEN.clone_into(&mut savepoint.manifest);

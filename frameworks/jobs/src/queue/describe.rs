@@ -1,5 +1,5 @@
-//! The status of runs and schedules, for API responses. The parameter `reads` is true if the API client has the
-//! permission `read`, and so may see commands, array items and task output.
+//! The status of runs and schedules, for API responses. Commands, array items and task output are redacted unless the
+//! API client has the `read` permission.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -33,27 +33,27 @@ impl Queue {
             .schedules
             .values()
             .filter(|schedule| is_visible(schedule.spec.role()));
-        let reads = false;
+        let can_read = false;
         let schedules = schedules.map(|schedule| JobStatus {
             steps: Vec::new(),
-            ..describe_schedule(schedule, reads)
+            ..describe_schedule(schedule, can_read)
         });
         let runs = self.runs.values().filter(|run| is_visible(run.spec.role()));
         schedules.chain(runs.map(summary)).collect()
     }
 
-    pub(crate) fn describe(&self, now: Millis, target: &Target, reads: bool) -> JobStatus {
+    pub(crate) fn describe(&self, now: Millis, target: &Target, can_read: bool) -> JobStatus {
         let name = &target.spec.name;
         let Some(key) = target.run else {
-            return describe_schedule(&self.schedules[name], reads);
+            return describe_schedule(&self.schedules[name], can_read);
         };
         let run = &self.runs[&key];
         let mut status = JobStatus {
             schedule: self.schedules.get(name).map(times),
-            ..describe_run(run, reads)
+            ..describe_run(run, can_read)
         };
         let blocker = self
-            .blocker(key)
+            .blocking_run(key)
             .map(|earlier| format!("the run {} has not finished", self.runs[&earlier].id()));
         for ((step, progress), spec) in status.steps.iter_mut().zip(&run.steps).zip(&run.spec.steps) {
             if step.state == StepState::Waiting {
@@ -75,9 +75,9 @@ impl Queue {
             handled_ms: now,
             ..ScheduleRecord::default()
         };
-        let reads = true;
+        let can_read = true;
         if let Some(schedule) = Schedule::new(spec.clone(), record) {
-            return describe_schedule(&schedule, reads);
+            return describe_schedule(&schedule, can_read);
         }
         let record = RunRecord {
             number: self.next_number(&spec.name),
@@ -85,11 +85,11 @@ impl Queue {
             submitted_ms: now,
             ..RunRecord::default()
         };
-        describe_run(&Run::new(spec.clone(), record, |_| Vec::new()), reads)
+        describe_run(&Run::new(spec.clone(), record, |_| Vec::new()), can_read)
     }
 }
 
-fn describe_schedule(schedule: &Schedule, reads: bool) -> JobStatus {
+fn describe_schedule(schedule: &Schedule, can_read: bool) -> JobStatus {
     let record = RunRecord {
         submitted_by: schedule.record.submitted_by.clone(),
         submitted_ms: schedule.record.submitted_ms,
@@ -100,7 +100,7 @@ fn describe_schedule(schedule: &Schedule, reads: bool) -> JobStatus {
         run: None,
         state: RunState::Scheduled,
         schedule: Some(times(schedule)),
-        ..describe_run(&Run::new(schedule.spec.clone(), record, |_| Vec::new()), reads)
+        ..describe_run(&Run::new(schedule.spec.clone(), record, |_| Vec::new()), can_read)
     }
 }
 
@@ -138,13 +138,13 @@ pub(super) fn summary(run: &Run) -> JobStatus {
     }
 }
 
-fn describe_run(run: &Run, reads: bool) -> JobStatus {
+fn describe_run(run: &Run, can_read: bool) -> JobStatus {
     let steps = run.step_states().into_iter().enumerate();
     JobStatus {
         steps: steps
-            .map(|(step, state)| describe_step(run, step, state, reads))
+            .map(|(step, state)| describe_step(run, step, state, can_read))
             .collect(),
-        upload: run.spec.upload.clone().filter(|_| reads),
+        upload: run.spec.upload.clone().filter(|_| can_read),
         ..summary(run)
     }
 }
@@ -172,7 +172,7 @@ fn counts(run: &Run, step: usize, state: StepState) -> TaskCounts {
     counts
 }
 
-fn describe_step(run: &Run, step: usize, state: StepState, reads: bool) -> StepStatus {
+fn describe_step(run: &Run, step: usize, state: StepState, can_read: bool) -> StepStatus {
     let spec = &run.spec.steps[step];
     let mut dependencies: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for (field, _, name) in spec.dependencies.iter() {
@@ -183,7 +183,7 @@ fn describe_step(run: &Run, step: usize, state: StepState, reads: bool) -> StepS
         .iter()
         .filter(|(cause, _)| *cause != Cause::Cancelled);
     let mut failures: Vec<_> = failed
-        .map(|(cause, indices)| failure_group(run, step, *cause, indices, reads))
+        .map(|(cause, indices)| failure_group(run, step, *cause, indices, can_read))
         .collect();
     failures.sort_by_key(|group| (group.cause == Cause::GangFailed, Reverse(group.count)));
     StepStatus {
@@ -192,7 +192,7 @@ fn describe_step(run: &Run, step: usize, state: StepState, reads: bool) -> StepS
         dependencies,
         image: spec.task.image.clone(),
         command: match &spec.task.run {
-            _ if !reads => HIDDEN.to_owned(),
+            _ if !can_read => HIDDEN.to_owned(),
             Command::Command(line) => line.clone(),
             Command::Argv(words) | Command::Arguments(words) => {
                 words.iter().map(|word| shell_word(word)).collect::<Vec<_>>().join(" ")
@@ -205,7 +205,7 @@ fn describe_step(run: &Run, step: usize, state: StepState, reads: bool) -> StepS
     }
 }
 
-fn failure_group(run: &Run, step: usize, cause: Cause, indices: &Indices, reads: bool) -> FailureGroup {
+fn failure_group(run: &Run, step: usize, cause: Cause, indices: &Indices, can_read: bool) -> FailureGroup {
     let array = run.spec.steps[step].array.as_ref();
     let example = run
         .record
@@ -217,7 +217,7 @@ fn failure_group(run: &Run, step: usize, cause: Cause, indices: &Indices, reads:
         description: cause.to_string(),
         count: indices.len(),
         indices: indices.abridged(RANGES_MAX),
-        example: example.filter(|_| reads).map(|example| FailureExample {
+        example: example.filter(|_| can_read).map(|example| FailureExample {
             index: example.index,
             item: array.and_then(|array| array.item(example.index)).map(str::to_owned),
             message: example.message.clone(),

@@ -22,9 +22,9 @@ pub(crate) struct Target {
     is_whole_job: bool,
 }
 
-/// The state that a submission replaced, to undo it if it cannot be stored.
+/// The undo record of a submission, for a rollback if the commit fails.
 #[derive(Debug)]
-pub(crate) enum Submission {
+pub(crate) enum SubmissionUndo {
     Run(RunKey),
     Schedule(String, Option<Schedule>),
 }
@@ -83,7 +83,7 @@ impl Queue {
         now: Millis,
         spec: JobSpec,
         caller: Option<&str>,
-    ) -> Result<Submission, RequestError> {
+    ) -> Result<SubmissionUndo, RequestError> {
         self.check(&spec)?;
         let (spec, submitted_by) = (Arc::new(spec), caller.map(str::to_owned));
         let (name, number) = (spec.name.clone(), self.next_number(&spec.name));
@@ -108,17 +108,17 @@ impl Queue {
                 submitted_ms: now,
                 ..RunRecord::default()
             };
-            return Ok(Submission::Run(self.create_run(spec, record)));
+            return Ok(SubmissionUndo::Run(self.create_run(spec, record)));
         };
         self.dirty.insert(Key::Schedule(name.clone()));
         let replaced = self.schedules.insert(name.clone(), schedule);
-        Ok(Submission::Schedule(name, replaced))
+        Ok(SubmissionUndo::Schedule(name, replaced))
     }
 
-    pub(crate) fn undo(&mut self, submission: Submission) {
+    pub(crate) fn undo(&mut self, submission: SubmissionUndo) {
         match submission {
-            Submission::Run(key) => self.delete_run(key),
-            Submission::Schedule(name, replaced) => {
+            SubmissionUndo::Run(key) => self.delete_run(key),
+            SubmissionUndo::Schedule(name, replaced) => {
                 self.schedules.remove(&name);
                 self.schedules.extend(replaced.map(|schedule| (name.clone(), schedule)));
                 self.dirty.insert(Key::Schedule(name));

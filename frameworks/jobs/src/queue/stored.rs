@@ -143,7 +143,7 @@ impl Queue {
             }
         }
         for key in queue.unfinished.clone() {
-            queue.settle(now, key);
+            queue.finish_run_if_done(now, key);
         }
         Ok(queue)
     }
@@ -153,7 +153,7 @@ impl Queue {
         let latest = self.runs_of(&name).next_back().map(|key| &self.runs[&key].record);
         if let Some(run) = latest.filter(|run| run.number > schedule.record.last_run) {
             schedule.record.last_run = run.number;
-            schedule.handle_until(run.scheduled_ms.unwrap_or(0));
+            schedule.mark_handled_until(run.scheduled_ms.unwrap_or(0));
             self.dirty.insert(Key::Schedule(name.clone()));
         }
         self.schedules.insert(name, schedule);

@@ -71,7 +71,7 @@ fn shapes(steps: &[Launchable]) -> Vec<Shape> {
     let mut shapes: Vec<((Scalars, &str), u32)> = Vec::new();
     for (step, scalars) in steps
         .iter()
-        .flat_map(|step| parts(step).into_iter().map(move |part| (step, part)))
+        .flat_map(|step| shapes_of_step(step).into_iter().map(move |shape| (step, shape)))
     {
         let shape = (scalars, step.spec.role());
         let count = u32::try_from(step.count).unwrap_or(u32::MAX);
@@ -97,7 +97,7 @@ fn shapes(steps: &[Launchable]) -> Vec<Shape> {
 
 /// The shapes of a step. A revocable step has one shape per resource, because revocable resources come in separate
 /// offers, and such an offer may contain only one resource, such as CPUs.
-fn parts(step: &Launchable) -> Vec<BTreeMap<String, f64>> {
+fn shapes_of_step(step: &Launchable) -> Vec<BTreeMap<String, f64>> {
     let spec = &step.spec.steps[step.step];
     match spec.revocable {
         true => spec

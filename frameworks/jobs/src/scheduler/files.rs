@@ -43,7 +43,7 @@ impl Jobs {
     pub(super) async fn deliver_upload(&mut self, context: &mut Context<Request>, status: &TaskStatus) -> Option<()> {
         let attempt = AttemptId::parse(&status.task_id.value)?;
         let target = self.queue.find(&format!("{}.{}", attempt.job, attempt.run))?;
-        let archive = self.deliveries.uploads.path(&target.spec.upload_id()?);
+        let archive = self.upload_transfers.uploads.path(&target.spec.upload_id()?);
         let (agent_id, task_id) = (status.agent_id.as_ref()?, status.task_id.clone());
         let address = self.cluster.address(&agent_id.value).await?;
         let destination = Destination::new(
@@ -53,19 +53,19 @@ impl Jobs {
             context.framework_id()?,
             &task_id,
         );
-        if self.deliveries.task_ids.insert(task_id.value.clone()) {
+        if self.upload_transfers.task_ids.insert(task_id.value.clone()) {
             let transfer = async move { (task_id, destination.send(&archive).await) };
-            self.deliveries.transfers.spawn(transfer);
+            self.upload_transfers.transfers.spawn(transfer);
         }
         Some(())
     }
 
     /// Fails the tasks whose upload cannot be delivered, and protects the uploads in use from deletion.
     pub(super) fn check_uploads(&mut self, context: &mut Context<Request>) {
-        self.deliveries.uploads.set_in_use(self.queue.uploads());
-        while let Some(joined) = self.deliveries.transfers.try_join_next() {
+        self.upload_transfers.uploads.set_in_use(self.queue.uploads());
+        while let Some(joined) = self.upload_transfers.transfers.try_join_next() {
             let (task_id, result) = joined.expect("transfers are never aborted, and a panic in one is a bug");
-            self.deliveries.task_ids.remove(&task_id.value);
+            self.upload_transfers.task_ids.remove(&task_id.value);
             let message = match result {
                 Ok(()) => continue,
                 Err(UploadError::Archive(error)) => format!(
@@ -87,7 +87,7 @@ impl Jobs {
     /// Checks that the job's upload is stored, if it has one.
     pub(super) fn check_upload(&self, spec: &JobSpec) -> Result<(), RequestError> {
         match spec.upload_id() {
-            Some(id) if self.deliveries.uploads.size(&id).is_none() => Err(RequestError::Conflict(format!(
+            Some(id) if self.upload_transfers.uploads.size(&id).is_none() => Err(RequestError::Conflict(format!(
                 "the scheduler does not have the upload {} of the role {}; send it with --upload DIR",
                 id.checksum, id.role
             ))),

@@ -163,7 +163,7 @@ impl Jobs {
             .map(|step| step.task.user.as_deref().filter(|_| step.task.image.is_none()));
         for user in users.collect::<std::collections::BTreeSet<_>>() {
             let authorized = self.roles.authorize(spec.role(), user).await;
-            authorized.map_err(|forbidden| RequestError::Forbidden(lacking_permission(forbidden)))?;
+            authorized.map_err(|forbidden| RequestError::Forbidden(permission_message(forbidden)))?;
         }
         Ok(())
     }
@@ -178,7 +178,7 @@ impl Jobs {
         let obstacle = self
             .store_error
             .clone()
-            .or(self.roles.check(spec.role()).err().map(lacking_permission));
+            .or(self.roles.check(spec.role()).err().map(permission_message));
         for (step, spec) in status.steps.iter_mut().zip(&spec.steps) {
             if is_selected(step.state) && step.reason.is_none() {
                 step.reason = match &obstacle {
@@ -190,7 +190,7 @@ impl Jobs {
     }
 }
 
-fn lacking_permission(forbidden: proffer_sdk::Forbidden) -> String {
+fn permission_message(forbidden: proffer_sdk::Forbidden) -> String {
     format!("the scheduler's credential lacks a permission: {forbidden}")
 }
 

@@ -47,7 +47,7 @@ pub(crate) struct StepSpec {
     pub(crate) time_limit: Option<f64>,
     /// True if a task that may have started must never run again.
     pub(crate) at_most_once: bool,
-    /// True if the tasks may use resources that other roles lend.
+    /// True if the tasks may use revocable resources, and so may be preempted.
     pub(crate) revocable: bool,
     /// The files and directories of each sandbox that can be downloaded.
     #[serde(skip_serializing_if = "Vec::is_empty")]

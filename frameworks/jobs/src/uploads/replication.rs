@@ -24,8 +24,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const PRUNE_INTERVAL: Duration = Duration::from_secs(3600);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The client of the active scheduler.
-struct Active {
+struct ActiveSchedulerClient {
     operator: OperatorClient,
     state: State,
     framework_id: FrameworkId,
@@ -33,7 +32,7 @@ struct Active {
 
 /// Runs for the life of the process.
 pub(crate) async fn run(uploads: Arc<Uploads>, masters: Masters, namespace: String, is_standby: watch::Receiver<bool>) {
-    let mut active = Active {
+    let mut active = ActiveSchedulerClient {
         operator: OperatorClient::new(masters.clone()),
         state: State::of(masters, &namespace),
         framework_id: FrameworkId::default(),
@@ -61,7 +60,7 @@ pub(crate) async fn run(uploads: Arc<Uploads>, masters: Masters, namespace: Stri
     }
 }
 
-impl Active {
+impl ActiveSchedulerClient {
     async fn replicate(&mut self, uploads: &Arc<Uploads>) -> anyhow::Result<()> {
         let stored = self.state.get("framework-id").await?;
         let stored = stored.context("no scheduler has registered yet")?;

@@ -2,7 +2,7 @@
 
 use proffer_proto::v1::{AgentId, InverseOffer, Resource, Unavailability};
 
-use super::worker::{Launched, Notice, revocable};
+use super::worker::{Notice, WorkerTask, revocable};
 use super::{Effect, Millis, Pool};
 use crate::event::{Cause, Reason};
 
@@ -21,31 +21,34 @@ impl Pool {
     pub(super) fn inverse_offer(&mut self, now: Millis, offer: InverseOffer) {
         let agent_id = offer.agent_id.unwrap_or_default();
         let start = start(&offer.unavailability);
-        let horizon = now.saturating_add(self.settings.drain_timeout);
+        let drain_deadline = now.saturating_add(self.settings.drain_timeout);
         if !offer.resources.is_empty() {
             let victims = self.victims(&agent_id, &offer.resources);
             self.evict(now, victims, Cause::Preemption, start);
-        } else if is_due(&offer.unavailability, now, horizon) {
-            let deadline = if start > now { start } else { horizon };
+        } else if is_maintenance_due(&offer.unavailability, now, drain_deadline) {
+            let deadline = if start > now { start } else { drain_deadline };
             self.evict(now, self.workers_on(&agent_id), Cause::Maintenance, deadline);
         } else {
             // The master repeats the inverse offer unless the maintenance is cancelled, so the pool keeps no timer.
-            let retry = start.checked_sub(horizon).unwrap_or(DECLINE_MAX).min(DECLINE_MAX);
+            let retry = start
+                .checked_sub(drain_deadline)
+                .unwrap_or(DECLINE_MAX)
+                .min(DECLINE_MAX);
             return self.effects.push(Effect::DeclineInverseOffer(offer.id, retry));
         }
         self.effects.push(Effect::AcceptInverseOffer(offer.id));
     }
 
     pub(super) fn drain(&mut self, now: Millis, drains: &[Drain]) {
-        let horizon = now.saturating_add(self.settings.drain_timeout);
+        let drain_deadline = now.saturating_add(self.settings.drain_timeout);
         for drain in drains {
-            let deadline = drain.deadline.unwrap_or(horizon).min(horizon);
+            let deadline = drain.deadline.unwrap_or(drain_deadline).min(drain_deadline);
             self.evict(now, self.workers_on(&drain.agent_id), Cause::Drain, deadline);
         }
     }
 
     pub(super) fn enforce_deadlines(&mut self, now: Millis) {
-        let overdue = |task: &Launched| {
+        let overdue = |task: &WorkerTask| {
             let reason = match task.notice.filter(|notice| now >= notice.deadline_ms)?.cause {
                 Cause::Preemption => Reason::Preempted,
                 Cause::Drain | Cause::Maintenance => Reason::Drained,
@@ -57,16 +60,16 @@ impl Pool {
         }
     }
 
-    /// An inverse offer lists the revocable resources of the preempted tasks, but not their ids. This repeats the
-    /// master's choice: the latest tasks first.
+    /// Returns the ids of the preempted workers. An inverse offer lists only their resources, so the pool infers the
+    /// workers by the master's rule: newest tasks first.
     fn victims(&self, agent_id: &AgentId, resources: &[Resource]) -> Vec<String> {
-        let is_candidate = |task: &&Launched| task.agent_id == *agent_id && !task.revocable.is_empty();
-        let is_preempted = |task: &Launched| task.notice.is_some_and(|notice| notice.cause == Cause::Preemption);
-        let mut tasks: Vec<&Launched> = self.tasks().filter(is_candidate).collect();
+        let is_candidate = |task: &&WorkerTask| task.agent_id == *agent_id && !task.revocable.is_empty();
+        let is_preempted = |task: &WorkerTask| task.notice.is_some_and(|notice| notice.cause == Cause::Preemption);
+        let mut tasks: Vec<&WorkerTask> = self.tasks().filter(is_candidate).collect();
         tasks.sort_by(|a, b| {
             is_preempted(b)
                 .cmp(&is_preempted(a))
-                .then(b.started.total_cmp(&a.started))
+                .then(b.start_time.total_cmp(&a.start_time))
         });
         let mut remaining = revocable(resources);
         let mut victims = Vec::new();
@@ -84,7 +87,7 @@ impl Pool {
         tasks.map(|task| task.location.id.clone()).collect()
     }
 
-    /// A worker gets another `leave` event only if its deadline moves closer.
+    /// Sends eviction notices (`leave` events). A worker gets a second notice only for an earlier deadline.
     fn evict(&mut self, now: Millis, ids: Vec<String>, cause: Cause, deadline_ms: Millis) {
         for id in ids {
             if let Some(task) = self.workers.get_mut(&id).and_then(|worker| worker.task.as_mut())
@@ -97,12 +100,12 @@ impl Pool {
     }
 }
 
-/// Returns true if a maintenance window begins by `horizon`, and has not ended.
-pub(super) fn is_due(window: &Unavailability, now: Millis, horizon: Millis) -> bool {
+/// Returns true if a maintenance window begins by `drain_deadline`, and has not ended.
+pub(super) fn is_maintenance_due(window: &Unavailability, now: Millis, drain_deadline: Millis) -> bool {
     let end = window
         .duration
         .map(|duration| start(window) + millis(duration.nanoseconds));
-    start(window) <= horizon && end.is_none_or(|end| now < end)
+    start(window) <= drain_deadline && end.is_none_or(|end| now < end)
 }
 
 fn start(window: &Unavailability) -> Millis {

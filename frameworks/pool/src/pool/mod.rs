@@ -26,8 +26,8 @@ use crate::request::Request;
 use crate::spec::Spec;
 pub(crate) use eviction::{Drain, millis};
 pub(crate) use placement::Demand;
-pub(crate) use worker::Launched;
 use worker::Worker;
+pub(crate) use worker::WorkerTask;
 
 /// Unix time in milliseconds, or a duration.
 pub(crate) type Millis = u64;
@@ -53,7 +53,7 @@ pub(crate) enum Input {
     /// The framework is subscribed, and these tasks of an earlier process still run.
     Ready {
         framework_id: String,
-        survivors: Vec<Launched>,
+        adopted_tasks: Vec<WorkerTask>,
     },
     Requests(Vec<Request>),
     /// The client is gone, or a signal has arrived.
@@ -75,7 +75,7 @@ pub(crate) enum Effect {
     Launch(Placement, Box<TaskInfo>),
     Kill(TaskId),
     /// Declares the demand and revives offers, or suppresses them if it is empty.
-    Declare(Demand),
+    UpdateDemand(Demand),
     AcceptInverseOffer(OfferId),
     /// Declines an inverse offer, which the master repeats after this time.
     DeclineInverseOffer(OfferId, Millis),
@@ -125,7 +125,7 @@ impl Pool {
     pub(crate) fn step(&mut self, now: Millis, input: Input) -> Vec<Effect> {
         self.apply(now, input);
         if std::mem::take(&mut self.is_demand_stale) {
-            self.effects.push(Effect::Declare(self.demand()));
+            self.effects.push(Effect::UpdateDemand(self.demand()));
         }
         if matches!(self.phase, Phase::Closing { .. }) && self.workers.is_empty() {
             self.phase = Phase::Closed;
@@ -136,7 +136,7 @@ impl Pool {
 
     /// Reports all workers as lost, because the framework no longer exists.
     pub(crate) fn abort(&mut self, message: &str) -> Vec<Effect> {
-        self.lose_all(message);
+        self.mark_all_lost(message);
         self.phase = Phase::Closed;
         std::mem::take(&mut self.effects)
     }
@@ -164,9 +164,9 @@ impl Pool {
                 _,
                 Input::Ready {
                     framework_id,
-                    survivors,
+                    adopted_tasks,
                 },
-            ) => self.ready(now, framework_id, survivors),
+            ) => self.on_ready(now, framework_id, adopted_tasks),
             // The task list that arrives with `Input::Ready` reflects all earlier status updates.
             (Phase::Subscribing { .. }, Input::Update(_) | Input::Offers(_) | Input::Tick) => {}
             (Phase::Subscribing { queued }, input) => queued.push(input),
@@ -180,22 +180,22 @@ impl Pool {
             (_, Input::Drains(drains)) => self.drain(now, &drains),
             (_, Input::Explanation(message)) => self.explain(now, &message),
             (Phase::Closing { deadline }, Input::Tick) if now >= *deadline => {
-                self.lose_all("the pool closed before the agent confirmed that the worker has stopped");
+                self.mark_all_lost("the pool closed before the agent confirmed that the worker has stopped");
             }
             (_, Input::Tick) => self.enforce_deadlines(now),
         }
     }
 
-    fn ready(&mut self, now: Millis, framework_id: String, mut survivors: Vec<Launched>) {
+    fn on_ready(&mut self, now: Millis, framework_id: String, mut adopted_tasks: Vec<WorkerTask>) {
         let Phase::Subscribing { queued } = &mut self.phase else {
             return;
         };
         let queued = std::mem::take(queued);
         self.phase = Phase::Open;
         // An id has two tasks if the client reused it after an agent was lost, and that agent has returned.
-        survivors.sort_by(|a, b| b.started.total_cmp(&a.started));
+        adopted_tasks.sort_by(|a, b| b.start_time.total_cmp(&a.start_time));
         let mut workers = Vec::new();
-        for task in survivors {
+        for task in adopted_tasks {
             let location = task.location.clone();
             if self.workers.contains_key(&location.id) {
                 self.effects.push(Effect::Kill(task.id()));
@@ -226,7 +226,9 @@ impl Pool {
         }
         let spec = match spec {
             Ok(_) if !matches!(self.phase, Phase::Open) => Err("the pool is closing".to_owned()),
-            Ok(_) if self.workers.len() >= WORKERS_MAX => Err(format!("a pool has at most {WORKERS_MAX} workers")),
+            Ok(_) if self.workers.len() >= WORKERS_MAX => {
+                Err(format!("too many workers: the limit of a pool is {WORKERS_MAX}"))
+            }
             spec => spec,
         };
         match spec {
@@ -235,7 +237,7 @@ impl Pool {
                 self.workers.insert(id, Worker::new(now, self.sequence, spec));
                 self.is_demand_stale = true;
             }
-            Err(message) => self.end(&id, Reason::Rejected, None, message),
+            Err(message) => self.remove_worker(&id, Reason::Rejected, None, message),
         }
     }
 
@@ -243,7 +245,7 @@ impl Pool {
     fn stop(&mut self, id: &str, reason: Reason) {
         let Some(worker) = self.workers.get_mut(id) else { return };
         match &mut worker.task {
-            None => self.end(id, reason, None, "withdrawn before its launch".into()),
+            None => self.remove_worker(id, reason, None, "withdrawn before its launch".into()),
             Some(task) if task.stop_reason.is_none() => {
                 task.stop_reason = Some(reason);
                 self.effects.push(Effect::Kill(task.id()));
@@ -261,28 +263,28 @@ impl Pool {
         self.phase = Phase::Closing {
             deadline: now + timeout.as_millis() as Millis,
         };
-        for id in self.select(|_| true) {
+        for id in self.worker_ids_where(|_| true) {
             self.stop(&id, Reason::Requested);
         }
     }
 
     fn detach(&mut self) {
         // The next pool would not know that a worker has to leave.
-        let stays = |task: &Launched| task.is_running && task.notice.is_none();
-        for id in self.select(|worker| !worker.task.as_ref().is_some_and(stays)) {
+        let stays = |task: &WorkerTask| task.is_running && task.notice.is_none();
+        for id in self.worker_ids_where(|worker| !worker.task.as_ref().is_some_and(stays)) {
             self.stop(&id, Reason::Requested);
         }
         self.phase = Phase::Closed;
         self.effects.push(Effect::Detach);
     }
 
-    fn lose_all(&mut self, message: &str) {
-        for id in self.select(|_| true) {
-            self.end(&id, Reason::Lost, None, message.to_owned());
+    fn mark_all_lost(&mut self, message: &str) {
+        for id in self.worker_ids_where(|_| true) {
+            self.remove_worker(&id, Reason::Lost, None, message.to_owned());
         }
     }
 
-    fn end(&mut self, id: &str, reason: Reason, exit_code: Option<i32>, message: String) {
+    fn remove_worker(&mut self, id: &str, reason: Reason, exit_code: Option<i32>, message: String) {
         match self.workers.remove(id).map(|worker| worker.task) {
             Some(Some(task)) => drop(self.worker_ids.remove(&task.location.task_id)),
             Some(None) => self.is_demand_stale = true,
@@ -297,13 +299,13 @@ impl Pool {
     }
 
     /// Returns the ids of the matching workers, in the order of their starts.
-    fn select(&self, matches: impl Fn(&Worker) -> bool) -> Vec<String> {
+    fn worker_ids_where(&self, matches: impl Fn(&Worker) -> bool) -> Vec<String> {
         let mut found: Vec<_> = self.workers.iter().filter(|(_, worker)| matches(worker)).collect();
         found.sort_by_key(|(_, worker)| worker.sequence);
         found.into_iter().map(|(id, _)| id.clone()).collect()
     }
 
-    fn tasks(&self) -> impl Iterator<Item = &Launched> {
+    fn tasks(&self) -> impl Iterator<Item = &WorkerTask> {
         self.workers.values().filter_map(|worker| worker.task.as_ref())
     }
 

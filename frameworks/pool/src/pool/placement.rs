@@ -6,8 +6,8 @@ use proffer_proto::limits::SHAPES_MAX;
 use proffer_proto::v1::Offer;
 use proffer_sdk::offers::{Matcher, Placement, TaskShape};
 
-use super::eviction::is_due;
-use super::worker::{KILL_GRACE_LABEL, Launched, WORKER_LABEL};
+use super::eviction::is_maintenance_due;
+use super::worker::{KILL_GRACE_LABEL, WORKER_LABEL, WorkerTask};
 use super::{Effect, Millis, Pool};
 use crate::event::{Event, Location};
 use crate::spec::GROUP;
@@ -33,7 +33,7 @@ impl Pool {
     /// oldest workers are kept.
     pub(super) fn demand(&self) -> Demand {
         let mut demand = Demand::default();
-        for id in self.select(|worker| worker.task.is_none()) {
+        for id in self.worker_ids_where(|worker| worker.task.is_none()) {
             let spec = &self.workers[&id].spec;
             // The master matches a shape against revocable and regular resources separately, but a worker can mix them.
             let shapes = match self.settings.revocable {
@@ -52,8 +52,13 @@ impl Pool {
     }
 
     pub(super) fn place(&mut self, now: Millis, offers: &[Offer]) {
-        let horizon = now.saturating_add(self.settings.drain_timeout);
-        let is_available = |offer: &&Offer| !offer.unavailability.iter().any(|window| is_due(window, now, horizon));
+        let drain_deadline = now.saturating_add(self.settings.drain_timeout);
+        let is_available = |offer: &&Offer| {
+            !offer
+                .unavailability
+                .iter()
+                .any(|window| is_maintenance_due(window, now, drain_deadline))
+        };
         self.last_failures.retain(|_, failed| now < *failed + FAILURE_PENALTY);
         // A faulty agent has the fewest workers, so spreading alone would always choose it.
         let (suspect, healthy): (Vec<_>, Vec<_>) = (offers.iter().filter(is_available))
@@ -68,7 +73,7 @@ impl Pool {
             matcher.running(GROUP, &task.agent_id);
         }
         let mut too_large: Vec<TaskShape> = Vec::new();
-        for id in self.select(|worker| worker.task.is_none()) {
+        for id in self.worker_ids_where(|worker| worker.task.is_none()) {
             let shape = self.workers[&id].spec.shape();
             if too_large.contains(&shape) {
                 continue;
@@ -86,9 +91,9 @@ impl Pool {
 
     pub(super) fn explain(&mut self, now: Millis, message: &str) {
         for (id, worker) in &mut self.workers {
-            if worker.task.is_none() && now >= worker.explain_at && worker.explanation != message {
+            if worker.task.is_none() && now >= worker.next_waiting_event_at && worker.explanation != message {
                 message.clone_into(&mut worker.explanation);
-                worker.explain_at = now + WAITING_INTERVAL;
+                worker.next_waiting_event_at = now + WAITING_INTERVAL;
                 self.effects.push(Effect::Emit(Event::Waiting {
                     id: id.clone(),
                     message: message.to_owned(),
@@ -122,7 +127,7 @@ impl Pool {
         let mut task = task.label(WORKER_LABEL, label).at(&placement);
         worker.spec.add_volumes(&mut task);
         self.worker_ids.insert(location.task_id.clone(), id);
-        worker.task = Some(Launched::new(
+        worker.task = Some(WorkerTask::new(
             location,
             placement.agent_id.clone(),
             &placement.resources,

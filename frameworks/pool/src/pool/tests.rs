@@ -58,7 +58,7 @@ impl Harness {
                 format!("launch {id}")
             }
             Effect::Kill(task_id) => format!("kill {}", task_id.value.split(['-', '.']).nth(1).unwrap()),
-            Effect::Declare(demand) => format!("demand {:?}", demand.counts).replace('"', ""),
+            Effect::UpdateDemand(demand) => format!("demand {:?}", demand.counts).replace('"', ""),
             Effect::AcceptInverseOffer(_) => "accept".into(),
             Effect::DeclineInverseOffer(_, retry) => format!("decline {retry}"),
             Effect::Detach => "detach".into(),
@@ -66,11 +66,11 @@ impl Harness {
         }
     }
 
-    fn ready(&mut self, survivors: Vec<Launched>) -> String {
+    fn ready(&mut self, adopted_tasks: Vec<WorkerTask>) -> String {
         let framework_id = "f".into();
         self.step(Input::Ready {
             framework_id,
-            survivors,
+            adopted_tasks,
         })
     }
 
@@ -309,7 +309,7 @@ fn the_next_pool_adopts_the_running_workers() {
         labels: first.tasks["a"].labels.clone(),
         ..Task::default()
     };
-    let survivor = || Launched::recover(&listed).unwrap();
+    let survivor = || WorkerTask::recover(&listed).unwrap();
     let mut second = Harness::subscribing(false, true);
     second.tasks = first.tasks;
     assert_eq!(second.start("a", 1.0), "");
@@ -389,7 +389,7 @@ fn a_closing_pool_waits_for_the_grace_period_of_a_recovered_worker() {
         ..Default::default()
     };
     let mut second = Harness::subscribing(false, true);
-    second.ready(vec![Launched::recover(&task).unwrap()]);
+    second.ready(vec![WorkerTask::recover(&task).unwrap()]);
     assert_eq!(second.request(json!({"type": "close"})), "kill w");
     assert_eq!(second.tick(69_999), "");
     assert_eq!(second.tick(70_000), "ended w Lost, teardown");

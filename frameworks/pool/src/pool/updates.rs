@@ -23,9 +23,9 @@ impl Pool {
             return;
         };
         if !is_over(state) && state != TaskState::TaskUnreachable {
-            // `started` is infinite until the task has a start time.
-            if task.started.is_infinite() && state != TaskState::TaskStaging {
-                task.started = status.timestamp.unwrap_or(now as f64 / 1000.0);
+            // `start_time` is infinite until the task starts.
+            if task.start_time.is_infinite() && state != TaskState::TaskStaging {
+                task.start_time = status.timestamp.unwrap_or(now as f64 / 1000.0);
             }
             if state == TaskState::TaskRunning && !std::mem::replace(&mut task.is_running, true) {
                 let events = [Some(Event::Running(task.location.clone())), task.leave_event(now)];
@@ -35,7 +35,7 @@ impl Pool {
         }
         let is_unknown = matches!(state, TaskState::TaskGone | TaskState::TaskUnknown)
             && status.reason() == task_status::Reason::Reconciliation
-            && task.started.is_infinite();
+            && task.start_time.is_infinite();
         let never_ran = !task.is_running && (state == TaskState::TaskDropped || is_unknown);
         let reason = match task.stop_reason {
             None if never_ran => return self.retry(&id, status),
@@ -49,7 +49,7 @@ impl Pool {
             self.last_failures.insert(task.agent_id.value.clone(), now);
         }
         let exit = status.exit_status.and_then(Exit::from_wait_status);
-        self.end(&id, reason, exit.map(Exit::shell_code), message(status));
+        self.remove_worker(&id, reason, exit.map(Exit::shell_code), message(status));
     }
 
     fn retry(&mut self, id: &str, status: &TaskStatus) {
@@ -57,7 +57,7 @@ impl Pool {
         worker.dropped_launches += 1;
         if worker.dropped_launches >= DROPPED_LAUNCHES_MAX {
             let message = format!("{DROPPED_LAUNCHES_MAX} launches were dropped: {}", message(status));
-            return self.end(id, Reason::Rejected, None, message);
+            return self.remove_worker(id, Reason::Rejected, None, message);
         }
         worker.task = None;
         self.worker_ids.remove(&status.task_id.value);

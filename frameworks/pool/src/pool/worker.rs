@@ -26,22 +26,22 @@ pub(super) struct Worker {
     /// Empty for a recovered worker, which is never launched again.
     pub(super) spec: Box<Spec>,
     /// `None` while the worker waits.
-    pub(super) task: Option<Launched>,
+    pub(super) task: Option<WorkerTask>,
     pub(super) dropped_launches: u32,
     /// The message of the last `waiting` event, and the earliest time of the next.
     pub(super) explanation: String,
-    pub(super) explain_at: u64,
+    pub(super) next_waiting_event_at: u64,
 }
 
 /// The task of a worker.
 #[derive(Debug)]
-pub(crate) struct Launched {
+pub(crate) struct WorkerTask {
     pub(super) location: Location,
     pub(super) agent_id: AgentId,
     /// The task's revocable resources.
     pub(super) revocable: Resources,
     /// The task's start time in Unix seconds, or infinity until it starts. The master preempts the newest tasks first.
-    pub(super) started: f64,
+    pub(super) start_time: f64,
     pub(super) is_running: bool,
     pub(super) kill_grace: Duration,
     pub(super) notice: Option<Notice>,
@@ -64,11 +64,11 @@ impl Worker {
             task: None,
             dropped_launches: 0,
             explanation: String::new(),
-            explain_at: now + WAITING_DELAY_MS,
+            next_waiting_event_at: now + WAITING_DELAY_MS,
         }
     }
 
-    pub(super) fn recovered(task: Launched) -> Self {
+    pub(super) fn recovered(task: WorkerTask) -> Self {
         Worker {
             task: Some(task),
             ..Worker::new(0, 0, Box::default())
@@ -76,13 +76,13 @@ impl Worker {
     }
 }
 
-impl Launched {
+impl WorkerTask {
     pub(super) fn new(location: Location, agent_id: AgentId, resources: &[Resource], kill_grace: Duration) -> Self {
-        Launched {
+        WorkerTask {
             location,
             agent_id,
             revocable: revocable(resources),
-            started: f64::INFINITY,
+            start_time: f64::INFINITY,
             is_running: false,
             kill_grace,
             notice: None,
@@ -97,10 +97,10 @@ impl Launched {
         let location = serde_json::from_str(label(WORKER_LABEL)?).ok()?;
         let kill_grace = label(KILL_GRACE_LABEL).and_then(|millis| millis.parse().ok());
         let kill_grace = Duration::from_millis(kill_grace.unwrap_or_default());
-        Some(Launched {
-            started: task.statuses.first().and_then(|first| first.timestamp).unwrap_or(0.0),
+        Some(WorkerTask {
+            start_time: task.statuses.first().and_then(|first| first.timestamp).unwrap_or(0.0),
             is_running: true,
-            ..Launched::new(location, task.agent_id.clone(), &task.resources, kill_grace)
+            ..WorkerTask::new(location, task.agent_id.clone(), &task.resources, kill_grace)
         })
     }
 

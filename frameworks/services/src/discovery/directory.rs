@@ -57,7 +57,7 @@ pub struct Entry {
     pub labels: BTreeMap<String, String>,
     /// The names of its ports, in the order of its specification.
     pub ports: Vec<String>,
-    /// True if DNS also names the instances that are not ready.
+    /// True if DNS also has records for the instances that are not ready.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub publish_unready: bool,
     /// Its instances, ordered by [`InstanceEntry::index`].

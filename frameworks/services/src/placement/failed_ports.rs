@@ -45,8 +45,8 @@ impl FailedPorts {
     }
 
     /// Returns a copy of the offer without the failed ports. At most half of the offer's ports are removed, the most
-    /// recently failed first. `wanted` has the ports that services request by number, which are never removed.
-    pub fn remove_from(&self, now: Millis, offer: &Offer, wanted: &BTreeSet<u16>) -> Offer {
+    /// recently failed first. `fixed_ports` has the ports that services request by number, which are never removed.
+    pub fn remove_from(&self, now: Millis, offer: &Offer, fixed_ports: &BTreeSet<u16>) -> Offer {
         let mut offer = offer.clone();
         let Some(failures) = self.agents.get(&offer.agent_id.value) else {
             return offer;
@@ -55,7 +55,9 @@ impl FailedPorts {
             .iter()
             .rev()
             .filter(|(_, failed_at)| now < failed_at + AVOID_DURATION);
-        let failures = failures.map(|(port, _)| *port).filter(|port| !wanted.contains(port));
+        let failures = failures
+            .map(|(port, _)| *port)
+            .filter(|port| !fixed_ports.contains(port));
         let mut ranges: Vec<&mut Vec<value::Range>> = offer
             .resources
             .iter_mut()
@@ -99,8 +101,8 @@ mod tests {
     fn a_failed_port_is_avoided_while_other_ports_are_free() {
         let mut failed = FailedPorts::default();
         let offer = testing::offer("o", "a1", 1.0, 64.0, 31_000..=31_003);
-        let place = |failed: &FailedPorts, now: Millis, shape: TaskShape, wanted: &[u16]| {
-            let offer = failed.remove_from(now, &offer, &wanted.iter().copied().collect());
+        let place = |failed: &FailedPorts, now: Millis, shape: TaskShape, fixed_ports: &[u16]| {
+            let offer = failed.remove_from(now, &offer, &fixed_ports.iter().copied().collect());
             Matcher::new([&offer]).place(&shape).map(|placement| placement.ports)
         };
         let any = || TaskShape::default().any_ports(1);

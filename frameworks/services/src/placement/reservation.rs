@@ -56,7 +56,7 @@ impl<'a> AgentOffers<'a> {
 
 /// The offered resources that one instance may take, and the resulting changes to its reservation.
 #[derive(Debug)]
-pub(super) struct Pool<'a> {
+pub(super) struct ReservationBuilder<'a> {
     agent: AgentOffers<'a>,
     volume_set: &'a VolumeSet,
     /// In order of preference: the instance's reservation, what can be added to it, and the role's reservations.
@@ -65,22 +65,22 @@ pub(super) struct Pool<'a> {
     taken: Vec<Resource>,
 }
 
-impl<'a> Pool<'a> {
+impl<'a> ReservationBuilder<'a> {
     pub(super) fn new(agent: AgentOffers<'a>, volume_set: &'a VolumeSet) -> Self {
         let id = volume_set.reservation_id();
         let is_usable = |resource: &&Resource| {
             let is_plain = resource.disk.is_none() && resource.revocable.is_none() && resource.shared.is_none();
             is_plain && (has_id(resource, &id) || !is_dedicated(resource))
         };
-        let mut pool = Self {
+        let mut builder = Self {
             agent,
             volume_set,
             free: Vec::new(),
             to_reserve: Vec::new(),
             taken: Vec::new(),
         };
-        pool.add(agent.resources().filter(is_usable).cloned());
-        pool
+        builder.add(agent.resources().filter(is_usable).cloned());
+        builder
     }
 
     pub(super) fn add(&mut self, resources: impl IntoIterator<Item = Resource>) {
@@ -102,7 +102,7 @@ impl<'a> Pool<'a> {
 
     pub(super) fn take_scalar(&mut self, name: &str, amount: f64) -> Option<()> {
         for piece in operations::carve(&mut self.free, name, amount)? {
-            self.keep(piece);
+            self.allocate(piece);
         }
         Some(())
     }
@@ -143,12 +143,12 @@ impl<'a> Pool<'a> {
         let mut piece = resource.clone();
         resource.ranges = Some((&port_ranges(resource).difference(&single)).into());
         piece.ranges = Some((&single).into());
-        self.keep(piece);
+        self.allocate(piece);
         Some(number)
     }
 
     /// Makes a piece part of the instance's resources, and of its reservation if that is possible.
-    fn keep(&mut self, mut piece: Resource) {
+    fn allocate(&mut self, mut piece: Resource) {
         if !is_reserved_for(&piece, self.agent.role) {
             let instance = self.volume_set.instance.to_string();
             let labels = [

@@ -16,7 +16,7 @@ use crate::plan::volume_sets::{GROWTH_MIB_MIN, PersistentVolume, VolumeSet};
 use crate::spec::{Mode, PortSpec, ServiceSpec, VolumeSpec};
 
 use super::AgentMetadata;
-use super::reservation::{self, AgentOffers, Pool};
+use super::reservation::{self, AgentOffers, ReservationBuilder};
 
 /// A change of an instance's volumes or reservation.
 #[derive(Clone, Debug)]
@@ -59,23 +59,23 @@ pub fn place(
         },
         operations: Vec::new(),
     };
-    let mut pool = Pool::new(agent, stored);
+    let mut builder = ReservationBuilder::new(agent, stored);
     let mut volumes = Vec::new();
     for (volume_spec, size) in spec.persistent_volumes() {
-        let volume = change.provide_volume(agent, &mut pool, &volume_spec.path, size)?;
+        let volume = change.provide_volume(agent, &mut builder, &volume_spec.path, size)?;
         volumes.push(with_mount(volume, volume_spec));
     }
     for (name, amount) in &shape.scalars {
-        pool.take_scalar(name, *amount)?;
+        builder.take_scalar(name, *amount)?;
     }
-    change.volume_set.ports = pool.take_ports(&spec.ports.iter().collect::<Vec<_>>())?;
-    change.operations.extend(pool.release_operation());
-    change.operations.extend(pool.reserve_operation());
+    change.volume_set.ports = builder.take_ports(&spec.ports.iter().collect::<Vec<_>>())?;
+    change.operations.extend(builder.release_operation());
+    change.operations.extend(builder.reserve_operation());
     let placement = Placement {
         offer_ids: ids(agent.offers),
         agent_id: agent.offers[0].agent_id.clone(),
         hostname: agent.offers[0].hostname.clone(),
-        resources: pool.into_taken().into_iter().chain(volumes).collect(),
+        resources: builder.into_taken().into_iter().chain(volumes).collect(),
         ports: change.volume_set.ports.iter().map(|port| port.port).collect(),
     };
     Some((change, placement))
@@ -87,8 +87,8 @@ pub fn add_ports(agent: AgentOffers<'_>, spec: &ServiceSpec, stored: &VolumeSet)
     let (renamed, new): (Vec<&PortSpec>, Vec<&PortSpec>) = stored
         .missing_ports(spec)
         .partition(|port| stored.has_port_number(port.port));
-    let mut pool = Pool::new(agent, stored);
-    let mut added = pool.take_ports(&new)?;
+    let mut builder = ReservationBuilder::new(agent, stored);
+    let mut added = builder.take_ports(&new)?;
     added.extend(renamed.into_iter().map(|port| PortAssignment {
         name: port.name.clone(),
         port: port.port,
@@ -97,7 +97,7 @@ pub fn add_ports(agent: AgentOffers<'_>, spec: &ServiceSpec, stored: &VolumeSet)
     volume_set.set_ports(added);
     Some(VolumeChange {
         volume_set,
-        operations: pool.reserve_operation().into_iter().collect(),
+        operations: builder.reserve_operation().into_iter().collect(),
     })
 }
 
@@ -105,7 +105,7 @@ pub fn add_ports(agent: AgentOffers<'_>, spec: &ServiceSpec, stored: &VolumeSet)
 /// only when an offer shows that reservation.
 pub fn grow_in_use(agent: AgentOffers<'_>, spec: &ServiceSpec, stored: &VolumeSet) -> Option<VolumeChange> {
     let mut volume_set = stored.clone();
-    let mut pool = Pool::new(agent, stored);
+    let mut builder = ReservationBuilder::new(agent, stored);
     let mut space = Vec::new();
     for volume in &mut volume_set.volumes {
         let Some(size) = volume.wanted_size(spec) else { continue };
@@ -114,7 +114,7 @@ pub fn grow_in_use(agent: AgentOffers<'_>, spec: &ServiceSpec, stored: &VolumeSe
         if missing_mib < GROWTH_MIB_MIN {
             (volume.size, volume.growth) = (volume.size - volume.growth + reserved_mib, reserved_mib);
             volume.has_grown = true;
-        } else if let Some(pieces) = pool.take_volume_disk(missing_mib) {
+        } else if let Some(pieces) = builder.take_volume_disk(missing_mib) {
             let labels = [(GROWS_VOLUME_LABEL, volume.id.as_str())];
             let pieces = pieces.into_iter();
             space.extend(pieces.map(|piece| reservation::labelled(piece, agent.role, &labels)));
@@ -159,7 +159,7 @@ impl VolumeChange {
     fn provide_volume(
         &mut self,
         agent: AgentOffers<'_>,
-        pool: &mut Pool<'_>,
+        builder: &mut ReservationBuilder<'_>,
         path: &str,
         size: f64,
     ) -> Option<Resource> {
@@ -177,7 +177,7 @@ impl VolumeChange {
                 return None;
             }
             stored.size = size;
-            let space = reserve_disk(pool, size, agent.role)?;
+            let space = reserve_disk(builder, size, agent.role)?;
             let created = operations::volume(space.clone(), &stored.id, path);
             self.operations.push(operations::reserve(vec![space]));
             self.operations.push(operations::create(vec![created.clone()]));
@@ -185,14 +185,14 @@ impl VolumeChange {
         };
         // Disk that was added while the volume was in use becomes part of the volume.
         let added = growth_reservations(agent, &stored.id);
-        pool.add(added.iter().cloned().map(|mut piece| {
+        builder.add(added.iter().cloned().map(|mut piece| {
             piece.reservations.clear();
             piece
         }));
         // If the agent lacks the disk for the full size, the instance starts anyway, and the volume grows later.
         let amounts = [total_mib(&added).max(size - mebibytes(volume)), total_mib(&added)];
         let mut amounts = amounts.into_iter().filter(|amount| *amount >= GROWTH_MIB_MIN);
-        let addition = amounts.find_map(|amount| reserve_disk(pool, amount, agent.role));
+        let addition = amounts.find_map(|amount| reserve_disk(builder, amount, agent.role));
         stored.size = mebibytes(volume) + addition.as_ref().map_or(0.0, mebibytes);
         stored.growth = 0.0;
         let Some(addition) = addition else {
@@ -229,8 +229,8 @@ fn with_mount(mut volume: Resource, volume_spec: &VolumeSpec) -> Resource {
 }
 
 /// Takes disk from the pool, and returns it in one piece, as reserved for the role.
-fn reserve_disk(pool: &mut Pool<'_>, amount_mib: f64, role: &str) -> Option<Resource> {
-    let pieces = pool.take_volume_disk(amount_mib)?;
+fn reserve_disk(builder: &mut ReservationBuilder<'_>, amount_mib: f64, role: &str) -> Option<Resource> {
+    let pieces = builder.take_volume_disk(amount_mib)?;
     Some(operations::reserved(
         with_size(pieces.first()?, total_mib(&pieces)),
         role,

@@ -24,9 +24,9 @@ pub(super) struct BlueGreen {
     /// The first index of the serving side.
     base: u32,
     /// True while the standby side has the next version and waits for the switch.
-    awaiting: bool,
+    awaits_switch: bool,
     /// True once the switch was requested.
-    switching: bool,
+    is_switch_requested: bool,
     /// After a switch, the old version keeps running on the standby side until this time.
     retire_at: Option<Millis>,
 }
@@ -70,7 +70,7 @@ impl BlueGreen {
     /// Sets the serving side after a change of the service.
     pub(super) fn apply_desired(&mut self, base: u32) {
         self.base = base;
-        self.switching = false;
+        self.is_switch_requested = false;
     }
 
     /// Returns true if the index is on the serving side.
@@ -90,7 +90,7 @@ impl BlueGreen {
 
     /// The index ranges for `wanted` instances, plus `extra` surge instances on the serving side.
     pub(super) fn ranges(&self, wanted: u32, extra: u32) -> IndexRanges {
-        let standby = if self.awaiting { wanted } else { 0 };
+        let standby = if self.awaits_switch { wanted } else { 0 };
         IndexRanges {
             serving: self.base..self.base + wanted + extra,
             standby: self.standby_base()..self.standby_base() + standby,
@@ -103,36 +103,36 @@ impl BlueGreen {
         self.standby_base()..self.standby_base() + wanted
     }
 
-    pub(super) fn is_awaiting(&self) -> bool {
-        self.awaiting
+    pub(super) fn awaits_switch(&self) -> bool {
+        self.awaits_switch
     }
 
     /// Sets whether the standby side has a next version that waits for the switch. Returns true if the value changed.
-    pub(super) fn set_awaiting(&mut self, awaiting: bool) -> bool {
-        if awaiting {
+    pub(super) fn set_awaits_switch(&mut self, awaits_switch: bool) -> bool {
+        if awaits_switch {
             // The standby side may still run the version from before the previous switch. That version must now stop,
             // to make room.
             self.retire_at = None;
         }
-        std::mem::replace(&mut self.awaiting, awaiting) != awaiting
+        std::mem::replace(&mut self.awaits_switch, awaits_switch) != awaits_switch
     }
 
-    pub(super) fn is_switching(&self) -> bool {
-        self.switching
+    pub(super) fn is_switch_requested(&self) -> bool {
+        self.is_switch_requested
     }
 
     pub(super) fn begin_switch(&mut self) {
-        self.switching = true;
+        self.is_switch_requested = true;
     }
 
     /// Makes the side that starts at `base` the serving side. The old version may keep running until `until`.
     pub(super) fn switch(&mut self, base: u32, until: Option<Millis>) {
         if self.base != base {
             self.base = base;
-            self.awaiting = false;
+            self.awaits_switch = false;
             self.retire_at = until;
         }
-        self.switching = false;
+        self.is_switch_requested = false;
     }
 
     /// When the old side is stopped.

@@ -56,7 +56,7 @@ impl MinReady {
         self.passed = self.until.is_some_and(|until| until <= now);
     }
 
-    /// Records that an instance ended by itself after it had been ready.
+    /// Records that an instance exited unexpectedly after it had been ready.
     pub(super) fn record_crash(&mut self) {
         self.has_crashed = true;
     }

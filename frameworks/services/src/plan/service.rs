@@ -26,7 +26,7 @@ use super::rollout::{Canary, Rollout, RolloutState, UpdateBounds};
 use super::slot::AbandonedTask;
 use super::{CheckResults, DesiredService, Effect, Launch, Millis, ObservedState, Phase, Slot, TaskUpdate, millis};
 
-pub use ordered_stops::{BROKEN_AFTER, Gate, StopBlocker, StopCause};
+pub use ordered_stops::{Gate, READINESS_TIMEOUT, StopBlocker, StopCause};
 
 /// The desired and actual state of one service.
 #[derive(Clone, Debug)]
@@ -161,7 +161,7 @@ impl Service {
     }
 
     /// The offset of an instance within its blue-green side.
-    pub fn number(index: u32) -> u32 {
+    pub fn ordinal(index: u32) -> u32 {
         index % SECOND_SIDE_START
     }
 
@@ -174,7 +174,7 @@ impl Service {
     fn surge(&self) -> u32 {
         // A paused update keeps its surge, because those instances may be the only ready ones.
         let is_blue_green = self.spec.update.strategy == Strategy::BlueGreen;
-        let uses_other_side = self.blue_green.is_awaiting() || is_blue_green && self.draining.is_empty();
+        let uses_other_side = self.blue_green.awaits_switch() || is_blue_green && self.draining.is_empty();
         let needs_no_surge = self.removed || self.rollout.state == RolloutState::Done || uses_other_side;
         if needs_no_surge || self.outdated() == 0 && !self.needs_surge() {
             return 0;
@@ -287,7 +287,7 @@ impl Service {
         }
         let is_blue_green = self.spec.update.strategy == Strategy::BlueGreen;
         let awaits_switch = is_blue_green && is_updating && self.slots.iter().any(is_older);
-        if self.blue_green.set_awaiting(awaits_switch) {
+        if self.blue_green.set_awaits_switch(awaits_switch) {
             self.rebuild_counters();
         }
     }
@@ -397,7 +397,7 @@ impl Service {
                 (update.is_terminal(), update.state == ObservedState::Running);
             // A previous scheduler requested the kill, unless a failed health check explains it.
             let is_unhealthy = slot.checks.and_then(update.checks).healthy == Some(false);
-            slot.killing |= update.is_terminal() && slot.inherits_kill && !is_unhealthy;
+            slot.killing |= update.is_terminal() && slot.has_inherited_kill && !is_unhealthy;
             outcome.is_restart = update.is_terminal() && !slot.killing;
             self.restarts += u64::from(outcome.is_restart);
             let ended = update.state == ObservedState::Ended && !slot.killing;
@@ -541,7 +541,7 @@ impl Service {
             missing: match slot.phase {
                 Phase::Missing { .. } if self.waits_to_start(index) => None,
                 // The old version's specification is gone, and the new version does not belong on the serving side.
-                Phase::Missing { due } if !(self.blue_green.is_awaiting() && self.blue_green.serves(index)) => {
+                Phase::Missing { due } if !(self.blue_green.awaits_switch() && self.blue_green.serves(index)) => {
                     Some(due)
                 }
                 _ => None,

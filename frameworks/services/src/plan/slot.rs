@@ -63,9 +63,9 @@ pub struct Slot {
     /// True once a kill was requested.
     pub killing: bool,
     /// True once its agent has reported that it is killing the task, whoever asked for that.
-    pub(super) reports_killing: bool,
+    pub(super) agent_reported_killing: bool,
     /// True if the kill began before this scheduler had reconciled the task.
-    pub(super) inherits_kill: bool,
+    pub(super) has_inherited_kill: bool,
     /// False for a task that a previous scheduler launched, until the master has confirmed its state.
     pub is_reconciled: bool,
     /// The latest check results.
@@ -110,8 +110,8 @@ impl Slot {
         self.phase = Phase::Starting;
         self.task = Some(launch);
         self.killing = false;
-        self.reports_killing = false;
-        self.inherits_kill = false;
+        self.agent_reported_killing = false;
+        self.has_inherited_kill = false;
         self.is_reconciled = is_reconciled;
         (self.ready_since, self.has_been_ready) = (None, false);
         self.checks = CheckResults::default();
@@ -128,7 +128,7 @@ impl Slot {
 
     /// Returns true if its task is being killed, on request or because a required sidecar terminated.
     pub fn is_terminating(&self) -> bool {
-        self.killing || self.task_group.is_broken()
+        self.killing || self.task_group.has_failed()
     }
 
     /// Converts an update of one of its tasks into an update of the instance.
@@ -201,7 +201,7 @@ impl Slot {
             // Clients may have discovered it while it was ready, or under a previous scheduler.
             let is_discoverable = self.is_ready() || !self.is_reconciled;
             self.killing = true;
-            if self.task_group.is_broken() {
+            if self.task_group.has_failed() {
                 // Its tasks are already being killed.
                 return;
             }
@@ -220,7 +220,7 @@ impl Slot {
         let task_group = std::mem::take(&mut self.task_group);
         let checks = std::mem::take(&mut self.checks);
         let mut launch = self.task.take()?;
-        if !task_group.is_broken() {
+        if !task_group.has_failed() {
             // If it returns, do not wait for optional sidecars that have terminated.
             let main = &launch.task_id;
             launch

@@ -1,7 +1,7 @@
 //! The task group of an instance with sidecars: derives the instance's state from the states of its tasks.
 //!
 //! The main task and all sidecars that are not optional are *required*. The instance is running when all its required
-//! tasks are running, and has terminated when all its tasks have terminated. The group is *broken* once the first
+//! tasks are running, and has terminated when all its tasks have terminated. The group has *failed* once the first
 //! required task terminates. The other tasks are then killed. Until they are gone, the instance is not ready and is not
 //! replaced.
 
@@ -15,7 +15,7 @@ pub struct TaskGroup {
     /// The last reported state of each task, by id.
     reported: BTreeMap<String, ObservedState>,
     /// The state and message of the first required task that terminated.
-    broken: Option<(ObservedState, String)>,
+    failure: Option<(ObservedState, String)>,
 }
 
 /// The consequences of one task's update.
@@ -28,8 +28,8 @@ pub(super) struct GroupUpdate {
 
 impl TaskGroup {
     /// Returns true if the remaining tasks must be killed.
-    pub fn is_broken(&self) -> bool {
-        self.broken.is_some()
+    pub fn has_failed(&self) -> bool {
+        self.failure.is_some()
     }
 
     /// The last reported state of a task.
@@ -49,15 +49,15 @@ impl TaskGroup {
         let previous = self.reported.insert(update.task_id.clone(), update.state);
         let has_reappeared = previous.is_some_and(ObservedState::is_terminal) && !update.is_terminal();
         let mut tasks_to_kill = Vec::new();
-        if self.is_broken() && has_reappeared {
+        if self.has_failed() && has_reappeared {
             tasks_to_kill.push(update.task_id.clone());
         }
-        if !self.is_broken() && update.is_terminal() && sidecar.is_none_or(|sidecar| !sidecar.optional) {
+        if !self.has_failed() && update.is_terminal() && sidecar.is_none_or(|sidecar| !sidecar.optional) {
             let message = match sidecar {
                 Some(sidecar) => format!("sidecar {} terminated: {}", sidecar.name, update.message),
                 None => update.message.clone(),
             };
-            self.broken = Some((update.state, message));
+            self.failure = Some((update.state, message));
             tasks_to_kill.extend(launch.task_ids().filter(|task_id| !self.is_terminal(task_id)));
         }
         GroupUpdate {
@@ -68,7 +68,7 @@ impl TaskGroup {
 
     /// Converts one task's update into an update of the instance.
     fn instance_update(&self, launch: &Launch, update: TaskUpdate) -> TaskUpdate {
-        let (state, message) = match &self.broken {
+        let (state, message) = match &self.failure {
             Some((state, message)) if launch.task_ids().all(|task_id| self.is_terminal(&task_id)) => {
                 (*state, message.clone())
             }

@@ -273,7 +273,7 @@ impl VolumeSets {
 
     /// Notes that the member list of a service may have changed.
     pub(super) fn mark_members_changed(&mut self, service: &Service) {
-        if service.places_all_first() {
+        if service.places_all_before_launch() {
             self.changed.insert(service.spec.id.clone());
         }
     }
@@ -410,7 +410,7 @@ impl VolumeSets {
             if service.slots.get(&instance.index)?.task.is_some() {
                 return None;
             }
-            let until = match service.is_held_back(volume_set) {
+            let until = match service.is_launch_blocked(volume_set) {
                 true => None,
                 false => Some(self.holds.get(instance)?.unwrap_or(now)),
             };
@@ -442,7 +442,7 @@ fn is_unneeded(service: &Service, volume_set: &VolumeSet) -> bool {
     if !volume_set.volumes.is_empty() {
         return surplus && service.spec.persistence.scale_down == ScaleDown::Delete;
     }
-    let moves = !service.has_stable_identity() || service.must_leave(&volume_set.agent.agent_id);
+    let moves = !service.has_stable_identity() || service.must_evacuate(&volume_set.agent.agent_id);
     surplus || moves && !service.has_task(index)
 }
 

@@ -85,19 +85,19 @@ pub(super) fn preemptions(
     starts: &[PlannedStart],
 ) -> Vec<Preemption> {
     let mut preemptions = Vec::new();
-    for lender in loans {
-        let agent_id = lender.agent_id.value.as_str();
+    for agent_loans in loans {
+        let agent_id = agent_loans.agent_id.value.as_str();
         let count = starts.iter().filter(|start| start.agent_id == agent_id).count();
         let agent = agents
             .iter()
-            .find(|agent| agent.agent_info.id.as_ref() == Some(&lender.agent_id));
+            .find(|agent| agent.agent_info.id.as_ref() == Some(&agent_loans.agent_id));
         let Some(offer) = agent
             .filter(|_| count > 0)
             .and_then(|agent| free_capacity_offer(agent, role))
         else {
             continue;
         };
-        let (available, backing) = (scalar_totals(&offer.resources), scalar_totals(&lender.backing));
+        let (available, backing) = (scalar_totals(&offer.resources), scalar_totals(&agent_loans.backing));
         let amount_in =
             |scalar_totals: &BTreeMap<String, f64>, name: &str| scalar_totals.get(name).copied().unwrap_or_default();
         let needs_preemption = |(name, amount): (String, f64)| {
@@ -105,13 +105,13 @@ pub(super) fn preemptions(
                 && amount_in(&backing, &name) > 0.0
         };
         if amounts(shape).into_iter().any(needs_preemption) {
-            let tasks = lender
+            let tasks = agent_loans
                 .loans
                 .iter()
                 .filter_map(|loan| Some(loan.task_id.as_ref()?.value.clone()));
             preemptions.push(Preemption {
                 agent_id: agent_id.to_owned(),
-                host: lender.hostname.clone(),
+                host: agent_loans.hostname.clone(),
                 tasks: tasks.collect(),
             });
         }

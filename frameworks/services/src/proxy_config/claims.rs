@@ -57,7 +57,7 @@ pub(super) fn assign_claims(services: &mut [Value], limits: ProxyLimits<'_>) -> 
         }
     }
     claims.sort_by_key(|(sequence, id, ..)| (*sequence, *id));
-    let mut granted = Granted {
+    let mut granted = GrantedClaims {
         limits,
         listeners: Vec::new(),
         hosts: HashMap::new(),
@@ -97,7 +97,7 @@ pub(super) fn is_hostname(text: &str) -> bool {
 }
 
 /// The granted claims, each with its service and port.
-struct Granted<'a> {
+struct GrantedClaims<'a> {
     limits: ProxyLimits<'a>,
     listeners: Vec<(SocketAddr, String)>,
     hosts: HashMap<String, String>,
@@ -105,7 +105,7 @@ struct Granted<'a> {
     host_counts: HashMap<String, usize>,
 }
 
-impl Granted<'_> {
+impl GrantedClaims<'_> {
     fn grant_listener(&mut self, owner: String, requested: &str) -> Result<(), String> {
         let address =
             listener::parse(requested).ok_or("the value is not a listen address; expected PORT or ADDRESS:PORT")?;

@@ -123,18 +123,18 @@ impl Renderer {
             .iter()
             .filter(|(_, entry)| entry.retry_at <= Instant::now());
         let retried = due.min_by_key(|(_, entry)| entry.retry_at).map(|(id, _)| id);
-        let mut held: Vec<String> = self
+        let mut quarantined_ids: Vec<String> = self
             .quarantined
             .keys()
             .filter(|id| Some(*id) != retried)
             .cloned()
             .collect();
-        let (rendered, installed) = match self.install(directory, &held).await {
+        let (rendered, installed) = match self.install(directory, &quarantined_ids).await {
             Err(RenderError::Output(error @ OutputError::Check { .. })) => {
-                if !self.bisect(directory, &mut held).await? {
+                if !self.bisect(directory, &mut quarantined_ids).await? {
                     return Err(error.into());
                 }
-                self.install(directory, &held).await?
+                self.install(directory, &quarantined_ids).await?
             }
             result => result?,
         };
@@ -144,22 +144,27 @@ impl Renderer {
                 .listeners
                 .iter()
                 .filter(|(_, address)| !listener::is_in(&self.loaded, *address));
-            let suspects: Vec<String> = new.map(|(id, _)| id.clone()).filter(|id| !held.contains(id)).collect();
+            let suspects: Vec<String> = new
+                .map(|(id, _)| id.clone())
+                .filter(|id| !quarantined_ids.contains(id))
+                .collect();
             if suspects.is_empty() || !is_running {
                 return Err(error);
             }
-            let (fallback, _) = self.install(directory, &[held.as_slice(), &suspects].concat()).await?;
+            let (fallback, _) = self
+                .install(directory, &[quarantined_ids.as_slice(), &suspects].concat())
+                .await?;
             if self.reload(&fallback).await.is_err() {
-                self.install(directory, &held).await?;
+                self.install(directory, &quarantined_ids).await?;
                 return Err(error);
             }
             for id in suspects {
-                self.quarantine(directory, &mut held, id, &error.to_string());
+                self.quarantine(directory, &mut quarantined_ids, id, &error.to_string());
             }
         }
-        self.quarantined.retain(|id, _| held.contains(id));
+        self.quarantined.retain(|id, _| quarantined_ids.contains(id));
         let services = directory["services"].as_object().into_iter().flatten();
-        let accepted = services.map(|(id, service)| match held.contains(id) {
+        let accepted = services.map(|(id, service)| match quarantined_ids.contains(id) {
             true => (id.clone(), self.accepted_labels(id)),
             false => (id.clone(), Labels::of(service)),
         });
@@ -171,10 +176,10 @@ impl Renderer {
         self.accepted.get(id).cloned().unwrap_or_else(Labels::none)
     }
 
-    /// Renders the directory, with the last accepted labels for the services in `held`.
-    fn render(&mut self, directory: &Value, held: &[String]) -> Result<Rendered, TemplateError> {
+    /// Renders the directory, with the last accepted labels for the services in `quarantined_ids`.
+    fn render(&mut self, directory: &Value, quarantined_ids: &[String]) -> Result<Rendered, TemplateError> {
         let mut directory = directory.clone();
-        for id in held {
+        for id in quarantined_ids {
             let service = &mut directory["services"][id];
             Labels(service["labels"], service["claimed"]) = self.accepted_labels(id);
         }
@@ -194,24 +199,28 @@ impl Renderer {
         Ok(rendered)
     }
 
-    async fn install(&mut self, directory: &Value, held: &[String]) -> Result<(Rendered, Installed), RenderError> {
-        let rendered = self.render(directory, held)?;
+    async fn install(
+        &mut self,
+        directory: &Value,
+        quarantined_ids: &[String],
+    ) -> Result<(Rendered, Installed), RenderError> {
+        let rendered = self.render(directory, quarantined_ids)?;
         let installed = self.output.install(&rendered.text).await?;
         self.needs_reload |= installed == Installed::Changed;
         Ok((rendered, installed))
     }
 
-    /// Adds the services whose new labels fail the check to `held`. Returns false if it fails without them, too.
-    async fn bisect(&mut self, directory: &Value, held: &mut Vec<String>) -> Result<bool, RenderError> {
+    /// Quarantines the services whose new labels fail the check. Returns false if the old labels fail it too.
+    async fn bisect(&mut self, directory: &Value, quarantined_ids: &mut Vec<String>) -> Result<bool, RenderError> {
         let services = directory["services"].as_object().into_iter().flatten();
-        let changed =
-            services.filter(|(id, service)| !held.contains(id) && Labels::of(service) != self.accepted_labels(id));
+        let changed = services
+            .filter(|(id, service)| !quarantined_ids.contains(id) && Labels::of(service) != self.accepted_labels(id));
         let mut changed: Vec<_> = changed.collect();
         changed.sort_by_key(|(_, service)| service["created"].as_u64());
         let mut untested: Vec<String> = changed.into_iter().map(|(id, _)| id.clone()).collect();
         if untested.is_empty()
             || self
-                .rejection_reason(directory, &[held.as_slice(), &untested].concat())
+                .rejection_reason(directory, &[quarantined_ids.as_slice(), &untested].concat())
                 .await?
                 .is_some()
         {
@@ -221,13 +230,13 @@ impl Renderer {
         while !untested.is_empty() {
             batch = batch.min(untested.len());
             match self
-                .rejection_reason(directory, &[held.as_slice(), &untested[batch..]].concat())
+                .rejection_reason(directory, &[quarantined_ids.as_slice(), &untested[batch..]].concat())
                 .await?
             {
                 None => drop(untested.drain(..batch)),
                 Some(_) if batch > 1 => batch /= 2,
                 Some(reason) => {
-                    self.quarantine(directory, held, untested.remove(0), &reason);
+                    self.quarantine(directory, quarantined_ids, untested.remove(0), &reason);
                     batch = untested.len();
                 }
             }
@@ -236,8 +245,12 @@ impl Renderer {
     }
 
     /// Returns the reason if the check rejects the rendered file.
-    async fn rejection_reason(&mut self, directory: &Value, held: &[String]) -> Result<Option<String>, RenderError> {
-        let text = match self.render(directory, held) {
+    async fn rejection_reason(
+        &mut self,
+        directory: &Value,
+        quarantined_ids: &[String],
+    ) -> Result<Option<String>, RenderError> {
+        let text = match self.render(directory, quarantined_ids) {
             Ok(rendered) => rendered.text,
             // A template may require labels.
             Err(error) => return Ok(Some(error.to_string())),
@@ -251,7 +264,7 @@ impl Renderer {
         }
     }
 
-    fn quarantine(&mut self, directory: &Value, held: &mut Vec<String>, id: String, reason: &str) {
+    fn quarantine(&mut self, directory: &Value, quarantined_ids: &mut Vec<String>, id: String, reason: &str) {
         let backoff = self
             .quarantined
             .get(&id)
@@ -262,7 +275,7 @@ impl Renderer {
             backoff,
             retry_at: Instant::now() + backoff,
         };
-        held.push(id.clone());
+        quarantined_ids.push(id.clone());
         self.quarantined.insert(id, quarantine);
     }
 

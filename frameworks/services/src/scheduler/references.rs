@@ -16,7 +16,7 @@ use crate::plan::{Input, InstanceId, Launch, PortAssignment, Service, Slot};
 use crate::versions::Versions;
 
 /// The maximum number of unplaced instances that are listed in the reason why a launch waits.
-const NAMED_MAX: usize = 5;
+const LISTED_INSTANCES_MAX: usize = 5;
 
 /// The values that the templates of all instances of a service share.
 #[derive(Debug)]
@@ -33,7 +33,7 @@ impl SharedValues<'_> {
             service: &self.service.spec.id,
             version: self.service.version,
             task: &launch.task_id,
-            instance: Service::number(launch.instance.index),
+            instance: Service::ordinal(launch.instance.index),
             instances: self.service.spec.instances,
             agent: &launch.agent,
             ports: &launch.ports,
@@ -77,7 +77,7 @@ impl Services {
         let target = self.plan.services().get(&named.service).filter(is_visible);
         let target = target
             .filter(|target| !target.removed)
-            .ok_or("that service does not exist, or is not visible to this one")?;
+            .ok_or("that service does not exist, or is not visible to the waiting service")?;
         if target.spec.ports.iter().all(|port| port.name != named.port) {
             return Err("that service has no such port");
         }
@@ -126,7 +126,8 @@ impl Services {
     /// Sets the reason of instances that wait for an address or for other members.
     pub(super) fn explain_references(&self, status: &mut ServiceStatus) {
         let service = self.plan.services().get(&status.spec.id);
-        let Some(service) = service.filter(|service| service.awaits_address() || service.places_all_first()) else {
+        let Some(service) = service.filter(|service| service.awaits_address() || service.places_all_before_launch())
+        else {
             return;
         };
         let address = self.missing_address(service).map(|(named, reason)| {
@@ -175,9 +176,9 @@ fn stateless_peers<'a>(service: &'a Service, launches: &[&'a Launch]) -> Vec<Mem
     let all = running.chain(launches.iter().copied());
     let by_number: BTreeMap<u32, &Launch> = all
         .filter(|launch| Service::same_side(side, launch.instance.index))
-        .map(|launch| (Service::number(launch.instance.index), launch))
+        .map(|launch| (Service::ordinal(launch.instance.index), launch))
         .collect();
-    let desired = by_number.iter().filter(|(number, _)| !is_extra(service, **number));
+    let desired = by_number.iter().filter(|(number, _)| !is_surge(service, **number));
     desired
         .map(|(number, launch)| (*number, launch.agent.hostname.as_str(), launch.ports.as_slice()))
         .collect()
@@ -187,13 +188,13 @@ fn stateless_peers<'a>(service: &'a Service, launches: &[&'a Launch]) -> Vec<Mem
 fn serving(service: &Service) -> impl Iterator<Item = (u32, &Slot)> {
     let slots = service.slots.iter().map(|(index, slot)| (*index, slot));
     let ready = slots.filter(|(index, slot)| service.serves(*index, slot)).enumerate();
-    let ready = ready.take_while(|(count, (index, _))| *count == 0 || !is_extra(service, *index));
+    let ready = ready.take_while(|(count, (index, _))| *count == 0 || !is_surge(service, *index));
     ready.map(|(_, instance)| instance)
 }
 
 /// Returns true for an index above the desired ones. A per-agent service has none, but may have gaps.
-fn is_extra(service: &Service, index: u32) -> bool {
-    !service.spec.per_agent && Service::number(index) >= service.desired()
+fn is_surge(service: &Service, index: u32) -> bool {
+    !service.spec.per_agent && Service::ordinal(index) >= service.desired()
 }
 
 /// The host and number of a port of an instance's task, as in service discovery.
@@ -209,13 +210,13 @@ fn address_of(slot: &Slot, port: &str) -> Option<(String, u16)> {
 }
 
 fn members_reason(service: &str, awaited: &[u32]) -> String {
-    let named = awaited.iter().take(NAMED_MAX);
+    let named = awaited.iter().take(LISTED_INSTANCES_MAX);
     let mut names = named
         .map(|index| format!("{service}.{index}"))
         .collect::<Vec<_>>()
         .join(", ");
-    if awaited.len() > NAMED_MAX {
-        names.push_str(&format!(" and {} more", awaited.len() - NAMED_MAX));
+    if awaited.len() > LISTED_INSTANCES_MAX {
+        names.push_str(&format!(" and {} more", awaited.len() - LISTED_INSTANCES_MAX));
     }
     format!("it waits until all members have a host and ports; not placed yet: {names}")
 }

@@ -34,14 +34,14 @@ impl Services {
     }
 
     /// The framework description for the next SUBSCRIBE call, with the roles in use.
-    pub(crate) fn description(&mut self) -> Framework {
+    pub(crate) fn framework_for_subscribe(&mut self) -> Framework {
         let in_use = self.owned_roles_in_use();
         self.roles.reset(in_use.iter().map(String::as_str))
     }
 
     /// Prepares the next SUBSCRIBE after a disconnection.
     pub(super) fn reset_roles(&mut self, context: &mut Context<Message>) {
-        let description = self.description();
+        let description = self.framework_for_subscribe();
         self.update_framework_info(context, description);
     }
 

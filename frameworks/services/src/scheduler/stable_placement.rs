@@ -29,7 +29,7 @@ const DESTROY_PREFIX: &str = "destroy.";
 const CONFIRMATION_TIMEOUT: Millis = 5_000;
 
 /// The maximum time that the placement of a replacement waits for the old volumes to be destroyed.
-const VACATE_TIMEOUT: Millis = 30_000;
+const VOLUME_DESTROY_TIMEOUT: Millis = 30_000;
 
 static NO_PORTS: BTreeSet<u16> = BTreeSet::new();
 
@@ -45,7 +45,7 @@ pub(super) struct UnusedOffers<'a> {
     /// The ports that belong to instances with a stable identity, by agent.
     held_ports: BTreeMap<&'a str, BTreeSet<u16>>,
     /// The services for which this round destroys the volumes of a recently replaced instance.
-    vacating: BTreeSet<String>,
+    services_destroying_volumes: BTreeSet<String>,
 }
 
 impl UnusedOffers<'_> {
@@ -95,7 +95,7 @@ impl Services {
             framework_id,
             by_agent: BTreeMap::new(),
             held_ports: BTreeMap::new(),
-            vacating: BTreeSet::new(),
+            services_destroying_volumes: BTreeSet::new(),
         };
         for offer in offers {
             unused.by_agent.entry(&offer.agent_id.value).or_default().push(offer);
@@ -134,9 +134,11 @@ impl Services {
             operations.push(operations::named(last, &id));
             if volume_set
                 .obsolete_at_ms
-                .is_some_and(|at| self.clock.now() < at + VACATE_TIMEOUT)
+                .is_some_and(|at| self.clock.now() < at + VOLUME_DESTROY_TIMEOUT)
             {
-                unused.vacating.insert(volume_set.instance.service.clone());
+                unused
+                    .services_destroying_volumes
+                    .insert(volume_set.instance.service.clone());
             }
             decisions
                 .released
@@ -167,7 +169,11 @@ impl Services {
         let (spec, now) = (&service.spec, self.clock.now());
         let shape = task::shape(spec);
         let mut indices = missing.clone();
-        indices.extend(service.member_indices().take_while(|_| service.places_all_first()));
+        indices.extend(
+            service
+                .member_indices()
+                .take_while(|_| service.places_all_before_launch()),
+        );
         let mut unplaced = Vec::new();
         for index in indices {
             let Some(stored) = self.plan.volume_sets().of(&InstanceId::new(&spec.id, index)) else {
@@ -197,7 +203,7 @@ impl Services {
             }
         }
         // The freed agent is offered again at once. Until then, a replacement might land on another member's agent.
-        if !unused.vacating.contains(&spec.id) {
+        if !unused.services_destroying_volumes.contains(&spec.id) {
             self.place_new_members(service, unplaced, unused, decisions);
         }
     }
@@ -235,7 +241,9 @@ impl Services {
             };
             let agent = unused.of(&decision.agent.agent_id);
             match agent.and_then(|agent| volume_affinity::place(agent, spec, &shape, &volume_set)) {
-                Some((change, _)) if service.places_all_first() => self.request_placement(change, unused, decisions),
+                Some((change, _)) if service.places_all_before_launch() => {
+                    self.request_placement(change, unused, decisions)
+                }
                 Some(placed) => self.launch_member(service, placed, unused, decisions),
                 None => {}
             }

@@ -51,7 +51,7 @@ impl Services {
             .flat_map(|all| &all.history);
         let has_command = service.spec.before_stop.is_some()
             || history.any(|past| past.instance_version == launch.version && past.spec.before_stop.is_some());
-        let reason = match service.returns(instance.index) {
+        let reason = match service.will_restart(instance.index) {
             true => StopReason::Restart,
             false => StopReason::Remove,
         };

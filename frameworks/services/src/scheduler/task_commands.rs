@@ -36,11 +36,11 @@ pub(super) struct TaskCommands {
     pub(super) steps: BTreeMap<String, Command<AfterReadyStep>>,
 }
 
-/// The attempts to run one command. `subject` identifies the command: it is either the `after_ready` step or the serial
+/// The attempts to run one command. `key` identifies the command: it is either the `after_ready` step or the serial
 /// number of the gate.
 #[derive(Debug)]
 pub(super) struct Command<T> {
-    subject: T,
+    key: T,
     attempt: Option<Attempt>,
     retry_at: Millis,
     backoff_max: Millis,
@@ -68,11 +68,11 @@ pub(super) struct Failure {
 }
 
 impl<T: PartialEq> Command<T> {
-    /// Returns the previous command if it has this subject, or else a new one.
-    fn resume(previous: Option<Self>, subject: T, backoff_max: Millis) -> Self {
-        let same = previous.filter(|previous| previous.subject == subject);
+    /// Returns the previous command if it has this key, or else a new one.
+    fn resume(previous: Option<Self>, key: T, backoff_max: Millis) -> Self {
+        let same = previous.filter(|previous| previous.key == key);
         same.unwrap_or(Self {
-            subject,
+            key,
             attempt: None,
             retry_at: 0,
             backoff_max,
@@ -197,7 +197,7 @@ impl Services {
         let gate = gate.filter(|command| command.awaits(task_id, id));
         match (gate, step.filter(|command| command.awaits(task_id, id)), result) {
             (Some(gate), _, Ok(())) => {
-                let serial = gate.subject;
+                let serial = gate.key;
                 self.step(context, Input::GatePassed { service, serial });
             }
             (Some(gate), _, Err(Failure { error, output })) => {
@@ -205,11 +205,11 @@ impl Services {
                 gate.fail(now, error, &output);
             }
             (_, Some(step), Ok(())) => {
-                let name = step.subject.name.clone();
+                let name = step.key.name.clone();
                 self.store_step(context, service, name).await;
             }
             (_, Some(step), Err(Failure { error, output })) => {
-                let name = &step.subject.name;
+                let name = &step.key.name;
                 tracing::warn!(task_id, step = name, error, "after_ready step failed; retrying");
                 if step.failures == 0 {
                     context.report("step-failed", &service, &format!("after_ready step {name}: {error}"));

@@ -27,7 +27,7 @@ pub(super) struct SizeReport {
 
 impl SizeReport {
     /// Why the volume does not have its recorded size. An agent of an older release never reports.
-    fn obstacle(&self, volume: &PersistentVolume) -> Option<&str> {
+    fn pending_reason(&self, volume: &PersistentVolume) -> Option<&str> {
         // The scheduler and the agent may round fractions of a MiB differently.
         let is_applied = |bytes: u64| (bytes >> 20) as f64 + 1.0 > volume.size;
         match (&self.pending, self.bytes) {
@@ -55,7 +55,7 @@ impl Services {
             for volume in volumes.filter(|volume| volume.has_grown && is_mounted(&volume.path)) {
                 let key = (task.task_id.clone(), volume.id.clone());
                 let mut report = previous.remove(&key).unwrap_or_default();
-                if report.obstacle(volume).is_some() && report.next_request_at <= now && context.is_connected() {
+                if report.pending_reason(volume).is_some() && report.next_request_at <= now && context.is_connected() {
                     report.next_request_at = now + POLL_INTERVAL;
                     let (task_id, volume_id) = key.clone();
                     let request = Request::GetVolumeSize { task_id, volume_id };
@@ -110,7 +110,7 @@ impl Services {
                 let report = self.volume_sizes.get(&(instance.task_id.clone()?, volume.id.clone()));
                 let unasked = SizeReport::default();
                 let report = report.or((volume.growth > 0.0).then_some(&unasked))?;
-                Some(growth_reason(volume, volume.size, report.obstacle(volume)?))
+                Some(growth_reason(volume, volume.size, report.pending_reason(volume)?))
             });
             instance.pending_reason = instance.pending_reason.take().or(reason);
         }

@@ -20,12 +20,12 @@ const HOOK_BYTES_MAX: usize = 16 * 1024;
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct MembersPolicy {
     pub start: StartOrder,
-    /// A shell command that runs in the member that is to stop next, and must succeed first.
+    /// A pre-stop check: a shell command that must succeed in a member before the scheduler stops that member.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub gate: Option<String>,
     /// The timeout of one attempt of the gate.
     pub gate_timeout_seconds: f64,
-    /// True if DNS also names members that are not ready.
+    /// True if DNS also has records for members that are not ready.
     pub publish_unready: bool,
 }
 

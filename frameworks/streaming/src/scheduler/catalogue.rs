@@ -30,14 +30,14 @@ pub struct JobStatus {
     pub phase: JobPhase,
     /// The desired number of workers.
     pub workers_wanted: usize,
-    /// True if the job is to end, because a user has requested a drain or a stop.
+    /// True if a user has requested a stop or a drain.
     pub ends: bool,
-    /// The resources or the restart backoff that the job is waiting for, as text.
+    /// The pending reason, for display after "waiting for": free capacity or the restart backoff.
     pub waits_for: Option<String>,
     /// The reason why the job's workers cannot be placed on the current offers.
     #[serde(default)]
     pub shortfall: Option<String>,
-    /// A problem that keeps the scheduler from monitoring the job.
+    /// A monitoring warning, for example that the scheduler cannot reach the workers.
     #[serde(default)]
     pub trouble: Option<String>,
     /// The latest attempt (one execution of the job), without its secret token.
@@ -46,7 +46,7 @@ pub struct JobStatus {
     pub restarts: u64,
     /// Why the last attempt failed, if one did.
     pub last_failure: Option<String>,
-    /// The beginning of `last_failure`, without the error text. Callers without the `read` permission may see it.
+    /// A redacted summary of `last_failure`, for callers without the `read` permission.
     #[serde(default)]
     pub failure_summary: Option<String>,
     /// The downtime of the job's last interruption.
@@ -59,7 +59,7 @@ pub struct JobStatus {
     pub committed: u64,
     /// The savepoints.
     pub savepoints: Vec<Savepoint>,
-    /// The latest status report from worker 0, which reports for the whole job.
+    /// The latest status report from the job's coordinator (worker 0).
     pub report: Option<Status>,
 }
 
@@ -71,12 +71,14 @@ impl JobStatus {
             ..attempt
         });
         let spec = record.spec();
-        let waits_for = match job.need(now) {
+        let waits_for = match job.placement_need(now) {
             PlacementNeed::Nothing if job.phase() == JobPhase::Waiting => Some("its restart backoff".to_owned()),
             PlacementNeed::Nothing | PlacementNeed::These(_) => None,
-            PlacementNeed::Places { least, .. } => Some(describe_capacity((least, "workers"), spec.cpus, spec.mem)),
+            PlacementNeed::Places { least: minimum, .. } => {
+                Some(describe_capacity(minimum, "workers", spec.cpus, spec.mem))
+            }
             PlacementNeed::More { missing, .. } => {
-                Some(describe_capacity((missing, "more workers"), spec.cpus, spec.mem))
+                Some(describe_capacity(missing, "more workers", spec.cpus, spec.mem))
             }
         };
         Self {
@@ -98,13 +100,13 @@ impl JobStatus {
             last_gap_ms: record.last_gap_ms,
             outcome: record.outcome.clone(),
             ended_ms: record.ended_ms,
-            committed: job.current().epoch,
-            savepoints: job.current().savepoints.clone(),
+            committed: job.commit_entry().epoch,
+            savepoints: job.commit_entry().savepoints.clone(),
             report: job.status().cloned(),
         }
     }
 
-    /// Its name.
+    /// The job's name.
     pub fn name(&self) -> &str {
         &self.versions.spec.name
     }
@@ -116,6 +118,6 @@ impl JobStatus {
     }
 }
 
-fn describe_capacity((count, noun): (usize, &str), cpus: f64, mem: f64) -> String {
+fn describe_capacity(count: usize, noun: &str, cpus: f64, mem: f64) -> String {
     format!("capacity for {count} {noun} with {cpus} cpus and {mem} MiB each")
 }

@@ -117,7 +117,7 @@ impl Streaming {
                 // is not checked against the recorded version, and the workers check it against the snapshot instead.
                 let has_failed = matches!(record.outcome, Some(Outcome::Failed(_)));
                 script::check_for(&spec, Some(record.versions.planner_version).filter(|_| !has_failed))?;
-                record.workers = record.workers.clamp(spec.least(), spec.most());
+                record.workers = record.workers.clamp(spec.min_workers(), spec.max_workers());
                 if spec.workers != record.spec().workers {
                     record.workers = spec.workers;
                 }

@@ -72,7 +72,7 @@ impl Streaming {
         };
         let (commit_entry, version) = match self
             .store
-            .begin(name, self.commit_entries.get(name).cloned(), next)
+            .fence_older_attempts(name, self.commit_entries.get(name).cloned(), next)
             .await
         {
             Ok(Ok(entry)) => entry,

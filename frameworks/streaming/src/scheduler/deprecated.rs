@@ -3,13 +3,58 @@
 use proffer_sdk::offers::Placement;
 
 use super::failures::{Failure, Failures};
-use super::job::{Effect, Job, NextAttempt, ProbeResult};
+use super::job::{Effect, Job, NextAttempt, PlacementNeed, ProbeResult, TaskEvent};
 use super::record::{Attempt, Millis, Record};
 use super::silence::SilentAgents;
+use super::spec::JobSpec;
 use crate::assignment::CommitEntry;
 use crate::report::{Status, WorkerError};
 
+impl JobSpec {
+    /// The former name of [`Self::min_workers`].
+    #[deprecated(note = "renamed to `min_workers`")]
+    pub fn least(&self) -> usize {
+        self.min_workers()
+    }
+
+    /// The former name of [`Self::max_workers`].
+    #[deprecated(note = "renamed to `max_workers`")]
+    pub fn most(&self) -> usize {
+        self.max_workers()
+    }
+}
+
 impl Job {
+    /// The former name of [`Self::placement_need`].
+    #[deprecated(note = "renamed to `placement_need`")]
+    pub fn need(&self, now: Millis) -> PlacementNeed {
+        self.placement_need(now)
+    }
+
+    /// The former name of [`Self::commit_entry`].
+    #[deprecated(note = "renamed to `commit_entry`")]
+    pub fn current(&self) -> &CommitEntry {
+        self.commit_entry()
+    }
+
+    /// The former name of [`Self::on_launched`].
+    #[deprecated(note = "renamed to `on_launched`")]
+    pub fn launched(&mut self, now: Millis, record: Record, commit_entry: CommitEntry, placements: Vec<Placement>) {
+        self.on_launched(now, record, commit_entry, placements);
+    }
+
+    /// The former name of [`Self::on_snapshot_not_visible`].
+    #[deprecated(note = "renamed to `on_snapshot_not_visible`")]
+    pub fn snapshot_unseen(&mut self, attempt: u64, directory: &str) {
+        self.on_snapshot_not_visible(attempt, directory);
+    }
+
+    /// The former name of [`Self::on_task_event`].
+    #[deprecated(note = "renamed to `on_task_event`")]
+    pub fn task(&mut self, now: Millis, task_id: &str, event: TaskEvent, effects: &mut Vec<Effect>) {
+        self.on_task_event(now, task_id, event, effects);
+    }
+
     /// The former name of [`Self::on_commit`].
     #[deprecated(note = "renamed to `on_commit`")]
     pub fn counts(&mut self, now: Millis, commit_entry: CommitEntry, effects: &mut Vec<Effect>) {
@@ -104,6 +149,18 @@ impl Failure {
 }
 
 impl Failures {
+    /// The former name of [`Self::record`].
+    #[deprecated(note = "renamed to `record`")]
+    pub fn count(&mut self, attempt: u64, failure: &Failure, ran_ms: Option<Millis>) {
+        self.record(attempt, failure, ran_ms);
+    }
+
+    /// The former name of [`Self::record_worker_error`].
+    #[deprecated(note = "renamed to `record_worker_error`")]
+    pub fn explain(&mut self, attempt: u64, failure: &Failure) -> bool {
+        self.record_worker_error(attempt, failure)
+    }
+
     /// The former name of [`Self::failed_starts`].
     #[deprecated(note = "renamed to `failed_starts`")]
     pub fn vain(&self) -> u32 {

@@ -47,8 +47,8 @@ pub enum Message {
         caller: Caller,
         reply: oneshot::Sender<Result<Accepted, RequestError>>,
     },
-    /// Asks for the address of a job's worker 0.
-    Contact(String, oneshot::Sender<Option<WorkerClient>>),
+    /// Requests an HTTP client for the coordinator of the named job.
+    GetCoordinatorClient(String, oneshot::Sender<Option<WorkerClient>>),
     /// A job's commit entry has changed.
     Committed {
         id: String,
@@ -230,10 +230,12 @@ impl Streaming {
                     }
                 }
                 Effect::Stop(mode) => {
-                    let Some(contact) = self.contact(name) else { continue };
+                    let Some(client) = self.coordinator_client(name) else {
+                        continue;
+                    };
                     let job = name.to_owned();
                     tokio::spawn(async move {
-                        if let Err(error) = contact.stop(mode).await {
+                        if let Err(error) = client.stop(mode).await {
                             tracing::debug!(
                                 job,
                                 error = &error as &dyn std::error::Error,
@@ -491,7 +493,7 @@ impl Scheduler for Streaming {
                 self.exclude_stuck_agents(context, &name);
             }
             self.step(context, &name, |job, now, effects| {
-                job.task(now, task_id, event, effects)
+                job.on_task_event(now, task_id, event, effects)
             })
             .await;
         }
@@ -511,7 +513,7 @@ impl Scheduler for Streaming {
                 };
                 let _ = reply.send(changed);
             }
-            Message::Contact(name, reply) => drop(reply.send(self.contact(&name))),
+            Message::GetCoordinatorClient(name, reply) => drop(reply.send(self.coordinator_client(&name))),
             Message::Committed {
                 id,
                 commit_entry,
@@ -553,7 +555,7 @@ impl Scheduler for Streaming {
                 }
             }
             Message::SnapshotNotVisible { name, attempt, place } => {
-                self.step(context, &name, |job, _, _| job.snapshot_unseen(attempt, &place))
+                self.step(context, &name, |job, _, _| job.on_snapshot_not_visible(attempt, &place))
                     .await;
             }
             Message::Place => {

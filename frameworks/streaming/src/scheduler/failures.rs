@@ -82,8 +82,7 @@ pub struct Failures {
 struct LastFailure {
     attempt: u64,
     fault: Fault,
-    /// True once a worker has reported its error.
-    explained: bool,
+    has_worker_error: bool,
 }
 
 impl Failures {
@@ -98,7 +97,7 @@ impl Failures {
     }
 
     /// Records a failed attempt. `ran_ms` is how long it processed data, or `None` if it never started to.
-    pub fn count(&mut self, attempt: u64, failure: &Failure, ran_ms: Option<Millis>) {
+    pub fn record(&mut self, attempt: u64, failure: &Failure, ran_ms: Option<Millis>) {
         if ran_ms.is_some_and(|ran| ran >= HEALTHY_MS) {
             self.own = 0;
         }
@@ -107,17 +106,17 @@ impl Failures {
         self.last = Some(LastFailure {
             attempt,
             fault: failure.fault,
-            explained: false,
+            has_worker_error: false,
         });
     }
 
     /// Applies a worker's error that arrives after the failure was recorded. Returns true if it is new.
-    pub fn explain(&mut self, attempt: u64, failure: &Failure) -> bool {
+    pub fn record_worker_error(&mut self, attempt: u64, failure: &Failure) -> bool {
         let Some(last) = self.last.as_mut() else { return false };
-        if last.attempt != attempt || last.explained {
+        if last.attempt != attempt || last.has_worker_error {
             return false;
         }
-        last.explained = true;
+        last.has_worker_error = true;
         if is_job_fault(failure.fault) && !is_job_fault(last.fault) {
             self.own += 1;
             last.fault = failure.fault;
@@ -147,36 +146,36 @@ mod tests {
         let mut failures = Failures::default();
         let others = Failure::exited(75, "a peer ended");
         for attempt in 1..20 {
-            failures.count(attempt, &others, Some(5));
+            failures.record(attempt, &others, Some(5));
             assert_eq!((failures.wait_ms(&restart), failures.own()), (0, 0));
         }
         let own = Failure::exited(71, "the disk is full");
         let waits = (20..30).map(|attempt| {
-            failures.count(attempt, &own, Some(5));
+            failures.record(attempt, &own, Some(5));
             failures.wait_ms(&restart)
         });
         let expected = [0, 100, 200, 400, 800, 1_600, 3_200, 6_400, 10_000, 10_000];
         assert_eq!(waits.collect::<Vec<_>>(), expected);
-        failures.count(30, &own, Some(HEALTHY_MS));
+        failures.record(30, &own, Some(HEALTHY_MS));
         assert_eq!(failures.own(), 1, "it had done well");
     }
 
     #[test]
     fn a_failure_that_is_explained_later_counts_once() {
         let mut failures = Failures::default();
-        failures.count(3, &Failure::exited(75, "a peer ended"), None);
+        failures.record(3, &Failure::exited(75, "a peer ended"), None);
         let own = Failure::exited(70, "a defect");
-        assert!(failures.explain(3, &own));
-        assert!(!failures.explain(3, &own) && !failures.explain(2, &own));
+        assert!(failures.record_worker_error(3, &own));
+        assert!(!failures.record_worker_error(3, &own) && !failures.record_worker_error(2, &own));
         assert_eq!(failures.own(), 1);
     }
 
     #[test]
     fn a_worker_error_takes_precedence_over_its_exit_code() {
         let mut failures = Failures::default();
-        failures.count(3, &Failure::exited(74, "exited with code 74"), None);
+        failures.record(3, &Failure::exited(74, "exited with code 74"), None);
         let said = Failure::exited(74, "cannot read the snapshot");
-        assert!(failures.explain(3, &said) && !failures.explain(3, &said));
+        assert!(failures.record_worker_error(3, &said) && !failures.record_worker_error(3, &said));
         assert_eq!(failures.own(), 1, "it is one failure");
     }
 }

@@ -255,7 +255,7 @@ impl Job {
     }
 
     /// Its commit entry.
-    pub fn current(&self) -> &CommitEntry {
+    pub fn commit_entry(&self) -> &CommitEntry {
         &self.commit_entry
     }
 
@@ -373,7 +373,7 @@ impl Job {
         self.record.last_failure = Some(failure.text.clone());
         self.record.failure_summary = Some(failure.text.clone());
         effects.push(Effect::Keep);
-        self.failures.count(number, &failure, ran_ms);
+        self.failures.record(number, &failure, ran_ms);
         if !self.give_up(now, &failure, effects) {
             let wait = self.failures.wait_ms(&self.record.spec().restart);
             self.enter_waiting(now, now + wait, reused);

@@ -45,12 +45,14 @@ impl Streaming {
         }
         self.update_roles(context).await;
         let now = self.now();
-        let needs = self.jobs.iter().map(|(name, job)| (name.clone(), job.need(now)));
+        let needs = self
+            .jobs
+            .iter()
+            .map(|(name, job)| (name.clone(), job.placement_need(now)));
         let needs: Vec<(String, PlacementNeed)> = needs.filter(|(_, need)| *need != PlacementNeed::Nothing).collect();
         self.clear_shortfalls(&needs);
-        let mut waiting = BTreeSet::new();
-        // `waiting` collects the roles that need more offers. `used` is true if this pass has consumed offers.
-        let mut used = self.place_cleanups(context, &mut waiting);
+        let mut waiting_roles = BTreeSet::new();
+        let mut has_used_offers = self.place_cleanups(context, &mut waiting_roles);
         for (name, need) in needs {
             let role = self.jobs[&name].record().spec().role_or(&self.config.role).to_owned();
             match need {
@@ -69,23 +71,23 @@ impl Streaming {
                 PlacementNeed::Places { least, most } => {
                     let placements = self.find_placements(&name, (least, most), &[]);
                     if placements.len() < least {
-                        waiting.insert(role);
+                        waiting_roles.insert(role);
                         self.record_shortfall(&name, least, &placements);
                         continue;
                     }
                     let offers = self.take_offers(&placements);
-                    used = true;
+                    has_used_offers = true;
                     self.launch(context, &name, placements, offers, Duration::ZERO).await;
                 }
                 PlacementNeed::More { kept, missing } => {
                     let placements = self.find_placements(&name, (missing, missing), &kept);
                     if placements.len() < missing {
-                        waiting.insert(role);
+                        waiting_roles.insert(role);
                         self.record_shortfall(&name, missing, &placements);
                         continue;
                     }
                     let offers = self.take_offers(&placements);
-                    used = true;
+                    has_used_offers = true;
                     self.reserved_offers.insert(name.clone(), offers);
                     let all = kept.into_iter().chain(placements).collect();
                     self.step(context, &name, |job, now, effects| job.move_to(now, all, effects))
@@ -93,13 +95,18 @@ impl Streaming {
                 }
             }
         }
-        self.request_offers(context, &waiting, used);
+        self.request_offers(context, &waiting_roles, has_used_offers);
     }
 
     /// Revives one of the waiting roles, and suppresses the others.
-    fn request_offers(&mut self, context: &mut Context<Message>, waiting: &BTreeSet<String>, used: bool) {
+    fn request_offers(
+        &mut self,
+        context: &mut Context<Message>,
+        waiting_roles: &BTreeSet<String>,
+        has_used_offers: bool,
+    ) {
         let now = self.now();
-        let role = self.rotation.role(now, waiting);
+        let role = self.rotation.role(now, waiting_roles);
         let before = std::mem::replace(&mut self.offered_role, role.clone());
         if before.is_some() && before != role {
             self.decline_held_offers(context, Duration::ZERO);
@@ -108,7 +115,7 @@ impl Streaming {
         let Some(role) = role else {
             return self.decline_held_offers(context, Duration::ZERO);
         };
-        if before != self.offered_role || used {
+        if before != self.offered_role || has_used_offers {
             context.revive_roles(vec![role]);
         } else if !self.held_offers.is_empty() && self.offers_held_since.elapsed() >= OFFER_HOLD {
             tracing::debug!(
@@ -222,7 +229,7 @@ impl Streaming {
         let Some(job) = self.jobs.get(name) else { return };
         let entry = self
             .store
-            .begin(name, self.commit_entries.get(name).cloned(), |commit_entry| {
+            .fence_older_attempts(name, self.commit_entries.get(name).cloned(), |commit_entry| {
                 match job.next_attempt(commit_entry) {
                     NextAttempt::GoesOn(next) => Some(next),
                     NextAttempt::HasEnded => None,
@@ -290,7 +297,7 @@ impl Streaming {
         );
         context.launch_gang(offers, gang);
         self.step(context, name, |job, now, _| {
-            job.launched(now, record, commit_entry, placements)
+            job.on_launched(now, record, commit_entry, placements)
         })
         .await;
     }

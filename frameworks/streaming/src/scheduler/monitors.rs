@@ -93,7 +93,7 @@ fn to_message(prefix: &str, entry: &Entry) -> Option<Message> {
 /// Polls the status of an attempt's worker 0.
 pub(super) fn poll_status(
     name: String,
-    contact: WorkerClient,
+    client: WorkerClient,
     summaries: WorkerSummaries,
     sender: Sender<Message>,
 ) -> Monitor {
@@ -101,7 +101,7 @@ pub(super) fn poll_status(
         let mut polls = 0;
         let mut is_running = false;
         loop {
-            if let Ok(DetailedStatus { mut status, per_worker }) = contact.detailed_status().await {
+            if let Ok(DetailedStatus { mut status, per_worker }) = client.detailed_status().await {
                 summaries.lock().insert(name.clone(), (status.attempt, per_worker));
                 // Overwrite the reported job name. Older workers report the job's id instead, and no worker may publish
                 // metrics under another job's name.

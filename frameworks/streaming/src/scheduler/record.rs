@@ -35,8 +35,7 @@ pub struct Record {
     /// Why the last attempt failed, if one did.
     #[serde(default)]
     pub last_failure: Option<String>,
-    /// The beginning of `last_failure`, without the worker's or master's error text, which can quote the job's SQL or
-    /// data.
+    /// A redacted summary of `last_failure`. The full text can quote the job's SQL or data.
     #[serde(default)]
     pub failure_summary: Option<String>,
     /// The downtime of the job's last interruption.

@@ -5,7 +5,7 @@
 
 use proffer_sdk::HIDDEN;
 
-use crate::redact::{hint, report, savepoints};
+use crate::redact::{redacted_error_text, report, savepoints};
 use crate::scheduler::record::Record;
 use crate::scheduler::{JobSpec, JobStatus, Outcome};
 
@@ -44,8 +44,8 @@ fn redact_failure(name: &str, text: &str, last: Option<(&str, &str)>) -> String 
     match last.and_then(|(last, summary)| Some((text.strip_suffix(last)?, last, summary))) {
         _ if text.is_empty() => String::new(),
         Some((_, last, summary)) if last == summary => text.to_owned(),
-        Some((start, _, summary)) => format!("{start}{summary}: {}", hint(name)),
-        None => hint(name),
+        Some((start, _, summary)) => format!("{start}{summary}: {}", redacted_error_text(name)),
+        None => redacted_error_text(name),
     }
 }
 
@@ -66,7 +66,7 @@ mod tests {
 
     #[test]
     fn only_the_summary_of_a_failure_remains() {
-        let hint = hint("clicks");
+        let hint = redacted_error_text("clicks");
         let error = "worker 12: TASK_FAILED: cannot post to http://anna:MARKER@host";
         let last = Some((error, "worker 12"));
         assert_eq!(redact_failure("clicks", error, last), format!("worker 12: {hint}"));

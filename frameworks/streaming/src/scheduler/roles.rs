@@ -22,14 +22,14 @@ impl Streaming {
     }
 
     /// Returns the framework description for a SUBSCRIBE call, with the roles that are in use.
-    pub(super) fn description(&mut self) -> Framework {
+    pub(super) fn framework_for_subscribe(&mut self) -> Framework {
         let in_use = self.roles_in_use();
         self.roles.reset(in_use.iter().map(String::as_str))
     }
 
     /// Prepares the next SUBSCRIBE after a disconnection.
     pub(super) fn reset_roles(&mut self, context: &mut Context<Message>) {
-        let description = self.description();
+        let description = self.framework_for_subscribe();
         self.update_framework_info(context, description);
     }
 

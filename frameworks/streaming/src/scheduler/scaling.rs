@@ -30,13 +30,13 @@ pub struct Scaler {
 }
 
 impl Scaler {
-    /// Returns the number of workers to rescale to, between `least` and `most`, or `None` to keep the current number.
+    /// Returns the number of workers to rescale to, or `None` to keep the current number.
     pub fn decide(
         &mut self,
         now: Millis,
         status: &Status,
         workers: usize,
-        (least, most): (usize, usize),
+        (min_workers, max_workers): (usize, usize),
     ) -> Option<usize> {
         if self.attempt != status.attempt {
             *self = Self {
@@ -45,7 +45,7 @@ impl Scaler {
                 ..Self::default()
             };
         }
-        if least == most || now - self.started_at < COOLDOWN_MS {
+        if min_workers == max_workers || now - self.started_at < COOLDOWN_MS {
             return None;
         }
         // Each vertex (operator) reports its fraction of the workers' time, so the sum is the workers' utilization.
@@ -53,8 +53,8 @@ impl Scaler {
         let lags = status.vertices.iter().filter_map(|vertex| vertex.lag_ms);
         let is_behind = lags.max().is_some_and(|lag| lag > LAG_MAX_MS);
         let needed = busy * workers as f64;
-        let too_few = busy > HIGH_UTILIZATION && workers < most;
-        let too_many = workers > least && needed / (workers - 1) as f64 <= LOW_UTILIZATION && !is_behind;
+        let too_few = busy > HIGH_UTILIZATION && workers < max_workers;
+        let too_many = workers > min_workers && needed / (workers - 1) as f64 <= LOW_UTILIZATION && !is_behind;
         self.high_since = too_few.then(|| self.high_since.unwrap_or(now));
         self.low_since = too_many.then(|| self.low_since.unwrap_or(now));
         let scales_up = self.high_since.is_some_and(|since| now - since >= SCALE_UP_DELAY_MS);
@@ -63,9 +63,9 @@ impl Scaler {
         match (scales_up, scales_down) {
             // The workers are saturated and falling behind, so their utilization understates the load. Double their
             // number.
-            (true, _) if is_behind => Some((workers * 2).clamp(workers + 1, most)),
-            (true, _) => Some(ideal.clamp(workers + 1, most)),
-            (false, true) => Some(ideal.clamp(least, workers - 1)),
+            (true, _) if is_behind => Some((workers * 2).clamp(workers + 1, max_workers)),
+            (true, _) => Some(ideal.clamp(workers + 1, max_workers)),
+            (false, true) => Some(ideal.clamp(min_workers, workers - 1)),
             (false, false) => None,
         }
     }

@@ -28,7 +28,7 @@ const VOLUMES_MAX: usize = 31;
 /// use proffer_streaming::scheduler::JobSpec;
 ///
 /// let spec = JobSpec::from_yaml("{name: clicks, program: [./clicks], workers: 2, workers_max: 8}").unwrap();
-/// assert_eq!((spec.least(), spec.most(), spec.epoch_ms), (2, 8, 1_000));
+/// assert_eq!((spec.min_workers(), spec.max_workers(), spec.epoch_ms), (2, 8, 1_000));
 /// let rejection = JobSpec::from_yaml("{name: clicks, program: [./clicks], workers: 0}").unwrap_err();
 /// assert_eq!(rejection.to_string(), "`workers` is 0; accepted: 1 to 256");
 /// ```
@@ -177,12 +177,12 @@ impl JobSpec {
     }
 
     /// The effective minimum number of workers.
-    pub fn least(&self) -> usize {
+    pub fn min_workers(&self) -> usize {
         self.workers_min.unwrap_or(self.workers)
     }
 
     /// The effective maximum number of workers.
-    pub fn most(&self) -> usize {
+    pub fn max_workers(&self) -> usize {
         self.workers_max.unwrap_or(self.workers)
     }
 
@@ -219,9 +219,9 @@ impl JobSpec {
         let accepted = format!("1 to {WORKERS_MAX}");
         check_range("workers", self.workers, 1..=WORKERS_MAX, &accepted)?;
         let accepted = format!("1 to {}, the value of `workers`", self.workers);
-        check_range("workers_min", self.least(), 1..=self.workers, &accepted)?;
+        check_range("workers_min", self.min_workers(), 1..=self.workers, &accepted)?;
         let accepted = format!("{}, the value of `workers`, to {WORKERS_MAX}", self.workers);
-        check_range("workers_max", self.most(), self.workers..=WORKERS_MAX, &accepted)?;
+        check_range("workers_max", self.max_workers(), self.workers..=WORKERS_MAX, &accepted)?;
         check_range("cpus", self.cpus, 0.01..=1e6, "0.01 to 1000000")?;
         check_range("mem", self.mem, 32.0..=1e9, "at least 32 MiB")?;
         check_range("epoch_ms", self.epoch_ms, 50..=3_600_000, "50 to 3600000 milliseconds")?;

@@ -69,7 +69,7 @@ impl Program for StreamingProgram {
         let (catalogue_tx, catalogue) = watch::channel(Arc::default());
         let (mut streaming, known_tasks) =
             Streaming::new(self.config.clone(), framework, store, recovered, catalogue_tx);
-        let mut options = Options::new(term.masters().clone(), streaming.description())
+        let mut options = Options::new(term.masters().clone(), streaming.framework_for_subscribe())
             .framework_id(framework_id.map(Into::into))
             .known_tasks(known_tasks)
             // Every task is stored before its launch, so reconciliation need not wait for unknown tasks.
@@ -143,7 +143,8 @@ impl Remote {
     /// # Errors
     /// The scheduler has stopped.
     pub async fn contact(&self, name: &str) -> Result<Option<WorkerClient>, SchedulerStopped> {
-        self.call(|reply| Message::Contact(name.to_owned(), reply)).await
+        self.call(|reply| Message::GetCoordinatorClient(name.to_owned(), reply))
+            .await
     }
 
     /// The current catalogue.

@@ -254,7 +254,7 @@ impl Store {
     /// the new entry and its version. `cached` is the last seen entry.
     ///
     /// If `next` returns `None`, nothing is written and the inner error has the current entry.
-    pub(super) async fn begin(
+    pub(super) async fn fence_older_attempts(
         &self,
         name: &str,
         cached: Option<(CommitEntry, u64)>,
@@ -382,13 +382,19 @@ mod tests {
             epoch,
             ..CommitEntry::default()
         };
-        store.begin("new", None, |_| Some(next(5))).await.unwrap().unwrap();
+        store
+            .fence_older_attempts("new", None, |_| Some(next(5)))
+            .await
+            .unwrap()
+            .unwrap();
         store.cache_commit_entry("new", &next(70), 1_000);
         store.forget("old").await.unwrap();
 
         let (mut store, jobs) = open(&backup, &cache).await;
         assert_eq!(jobs, ["new", "newer"]);
-        let begun = store.begin("new", None, |current| Some(current.clone())).await;
+        let begun = store
+            .fence_older_attempts("new", None, |current| Some(current.clone()))
+            .await;
         assert_eq!(begun.unwrap().unwrap().0, next(70));
         store.save(&record("new")).await.unwrap();
 

@@ -26,7 +26,7 @@ impl Streaming {
     pub(super) fn update_monitors(&mut self, context: &mut Context<Message>, name: &str) {
         let now = self.now();
         let Some(job) = self.jobs.get(name) else { return };
-        let Some((attempt, contact)) = job.attempt().zip(self.contact(name)) else {
+        let Some((attempt, client)) = job.attempt().zip(self.coordinator_client(name)) else {
             self.monitors.remove(name);
             return self.schedule_placement(context);
         };
@@ -34,7 +34,7 @@ impl Streaming {
         let existing = self.monitors.remove(name).filter(|existing| existing.attempt == number);
         let mut monitors = existing.unwrap_or_else(|| AttemptMonitors {
             attempt: number,
-            _status: monitors::poll_status(name.to_owned(), contact, self.worker_summaries.clone(), sender.clone()),
+            _status: monitors::poll_status(name.to_owned(), client, self.worker_summaries.clone(), sender.clone()),
             hosts: None,
             snapshot: None,
         });
@@ -64,7 +64,7 @@ impl Streaming {
         self.schedule_placement(context);
     }
 
-    pub(super) fn contact(&self, name: &str) -> Option<WorkerClient> {
+    pub(super) fn coordinator_client(&self, name: &str) -> Option<WorkerClient> {
         let attempt = self.jobs.get(name)?.attempt()?;
         Some(WorkerClient {
             address: attempt.workers.first()?.address(),

@@ -18,7 +18,7 @@ use tokio::time::sleep;
 use super::event_loop::Input;
 use super::lead::CommittedSnapshot;
 use super::rates::now_ms;
-use super::recovery::{LostProgress, Recorder};
+use super::recovery::{CommitRecorder, LostProgress};
 use super::snapshots::StoreTask;
 use crate::assignment::{Assignment, CommitEntry, Ended, Savepoint, VertexTotals, snapshot_key};
 
@@ -36,7 +36,7 @@ pub(super) enum CommitRequest {
     /// Record the job's completion and final counters.
     End(Ended, Vec<VertexTotals>),
     /// Masters that were restored from a backup have lost the job's latest commit. Write it again, and stop the attempt.
-    CatchUp(LostProgress),
+    RepairCommitEntry(LostProgress),
 }
 
 /// The task on worker 0 that writes the commit entry. No other worker of the attempt writes it.
@@ -47,7 +47,7 @@ pub(super) struct Committer {
     attempt: u64,
     current: CommitEntry,
     version: u64,
-    recorder: Option<Recorder>,
+    recorder: Option<CommitRecorder>,
     store_tasks: blocking::Sender<StoreTask>,
     input_tx: mpsc::UnboundedSender<Input>,
 }
@@ -73,7 +73,7 @@ impl Committer {
             attempt: assignment.attempt,
             current: assignment.begin.clone(),
             version: assignment.version,
-            recorder: Recorder::of(assignment),
+            recorder: CommitRecorder::of(assignment),
             store_tasks,
             input_tx,
         }
@@ -95,9 +95,9 @@ impl Committer {
                     };
                     self.commit(end).await.map(|()| Input::CompletionCommitted)
                 }
-                CommitRequest::CatchUp(lost_progress) => {
+                CommitRequest::RepairCommitEntry(lost_progress) => {
                     let written = self.write(|current| lost_progress.apply(current)).await;
-                    written.map(|()| Input::CaughtUp)
+                    written.map(|()| Input::CommitEntryRepaired)
                 }
             };
             let input = match result {

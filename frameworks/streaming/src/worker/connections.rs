@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use super::data_stream::DataStream;
 use super::encryption::{Connection, Duplex, Side, is_same_host};
-use super::handshake::{Channel, Hello, HelloResponse, Member, RESPONSE_BYTES, Verdict};
+use super::handshake::{Channel, Hello, HelloResponse, RESPONSE_BYTES, Verdict, WorkerId};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(2);
 /// The interval between host name lookups, and the timeout of a lookup or connect.
@@ -51,7 +51,7 @@ pub(super) enum MeshError {
 /// This worker's identity and its attempt's key.
 #[derive(Debug, Clone)]
 pub(super) struct LocalWorker {
-    pub(super) member: Member,
+    pub(super) worker_id: WorkerId,
     pub(super) key: SharedKey,
 }
 
@@ -77,11 +77,11 @@ pub(super) struct Mesh {
 pub(super) async fn connect(
     identity: &LocalWorker,
     addresses: &[String],
-    arrivals: &mut mpsc::UnboundedReceiver<PeerConnection>,
+    incoming: &mut mpsc::UnboundedReceiver<PeerConnection>,
     deadline: Instant,
     peer_timeout: Duration,
 ) -> Result<Mesh, MeshError> {
-    let own_index = identity.member.index as usize;
+    let own_index = identity.worker_id.index as usize;
     let mut dials = JoinSet::new();
     for (index, address) in addresses[..own_index].iter().enumerate() {
         let channels = if index == 0 {
@@ -104,12 +104,12 @@ pub(super) async fn connect(
     while !(dials.is_empty() && expected.is_empty()) {
         tokio::select! {
             Some(dialed) = dials.join_next() => {
-                let arrival = dialed.expect("a dial task does not panic")?;
-                connections.insert((arrival.index, arrival.channel), arrival.connection);
+                let peer_connection = dialed.expect("a dial task does not panic")?;
+                connections.insert((peer_connection.index, peer_connection.channel), peer_connection.connection);
             }
-            Some(arrival) = arrivals.recv() => {
-                expected.remove(&(arrival.index, arrival.channel));
-                connections.insert((arrival.index, arrival.channel), arrival.connection);
+            Some(peer_connection) = incoming.recv() => {
+                expected.remove(&(peer_connection.index, peer_connection.channel));
+                connections.insert((peer_connection.index, peer_connection.channel), peer_connection.connection);
             }
             // At the deadline, let pending outgoing connections fail first, because their errors are more specific than
             // `NotConnected`.
@@ -160,14 +160,17 @@ async fn dial(
                         connection,
                     });
                 }
-                Ok(Err((verdict, attempt))) => last = Ok((verdict, attempt > identity.member.attempt)),
+                Ok(Err((verdict, attempt))) => last = Ok((verdict, attempt > identity.worker_id.attempt)),
                 // An earlier rejection is more informative.
                 Err(_) if last.is_ok() => {}
                 Err(error) => last = Err(error),
             }
         }
         // These rejections are permanent.
-        let is_final = matches!(last, Ok((Verdict::OtherAttempt, true) | (Verdict::OtherSecret, _)));
+        let is_final = matches!(
+            last,
+            Ok((Verdict::AttemptMismatch, true) | (Verdict::SecretMismatch, _))
+        );
         if is_final || Instant::now() >= deadline {
             return Err(match last {
                 Ok((verdict, newer)) => MeshError::Refused {
@@ -203,7 +206,7 @@ async fn handshake(
     mut stream: TcpStream,
 ) -> io::Result<Result<Connection, Rejection>> {
     let hello = Hello {
-        member: identity.member.clone(),
+        worker_id: identity.worker_id.clone(),
         channel,
         is_same_host: is_same_host(&stream),
         nonce: random(),
@@ -220,7 +223,7 @@ async fn handshake(
     let encrypted = response.encrypted || !hello.is_same_host;
     let transcript = [&transcript[..], &response_bytes].concat();
     let authenticated = async {
-        let mut connection = Connection::begin(stream, encrypted, Side::Client, &identity.key).await?;
+        let mut connection = Connection::establish(stream, encrypted, Side::Client, &identity.key).await?;
         connection.send_proof(Side::Client, &transcript, &identity.key).await?;
         connection
             .verify_proof(Side::Server, &transcript, &identity.key)
@@ -229,7 +232,9 @@ async fn handshake(
     };
     match authenticated.await {
         Ok(connection) => Ok(Ok(connection)),
-        Err(error) if error.kind() == io::ErrorKind::InvalidData => Ok(Err((Verdict::OtherSecret, response.attempt))),
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+            Ok(Err((Verdict::SecretMismatch, response.attempt)))
+        }
         Err(error) => Err(error),
     }
 }

@@ -44,7 +44,7 @@ impl Connection {
     ///
     /// # Errors
     /// The connection fails, or the peer has another secret (`InvalidData`).
-    pub(super) async fn begin(stream: TcpStream, encrypted: bool, side: Side, key: &SharedKey) -> io::Result<Self> {
+    pub(super) async fn establish(stream: TcpStream, encrypted: bool, side: Side, key: &SharedKey) -> io::Result<Self> {
         if !encrypted {
             return Ok(Self::Plain(stream));
         }

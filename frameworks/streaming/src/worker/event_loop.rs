@@ -67,13 +67,12 @@ pub(super) enum Input {
     /// The job's completion was committed.
     CompletionCommitted,
     /// The masters were restored from an older backup, and the job's later progress has now been written back to them.
-    CaughtUp,
+    CommitEntryRepaired,
     /// A newer attempt (execution of the job) has replaced this one.
     Fenced(String),
     /// The workers' hosts do not share the snapshot store.
     StoreNotShared(String),
-    /// A thread panicked.
-    Defect(String),
+    Panicked(String),
     HttpRequest(ControlRequest),
 }
 
@@ -222,8 +221,8 @@ impl EventLoop {
     }
 
     /// Writes the lost progress back to the masters, and ends the attempt.
-    pub(super) async fn catch_up(&mut self, lost_progress: LostProgress) -> Shutdown {
-        self.request_commit(CommitRequest::CatchUp(lost_progress));
+    pub(super) async fn repair_commit_entry(&mut self, lost_progress: LostProgress) -> Shutdown {
+        self.request_commit(CommitRequest::RepairCommitEntry(lost_progress));
         self.run_until_shutdown().await
     }
 
@@ -289,7 +288,7 @@ impl EventLoop {
                 return self.apply_effects(effects.unwrap_or_default());
             }
             Input::CompletionCommitted => return self.apply_effects(vec![Effect::Broadcast(FromCoordinator::Exit)]),
-            Input::CaughtUp => {
+            Input::CommitEntryRepaired => {
                 let why = "the masters were restored from a backup; the next attempt continues from the newest snapshot in the store";
                 return Err(Shutdown::fatal(Exit::Fenced, why));
             }
@@ -298,7 +297,7 @@ impl EventLoop {
                 return Err(Exit::Fenced.into());
             }
             Input::StoreNotShared(why) => return Err(Shutdown::fatal(Exit::Usage, why)),
-            Input::Defect(text) => return Err(Shutdown::fatal(Exit::Defect, text)),
+            Input::Panicked(text) => return Err(Shutdown::fatal(Exit::Defect, text)),
             Input::HttpRequest(request) => return self.on_control_request(request),
         }
         Ok(())

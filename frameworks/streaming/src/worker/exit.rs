@@ -45,7 +45,7 @@ pub(super) fn install_panic_hook(input_tx: mpsc::UnboundedSender<Input>) {
         let at = info.location().map(ToString::to_string).unwrap_or_default();
         tracing::error!(cause = message, at, "worker panicked; exiting");
         if thread::current().id() != main_thread {
-            let _ = input_tx.send(Input::Defect(format!("{message}, at {at}")));
+            let _ = input_tx.send(Input::Panicked(format!("{message}, at {at}")));
             thread::sleep(REPORT_TIMEOUT);
         }
         exit_process(Exit::Defect);

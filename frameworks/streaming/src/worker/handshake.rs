@@ -43,7 +43,7 @@ pub(super) enum Channel {
 
 /// The identity of a worker.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Member {
+pub(super) struct WorkerId {
     pub(super) job: String,
     pub(super) attempt: u64,
     pub(super) index: u32,
@@ -53,7 +53,7 @@ pub(super) struct Member {
 /// The message of the connecting side.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Hello {
-    pub(super) member: Member,
+    pub(super) worker_id: WorkerId,
     pub(super) channel: Channel,
     /// True if the connecting side sees both ends on the same host.
     pub(super) is_same_host: bool,
@@ -76,36 +76,36 @@ pub(super) struct HelloResponse {
 #[repr(u8)]
 pub(super) enum Verdict {
     Accepted = 0,
-    OtherJob = 1,
-    OtherAttempt = 2,
-    OtherSize = 3,
+    JobMismatch = 1,
+    AttemptMismatch = 2,
+    WorkerCountMismatch = 3,
     /// The peer has a different secret. This is never sent: each side finds out when it verifies the other's proof.
-    OtherSecret = 4,
+    SecretMismatch = 4,
     /// The index is unexpected or already connected.
-    OtherIndex = 5,
+    UnexpectedIndex = 5,
 }
 
 impl fmt::Display for Verdict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Verdict::Accepted => "accepted",
-            Verdict::OtherJob => "belongs to another job",
-            Verdict::OtherAttempt => "belongs to another attempt",
-            Verdict::OtherSize => "expects a different number of workers",
-            Verdict::OtherSecret => "has a different secret",
-            Verdict::OtherIndex => "does not expect a connection from this worker index",
+            Verdict::JobMismatch => "belongs to another job",
+            Verdict::AttemptMismatch => "belongs to another attempt",
+            Verdict::WorkerCountMismatch => "expects a different number of workers",
+            Verdict::SecretMismatch => "has a different secret",
+            Verdict::UnexpectedIndex => "does not expect a connection from this worker index",
         })
     }
 }
 
 impl Hello {
     pub(super) fn encode(&self) -> Vec<u8> {
-        let Member {
+        let WorkerId {
             job,
             attempt,
             index,
             peers,
-        } = &self.member;
+        } = &self.worker_id;
         let length = (FIXED_BYTES + job.len()) as u16;
         let mut bytes = Vec::with_capacity(HEAD_BYTES + usize::from(length));
         bytes.extend_from_slice(MAGIC);
@@ -137,7 +137,7 @@ impl Hello {
         let (is_same_host, rest) = rest.split_first()?;
         let (nonce, job) = rest.split_first_chunk()?;
         Some(Hello {
-            member: Member {
+            worker_id: WorkerId {
                 job: std::str::from_utf8(job).ok()?.to_owned(),
                 attempt: u64::from_be_bytes(*attempt),
                 index: u32::from_be_bytes(*index),
@@ -150,17 +150,17 @@ impl Hello {
     }
 }
 
-impl Member {
+impl WorkerId {
     /// Validates the hello of a connecting worker.
     pub(super) fn validate(&self, hello: &Hello) -> Verdict {
-        let other = &hello.member;
+        let other = &hello.worker_id;
         match () {
-            () if self.job != other.job => Verdict::OtherJob,
-            () if self.attempt != other.attempt => Verdict::OtherAttempt,
-            () if self.peers != other.peers => Verdict::OtherSize,
-            () if hello.channel == Channel::Control && self.index != 0 => Verdict::OtherIndex,
+            () if self.job != other.job => Verdict::JobMismatch,
+            () if self.attempt != other.attempt => Verdict::AttemptMismatch,
+            () if self.peers != other.peers => Verdict::WorkerCountMismatch,
+            () if hello.channel == Channel::Control && self.index != 0 => Verdict::UnexpectedIndex,
             // Lower indices accept, higher ones connect.
-            () if other.index <= self.index || other.index >= self.peers => Verdict::OtherIndex,
+            () if other.index <= self.index || other.index >= self.peers => Verdict::UnexpectedIndex,
             () => Verdict::Accepted,
         }
     }
@@ -176,10 +176,16 @@ impl HelloResponse {
     }
 
     pub(super) fn decode(bytes: &[u8; RESPONSE_BYTES]) -> Option<Self> {
-        use Verdict::{Accepted, OtherAttempt, OtherIndex, OtherJob, OtherSize};
-        let verdict = [Accepted, OtherJob, OtherAttempt, OtherSize, OtherIndex]
-            .into_iter()
-            .find(|verdict| *verdict as u8 == bytes[0])?;
+        use Verdict::{Accepted, AttemptMismatch, JobMismatch, UnexpectedIndex, WorkerCountMismatch};
+        let verdict = [
+            Accepted,
+            JobMismatch,
+            AttemptMismatch,
+            WorkerCountMismatch,
+            UnexpectedIndex,
+        ]
+        .into_iter()
+        .find(|verdict| *verdict as u8 == bytes[0])?;
         let (attempt, rest) = bytes[1..].split_first_chunk()?;
         let (encrypted, nonce) = rest.split_first()?;
         Some(Self {
@@ -195,8 +201,8 @@ impl HelloResponse {
 mod tests {
     use super::*;
 
-    fn member() -> Member {
-        Member {
+    fn worker_id() -> WorkerId {
+        WorkerId {
             job: "requests".into(),
             attempt: 3,
             index: 1,
@@ -204,9 +210,9 @@ mod tests {
         }
     }
 
-    fn hello(member: Member) -> Hello {
+    fn hello(worker_id: WorkerId) -> Hello {
         Hello {
-            member,
+            worker_id,
             channel: Channel::Data,
             is_same_host: true,
             nonce: [7; NONCE_BYTES],
@@ -215,14 +221,14 @@ mod tests {
 
     #[test]
     fn handshake_messages_round_trip() {
-        let bytes = hello(member()).encode();
+        let bytes = hello(worker_id()).encode();
         let (head, rest) = bytes.split_first_chunk().unwrap();
         assert_eq!(Hello::rest_bytes(head), Some(rest.len()));
-        assert_eq!(Hello::decode(rest), Some(hello(member())));
+        assert_eq!(Hello::decode(rest), Some(hello(worker_id())));
         assert_eq!(Hello::rest_bytes(b"GET / HTTP"), None);
         assert_eq!(Hello::decode(&rest[..20]), None);
         let response = HelloResponse {
-            verdict: Verdict::OtherSize,
+            verdict: Verdict::WorkerCountMismatch,
             attempt: 3,
             encrypted: true,
             nonce: [9; NONCE_BYTES],
@@ -233,33 +239,39 @@ mod tests {
 
     #[test]
     fn only_the_same_job_attempt_and_size_is_let_in() {
-        let (identity, peer) = (member(), Member { index: 2, ..member() });
-        let judge = |identity: &Member, member| identity.validate(&hello(member));
+        let (identity, peer) = (
+            worker_id(),
+            WorkerId {
+                index: 2,
+                ..worker_id()
+            },
+        );
+        let judge = |identity: &WorkerId, worker_id| identity.validate(&hello(worker_id));
         assert_eq!(judge(&identity, peer.clone()), Verdict::Accepted);
-        let other = Member {
+        let other = WorkerId {
             job: "other".into(),
             ..peer.clone()
         };
-        assert_eq!(judge(&identity, other), Verdict::OtherJob);
-        let other = Member {
+        assert_eq!(judge(&identity, other), Verdict::JobMismatch);
+        let other = WorkerId {
             attempt: 2,
             ..peer.clone()
         };
-        assert_eq!(judge(&identity, other), Verdict::OtherAttempt);
-        let other = Member {
+        assert_eq!(judge(&identity, other), Verdict::AttemptMismatch);
+        let other = WorkerId {
             peers: 5,
             ..peer.clone()
         };
-        assert_eq!(judge(&identity, other), Verdict::OtherSize);
+        assert_eq!(judge(&identity, other), Verdict::WorkerCountMismatch);
         for index in [1, 4] {
-            let other = Member { index, ..peer.clone() };
-            assert_eq!(judge(&identity, other), Verdict::OtherIndex);
+            let other = WorkerId { index, ..peer.clone() };
+            assert_eq!(judge(&identity, other), Verdict::UnexpectedIndex);
         }
         let control = Hello {
             channel: Channel::Control,
             ..hello(peer)
         };
-        assert_eq!(identity.validate(&control), Verdict::OtherIndex);
-        assert_eq!(Member { index: 0, ..identity }.validate(&control), Verdict::Accepted);
+        assert_eq!(identity.validate(&control), Verdict::UnexpectedIndex);
+        assert_eq!(WorkerId { index: 0, ..identity }.validate(&control), Verdict::Accepted);
     }
 }

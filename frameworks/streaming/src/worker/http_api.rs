@@ -63,7 +63,7 @@ impl HttpError {
 pub(super) struct HttpApi {
     pub(super) token: String,
     /// The channel to the worker's event loop.
-    pub(super) ask: mpsc::UnboundedSender<Input>,
+    pub(super) input_tx: mpsc::UnboundedSender<Input>,
 }
 
 type HttpResponse = Response<Full<Bytes>>;
@@ -98,25 +98,25 @@ impl HttpApi {
         let path = request.uri().path().to_owned();
         match (request.method(), &*path) {
             (&Method::GET, "/v1/status") => {
-                let mut status = self.ask(ControlRequest::Status).await?;
+                let mut status = self.call(ControlRequest::Status).await?;
                 if self.authenticate(&request).is_err() {
                     redact::report(&mut status.status);
                 }
                 Ok(json_response(StatusCode::OK, &status))
             }
             (&Method::GET, "/metrics") => {
-                let text = metrics::render_reports(&[&self.ask(ControlRequest::Status).await?.status]);
+                let text = metrics::render_reports(&[&self.call(ControlRequest::Status).await?.status]);
                 Ok(page(StatusCode::OK, "text/plain; version=0.0.4", text.into()))
             }
             (&Method::POST, "/v1/savepoint") => {
                 self.authenticate(&request)?;
-                let savepoint = self.ask(ControlRequest::Savepoint).await??;
+                let savepoint = self.call(ControlRequest::Savepoint).await??;
                 Ok(json_response(StatusCode::OK, &savepoint))
             }
             (&Method::POST, "/v1/stop") => {
                 self.authenticate(&request)?;
                 let mode = stop_mode(request).await?;
-                self.ask(|answer| ControlRequest::Stop(mode, answer)).await??;
+                self.call(|answer| ControlRequest::Stop(mode, answer)).await??;
                 Ok(json_response(StatusCode::ACCEPTED, &json!({})))
             }
             (_, "/v1/status" | "/metrics" | "/v1/savepoint" | "/v1/stop") => Err(HttpError::new(
@@ -130,9 +130,9 @@ impl HttpApi {
         }
     }
 
-    async fn ask<T>(&self, make_request: impl FnOnce(oneshot::Sender<T>) -> ControlRequest) -> Result<T, HttpError> {
+    async fn call<T>(&self, make_request: impl FnOnce(oneshot::Sender<T>) -> ControlRequest) -> Result<T, HttpError> {
         let (answer, response) = oneshot::channel();
-        let _ = self.ask.send(Input::HttpRequest(make_request(answer)));
+        let _ = self.input_tx.send(Input::HttpRequest(make_request(answer)));
         let exiting = |_| HttpError::new(StatusCode::SERVICE_UNAVAILABLE, "the worker is exiting");
         response.await.map_err(exiting)
     }

@@ -84,7 +84,7 @@ use tokio::time::Instant;
 use self::connections::{LocalWorker, MeshError};
 use self::data_stream::DataStream;
 use self::event_loop::{EventLoop, Input, Shutdown};
-use self::handshake::{JOB_BYTES_MAX, Member};
+use self::handshake::{JOB_BYTES_MAX, WorkerId};
 use self::http_api::HttpApi;
 use self::port::Acceptor;
 use self::recovery::Start;
@@ -238,16 +238,16 @@ async fn start(
         let why = format!("failed to listen on {address}: {error}");
         Shutdown::fatal(Exit::PeersMissing, why)
     })?;
-    let (arrivals_tx, mut arrivals) = mpsc::unbounded_channel();
+    let (incoming_tx, mut incoming) = mpsc::unbounded_channel();
     let http_api = HttpApi {
         token: assignment.token.clone(),
-        ask: input_tx.clone(),
+        input_tx: input_tx.clone(),
     };
-    tokio::spawn(Acceptor::new(identity.clone(), arrivals_tx, http_api).serve(listener));
+    tokio::spawn(Acceptor::new(identity.clone(), incoming_tx, http_api).serve(listener));
 
     let restored = restore(assignment.clone(), deadline, &input_tx);
     let silence = Duration::from_millis(assignment.tuning.silence_ms);
-    let connecting = connections::connect(&identity, &assignment.peers, &mut arrivals, deadline, silence);
+    let connecting = connections::connect(&identity, &assignment.peers, &mut incoming, deadline, silence);
     let mesh = event_loop.run_until(connecting).await?.map_err(mesh_failure)?;
     tracing::info!(job = assignment.job, attempt = assignment.attempt, index = assignment.index, peers = assignment.peers.len(), took = ?started_at.elapsed(), "connected to all peers");
     event_loop.connect(mesh.control);
@@ -257,7 +257,7 @@ async fn start(
         restored.map_err(|_| Shutdown::fatal(Exit::Defect, "the thread that reads the snapshot has stopped"))?;
     let (restore, state_version) = match restored? {
         Start::Restored(restore, version) => (restore, version),
-        Start::Outdated(lost_progress) => return Err(event_loop.catch_up(lost_progress).await),
+        Start::Outdated(lost_progress) => return Err(event_loop.repair_commit_entry(lost_progress).await),
     };
     let build = move || {
         let (graph, version) = sql::for_state(state_version, &*build).map_err(|mismatch| mismatch.to_string())?;
@@ -413,7 +413,7 @@ fn validate(assignment: &Assignment) -> Result<(LocalWorker, Masters), Assignmen
     }
     let masters = assignment.masters.parse();
     let masters = masters.map_err(|error| AssignmentError(format!("masters: {error}")))?;
-    let member = Member {
+    let worker_id = WorkerId {
         job: job.clone(),
         attempt: assignment.attempt,
         index: *index as u32,
@@ -422,7 +422,7 @@ fn validate(assignment: &Assignment) -> Result<(LocalWorker, Masters), Assignmen
     // An older scheduler sets no secret, so the token is used.
     let secret = std::env::var(SECRET_VARIABLE).ok();
     let key = SharedKey::of(secret.as_ref().unwrap_or(token).as_bytes());
-    Ok((LocalWorker { member, key }, masters))
+    Ok((LocalWorker { worker_id, key }, masters))
 }
 
 fn is_address(text: &str) -> bool {

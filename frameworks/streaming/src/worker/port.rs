@@ -63,7 +63,7 @@ async fn bind(address: &str) -> io::Result<TcpListener> {
 #[derive(Debug)]
 pub(super) struct Acceptor {
     identity: LocalWorker,
-    arrivals: mpsc::UnboundedSender<PeerConnection>,
+    incoming: mpsc::UnboundedSender<PeerConnection>,
     connected_peers: Mutex<BTreeSet<(usize, Channel)>>,
     http_api: HttpApi,
     http_permits: Semaphore,
@@ -72,12 +72,12 @@ pub(super) struct Acceptor {
 impl Acceptor {
     pub(super) fn new(
         identity: LocalWorker,
-        arrivals: mpsc::UnboundedSender<PeerConnection>,
+        incoming: mpsc::UnboundedSender<PeerConnection>,
         http_api: HttpApi,
     ) -> Acceptor {
         Acceptor {
             identity,
-            arrivals,
+            incoming,
             connected_peers: Mutex::default(),
             http_api,
             http_permits: Semaphore::new(HTTP_CONNECTIONS_MAX),
@@ -129,14 +129,14 @@ impl Acceptor {
         let mut rest = vec![0; length];
         stream.read_exact(&mut rest).await?;
         let hello = Hello::decode(&rest).ok_or(io::ErrorKind::InvalidData)?;
-        let peer = (hello.member.index as usize, hello.channel);
-        let mut verdict = self.identity.member.validate(&hello);
+        let peer = (hello.worker_id.index as usize, hello.channel);
+        let mut verdict = self.identity.worker_id.validate(&hello);
         if verdict == Verdict::Accepted && self.connected_peers.lock().contains(&peer) {
-            verdict = Verdict::OtherIndex;
+            verdict = Verdict::UnexpectedIndex;
         }
         let response = HelloResponse {
             verdict,
-            attempt: self.identity.member.attempt,
+            attempt: self.identity.worker_id.attempt,
             encrypted: !(hello.is_same_host && is_same_host(&stream)),
             nonce: random(),
         };
@@ -147,16 +147,16 @@ impl Acceptor {
             return Ok(());
         }
         let (key, transcript) = (&self.identity.key, [&head[..], &rest, &response_bytes].concat());
-        let mut connection = match Connection::begin(stream, response.encrypted, Side::Server, key).await {
+        let mut connection = match Connection::establish(stream, response.encrypted, Side::Server, key).await {
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                log_rejection(&hello, Verdict::OtherSecret);
+                log_rejection(&hello, Verdict::SecretMismatch);
                 return Ok(());
             }
             connection => connection?,
         };
         match connection.verify_proof(Side::Client, &transcript, key).await {
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                log_rejection(&hello, Verdict::OtherSecret);
+                log_rejection(&hello, Verdict::SecretMismatch);
                 return connection.send_invalid_proof().await;
             }
             checked => checked?,
@@ -170,7 +170,7 @@ impl Acceptor {
             return Err(error);
         }
         let (index, channel) = peer;
-        let _ = self.arrivals.send(PeerConnection {
+        let _ = self.incoming.send(PeerConnection {
             index,
             channel,
             connection,
@@ -180,6 +180,12 @@ impl Acceptor {
 }
 
 fn log_rejection(hello: &Hello, verdict: Verdict) {
-    let member = &hello.member;
-    tracing::warn!(job = member.job, attempt = member.attempt, index = member.index, %verdict, "rejected a connection from a worker");
+    let worker_id = &hello.worker_id;
+    tracing::warn!(
+        job = worker_id.job,
+        attempt = worker_id.attempt,
+        index = worker_id.index,
+        %verdict,
+        "rejected a connection from a worker"
+    );
 }

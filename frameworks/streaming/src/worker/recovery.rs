@@ -46,10 +46,10 @@ pub(super) struct CommitRecord {
 
 /// Builds the commit records of an attempt.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Recorder {
+pub(super) struct CommitRecorder {
     began: u64,
-    /// The version of the commit entry when a user last reset the job's state. Snapshots in records with a lower
-    /// `began` are from before the reset, and are ignored. See [`RESET_VARIABLE`].
+    /// The version of the commit entry when a user last reset the job's state. Snapshots of attempts that started
+    /// before the reset are ignored. See [`RESET_VARIABLE`].
     reset: u64,
 }
 
@@ -70,10 +70,10 @@ pub(super) enum Start {
     Outdated(LostProgress),
 }
 
-impl Recorder {
+impl CommitRecorder {
     /// Returns `None` if [`RESET_VARIABLE`] is not set, as under a scheduler of an earlier release.
-    pub(super) fn of(assignment: &Assignment) -> Option<Recorder> {
-        Some(Recorder {
+    pub(super) fn of(assignment: &Assignment) -> Option<CommitRecorder> {
+        Some(CommitRecorder {
             began: assignment.version,
             reset: std::env::var(RESET_VARIABLE).ok()?.parse().ok()?,
         })
@@ -184,7 +184,7 @@ fn try_restore(
             Ok(()) => {}
         }
     }
-    let recorder = Recorder::of(assignment);
+    let recorder = CommitRecorder::of(assignment);
     if let Some(recorder) = recorder {
         let (highest, record) = store.read_commit_record(job)?;
         if let Some(lost_progress) = recorder.find_lost_progress(begin, highest, record) {
@@ -256,7 +256,7 @@ mod tests {
 
     /// The corrected entry for an attempt that starts at version 900, after a user reset the state at version 100.
     fn corrected(mut begin: CommitEntry, highest: u64, began: u64, current: CommitEntry) -> Option<CommitEntry> {
-        let recorder = Recorder { began: 900, reset: 100 };
+        let recorder = CommitRecorder { began: 900, reset: 100 };
         recorder
             .find_lost_progress(&begin, highest, Some(CommitRecord { began, current }))?
             .apply(&mut begin);

@@ -38,7 +38,7 @@ async fn an_instance_waits_for_the_address_of_another_service() {
     bench.put(&anna(), "app", CLIENT).await;
     bench.put(&anna(), "typo", "command: '{{service.db.slq}}'").await;
     bench
-        .waits("app", "does not exist, or is not visible to this one")
+        .waits("app", "does not exist, or is not visible to the waiting service")
         .await;
     let db = bench.launch_db().await;
     bench
@@ -59,7 +59,7 @@ async fn another_teams_address_needs_the_list_permission() {
     bench.report_running(&db).await;
     assert_eq!(bench.put(&bert(), "app", CLIENT).await.0, 201);
     bench
-        .waits("app", "does not exist, or is not visible to this one")
+        .waits("app", "does not exist, or is not visible to the waiting service")
         .await;
     let both = caller(Right::Run, &["a", "b"], "www-data");
     assert_eq!(bench.ask(&both, "POST /v1/services/app/restart", "").await.0, 200);

@@ -198,7 +198,7 @@ impl World {
                         };
                         let most = self.spec.instances + extra;
                         let index = InstanceId::from_task_id(&task_id).unwrap().index;
-                        let surplus = Service::number(index) >= most || !Service::same_side(index, self.base);
+                        let surplus = Service::ordinal(index) >= most || !Service::same_side(index, self.base);
                         self.ended_ready |= *life == Life::Ready && !surplus;
                         self.obsolete.insert(task_id);
                     }
@@ -206,7 +206,7 @@ impl World {
                 Effect::Switch { base, .. } => {
                     let ready = self.tasks.iter().filter(|(id, (version, life))| {
                         let index = InstanceId::from_task_id(id).unwrap().index;
-                        let wanted = Service::same_side(index, base) && Service::number(index) < self.spec.instances;
+                        let wanted = Service::same_side(index, base) && Service::ordinal(index) < self.spec.instances;
                         wanted && *version == self.version && *life == Life::Ready
                     });
                     assert_eq!(

@@ -25,7 +25,7 @@ pub(super) struct Dependencies {
     without_ports: Vec<u32>,
     /// The members that were launched with another member list.
     pub(super) stale: BTreeSet<u32>,
-    /// During a scale-up by one, the instance number ([`Service::number`]) of the new member.
+    /// During a scale-up by one, the [ordinal](Service::ordinal) of the new member.
     pub(super) added: Option<u32>,
 }
 
@@ -49,7 +49,7 @@ impl Service {
     }
 
     /// Returns true if all members are placed before any starts.
-    pub fn places_all_first(&self) -> bool {
+    pub fn places_all_before_launch(&self) -> bool {
         self.references().members || self.references().peers && self.spec.is_stateful()
     }
 
@@ -58,7 +58,7 @@ impl Service {
         self.dependencies.awaits_address
     }
 
-    /// The desired indices, without the extra instances of an update.
+    /// The desired indices, without the surge instances of an update.
     pub fn member_indices(&self) -> impl Iterator<Item = u32> + use<> {
         self.index_ranges(0).iter()
     }
@@ -74,7 +74,7 @@ impl Service {
         }
     }
 
-    /// The instance number ([`Service::number`]), host and ports of each placed member.
+    /// The [ordinal](Service::ordinal), host and ports of each placed member.
     pub fn member_list<'a>(&'a self, volume_sets: &'a VolumeSets) -> Vec<Member<'a>> {
         let members = self.member_indices().filter_map(|index| {
             let (agent, ports) = match self.identity(index, volume_sets) {
@@ -84,7 +84,7 @@ impl Service {
                     (&task.agent, &task.ports)
                 }
             };
-            Some((Self::number(index), agent.hostname.as_str(), ports.as_slice()))
+            Some((Self::ordinal(index), agent.hostname.as_str(), ports.as_slice()))
         });
         members.collect()
     }
@@ -127,7 +127,7 @@ impl Service {
     /// Re-evaluates the member list. Returns true if the set of members with an old list has changed.
     pub(in crate::plan) fn update_member_list(&mut self, now: Millis, volume_sets: &VolumeSets) -> bool {
         let (mut unplaced, mut without_ports, mut placed) = (Vec::new(), Vec::new(), Vec::new());
-        for index in self.member_indices().take_while(|_| self.places_all_first()) {
+        for index in self.member_indices().take_while(|_| self.places_all_before_launch()) {
             match self.identity(index, volume_sets) {
                 Some(set) if self.references().members && set.missing_ports(&self.spec).next().is_some() => {
                     without_ports.push(index);
@@ -159,8 +159,8 @@ impl Service {
         true
     }
 
-    /// The number of the last member, if the `stale` members lack only that one. With several added members, a majority of
-    /// the old list and a majority of the new list need not overlap, so both could accept writes.
+    /// The ordinal of the last member, if the `stale` members lack only that one. With several added members, a
+    /// majority of the old list and a majority of the new list need not overlap, so both could accept writes.
     fn added_member(&self, members: &[Member<'_>], stale: &[&VolumeSet]) -> Option<u32> {
         let (last, others) = members.split_last()?;
         let old_list = Some(self.digest(others));
@@ -184,14 +184,14 @@ impl Service {
     }
 
     /// Returns true if an instance without a task waits for something other than its agent.
-    pub(in crate::plan) fn is_held_back(&self, volume_set: &VolumeSet) -> bool {
+    pub(in crate::plan) fn is_launch_blocked(&self, volume_set: &VolumeSet) -> bool {
         let summary = self.counters.summaries.get(&volume_set.instance.index);
         let is_launchable = summary.is_some_and(|summary| summary.missing.is_some());
         !is_launchable || self.awaits_address() || !self.awaited_members(Some(volume_set)).is_empty()
     }
 
     /// Returns true if instances must leave the agent.
-    pub(in crate::plan) fn must_leave(&self, agent_id: &str) -> bool {
+    pub(in crate::plan) fn must_evacuate(&self, agent_id: &str) -> bool {
         self.draining.contains(agent_id) || self.stops.evacuates(agent_id)
     }
 }

@@ -1,17 +1,17 @@
-//! Ordered stops: the one rule for every voluntary stop of a *member*, an instance of a service with `members`.
+//! Ordered stops, which protect the quorum of a replicated service by stopping its instances (*members*) one at a time.
 //!
 //! An update, a restart, a replacement, a scale-down, a drain and maintenance only give a member a [`StopCause`]. The
 //! member stops when no other member is stopping, all others are ready, and its *gate* has passed. The gate is the
 //! user's command `members.gate`, which runs in the member's container.
 //!
-//! The exception is a *broken* member, which has not been ready for [`BROKEN_AFTER`]. It needs neither the gate nor
+//! The exception is a *broken* member, which has been unready for [`READINESS_TIMEOUT`]. It needs neither the gate nor
 //! ready peers, or a service without a quorum could never be repaired. The period starts again after each stop,
 //! because members often lose readiness while they elect a new leader.
 //!
 //! After a scale-up by one, the new member may be unable to join until its peers know its address. Once it has run for
-//! [`BROKEN_AFTER`] without ever being ready, it no longer blocks the restarts that give them the new member list.
+//! [`READINESS_TIMEOUT`] without ever being ready, it no longer blocks the restarts that give them the new member list.
 //!
-//! A service without `members` has only the causes that users request, and its instances stop at once.
+//! For a service without the `members` field, this module handles only restart and replace requests, without waiting.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,8 +22,8 @@ use crate::plan::slot::AbandonedTask;
 use crate::plan::volume_sets::VolumeSets;
 use crate::plan::{Effect, InstanceAction, InstanceId, Millis, Phase, Slot, StopRequest};
 
-/// The readiness timeout. A member that is unready for this long is broken, and stops without the gate or ready peers.
-pub const BROKEN_AFTER: Millis = 30_000;
+/// A member that is unready for this long is broken, and stops without the gate or ready peers.
+pub const READINESS_TIMEOUT: Millis = 30_000;
 
 /// Why a member has to stop, most urgent first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -88,7 +88,7 @@ impl OrderedStops {
     /// The next time at which a member with a pending stop becomes broken.
     pub(super) fn wake_at(&self, now: Millis) -> Option<Millis> {
         let unready = self.pending.keys().filter_map(|index| self.unready_since.get(index));
-        let broken_at = unready.map(|since| since + BROKEN_AFTER);
+        let broken_at = unready.map(|since| since + READINESS_TIMEOUT);
         broken_at.filter(|time| *time > now).min()
     }
 
@@ -110,7 +110,7 @@ impl OrderedStops {
 
     fn is_broken(&self, now: Millis, index: u32) -> bool {
         let since = self.unready_since.get(&index);
-        since.is_some_and(|since| since + BROKEN_AFTER <= now)
+        since.is_some_and(|since| since + READINESS_TIMEOUT <= now)
     }
 
     fn replacement(&self, index: u32) -> Option<&StopRequest> {
@@ -136,7 +136,7 @@ impl Service {
     }
 
     /// Returns true if an instance that stops now will run again with its data.
-    pub fn returns(&self, index: u32) -> bool {
+    pub fn will_restart(&self, index: u32) -> bool {
         self.is_wanted(index) && self.stops.replacement(index).is_none()
     }
 
@@ -159,8 +159,8 @@ impl Service {
         if let Some(slot) = self.slots.get_mut(&index)
             && task_id(slot).is_some_and(|own| own == main)
         {
-            slot.reports_killing = true;
-            slot.inherits_kill |= !slot.is_reconciled;
+            slot.agent_reported_killing = true;
+            slot.has_inherited_kill |= !slot.is_reconciled;
         }
     }
 
@@ -397,12 +397,12 @@ impl Service {
 
     /// When the peers of an added member stop waiting for it to become ready for the first time.
     fn join_deadline(&self, index: u32) -> Option<Millis> {
-        let is_added = Self::number(index) == self.dependencies.added?;
+        let is_added = Self::ordinal(index) == self.dependencies.added?;
         let slot = self.slots.get(&index)?;
         let Phase::Running { since } = slot.phase else {
             return None;
         };
-        (is_added && !slot.has_been_ready && self.is_responsive(slot)).then_some(since + BROKEN_AFTER)
+        (is_added && !slot.has_been_ready && self.is_responsive(slot)).then_some(since + READINESS_TIMEOUT)
     }
 
     /// The next time at which an added member stops blocking its peers.
@@ -429,5 +429,5 @@ fn task_id(slot: &Slot) -> Option<&String> {
 }
 
 fn is_stopping(slot: &Slot) -> bool {
-    slot.task.is_some() && (slot.is_terminating() || slot.reports_killing)
+    slot.task.is_some() && (slot.is_terminating() || slot.agent_reported_killing)
 }

@@ -48,7 +48,7 @@ impl Service {
             }
         }
         if self.rollout.is_rolling() {
-            if self.blue_green.is_awaiting() {
+            if self.blue_green.awaits_switch() {
                 self.advance_blue_green(effects);
             } else if self.blue_green.retires_at().is_none() && !self.is_ordered() {
                 self.kill_outdated(effects);
@@ -133,7 +133,7 @@ impl Service {
                 .is_some_and(|summary| summary.current)
         };
         let all = self.blue_green.standby_indices(self.desired()).all(is_current);
-        if all && !self.rollout.is_observing() && !self.blue_green.is_switching() {
+        if all && !self.rollout.is_observing() && !self.blue_green.is_switch_requested() {
             self.blue_green.begin_switch();
             effects.push(Effect::Switch {
                 service: self.spec.id.clone(),

@@ -15,7 +15,7 @@ impl Service {
         let is_new = self.highest_started.is_none_or(|highest| index > highest);
         self.starts_serially()
             && is_new
-            && Self::number(index) > 0
+            && Self::ordinal(index) > 0
             && !self.slots.get(&(index - 1)).is_some_and(Slot::is_ready)
     }
 

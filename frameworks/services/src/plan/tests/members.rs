@@ -202,10 +202,10 @@ fn an_election_does_not_make_a_member_broken() {
     bench.update();
     bench.expect_kills(&[0]);
     bench.set_ready(1, false);
-    bench.wait(2 * BROKEN_AFTER);
+    bench.wait(2 * READINESS_TIMEOUT);
     bench.end(0);
     bench.start(0, false);
-    bench.wait(BROKEN_AFTER - 1);
+    bench.wait(READINESS_TIMEOUT - 1);
     bench.expect_kills(&[]);
 }
 
@@ -213,14 +213,14 @@ fn an_election_does_not_make_a_member_broken() {
 fn a_service_without_a_quorum_is_repaired_despite_its_gate() {
     let mut bench = Bench::new(3, "members: {gate: g}");
     (0..3).for_each(|index| bench.start(index, false));
-    bench.wait(BROKEN_AFTER);
+    bench.wait(READINESS_TIMEOUT);
     bench.update();
     bench.expect_kills(&[0]);
     bench.end(0);
     bench.start(0, false);
     bench.expect_kills(&[]);
-    assert_eq!(bench.plan.wake_at(bench.now), Some(2 * BROKEN_AFTER));
-    bench.wait(BROKEN_AFTER);
+    assert_eq!(bench.plan.wake_at(bench.now), Some(2 * READINESS_TIMEOUT));
+    bench.wait(READINESS_TIMEOUT);
     bench.expect_kills(&[1]);
 }
 
@@ -231,7 +231,7 @@ fn a_scale_down_starts_at_the_highest_index_and_a_removal_stops_all() {
     bench.put();
     for index in [4, 3, 2] {
         bench.expect_kills(&[index]);
-        assert!(!bench.service().returns(index) && bench.service().returns(1));
+        assert!(!bench.service().will_restart(index) && bench.service().will_restart(1));
         bench.end(index);
     }
     bench.expect_kills(&[]);
@@ -335,13 +335,13 @@ fn live_data_is_destroyed_only_while_all_peers_are_ready() {
     bench.request(0, InstanceAction::Replace);
     bench.request(1, InstanceAction::Replace);
     bench.expect_kills(&[0]);
-    assert!(bench.volume_set(0).is_some() && !bench.service().returns(0));
+    assert!(bench.volume_set(0).is_some() && !bench.service().will_restart(0));
     bench.set_ready(2, false);
     bench.end(0);
     assert_eq!(bench.volume_set(0), None);
     bench.start(0, false);
     bench.set_ready(1, false);
-    bench.wait(2 * BROKEN_AFTER);
+    bench.wait(2 * READINESS_TIMEOUT);
     bench.end(1);
     bench.expect_kills(&[]);
     assert!(bench.volume_set(1).is_some());

@@ -183,7 +183,7 @@ impl DraftSpec {
     }
 
     /// Starts reading the object at `path`.
-    pub(super) fn open(&mut self, path: &str, value: Value) -> Option<FieldReader> {
+    pub(super) fn begin_object(&mut self, path: &str, value: Value) -> Option<FieldReader> {
         let fields = FieldReader::new(value);
         fields
             .map_err(|rejection| self.invalid.push(rejection.within(path)))
@@ -191,7 +191,7 @@ impl DraftSpec {
     }
 
     /// Finishes an object: records its problems, and its unread fields as unsupported.
-    pub(super) fn close(&mut self, path: &str, fields: FieldReader) {
+    pub(super) fn finish_object(&mut self, path: &str, fields: FieldReader) {
         let (rest, problems) = fields.rest();
         self.invalid.push(problems.within(path));
         for (name, _) in rest {

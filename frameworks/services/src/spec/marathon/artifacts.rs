@@ -14,7 +14,7 @@ pub(super) fn convert(fields: &mut FieldReader, draft: &mut DraftSpec) {
     let uris: Option<Vec<String>> = fields.nullable("uris", "a list of URIs");
     for (index, value) in fields.values("fetch").into_iter().enumerate() {
         let path = format!("fetch[{index}]");
-        let Some(mut fields) = draft.open(&path, value) else {
+        let Some(mut fields) = draft.begin_object(&path, value) else {
             continue;
         };
         let artifact = Artifact {
@@ -24,7 +24,7 @@ pub(super) fn convert(fields: &mut FieldReader, draft: &mut DraftSpec) {
             path: fields.nullable("destPath", "a path in the sandbox"),
             ..Artifact::new(fields.required::<String>("uri", "a URI"))
         };
-        draft.close(&path, fields);
+        draft.finish_object(&path, fields);
         let spec_path = format!("artifacts[{}]", draft.spec.artifacts.len());
         draft.map_path(format!("{spec_path}.path"), format!("{path}.destPath"));
         draft.map_path(spec_path, path);

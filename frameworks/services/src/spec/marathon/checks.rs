@@ -15,26 +15,26 @@ pub(super) fn convert(fields: &mut FieldReader, draft: &mut DraftSpec) {
         let path = format!("healthChecks[{index}]");
         if index > 0 {
             draft.add_unsupported(path, "is an additional check", "one health check");
-        } else if let Some(mut fields) = draft.open(&path, value) {
+        } else if let Some(mut fields) = draft.begin_object(&path, value) {
             draft.spec.health = convert_health_check(&mut fields, &path, draft);
-            draft.close(&path, fields);
+            draft.finish_object(&path, fields);
         }
     }
     for (index, value) in fields.values("readinessChecks").into_iter().enumerate() {
         let path = format!("readinessChecks[{index}]");
         if index > 0 {
             draft.add_unsupported(path, "is an additional check", "one readiness check");
-        } else if let Some(mut fields) = draft.open(&path, value) {
+        } else if let Some(mut fields) = draft.begin_object(&path, value) {
             draft.spec.readiness = convert_readiness_check(&mut fields, &path, draft);
-            draft.close(&path, fields);
+            draft.finish_object(&path, fields);
         }
     }
     if let Some(value) = fields.nullable::<Value>("check", "a map") {
         if draft.spec.readiness.is_some() {
             draft.add_unsupported("check", "is an additional check", "`check` or `readinessChecks`");
-        } else if let Some(mut fields) = draft.open("check", value) {
+        } else if let Some(mut fields) = draft.begin_object("check", value) {
             draft.spec.readiness = convert_check(&mut fields, draft);
-            draft.close("check", fields);
+            draft.finish_object("check", fields);
         }
     }
 }
@@ -77,7 +77,7 @@ fn convert_check(fields: &mut FieldReader, draft: &mut DraftSpec) -> Option<Read
 /// Converts `check.http`, `check.tcp` or `check.exec`.
 fn convert_probe(kind: &str, value: Value, draft: &mut DraftSpec) -> Option<Probe> {
     let path = format!("check.{kind}");
-    let mut fields = draft.open(&path, value)?;
+    let mut fields = draft.begin_object(&path, value)?;
     let probe = if kind == "exec" {
         let command: Option<Value> = fields.nullable("command", "a map with `shell`");
         shell_probe(&mut fields, command, "shell")
@@ -93,7 +93,7 @@ fn convert_probe(kind: &str, value: Value, draft: &mut DraftSpec) -> Option<Prob
             Probe::Http { port, path }
         }
     };
-    draft.close(&path, fields);
+    draft.finish_object(&path, fields);
     Some(probe)
 }
 
@@ -190,7 +190,7 @@ fn absolute_path(path: Option<String>) -> String {
 /// and returns an empty name.
 fn probed_port(fields: &mut FieldReader, index: Option<usize>, number: Option<u16>, draft: &mut DraftSpec) -> String {
     if let Some(number) = number.filter(|number| *number != 0) {
-        return ports::fixed(draft, number);
+        return ports::ensure_fixed_port(draft, number);
     }
     let ports: &[PortSpec] = &draft.spec.ports;
     let found = ports.get(index.unwrap_or(0)).map(|port| port.name.clone());

@@ -10,7 +10,7 @@ use super::application::DraftSpec;
 pub(super) fn convert(fields: &mut FieldReader, draft: &mut DraftSpec) {
     let Some(mut container) = fields
         .nullable("container", "a map")
-        .and_then(|value: Value| draft.open("container", value))
+        .and_then(|value: Value| draft.begin_object("container", value))
     else {
         return;
     };
@@ -45,7 +45,7 @@ pub(super) fn image(fields: &FieldReader) -> Option<String> {
 
 fn read_image(value: Value, draft: &mut DraftSpec) {
     const PATH: &str = "container.docker";
-    let Some(mut docker) = draft.open(PATH, value) else {
+    let Some(mut docker) = draft.begin_object(PATH, value) else {
         return;
     };
     draft.spec.image = docker.nullable("image", "the name of an image");
@@ -62,7 +62,7 @@ fn read_image(value: Value, draft: &mut DraftSpec) {
     ] {
         draft.require_default(&mut docker, PATH, name, &default);
     }
-    draft.close(PATH, docker);
+    draft.finish_object(PATH, docker);
 }
 
 /// Accepts `forcePullImage`. Every new version and every restart of a service resolves the image's tag anyway.
@@ -71,7 +71,7 @@ fn ignore_force_pull(fields: &mut FieldReader) {
 }
 
 fn convert_volume(path: &str, value: Value, draft: &mut DraftSpec) {
-    let Some(mut volume) = draft.open(path, value) else {
+    let Some(mut volume) = draft.begin_object(path, value) else {
         return;
     };
     let host: Option<String> = volume.nullable("hostPath", "a path on the host");
@@ -96,7 +96,7 @@ fn convert_volume(path: &str, value: Value, draft: &mut DraftSpec) {
             Mode::Ro
         }
     };
-    draft.close(path, volume);
+    draft.finish_object(path, volume);
     let spec_path = format!("volumes[{}]", draft.spec.volumes.len());
     draft.map_path(format!("{spec_path}.host"), format!("{path}.hostPath"));
     draft.map_path(format!("{spec_path}.path"), format!("{path}.containerPath"));
@@ -110,10 +110,10 @@ fn convert_volume(path: &str, value: Value, draft: &mut DraftSpec) {
 
 /// Converts a persistent volume on the agent's root disk.
 fn persistent_volume(path: &str, value: Value, draft: &mut DraftSpec) -> Option<VolumeSource> {
-    let mut fields = draft.open(path, value)?;
+    let mut fields = draft.begin_object(path, value)?;
     draft.require_default(&mut fields, path, "type", &json!("root"));
     draft.require_default(&mut fields, path, "constraints", &json!([]));
     let size = fields.required("size", "a number of MiB");
-    draft.close(path, fields);
+    draft.finish_object(path, fields);
     Some(VolumeSource::Persistent(PersistentVolume { size }))
 }

@@ -57,7 +57,7 @@ pub(super) fn convert(fields: &mut FieldReader, draft: &mut DraftSpec) {
 }
 
 /// Returns the name of the port with the fixed number `number`, for a health check. Adds the port if it is missing.
-pub(super) fn fixed(draft: &mut DraftSpec, number: u16) -> String {
+pub(super) fn ensure_fixed_port(draft: &mut DraftSpec, number: u16) -> String {
     if let Some(port) = draft.spec.ports.iter().find(|port| port.port == number) {
         return port.name.clone();
     }
@@ -70,7 +70,7 @@ pub(super) fn fixed(draft: &mut DraftSpec, number: u16) -> String {
 }
 
 fn convert_definition(path: &str, value: Value, draft: &mut DraftSpec) -> Option<(Option<String>, u16)> {
-    let mut fields = draft.open(path, value)?;
+    let mut fields = draft.begin_object(path, value)?;
     let name: Option<String> = fields.nullable("name", "a name");
     let number: Option<u16> = fields.integer("port", "a port from 0 to 65535");
     let protocol: Option<String> = fields.nullable("protocol", "tcp");
@@ -79,7 +79,7 @@ fn convert_definition(path: &str, value: Value, draft: &mut DraftSpec) -> Option
         draft.add_unsupported(format!("{path}.protocol"), problem, "tcp");
     }
     check_no_labels(&mut fields, path, draft);
-    draft.close(path, fields);
+    draft.finish_object(path, fields);
     let index = path.trim_start_matches("portDefinitions");
     draft.map_path(format!("ports{index}"), path.to_owned());
     Some((name, number.unwrap_or(0)))
@@ -111,7 +111,7 @@ fn convert_mappings(fields: &FieldReader, draft: &mut DraftSpec) -> bool {
 }
 
 fn convert_mapping(path: &str, value: Value, names: &[String], draft: &mut DraftSpec) {
-    let Some(mut fields) = draft.open(path, value) else {
+    let Some(mut fields) = draft.begin_object(path, value) else {
         return;
     };
     let name: Option<String> = fields.nullable("name", "a name");
@@ -143,7 +143,7 @@ fn convert_mapping(path: &str, value: Value, names: &[String], draft: &mut Draft
             });
         }
     }
-    draft.close(path, fields);
+    draft.finish_object(path, fields);
     draft.map_path(format!("ports[{}]", draft.spec.ports.len()), path.to_owned());
     let port = host.unwrap_or(0);
     draft.spec.ports.push(PortSpec { name, port });
@@ -163,7 +163,7 @@ pub(super) fn network(fields: &mut FieldReader, draft: &mut DraftSpec) {
             draft.add_unsupported(path, "is an additional network", "one network");
             continue;
         }
-        let Some(mut fields) = draft.open(&path, value) else {
+        let Some(mut fields) = draft.begin_object(&path, value) else {
             continue;
         };
         let name: Option<String> = fields.nullable("name", "the name of a network");
@@ -183,7 +183,7 @@ pub(super) fn network(fields: &mut FieldReader, draft: &mut DraftSpec) {
                 None
             }
         };
-        draft.close(&path, fields);
+        draft.finish_object(&path, fields);
     }
 }
 

@@ -44,14 +44,14 @@ fn convert_unreachable_strategy(fields: &mut FieldReader, draft: &mut DraftSpec)
         Some(Value::String(text)) if text == "disabled" => draft.spec.partition = Partition::Keep,
         Some(value @ Value::Object(_)) => {
             let path = "unreachableStrategy";
-            let Some(mut fields) = draft.open(path, value) else {
+            let Some(mut fields) = draft.begin_object(path, value) else {
                 return;
             };
             let after: Option<f64> = fields.nullable("inactiveAfterSeconds", "a number of seconds");
             // `expungeAfterSeconds` is ignored, because the scheduler gives up an unreachable task as soon as it
             // replaces the task.
             let _: Option<f64> = fields.nullable("expungeAfterSeconds", "a number of seconds");
-            draft.close(path, fields);
+            draft.finish_object(path, fields);
             draft.spec.partition = Partition::Replace {
                 replace_after_seconds: after.unwrap_or(0.0),
             };
@@ -74,11 +74,11 @@ fn convert_upgrade_strategy(fields: &mut FieldReader, draft: &mut DraftSpec) {
     } else {
         (1.0, 1.0)
     };
-    if let Some(mut fields) = value.and_then(|value| draft.open(path, value)) {
+    if let Some(mut fields) = value.and_then(|value| draft.begin_object(path, value)) {
         let share = "a fraction from 0 to 1";
         minimum = fields.nullable("minimumHealthCapacity", share).unwrap_or(minimum);
         over_capacity = fields.nullable("maximumOverCapacity", share).unwrap_or(over_capacity);
-        draft.close(path, fields);
+        draft.finish_object(path, fields);
     }
     let no_surge = cannot_surge(&draft.spec);
     // If all instances must stay healthy and no additional one may run, none can be replaced. Marathon then runs one

@@ -89,9 +89,9 @@ impl Replicated {
             return Ok(());
         };
         let stored = KeyVersions::list(&self.state).await.map_err(state_error("list", ""))?;
-        let latest = stored.latest(&[FRAMEWORK_ID, SERVICE]);
-        let newest = snapshot.written.highest_version();
-        if latest <= newest {
+        let stored_version = stored.latest(&[FRAMEWORK_ID, SERVICE]);
+        let snapshot_version = snapshot.written.highest_version();
+        if stored_version <= snapshot_version {
             self.written = snapshot.written.clone();
             if let Err(error) = self.repair(snapshot.as_live_state()).await {
                 // The next attempt continues after the writes that succeeded.
@@ -99,7 +99,7 @@ impl Replicated {
                 *self.snapshot.lock() = Some(snapshot);
                 return Err(error);
             }
-        } else if latest - newest > RESTORE_VERSION_GAP {
+        } else if stored_version - snapshot_version > RESTORE_VERSION_GAP {
             warn_about_lost_services(&snapshot, &stored);
         }
         *self.snapshot.lock() = None;

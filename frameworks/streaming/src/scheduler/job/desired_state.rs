@@ -72,7 +72,7 @@ impl Job {
 
     /// Returns the placements that the job needs now: specific ones (`These`), any within a range of worker counts
     /// (`Places`), or additional ones for a running job (`More`).
-    pub fn need(&self, now: Millis) -> PlacementNeed {
+    pub fn placement_need(&self, now: Millis) -> PlacementNeed {
         let spec = self.record.spec();
         match &self.stage {
             Stage::Waiting(waiting) if waiting.not_before <= now => match &waiting.placements {
@@ -80,7 +80,7 @@ impl Job {
                 None => PlacementNeed::Places {
                     // After the timeout, accept the specification's minimum number of workers.
                     least: match now - waiting.since >= FULL_PLACEMENT_TIMEOUT_MS {
-                        true => spec.least().min(self.record.workers),
+                        true => spec.min_workers().min(self.record.workers),
                         false => self.record.workers,
                     },
                     most: self.record.workers,
@@ -166,7 +166,7 @@ impl Job {
             active.outdated_since = since;
         }
         if outdated && (!needs_placements || timed_out) {
-            let next = (kept.len() >= self.record.spec().least().min(self.record.workers)).then_some(kept);
+            let next = (kept.len() >= self.record.spec().min_workers().min(self.record.workers)).then_some(kept);
             self.stop(now, Stop::Savepoint, next, effects);
         }
     }

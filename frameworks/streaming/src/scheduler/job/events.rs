@@ -1,8 +1,7 @@
-//! A job's reactions to task updates, worker reports and commits.
+//! Event handlers of the job state machine: task updates, worker reports and snapshot commits.
 //!
-//! An *attempt* is one execution of the job. The *commit entry*, in the masters' state, names the latest attempt and
-//! its latest committed snapshot. In the job's record, `wish` is the desired state, and `begin` is a user's request to
-//! start from a savepoint or without state.
+//! An *attempt* is one execution of the job. The *commit entry* is a key in the masters' state that points to the
+//! latest attempt and its latest committed snapshot. [`Effect::Keep`] persists the job's [`Record`].
 
 use proffer_sdk::offers::Placement;
 
@@ -13,34 +12,36 @@ use crate::scheduler::failures::{Failure, Fault};
 use crate::scheduler::record::{Attempt, DesiredState, Millis, Outcome, Record, StartPoint};
 
 impl Job {
-    /// Computes the commit entry of the next attempt from the current one.
+    /// Returns the initial commit entry of the next attempt. The attempt resumes from the latest snapshot, unless a
+    /// user has requested a savepoint or empty state.
     pub fn next_attempt(&self, commit_entry: &CommitEntry) -> NextAttempt {
-        let last = self.record.attempt.as_ref().map_or(0, |attempt| attempt.number);
-        let (epoch, manifest) = match &self.record.begin {
+        let last_attempt = self.record.attempt.as_ref().map_or(0, |attempt| attempt.number);
+        let requested_start = &self.record.begin;
+        let (epoch, manifest) = match requested_start {
             None if commit_entry.ended == Some(Ended::Finished) => return NextAttempt::HasEnded,
             None => (commit_entry.epoch, commit_entry.manifest.clone()),
             Some(StartPoint::Anew) => (0, None),
             Some(StartPoint::Savepoint(savepoint)) => (savepoint.epoch, Some(savepoint.manifest.clone())),
         };
-        let kept = commit_entry.savepoints.iter();
-        let kept = kept.filter(|savepoint| Some(savepoint.epoch) != self.temporary_savepoint);
+        let savepoints = commit_entry.savepoints.iter();
+        let savepoints = savepoints.filter(|savepoint| Some(savepoint.epoch) != self.temporary_savepoint);
         NextAttempt::GoesOn(CommitEntry {
-            attempt: commit_entry.attempt.max(last).saturating_add(1),
+            attempt: commit_entry.attempt.max(last_attempt).saturating_add(1),
             epoch,
             manifest,
-            savepoints: kept.cloned().collect(),
+            savepoints: savepoints.cloned().collect(),
             ended: None,
             totals: Vec::new(),
         })
     }
 
-    /// Ends the job, because a restart found that it had already read all its input.
+    /// Marks the job as finished instead of restarting it, because the last attempt had already read all input.
     pub fn on_already_finished(&mut self, now: Millis, commit_entry: CommitEntry, effects: &mut Vec<Effect>) {
         self.commit_entry = commit_entry;
         self.finish(now, Outcome::Finished, effects);
     }
 
-    /// A copy of the record with a new attempt.
+    /// Returns a copy of the record with the new attempt, and with the requested start point cleared.
     pub fn record_with_attempt(&self, attempt: Attempt) -> Record {
         Record {
             attempt: Some(attempt),
@@ -50,7 +51,7 @@ impl Job {
     }
 
     /// Records that a new attempt was stored and is being launched on `placements`.
-    pub fn launched(&mut self, now: Millis, record: Record, commit_entry: CommitEntry, placements: Vec<Placement>) {
+    pub fn on_launched(&mut self, now: Millis, record: Record, commit_entry: CommitEntry, placements: Vec<Placement>) {
         self.record = record;
         self.commit_entry = commit_entry;
         self.temporary_savepoint = None;
@@ -126,7 +127,9 @@ impl Job {
         active.problem = None;
         if !active.connected && (status.phase != Phase::Starting || status.alive == status.workers) {
             active.connected = true;
-            let elapsed = active.tasks_running_at.map_or(0, |begun| now.saturating_sub(begun));
+            let elapsed = active
+                .tasks_running_at
+                .map_or(0, |running_at| now.saturating_sub(running_at));
             self.slowest_start = self.slowest_start.max(elapsed);
         }
         if status.phase != Phase::Starting {
@@ -137,9 +140,9 @@ impl Job {
             && active.stopping.is_none()
         {
             let spec = self.record.spec();
-            let (least, most) = (spec.least(), spec.most());
+            let (min_workers, max_workers) = (spec.min_workers(), spec.max_workers());
             let workers = active.placements.len();
-            let wanted = self.scaler.decide(now, &status, workers, (least, most));
+            let wanted = self.scaler.decide(now, &status, workers, (min_workers, max_workers));
             if let Some(wanted) = wanted.filter(|wanted| *wanted != self.record.workers) {
                 self.record.workers = wanted;
                 effects.push(Effect::Keep);
@@ -212,13 +215,13 @@ impl Job {
     }
 
     /// Records that an attempt's snapshots are not visible on the scheduler's host.
-    pub fn snapshot_unseen(&mut self, attempt: u64, place: &str) {
+    pub fn on_snapshot_not_visible(&mut self, attempt: u64, directory: &str) {
         if let Some(active) = self.active_mut(attempt)
             && let Some(first) = active.placements.first()
         {
             let host = &first.hostname;
             active.store_warning = Some(format!(
-                "its snapshots are not visible in {place} on the scheduler's host; unless all agents share \
+                "its snapshots are not visible in {directory} on the scheduler's host; unless all agents share \
                  that directory, the job cannot recover if it has to leave {host}"
             ));
         }
@@ -231,8 +234,8 @@ impl Job {
         }
     }
 
-    /// Handles an update of one of its tasks.
-    pub fn task(&mut self, now: Millis, task_id: &str, event: TaskEvent, effects: &mut Vec<Effect>) {
+    /// Handles a status update of a worker's task.
+    pub fn on_task_event(&mut self, now: Millis, task_id: &str, event: TaskEvent, effects: &mut Vec<Effect>) {
         let index = self.index_of(task_id);
         let (Some(index), Stage::Active(active)) = (index, &mut self.stage) else {
             return;
@@ -255,10 +258,10 @@ impl Job {
             TaskEvent::NoRoom => {
                 active.tasks[index] = Task::Terminated;
                 let failure = Failure::new(Fault::Others, "the resources were no longer available");
-                self.failures.count(0, &failure, None);
+                self.failures.record(0, &failure, None);
                 self.kill(effects);
-                let wait = self.failures.wait_ms(&self.record.spec().restart);
-                self.enter_waiting(now, now + wait, None);
+                let backoff_ms = self.failures.wait_ms(&self.record.spec().restart);
+                self.enter_waiting(now, now + backoff_ms, None);
             }
             TaskEvent::Lost(failure) => {
                 active.tasks[index] = Task::Terminated;
@@ -275,12 +278,12 @@ impl Job {
         if self.attempt().is_some_and(|attempt| attempt.number == error.attempt) {
             self.fail(now, failure.clone(), &[], effects);
             self.record.failure_summary = Some(summary);
-            self.failures.explain(error.attempt, &failure);
+            self.failures.record_worker_error(error.attempt, &failure);
             return;
         }
         // The attempt's failure was already recorded from a task update.
         let can_fail = matches!(self.record.outcome, None | Some(Outcome::Failed(_)));
-        if can_fail && self.failures.explain(error.attempt, &failure) {
+        if can_fail && self.failures.record_worker_error(error.attempt, &failure) {
             self.record.last_failure = Some(failure.text.clone());
             self.record.failure_summary = Some(summary);
             effects.push(Effect::Keep);

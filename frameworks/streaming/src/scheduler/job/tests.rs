@@ -69,7 +69,7 @@ impl Script {
         let job = &mut self.job;
         let mut current = CommitEntry {
             attempt,
-            ..job.current().clone()
+            ..job.commit_entry().clone()
         };
         match words[..] {
             ["runs"] => job.on_status(now, status(attempt), &mut effects),
@@ -91,17 +91,17 @@ impl Script {
                 job.on_status(now, status, &mut effects);
             }
             ["paused", pause] => job.extend_timeouts(now, pause.parse().unwrap()),
-            ["task", index] => job.task(now, &task(index, attempt), TaskEvent::Running, &mut effects),
+            ["task", index] => job.on_task_event(now, &task(index, attempt), TaskEvent::Running, &mut effects),
             ["failed", index, code] => {
                 let failure = Failure::exited(code.parse().unwrap(), code);
-                job.task(now, &task(index, attempt), TaskEvent::Lost(failure), &mut effects);
+                job.on_task_event(now, &task(index, attempt), TaskEvent::Lost(failure), &mut effects);
             }
             ["lost", index] => {
                 let failure = Failure::new(Fault::Agent, "lost");
-                job.task(now, &task(index, attempt), TaskEvent::Lost(failure), &mut effects);
+                job.on_task_event(now, &task(index, attempt), TaskEvent::Lost(failure), &mut effects);
             }
-            ["no-room", index] => job.task(now, &task(index, attempt), TaskEvent::NoRoom, &mut effects),
-            ["done", index] => job.task(now, &task(index, attempt), TaskEvent::Done, &mut effects),
+            ["no-room", index] => job.on_task_event(now, &task(index, attempt), TaskEvent::NoRoom, &mut effects),
+            ["done", index] => job.on_task_event(now, &task(index, attempt), TaskEvent::Done, &mut effects),
             ["host", index, answer] => {
                 let probe = match answer {
                     "answers" => ProbeResult::Answered,
@@ -142,7 +142,7 @@ impl Script {
             // One placement for each worker, each on a new agent.
             ["places", first] => {
                 let first: usize = first.parse().unwrap();
-                match job.need(now) {
+                match job.placement_need(now) {
                     PlacementNeed::More { kept, missing } => {
                         let places = kept.into_iter().chain((first..first + missing).map(place)).collect();
                         job.move_to(now, places, &mut effects);
@@ -161,7 +161,7 @@ impl Script {
                 Effect::Stop(mode) => write!(self.told, " stop({mode:?})"),
             };
         }
-        if let PlacementNeed::These(places) = self.job.need(now) {
+        if let PlacementNeed::These(places) = self.job.placement_need(now) {
             self.launch(now, places);
         }
     }
@@ -189,7 +189,7 @@ impl Script {
             attempt: number,
             ..CommitEntry::default()
         };
-        self.job.launched(now, record, current, places);
+        self.job.on_launched(now, record, current, places);
     }
 }
 

@@ -6,7 +6,8 @@ use super::*;
 use crate::agent_metadata::{AgentMetadata, PortAssignment};
 use crate::plan::volume_sets::PersistentVolume;
 use crate::plan::{
-    BROKEN_AFTER, CheckResults, DesiredService, Effect, Input, Launch, ObservedState, Plan, ReadinessGates, TaskUpdate,
+    CheckResults, DesiredService, Effect, Input, Launch, ObservedState, Plan, READINESS_TIMEOUT, ReadinessGates,
+    TaskUpdate,
 };
 
 const VOLUME: &str = "volumes: [{persistent: {size: 8}, path: data}]";
@@ -280,7 +281,7 @@ fn two_added_members_that_cannot_join_block_the_roll_of_their_peers() {
     let mut model = ordered_members();
     model.scale(5);
     model.advance();
-    model.wait(BROKEN_AFTER);
+    model.wait(READINESS_TIMEOUT);
     assert!(
         model.kills.is_empty(),
         "they would form a second majority with the first restarted member"
@@ -293,12 +294,12 @@ fn one_added_member_that_cannot_join_does_not_block_the_roll_of_its_peers() {
     model.scale(4);
     model.advance();
     assert!(model.kills.is_empty());
-    assert_eq!(model.plan.wake_at(model.now), Some(BROKEN_AFTER));
-    model.wait(BROKEN_AFTER);
+    assert_eq!(model.plan.wake_at(model.now), Some(READINESS_TIMEOUT));
+    model.wait(READINESS_TIMEOUT);
     for index in 0..3 {
         assert_eq!(model.kills, [model.task(index)]);
         model.advance();
-        model.wait(BROKEN_AFTER);
+        model.wait(READINESS_TIMEOUT);
         assert!(model.kills.is_empty(), "a restarted member must be ready first");
         model.set_ready(index);
     }
@@ -313,7 +314,7 @@ fn a_replaced_member_blocks_the_roll_of_its_peers_until_it_is_ready() {
     model.place(2);
     model.confirm(2);
     model.launch();
-    model.wait(BROKEN_AFTER);
+    model.wait(READINESS_TIMEOUT);
     assert!(model.kills.is_empty());
     model.set_ready(2);
     assert_eq!(model.kills, [model.task(0)]);
